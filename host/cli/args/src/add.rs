@@ -25,7 +25,7 @@ pub struct AddArgs {
     #[arg(long)]
     pub mcp: bool,
     /// Write a policy that allows other callers to use the agent
-    #[arg(long, value_enum, value_name = "WHOM")]
+    #[arg(long, value_enum, value_name = "WHO")]
     pub allow: Option<Allow>,
     /// Call the agent at this URL instead of the endpoint in its card
     #[arg(long, conflicts_with = "mcp")]
@@ -59,12 +59,12 @@ impl AddArgs {
     }
 }
 
-/// Where a card is.
+/// The location of a card.
 #[derive(Clone, Debug)]
 pub enum Source {
-    /// Fetched by the mesh.
+    /// A URL, which the mesh fetches.
     Url(HttpUrl),
-    /// Read here.
+    /// A file, which the command reads.
     File(PathBuf),
 }
 

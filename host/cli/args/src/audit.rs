@@ -66,7 +66,7 @@ pub struct VerifyArgs {
     /// stored with the trail]
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// Also compare with the checkpoints that other clusters have cosigned; the mesh must run
+    /// Also compare with the checkpoints that other clusters have cosigned; needs a running mesh
     #[arg(long)]
     pub witnesses: bool,
 }

@@ -1,4 +1,4 @@
-//! The arguments for meshes in Kubernetes and on other machines.
+//! The arguments of `kgents controller`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

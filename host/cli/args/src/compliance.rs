@@ -29,7 +29,7 @@ pub enum ComplianceCommand {
         #[command(flatten)]
         trails: TrailArgs,
     },
-    /// Erase a data subject on all clusters; exits with 5 until each has done it
+    /// Erase a data subject on all clusters; exits with 5 until every cluster has finished
     #[command(after_help = "Examples:\n  kgents compliance erase --subject customer-1842")]
     Erase {
         /// The value of `x-kgents-subject`, or a caller's SPIFFE ID
@@ -44,22 +44,22 @@ pub enum ComplianceCommand {
         /// The hold's name
         #[arg(requires = "change")]
         name: Option<Label>,
-        /// Place it, for this reason
+        /// Place the hold, with this reason
         #[arg(long, group = "change", requires = "name")]
         reason: Option<String>,
-        /// Release it
+        /// Release the hold
         #[arg(long, group = "change", requires = "name")]
         release: bool,
     },
 }
 
-/// The trails besides the data folder's.
+/// Selects audit trails in addition to the local one.
 #[derive(Debug, Args)]
 pub struct TrailArgs {
     /// Also read this copy of another cluster's audit/ folder; may be repeated
     #[arg(long, value_name = "DIR")]
     pub trail: Vec<PathBuf>,
-    /// Also fetch and read the trails of the other clusters; the mesh must run
+    /// Also fetch and read the trails of the other clusters; needs a running mesh
     #[arg(long, conflicts_with = "trail")]
     pub all_clusters: bool,
 }
@@ -94,17 +94,17 @@ pub enum ReportFormat {
     Html,
     /// Tables and lists
     Markdown,
-    /// One row for each figure
+    /// One row per figure
     Csv,
 }
 
-/// Which events are meant.
+/// Selects audit events.
 #[derive(Debug, Args)]
 pub struct FilterArgs {
-    /// From this day on, such as 2025-12-01
+    /// The first day, such as 2025-12-01
     #[arg(long, value_name = "DATE")]
     pub start: Option<String>,
-    /// Up to this day, inclusive
+    /// The last day, inclusive
     #[arg(long, value_name = "DATE")]
     pub end: Option<String>,
     /// The time zone of the days, such as Europe/Berlin
@@ -116,7 +116,7 @@ pub struct FilterArgs {
     /// The agent or other target
     #[arg(long, value_name = "NAME")]
     pub target: Option<String>,
-    /// How it ended
+    /// The event's outcome
     #[arg(long, value_parser = ["allowed", "denied", "failed"], ignore_case = true)]
     pub outcome: Option<String>,
     /// The task's ID
@@ -144,7 +144,7 @@ pub struct SearchArgs {
     /// Which events.
     #[command(flatten)]
     pub filter: FilterArgs,
-    /// Show at most this many, the latest
+    /// Maximum number of events to show; the latest are kept
     #[arg(short = 'n', long = "lines", default_value_t = 100, value_name = "N")]
     pub count: usize,
 }
@@ -154,7 +154,7 @@ pub struct SearchArgs {
 pub struct ExportArgs {
     /// The file to create; `-` is stdout
     pub file: PathBuf,
-    /// Its format [default: parquet for *.parquet, else jsonl]
+    /// Output format [default: parquet for *.parquet, else jsonl]
     #[arg(long, value_enum)]
     pub format: Option<ExportFormat>,
     /// Which events.
@@ -165,10 +165,10 @@ pub struct ExportArgs {
 /// An export's format.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum ExportFormat {
-    /// One flat row for each event
+    /// One flat row per event
     Parquet,
-    /// The events as they are stored, one to a line
+    /// The events as stored, one per line
     Jsonl,
-    /// OCSF API Activity, one to a line
+    /// OCSF API Activity, one per line
     Ocsf,
 }

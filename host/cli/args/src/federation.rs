@@ -19,13 +19,13 @@ pub enum FederationCommand {
         #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = humantime::parse_duration)]
         ttl: Duration,
     },
-    /// Join the federation of the cluster that made a token
+    /// Join a federation with an invitation token
     #[command(after_help = "Examples:\n  kgents federation join invite.TOKEN")]
     Join {
         /// The token; `-` reads it from stdin
         token: String,
     },
-    /// Leave the federation; coming back takes a new invitation
+    /// Leave the federation; rejoining needs a new invitation
     #[command(after_help = "Examples:\n  kgents federation leave")]
     Leave,
     /// Remove another cluster from the federation, on all members

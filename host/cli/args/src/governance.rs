@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 /// `kgents budget …`
 #[derive(Debug, Subcommand)]
 pub enum BudgetCommand {
-    /// List the budgets, with their use, burn rate and projection
+    /// List the budgets, with their usage, burn rate and projection
     #[command(after_help = "Examples:\n  kgents budget list")]
     List,
     /// Show one budget, with its top consumers
@@ -48,7 +48,7 @@ pub enum PolicyCommand {
     /// List the recorded decisions that another folder's policies would change
     #[command(after_help = "Examples:\n  kgents policy replay --since 1d --with draft-mesh")]
     Replay {
-        /// How far back to go
+        /// How much history to replay
         #[arg(long, default_value = "1d", value_name = "TIME", value_parser = humantime::parse_duration)]
         since: Duration,
         /// A mesh folder, or a folder of .cedar files
@@ -80,7 +80,7 @@ pub struct ExplainArgs {
     /// The class of the data in the request
     #[arg(long, value_name = "CLASS")]
     pub data_class: Option<String>,
-    /// The tokens, percent or replicas that the action has
+    /// The amount that the action requests, in tokens, percent or replicas
     #[arg(long, value_name = "N")]
     pub amount: Option<u64>,
 }
@@ -99,10 +99,10 @@ pub enum ProposalsCommand {
     /// Show a proposal's diff, checks, risk and history
     #[command(after_help = "Examples:\n  kgents proposals show p-b7d9f0a1c2")]
     Show {
-        /// Its ID
+        /// The proposal's ID
         id: String,
     },
-    /// Approve another's proposal
+    /// Approve a proposal that someone else made
     #[command(after_help = "Examples:\n  kgents proposals approve p-b7d9f0a1c2")]
     Approve(VerdictArgs),
     /// Reject a proposal, or withdraw your own
@@ -119,7 +119,7 @@ pub struct ProposeArgs {
     /// KIND/NAME or KIND/NAMESPACE/NAME; the kinds are AgentCard, Policy, Budget, Reflex,
     /// RoutingExamples, Scale and Image
     pub target: String,
-    /// A file with the whole new resource; Cedar text for a Policy
+    /// A file with the complete new resource; Cedar text for a Policy
     #[arg(long, short, group = "change")]
     pub file: Option<PathBuf>,
     /// The new number of pods, or the new image
@@ -131,7 +131,7 @@ pub struct ProposeArgs {
     /// For a Policy: a file with its new tests
     #[arg(long, value_name = "FILE", requires = "file")]
     pub tests: Option<PathBuf>,
-    /// Why, for reviewers
+    /// The reason for the change, shown to reviewers
     #[arg(long)]
     pub reason: String,
 }
@@ -141,7 +141,7 @@ pub struct ProposeArgs {
 pub struct VerdictArgs {
     /// The proposal's ID
     pub id: String,
-    /// A comment for its history
+    /// A comment for the proposal's history
     #[arg(long)]
     pub reason: Option<String>,
 }
@@ -149,7 +149,7 @@ pub struct VerdictArgs {
 /// `kgents status` and `kgents terrarium`
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    /// Add up all clusters of the federation
+    /// Aggregate over all clusters of the federation
     #[arg(long)]
     pub all_clusters: bool,
 }

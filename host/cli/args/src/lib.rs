@@ -96,8 +96,8 @@ pub struct Global {
     pub output: Format,
     /// Data folder for the mesh's state and keys [env: KGENTS_DATA] [default: the user's data
     /// folder]
-    // The environment is read elsewhere: what clap takes from there stands in
-    // every usage line as if it had to be given.
+    // Not read through clap's `env`: clap would then show the option in every usage line, as if
+    // it were required.
     #[arg(
         long,
         global = true,
@@ -238,7 +238,7 @@ pub enum Command {
     /// Open the web console, logged in
     #[command(after_help = "Examples:\n  kgents ui")]
     Ui(UiArgs),
-    /// Show the use of budgets
+    /// Show budget usage
     #[command(subcommand, after_help = "Examples:\n  kgents budget list")]
     Budget(BudgetCommand),
     /// Check, format, test, explain and replay policies
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_are_not_taken_for_the_folder_of_the_mesh() {
+    fn a_question_file_is_not_used_as_the_data_folder() {
         for (line, folder) in [
             ("kgents router eval --data q.jsonl", None),
             ("kgents router fit --data q.jsonl", None),
@@ -314,20 +314,20 @@ mod tests {
 
     #[test]
     fn an_image_has_to_be_a_reference() {
-        for (image, is_one) in [("ghcr.io/acme/rules:1", true), ("bad image: \"x\"", false)] {
+        for (image, is_valid) in [("ghcr.io/acme/rules:1", true), ("bad image: \"x\"", false)] {
             let line = [
                 "kgents", "reflex", "build", "a.yaml", "--spin", "d", "--image", image,
             ];
-            let told = Cli::try_parse_from(line)
+            let message = Cli::try_parse_from(line)
                 .err()
                 .map(|error| error.to_string());
-            assert_eq!(told.is_none(), is_one, "{told:?}");
-            assert!(told.is_none_or(|told| told.contains("--image")));
+            assert_eq!(message.is_none(), is_valid, "{message:?}");
+            assert!(message.is_none_or(|message| message.contains("--image")));
         }
     }
 
     #[test]
-    fn building_a_reflex_names_a_file_by_o_and_still_knows_output() {
+    fn reflex_build_uses_dash_o_for_the_file_and_still_accepts_output() {
         for (line, format, out) in [
             (
                 "reflex build a.yaml -o a.wasm",
@@ -396,7 +396,7 @@ mod tests {
             );
             assert!(
                 command.get_about().is_some(),
-                "`{}` says nothing",
+                "`{}` has no description",
                 command.get_name()
             );
             command.get_subcommands().for_each(visit);
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn help_in_short_and_in_full_shows_the_examples() {
+    fn short_and_long_help_show_the_examples() {
         fn visit(command: &mut clap::Command) {
             let name = command.get_name().to_owned();
             for help in [command.render_help(), command.render_long_help()] {
@@ -422,12 +422,13 @@ mod tests {
     }
 
     #[test]
-    fn a_usage_line_asks_for_nothing_that_the_environment_gave() {
+    fn no_argument_is_read_from_the_environment_by_clap() {
         fn visit(command: &clap::Command) {
             for argument in command.get_arguments() {
                 assert!(argument.get_env().is_none(), "{}", argument.get_id());
             }
-            // Its flags are those of `kgents-sidecar`, which containers set by variables.
+            // `sidecar` shares its flags with `kgents-sidecar`, which containers configure
+            // through environment variables.
             command
                 .get_subcommands()
                 .filter(|one| one.get_name() != "sidecar")
@@ -465,7 +466,7 @@ mod tests {
         assert!(seen > 20, "{seen}");
     }
 
-    /// Splits a line as a shell would, as far as the examples need it.
+    /// Splits a line like a shell, with just enough quoting support for the examples.
     fn words(line: &str) -> Vec<String> {
         let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
         for letter in line.chars() {

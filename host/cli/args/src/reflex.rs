@@ -113,7 +113,7 @@ pub struct ReflexBuildArgs {
     #[arg(value_name = "FILE", required = true)]
     pub files: Vec<PathBuf>,
     /// Output file; without it, the reflex is built and tested but not saved
-    #[arg(short = 'o', long = "out", value_name = "OUT", value_parser = PathBufValueParser::new().try_map(no_format))]
+    #[arg(short = 'o', long = "out", value_name = "OUT", value_parser = PathBufValueParser::new().try_map(reject_format_name))]
     pub out: Option<PathBuf>,
     /// The artifact to produce
     #[arg(long, value_enum, default_value_t)]
@@ -126,8 +126,8 @@ pub struct ReflexBuildArgs {
     #[arg(long, value_name = "REFERENCE", requires = "spin", value_parser = reference)]
     pub image: Option<String>,
     /// Output format
-    // The global option itself, by its id and so with its value; only the short form is
-    // not there, since `-o` names a file here, as for any compiler.
+    // Shadows the global option by using its ID, to drop the short form: here `-o` names the
+    // output file, as for a compiler.
     #[arg(
         id = "output",
         long = "output",
@@ -138,14 +138,14 @@ pub struct ReflexBuildArgs {
     pub format: Format,
 }
 
-/// The name of an artefact in a registry, as written.
+/// Validates an OCI reference and returns it unchanged.
 fn reference(text: &str) -> Result<String, OciError> {
     text.parse::<Reference>().map(|_| text.to_owned())
 }
 
-/// Elsewhere `-o json` says how the result is written: whoever means that gets no file
-/// called `json`.
-fn no_format(out: PathBuf) -> Result<PathBuf, String> {
+/// Rejects a format name as the output file. In every other command `-o json` selects the
+/// output format, so a file named `json` is almost certainly a mistake.
+fn reject_format_name(out: PathBuf) -> Result<PathBuf, String> {
     match out.to_str() {
         Some(name) if <Format as ValueEnum>::from_str(name, true).is_ok() => Err(format!(
             "`-o` sets the output file for this command; use `--output {name}` for {name} \

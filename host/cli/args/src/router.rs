@@ -50,7 +50,7 @@ pub enum RouterCommand {
     Suggest {
         /// The agent [default: each one with fewer than three examples on its card]
         agent: Option<Label>,
-        /// The model, as `providers` in mesh.yaml serves it
+        /// The model's name, as configured under `providers` in mesh.yaml
         #[arg(long)]
         model: String,
     },
@@ -63,7 +63,7 @@ pub enum RouterCommand {
     Model,
     /// Mark a routing decision as right or wrong, or list feedback
     ///
-    /// ID is the decision ID printed by `kgents route`, or the `kgents-event` header of any
+    /// ID is the decision ID printed by `kgents route`, or the `kgents-decision_id` header of any
     /// response. The router learns from feedback immediately, for all callers. Feedback is
     /// stored with the question text and its author until you undo it, which restores your
     /// previous feedback on the same question. Without an ID, lists all active feedback.
@@ -148,7 +148,7 @@ pub struct FitArgs {
 }
 
 impl FitArgs {
-    /// The file of questions. A folder is the mesh's, as for every other command.
+    /// Returns the question file. If `--data` names a folder, it is the data folder instead.
     pub fn questions(&self) -> Option<&Path> {
         self.data.as_deref().filter(|path| !path.is_dir())
     }
@@ -186,10 +186,10 @@ pub struct ForgetArgs {
 
 /// `kgents router feedback`
 #[derive(Debug, Args)]
-#[command(group(clap::ArgGroup::new("said").args(["right", "wrong", "undo"]).requires("id")))]
+#[command(group(clap::ArgGroup::new("verdict").args(["right", "wrong", "undo"]).requires("id")))]
 pub struct FeedbackArgs {
     /// Decision ID; with --undo, the feedback ID
-    #[arg(requires = "said", value_parser = event)]
+    #[arg(requires = "verdict", value_parser = decision_id)]
     pub id: Option<String>,
     /// The chosen agent was right
     #[arg(long)]
@@ -246,9 +246,9 @@ fn precision(text: &str) -> Result<f64, String> {
     }
 }
 
-fn event(text: &str) -> Result<String, String> {
-    let fits = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    if !text.is_empty() && text.chars().all(fits) {
+fn decision_id(text: &str) -> Result<String, String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    if !text.is_empty() && text.chars().all(is_allowed) {
         return Ok(text.to_owned());
     }
     Err("invalid decision ID; `kgents route TEXT --output json` prints one".to_owned())
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_full_tier_and_nineteen_of_twenty_are_the_defaults() {
+    fn the_defaults_are_the_full_tier_and_95_percent() {
         let Ok(RouterCommand::Fit(args)) = parse("router fit --data d.jsonl") else {
             panic!("not a fit");
         };
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_precision_is_a_share_that_can_be_missed() {
+    fn the_target_precision_is_between_0_and_1_exclusive() {
         for share in ["0", "1", "95", "-1", "NaN", "much"] {
             let error = parse(&format!("router fit --data d --target-precision={share}"));
             assert!(
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn routes_are_learnt_or_described_and_not_both() {
+    fn train_and_cards_exclude_each_other() {
         let error = parse("router eval --data d --train t --cards c").unwrap_err();
         assert!(error.contains("--cards"), "{error}");
         assert!(
@@ -311,24 +311,24 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taught_has_an_agent_and_words() {
+    fn teach_needs_an_agent_and_an_example() {
         let Ok(RouterCommand::Teach(args)) = parse("router teach planner --not bike scooter")
         else {
             panic!("not teaching");
         };
         assert_eq!((args.agent.get(), args.examples.len()), ("planner", 2));
         assert!(args.not);
-        for (wrong, told) in [
+        for (wrong, expected) in [
             ("router teach planner", "EXAMPLE"),
             ("router teach planner ?!", "contains no words"),
             ("router teach Planner bike", "is not a valid name"),
         ] {
-            assert!(parse(wrong).unwrap_err().contains(told), "{wrong}");
+            assert!(parse(wrong).unwrap_err().contains(expected), "{wrong}");
         }
     }
 
     #[test]
-    fn feedback_says_one_thing_of_one_decision() {
+    fn feedback_needs_one_decision_and_one_verdict() {
         let Ok(RouterCommand::Feedback(args)) = parse("router feedback e-1 --wrong --should-be b")
         else {
             panic!("not feedback");

@@ -11,7 +11,7 @@ use kgents_config::values::Label;
 /// `kgents sidecar`
 #[derive(Debug, Args)]
 pub struct SidecarArgs {
-    /// What `kgents-sidecar` takes too.
+    /// The arguments shared with the `kgents-sidecar` binary.
     #[command(flatten)]
     pub sidecar: kgents_sidecar::Args,
     /// Log format
@@ -25,7 +25,7 @@ pub enum SidecarsCommand {
     /// List sidecars with their lag, unshipped audit records and leased tokens
     #[command(after_help = "Examples:\n  kgents sidecars list --all")]
     List {
-        /// Include those that stopped in the last day
+        /// Include sidecars that stopped in the last day
         #[arg(long)]
         all: bool,
     },
@@ -43,7 +43,7 @@ pub enum IdentityCommand {
     /// Add a new CA; the old one stays trusted until its last SVID has expired
     #[command(after_help = "Examples:\n  kgents identity rotate")]
     Rotate {
-        /// How long the new CA is only trusted, before it signs [default: sidecars.max_age]
+        /// How long the new CA is trusted before it starts signing [default: sidecars.max_age]
         #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
         after: Option<Duration>,
     },
@@ -55,11 +55,11 @@ pub enum IdentityCommand {
         /// How long the token can be used
         #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = humantime::parse_duration)]
         ttl: Duration,
-        /// Let more than one sidecar use it
+        /// Allow more than one sidecar to use the token
         #[arg(long)]
         reusable: bool,
     },
-    /// Void an agent's join tokens and SVIDs; its sidecars stop within seconds
+    /// Revoke an agent's join tokens and SVIDs; its sidecars stop within seconds
     #[command(
         after_help = "Examples:\n  kgents identity revoke planner\n  kgents identity revoke planner.team"
     )]

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-/// `kgents up -f APP`: a Spin application instead of a mesh. The names are those
-/// of `spin up`, which spin-operator starts an executor with.
+/// `kgents up -f APP`: runs a Spin application instead of a mesh. The flags match those of
+/// `spin up`, because spin-operator passes them to its executors.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Spin applications")]
 pub struct SpinArgs {

@@ -16,15 +16,15 @@ use crate::exit::{Exit, Failure};
 use kgents_config::paths::make_data_dir;
 use kgents_config::run::{self, Found, RUN_FILE, Run};
 
-/// How long a command's own token is good for: longer than a command takes,
-/// short enough that one in a core dump is worthless soon.
-const TOKEN_LIFE: Duration = Duration::from_secs(5 * 60);
-/// Where the authority's key lies in the data folder.
+/// Lifetime of the token that a command issues for itself. It outlasts any command, and expires
+/// soon if it leaks, as through a core dump.
+const TOKEN_TTL: Duration = Duration::from_secs(5 * 60);
+/// The subfolder of the data folder that holds the token signing key.
 const IDENTITY_DIR: &str = "identity";
 
 const CHECK: &str = "run `kgents check`";
 
-/// A client of the local mesh, as one principal.
+/// A client that calls a mesh as one principal.
 pub struct Mesh {
     run: Run,
     client: Client,
@@ -36,12 +36,12 @@ pub enum ConnectError {
     /// No mesh runs on this data folder.
     #[error("no mesh is running on `{}`", .0.display())]
     NotRunning(PathBuf),
-    /// One ran, and was killed.
+    /// The mesh was killed and left its run.json behind.
     #[error("the mesh on `{}` (process {pid}) is no longer running", data_dir.display())]
     Gone {
         /// The data folder.
         data_dir: PathBuf,
-        /// The process it was.
+        /// The mesh's last process ID.
         pid: u32,
     },
     /// The file of `--token-file` cannot be read.
@@ -49,7 +49,7 @@ pub enum ConnectError {
     TokenFile {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         why: String,
     },
     /// run.json cannot be read.
@@ -57,19 +57,19 @@ pub enum ConnectError {
     RunFile {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// The data folder cannot be made.
+    /// The data folder cannot be created.
     #[error("cannot create the data folder `{}`", path.display())]
     DataDir {
         /// The folder.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// The mesh's key cannot be used to make a token.
+    /// Signing a token with the mesh's key failed.
     #[error("cannot issue a token")]
     Token(#[source] kgents_identity::Error),
     /// The client failed.
@@ -77,11 +77,7 @@ pub enum ConnectError {
     Client(#[from] Error),
 }
 
-/// Opens the authority that issues this mesh's tokens, making the data folder
-/// and its key on first use.
-///
-/// # Errors
-/// When the key in the data folder cannot be used.
+/// Opens the mesh's token authority. Creates the data folder and the key on first use.
 pub fn authority(data_dir: &Path, trust_domain: &str) -> Result<Authority, ConnectError> {
     make_data_dir(data_dir).map_err(|source| ConnectError::DataDir {
         path: data_dir.to_owned(),
@@ -91,11 +87,10 @@ pub fn authority(data_dir: &Path, trust_domain: &str) -> Result<Authority, Conne
 }
 
 impl Mesh {
-    /// Finds the mesh that runs on `data_dir` and speaks to it as the SPIFFE
-    /// path `principal`.
+    /// Connects to the mesh that runs on `data_dir` as `principal`, a SPIFFE path.
     ///
     /// # Errors
-    /// When none runs, or no token can be made.
+    /// When no mesh is running, or a token cannot be issued.
     pub fn find(data_dir: &Path, principal: &str, now_ms: u64) -> Result<Self, ConnectError> {
         let run = match run::find(data_dir) {
             Found::Running(run) => run,
@@ -118,7 +113,7 @@ impl Mesh {
             let grant = Grant {
                 path: path.to_owned(),
                 audience: run.trust_domain.clone(),
-                ttl: TOKEN_LIFE,
+                ttl: TOKEN_TTL,
             };
             authority.issue(&grant, now_ms).map_err(ConnectError::Token)
         };
@@ -127,8 +122,8 @@ impl Mesh {
         Self::new(run, Some(token), gateway)
     }
 
-    /// A client of the mesh that `run` describes. One that serves only gateways needs a
-    /// gateway's token too.
+    /// Creates a client for the mesh that `run` describes. A `--gateway-only` mesh also needs a
+    /// `gateway` token.
     ///
     /// # Errors
     /// When TLS cannot be set up.
@@ -142,7 +137,7 @@ impl Mesh {
         Ok(Self { run, client })
     }
 
-    /// The same mesh, as it is for somebody who shows no token.
+    /// Returns an anonymous client for the same mesh.
     pub fn without_identity(&self) -> Self {
         Self {
             run: self.run.clone(),
@@ -150,21 +145,21 @@ impl Mesh {
         }
     }
 
-    /// The same mesh, for requests with data of this class.
+    /// Declares the data class of all requests.
     #[must_use]
-    pub fn declaring(self, class: Option<&kgents_config::values::Label>) -> Self {
+    pub fn with_data_class(self, class: Option<&kgents_config::values::Label>) -> Self {
         Self {
             client: self.client.with_data_class(class.map(|class| class.get())),
             ..self
         }
     }
 
-    /// A client for requests that may take minutes.
-    pub fn patient(&self) -> Client {
+    /// Returns a client with a 10-minute timeout, for slow requests.
+    pub fn with_long_timeout(&self) -> Client {
         self.client.clone().with_timeout(Duration::from_secs(600))
     }
 
-    /// What the mesh wrote about itself.
+    /// Returns the mesh's run.json: its addresses, folder and version.
     pub const fn run(&self) -> &Run {
         &self.run
     }
@@ -203,8 +198,8 @@ pub fn exit_of(refusal: &Refusal) -> Exit {
     }
 }
 
-/// How a command ends by what the mesh said; exhaustive, so that a new kind
-/// needs a decision here.
+/// Maps a failure kind to an exit code. The match is exhaustive so that each new kind must be
+/// assigned one.
 const fn exit_of_kind(kind: FailureKind) -> Exit {
     use FailureKind as K;
     match kind {
@@ -236,7 +231,7 @@ const fn exit_of_kind(kind: FailureKind) -> Exit {
     }
 }
 
-/// A path with these query parameters, encoded.
+/// Appends the query parameters that have a value to `path`, URL-encoded.
 pub fn with_query(path: &str, parameters: &[(&str, Option<&str>)]) -> String {
     let present = parameters
         .iter()
@@ -297,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reason_decides_the_exit_code_and_else_the_status() {
+    fn the_exit_code_follows_the_reason_or_else_the_http_status() {
         for (reason, status, exit) in [
             ("UNAUTHENTICATED", 401, Exit::Denied),
             ("DENIED", 403, Exit::Denied),

@@ -9,20 +9,20 @@ use crate::clock;
 use crate::output::Output;
 use crate::remote::Remote;
 
-/// What every command knows.
+/// The output settings, folders and target mesh of a command.
 pub struct Context {
-    /// Where results go.
+    /// Prints results and errors.
     pub output: Output,
     /// The mesh's data folder, absolute.
     pub data_dir: PathBuf,
-    /// What the environment says.
+    /// The process's environment variables and working directory.
     pub environment: Environment,
     /// The mesh to use instead of the local one.
     pub remote: Option<Remote>,
 }
 
 impl Context {
-    /// The running mesh, as the local operator sees it.
+    /// Connects to the remote mesh, or to the local one as the local operator.
     pub fn mesh(&self) -> Result<Mesh, client::ConnectError> {
         if let Some(remote) = &self.remote {
             return remote.mesh();

@@ -3,25 +3,25 @@
 use kgents_config::Problems;
 use serde::Serialize;
 
-/// How a command ended; scripts rely on the numbers. Source: docs/operations.md.
+/// A command's exit code. Scripts rely on the numbers; see docs/operations.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Exit {
-    /// 0: done.
+    /// 0: success.
     Done,
-    /// 1: anything that no other code names: a failed verify, check or build.
+    /// 1: any other error, such as a failed verification, check or build.
     Failed,
-    /// 2: the command line itself is wrong.
+    /// 2: invalid command line.
     Usage,
-    /// 3: the fallback answered, or nobody was found.
+    /// 3: the fallback answered, or no agent was found.
     NobodyFound,
-    /// 4: policy or identity says no.
+    /// 4: authentication failed, or a policy denied the request.
     Denied,
     /// 5: the mesh or the agent cannot be reached, or did not answer in time.
     Unavailable,
 }
 
 impl Exit {
-    /// The number the process ends with.
+    /// Returns the process exit code.
     pub const fn code(self) -> u8 {
         match self {
             Self::Done => 0,
@@ -40,16 +40,16 @@ impl From<Exit> for std::process::ExitCode {
     }
 }
 
-/// Why a command failed, in words for a person and a code for a program. An
-/// error, so that it passes through `anyhow` and keeps its exit code.
+/// A command's error: a message, a stable code and an exit code. It implements `Error`, so the
+/// exit code survives a trip through `anyhow`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// Stable, upper snake case: the server's reason or the command's own.
+    /// A stable code in upper snake case, from the server or from the command.
     pub code: String,
-    /// One sentence without a stop.
+    /// One sentence without a final period.
     pub message: String,
-    /// What to do about it, when we know.
+    /// A suggested fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
     /// The process's exit code.
@@ -68,7 +68,7 @@ impl Failure {
         }
     }
 
-    /// Adds what to do about it.
+    /// Adds a suggested fix.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
@@ -76,7 +76,7 @@ impl Failure {
     }
 }
 
-/// A mesh folder's problems as a command's failure.
+/// Converts a mesh folder's problems to a failure.
 pub fn failure_of(problems: &Problems) -> Failure {
     let exit = match problems {
         Problems::NotAMeshFolder(_) => Exit::Usage,

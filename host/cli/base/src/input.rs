@@ -2,11 +2,11 @@
 
 use crate::exit::{Exit, Failure};
 
-/// A message's words: as given, or from stdin for `-`.
+/// Returns the trimmed message text, read from stdin if `given` is `-`.
 ///
 /// # Errors
-/// When stdin cannot be read, or there are no words.
-pub fn words(given: &str) -> Result<String, Failure> {
+/// When stdin cannot be read, or the text is empty.
+pub fn message_text(given: &str) -> Result<String, Failure> {
     let text = if given == "-" {
         std::io::read_to_string(std::io::stdin()).map_err(|error| {
             Failure::new(Exit::Usage, "STDIN", format!("cannot read stdin: {error}"))

@@ -35,10 +35,10 @@ pub struct RemoteArgs {
     pub token_file: Option<PathBuf>,
 }
 
-/// Which mesh the arguments and the environment select.
+/// The remote mesh that the arguments or the environment select.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Target {
-    /// One at a URL.
+    /// A mesh at a URL.
     Server {
         /// Without a trailing slash.
         url: String,
@@ -47,7 +47,7 @@ pub enum Target {
         /// The token, if there is no file.
         token: Option<String>,
     },
-    /// One in a cluster.
+    /// A mesh in a Kubernetes cluster.
     Cluster {
         /// The kubeconfig's context.
         context: String,
@@ -67,10 +67,10 @@ pub struct Remote {
 }
 
 impl Target {
-    /// `None` for the local mesh. A flag overrides every variable.
+    /// Returns the selected target, or `None` for the local mesh. Flags override variables.
     ///
     /// # Errors
-    /// When the arguments do not fit together.
+    /// When the arguments conflict.
     pub fn of(
         args: &RemoteArgs,
         variable: impl Fn(&str) -> Option<String>,
@@ -132,7 +132,7 @@ impl Target {
         })
     }
 
-    /// The arguments that select this mesh again. A token in a variable is not among them.
+    /// Returns the flags that select this mesh. They omit a token from `KGENTS_TOKEN`.
     pub fn arguments(&self) -> Vec<String> {
         let pair = |flag: &str, value: &str| [flag.to_owned(), value.to_owned()];
         match self {
@@ -151,7 +151,7 @@ impl Target {
 }
 
 impl Remote {
-    /// The bearer token for it.
+    /// Returns the bearer token for the mesh.
     ///
     /// # Errors
     /// When the token file cannot be read.
@@ -174,7 +174,7 @@ impl Remote {
         Ok(token.map(|token| token.trim().to_owned()))
     }
 
-    /// A client of it.
+    /// Creates a client for the mesh.
     ///
     /// # Errors
     /// When the token file cannot be read.

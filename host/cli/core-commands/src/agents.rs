@@ -12,15 +12,15 @@ use kgents_cli_base::client::{Error, Mesh};
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::{Style, one_line, safe, table};
 
-/// What the mesh answers to a registration.
+/// The mesh's response to a registration.
 #[derive(Debug, Deserialize)]
 pub struct Registered {
     /// The agent's name in this mesh.
     pub name: String,
-    /// The registry's, since it came.
+    /// The registry's revision after the registration.
     #[serde(default)]
     pub revision: Value,
-    /// Whether there was none of that name.
+    /// Whether the agent is new, rather than a replacement.
     #[serde(default)]
     pub created: bool,
     /// Why calls to it may fail.
@@ -28,7 +28,7 @@ pub struct Registered {
     pub warnings: Vec<String>,
 }
 
-/// The same for a program, with what became of the policy.
+/// The result of `agents add`: the registration and the state of its policy.
 #[derive(Serialize)]
 pub struct Added {
     /// The agent's name in this mesh.
@@ -38,7 +38,7 @@ pub struct Added {
     /// The file of the policy that lets everyone use it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// Whether the mesh has taken that policy up.
+    /// Whether the mesh has loaded that policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_force: Option<bool>,
     /// Why calls to it may fail.
@@ -70,8 +70,8 @@ pub async fn run(command: AgentsCommand, context: &Context) -> Result<Exit, Fail
     }
 }
 
-/// How listing an MCP server's tools went; empty for any other agent. It comes from the admin
-/// listener, since a program's output is not for every caller.
+/// Returns the result of listing an MCP server's tools; empty for other agents. Uses the admin
+/// listener, because a program's output must not be visible to every caller.
 pub async fn server_status(mesh: &Mesh, name: &str) -> Result<ServerStatus, Error> {
     let servers = serde_json::from_str(&mesh.admin("/servers").await?);
     let mut servers: BTreeMap<String, ServerStatus> =
@@ -79,7 +79,7 @@ pub async fn server_status(mesh: &Mesh, name: &str) -> Result<ServerStatus, Erro
     Ok(servers.remove(name).unwrap_or_default())
 }
 
-/// What a person is told of it.
+/// Formats the result of `agents add` as text.
 pub fn added_text(added: &Added, style: &Style) -> String {
     let verb = if added.created {
         "registered"
@@ -108,7 +108,7 @@ async fn list(mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// The agents of a listing in columns, or that there are none.
+/// Formats an agent listing as a table.
 pub fn list_text(listing: &Value, columns: Option<usize>, style: &Style) -> String {
     let empty = Vec::new();
     let agents = listing
@@ -147,14 +147,15 @@ pub fn list_text(listing: &Value, columns: Option<usize>, style: &Style) -> Stri
             "SKILLS",
             "CLUSTER",
             "SIGNED BY",
-            "WHAT IT DOES",
+            "DESCRIPTION",
         ],
         &rows,
         |row, column, cell| match column {
             0 => style.bold(cell),
-            1 => agents
-                .get(row)
-                .map_or_else(|| cell.to_owned(), |agent| painted(&health(agent), style)),
+            1 => agents.get(row).map_or_else(
+                || cell.to_owned(),
+                |agent| colour_health(&health(agent), style),
+            ),
             _ => cell.to_owned(),
         },
     )
@@ -191,7 +192,10 @@ fn agent_text(agent: &Value, style: &Style) -> String {
     } else {
         format!(" ({reason})")
     };
-    fact("health", format!("{}{why}", painted(&health(agent), style)));
+    fact(
+        "health",
+        format!("{}{why}", colour_health(&health(agent), style)),
+    );
     let server = agent.get("server").unwrap_or(&Value::Null);
     let error = text(server, "error");
     let lines_of = |name| items(server, name).filter_map(Value::as_str).map(one_line);
@@ -255,7 +259,7 @@ fn health(agent: &Value) -> String {
     }
 }
 
-/// Whose signature holds over its card.
+/// Returns the name of the card's verified signer.
 fn signer(agent: &Value) -> String {
     let signature = agent.get("signature").unwrap_or(&Value::Null);
     match text(signature, "signer") {
@@ -264,7 +268,7 @@ fn signer(agent: &Value) -> String {
     }
 }
 
-/// Why its signatures do not count, or which members they do not cover.
+/// Returns why the card's signatures are invalid, or which fields they do not cover.
 fn why_unsigned(agent: &Value) -> String {
     let signature = agent.get("signature").unwrap_or(&Value::Null);
     let members = items(signature, "not_covered").filter_map(Value::as_str);
@@ -275,7 +279,7 @@ fn why_unsigned(agent: &Value) -> String {
     }
 }
 
-fn painted(health: &str, style: &Style) -> String {
+fn colour_health(health: &str, style: &Style) -> String {
     match health {
         "healthy" => style.green(health),
         "degraded" => style.yellow(health),
@@ -321,7 +325,7 @@ mod tests {
     fn agents_are_listed_in_columns() {
         assert_eq!(
             list_text(&agents(), None, &Style::plain()),
-            "NAME        HEALTH   SKILLS  CLUSTER  SIGNED BY  WHAT IT DOES\n\
+            "NAME        HEALTH   SKILLS  CLUSTER  SIGNED BY  DESCRIPTION\n\
              b-gent      healthy  1       local    acme       Keeps the token budget.\n\
              translator  failed   0       local    nobody     (deprecated) Translates.[2J"
         );
@@ -329,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_became_of_the_policy_is_told_with_its_file() {
+    fn the_policy_state_is_shown_with_its_file() {
         let check = |in_force, expected: &str| {
             let added = Added {
                 warnings: Vec::new(),

@@ -12,12 +12,12 @@ use kgents_cli_base::exit::{Exit, Failure};
 use kgents_config::folder::POLICIES;
 use kgents_config::templates;
 
-/// How long the mesh may take to notice: its watcher needs well below a second.
+/// How long to wait for the mesh to reload its folder. It normally takes well under a second.
 pub const RELOAD_TIMEOUT_MS: u64 = 5_000;
-/// Between two looks.
+/// The delay between checks of whether the mesh has reloaded.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Where policies are written.
+/// Returns the running mesh's policy folder.
 ///
 /// # Errors
 /// When the running mesh has no folder, or no policy can be written there.
@@ -31,7 +31,7 @@ pub fn policies_of(mesh: &Mesh) -> Result<PathBuf, Failure> {
         .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh")
     })?;
     let policies = dir.join(POLICIES);
-    // Found out first, so that no agent is registered without its policy.
+    // Test writability first, so that no agent is registered without its policy.
     let probe = policies.join(format!(".write-test-{}", std::process::id()));
     if let Err(error) = templates::put(&probe, "") {
         let cause = std::error::Error::source(&error)
@@ -48,10 +48,7 @@ pub fn policies_of(mesh: &Mesh) -> Result<PathBuf, Failure> {
     Ok(policies)
 }
 
-/// Writes the policy that lets every identified principal use `agent`.
-///
-/// # Errors
-/// When the disk says no.
+/// Writes the policy that lets every authenticated principal use `agent`.
 pub fn write(policies: &Path, agent: &str) -> Result<PathBuf, Failure> {
     let (name, text) = templates::allow_policy(agent);
     let path = policies.join(name);
@@ -60,29 +57,28 @@ pub fn write(policies: &Path, agent: &str) -> Result<PathBuf, Failure> {
     Ok(path)
 }
 
-/// Waits until the mesh says that the policy of `agent` is in force; false when
-/// that has not come true in five seconds.
+/// Waits until the mesh has loaded the policy for `agent`. Returns false after five seconds.
 ///
 /// # Errors
-/// When the mesh cannot be asked.
-pub async fn is_in_force(mesh: &Mesh, agent: &str) -> Result<bool, Failure> {
-    let wanted = templates::allow_policy_id(agent);
-    let until_ms = clock::now_ms().saturating_add(RELOAD_TIMEOUT_MS);
+/// When the admin listener is unreachable.
+pub async fn is_loaded(mesh: &Mesh, agent: &str) -> Result<bool, Failure> {
+    let policy_id = templates::allow_policy_id(agent);
+    let deadline_ms = clock::now_ms().saturating_add(RELOAD_TIMEOUT_MS);
     loop {
         let page = mesh.admin("/policies").await?;
-        let known: ActivePolicies = serde_json::from_str(&page)
+        let active: ActivePolicies = serde_json::from_str(&page)
             .map_err(|error| Error::Malformed(format!("/policies: {error}")))?;
-        if known.ids.contains(&wanted) {
+        if active.ids.contains(&policy_id) {
             return Ok(true);
         }
-        if clock::now_ms() >= until_ms {
+        if clock::now_ms() >= deadline_ms {
             return Ok(false);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// What of the admin listener's `/policies` is read here.
+/// The admin listener's `/policies` response.
 #[derive(Deserialize)]
 struct ActivePolicies {
     ids: Vec<String>,

@@ -3,17 +3,17 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{Context, tasks, words};
+use super::{Context, message_text, tasks};
 use kgents_cli_args::{AskArgs, CallArgs};
 use kgents_cli_base::client::{Answer, Error, Head, Message, MessageId, Stream};
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::{Exit, Failure};
-use kgents_cli_base::output::{Said, attribution, one_line, said, shell_word};
+use kgents_cli_base::output::{Content, attribution, content_of, one_line, shell_word};
 
 /// A longer question is not repeated in a suggested command.
 const REPEATED_BYTES_MAX: usize = 200;
 
-/// An answer for a program.
+/// An answer in JSON or YAML output.
 #[derive(Serialize)]
 struct Report<'a> {
     #[serde(flatten)]
@@ -23,14 +23,14 @@ struct Report<'a> {
 
 /// Runs `kgents ask`.
 pub async fn ask(args: &AskArgs, context: &Context) -> Result<Exit, Failure> {
-    let text = words(&args.text.join(" "))?;
+    let text = message_text(&args.text.join(" "))?;
     let message = Message {
         text: &text,
         data: None,
         id: new_id(),
         stream: args.stream,
     };
-    let mesh = context.mesh()?.declaring(args.data_class.as_ref());
+    let mesh = context.mesh()?.with_data_class(args.data_class.as_ref());
     if let Some(model) = &args.model {
         return match mesh
             .send(
@@ -45,7 +45,7 @@ pub async fn ask(args: &AskArgs, context: &Context) -> Result<Exit, Failure> {
             Err(Error::Refused(refusal)) if refusal.tool.is_some() => {
                 let tool = refusal.tool.unwrap_or_default();
                 let (server, data) =
-                    super::tool_arguments::fill(&mesh, (model, &text), &tool, args.yes, context)
+                    super::tool_arguments::fill(&mesh, model, &text, &tool, args.yes, context)
                         .await?;
                 deliver(
                     mesh,
@@ -60,7 +60,7 @@ pub async fn ask(args: &AskArgs, context: &Context) -> Result<Exit, Failure> {
                 .await
             }
             answer => {
-                conclude(
+                wait_and_show(
                     answer.map_err(|error| with_candidates(error, &text))?,
                     !args.no_wait,
                     context,
@@ -74,7 +74,7 @@ pub async fn ask(args: &AskArgs, context: &Context) -> Result<Exit, Failure> {
 
 /// Runs `kgents call`.
 pub async fn call(args: &CallArgs, context: &Context) -> Result<Exit, Failure> {
-    let text = words(&args.text.join(" "))?;
+    let text = message_text(&args.text.join(" "))?;
     let data = args.json.as_deref();
     let message = Message {
         text: &text,
@@ -83,7 +83,7 @@ pub async fn call(args: &CallArgs, context: &Context) -> Result<Exit, Failure> {
         stream: args.stream,
     };
     deliver(
-        context.mesh()?.declaring(args.data_class.as_ref()),
+        context.mesh()?.with_data_class(args.data_class.as_ref()),
         Some(args.agent.get()),
         &message,
         !args.no_wait,
@@ -101,37 +101,41 @@ async fn deliver(
     mesh: kgents_cli_base::client::Mesh,
     agent: Option<&str>,
     message: &Message<'_>,
-    waits: bool,
+    should_wait: bool,
     context: &Context,
 ) -> Result<Exit, Failure> {
     let failed = |error| with_candidates(error, message.text);
     if message.stream {
         let stream = mesh.stream(agent, message).await.map_err(failed)?;
-        return show_stream(stream, waits, context).await;
+        return show_stream(stream, should_wait, context).await;
     }
-    conclude(
+    wait_and_show(
         mesh.send(agent, message).await.map_err(failed)?,
-        waits,
+        should_wait,
         context,
     )
     .await
 }
 
-async fn conclude(mut answer: Answer, waits: bool, context: &Context) -> Result<Exit, Failure> {
-    let first = said(&answer.result);
+async fn wait_and_show(
+    mut answer: Answer,
+    should_wait: bool,
+    context: &Context,
+) -> Result<Exit, Failure> {
+    let first = content_of(&answer.result);
     if let Some(id) = first
         .task
         .as_deref()
-        .filter(|_| waits && first.is_running())
+        .filter(|_| should_wait && first.is_running())
     {
-        answer.result = finished(&answer.head, id, context).await?;
+        answer.result = wait_for_task(&answer.head, id, context).await?;
     }
     show(&answer, context);
-    Ok(exit(&answer.head, &said(&answer.result)))
+    Ok(exit(&answer.head, &content_of(&answer.result)))
 }
 
-/// Waits for a task that an agent has begun.
-async fn finished(head: &Head, id: &str, context: &Context) -> Result<Value, Failure> {
+/// Waits for a running task and returns its result.
+async fn wait_for_task(head: &Head, id: &str, context: &Context) -> Result<Value, Failure> {
     let answer = tasks::wait(head.agent.as_deref(), id, context).await;
     Ok(answer
         .map_err(|failure| failure.hint(watch_hint(id)))?
@@ -145,7 +149,7 @@ fn watch_hint(id: &str) -> String {
     )
 }
 
-/// Where routing was not sure enough, lists the candidates with the command to call each.
+/// If routing confidence was too low, adds a hint with a command for each candidate agent.
 fn with_candidates(error: Error, question: &str) -> Failure {
     let nearest = match &error {
         Error::Refused(refusal) => refusal.nearest.clone(),
@@ -170,26 +174,30 @@ fn with_candidates(error: Error, question: &str) -> Failure {
     ))
 }
 
-/// Prints a whole answer.
+/// Prints a complete answer.
 pub fn show(Answer { head, result }: &Answer, context: &Context) {
-    let said = said(result);
+    let content = content_of(result);
     context.output.show(&Report { head, result }, |style| {
-        let line = attribution(head, &said, style);
-        if said.text.is_empty() {
+        let line = attribution(head, &content, style);
+        if content.text.is_empty() {
             line
         } else {
-            format!("{}\n{line}", said.text.trim_end())
+            format!("{}\n{line}", content.text.trim_end())
         }
     });
 }
 
-async fn show_stream(mut stream: Stream, waits: bool, context: &Context) -> Result<Exit, Failure> {
+async fn show_stream(
+    mut stream: Stream,
+    should_wait: bool,
+    context: &Context,
+) -> Result<Exit, Failure> {
     let head = stream.head.clone();
-    let mut printed = Printed::default();
-    let mut last = Said::default();
-    let mut print = |result: &Value, last: &mut Said| {
-        let said = said(result);
-        let piece = printed.piece(result, &said.text);
+    let mut printer = StreamPrinter::default();
+    let mut last = Content::default();
+    let mut print = |result: &Value, last: &mut Content| {
+        let content = content_of(result);
+        let piece = printer.piece(result, &content.text);
         match context.output.format {
             kgents_cli_base::output::Format::Text => context.output.write_part(&piece),
             _ => context.output.show_next(
@@ -200,10 +208,10 @@ async fn show_stream(mut stream: Stream, waits: bool, context: &Context) -> Resu
                 |_| String::new(),
             ),
         }
-        last.state = said.state.or(last.state.take());
-        last.task = said.task.or(last.task.take());
-        if !said.text.is_empty() {
-            last.text = said.text;
+        last.state = content.state.or(last.state.take());
+        last.task = content.task.or(last.task.take());
+        if !content.text.is_empty() {
+            last.text = content.text;
         }
     };
     let mut ends_in_message = false;
@@ -211,23 +219,23 @@ async fn show_stream(mut stream: Stream, waits: bool, context: &Context) -> Resu
         ends_in_message = result.get("message").is_some();
         print(&result, &mut last);
     }
-    let mut cut = None;
+    let mut unfinished = None;
     if let Some(id) = last.task.clone().filter(|_| last.is_running()) {
         if ends_in_message {
-            // Only the task's state tells whether that message was the whole answer.
+            // Only the task's state shows whether that message was the complete answer.
             let task = tasks::request("GetTask", head.agent.as_deref(), &id, context).await;
             last.state = task
                 .ok()
-                .and_then(|task| said(&task.result).state)
+                .and_then(|task| content_of(&task.result).state)
                 .or(last.state);
-            cut = last.is_running().then_some(id);
-        } else if waits {
-            print(&finished(&head, &id, context).await?, &mut last);
+            unfinished = last.is_running().then_some(id);
+        } else if should_wait {
+            print(&wait_for_task(&head, &id, context).await?, &mut last);
         }
     } else if let Some(id) = last
         .task
         .clone()
-        .filter(|_| last.text.is_empty() && last.remark().is_none())
+        .filter(|_| last.text.is_empty() && last.state_label().is_none())
     {
         // Some frameworks stream only a task's states, and keep its answer for GetTask.
         let task = tasks::request("GetTask", head.agent.as_deref(), &id, context).await;
@@ -240,25 +248,25 @@ async fn show_stream(mut stream: Stream, waits: bool, context: &Context) -> Resu
     }
     if context.output.format == kgents_cli_base::output::Format::Text {
         let line = attribution(&head, &last, &context.output.style);
-        context.output.write(&format!("{}{line}", printed.gap()));
+        context.output.write(&format!("{}{line}", printer.gap()));
     }
-    let Some(id) = cut else {
+    let Some(id) = unfinished else {
         return Ok(exit(&head, &last));
     };
     let message = "the stream ended before the task finished, so the answer may be incomplete";
     Err(Failure::new(Exit::Failed, "STREAM_CUT", message).hint(watch_hint(&id)))
 }
 
-/// What is on the terminal already, so that pieces of one artifact are joined
-/// and different ones stand on lines of their own.
+/// Tracks streamed output, so that chunks of one artifact are joined and each new artifact
+/// starts on a new line.
 #[derive(Debug, Default)]
-pub struct Printed {
+pub struct StreamPrinter {
     artifact: Option<String>,
     mid_line: bool,
 }
 
-impl Printed {
-    /// What to print for an event that says `text`.
+impl StreamPrinter {
+    /// Returns the text to print for an event whose content is `text`.
     pub fn piece(&mut self, event: &Value, text: &str) -> String {
         if text.is_empty() {
             return String::new();
@@ -278,20 +286,20 @@ impl Printed {
         format!("{gap}{text}")
     }
 
-    /// Whether the last thing printed did not end its line.
+    /// Whether the output so far ends without a newline.
     pub const fn is_mid_line(&self) -> bool {
         self.mid_line
     }
 
-    /// What ends the line that is begun, if one is.
+    /// Returns a newline if the current line is unfinished.
     pub const fn gap(&self) -> &'static str {
         if self.mid_line { "\n" } else { "" }
     }
 }
 
 /// The exit code for an answer.
-pub fn exit(head: &Head, said: &Said) -> Exit {
-    if said.is_failed() {
+pub fn exit(head: &Head, content: &Content) -> Exit {
+    if content.is_failed() {
         Exit::Failed
     } else if head.fallback {
         Exit::NobodyFound
@@ -308,9 +316,9 @@ mod tests {
     #[test]
     fn pieces_of_one_artifact_are_joined_and_others_start_a_line() {
         let artifact = |id: &str, append: bool| json!({"artifactUpdate": {"append": append, "artifact": {"artifactId": id}}});
-        let mut printed = Printed::default();
+        let mut printer = StreamPrinter::default();
         let mut text = String::new();
-        for (event, words) in [
+        for (event, message_text) in [
             (json!({"statusUpdate": {}}), "on it"),
             (artifact("a", false), "one "),
             (artifact("a", true), "two"),
@@ -319,24 +327,24 @@ mod tests {
             (artifact("b", true), "four\n"),
             (json!({"statusUpdate": {}}), "done"),
         ] {
-            text.push_str(&printed.piece(&event, words));
+            text.push_str(&printer.piece(&event, message_text));
         }
         assert_eq!(text, "on it\none two three\nfour\ndone");
-        assert_eq!(printed.gap(), "\n");
+        assert_eq!(printer.gap(), "\n");
     }
 
     #[test]
-    fn a_fallback_is_told_by_the_exit_code_and_a_failed_task_too() {
+    fn a_fallback_and_a_failed_task_set_the_exit_code() {
         let fallback = Head {
             fallback: true,
             ..Head::default()
         };
-        let failed = Said {
+        let failed = Content {
             state: Some("TASK_STATE_FAILED".into()),
-            ..Said::default()
+            ..Content::default()
         };
-        assert_eq!(exit(&Head::default(), &Said::default()), Exit::Done);
-        assert_eq!(exit(&fallback, &Said::default()), Exit::NobodyFound);
+        assert_eq!(exit(&Head::default(), &Content::default()), Exit::Done);
+        assert_eq!(exit(&fallback, &Content::default()), Exit::NobodyFound);
         assert_eq!(exit(&fallback, &failed), Exit::Failed);
     }
 }

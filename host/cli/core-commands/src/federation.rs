@@ -14,7 +14,7 @@ use kgents_cli_base::output::{Style, ago, safe, table};
 
 /// Runs `kgents federation`.
 pub async fn run(command: FederationCommand, context: &Context) -> Result<Exit, Failure> {
-    let (shown, said) = match command {
+    let (shown, message) = match command {
         FederationCommand::Status => {
             let status = status(context).await?;
             context.output.show(&status, |style| {
@@ -32,7 +32,8 @@ pub async fn run(command: FederationCommand, context: &Context) -> Result<Exit, 
             )
         }
         FederationCommand::Join { token } => {
-            let cluster: String = send(&Command::Join(super::words(&token)?), context).await?;
+            let cluster: String =
+                send(&Command::Join(super::message_text(&token)?), context).await?;
             (
                 json!({ "joined": cluster }),
                 format!("joined the federation of `{cluster}`; see: kgents federation status"),
@@ -40,15 +41,16 @@ pub async fn run(command: FederationCommand, context: &Context) -> Result<Exit, 
         }
         FederationCommand::Leave => {
             let status = status(context).await?;
-            let told: usize = send(&Command::Leave, context).await?;
-            let said = match told == 0 && status.peers.iter().any(|peer| peer.key.is_some()) {
+            let notified: usize = send(&Command::Leave, context).await?;
+            let message = match notified == 0 && status.peers.iter().any(|peer| peer.key.is_some())
+            {
                 true => format!(
-                    "left, but no member could be told; run on one: kgents federation evict {}",
+                    "left, but no member could be notified; run on a member: kgents federation evict {}",
                     status.cluster
                 ),
                 false => "left the federation".to_owned(),
             };
-            (json!({ "told": told }), said)
+            (json!({ "told": notified }), message)
         }
         FederationCommand::Evict { cluster } => {
             send::<()>(&Command::Evict(cluster.get().to_owned()), context).await?;
@@ -63,11 +65,11 @@ pub async fn run(command: FederationCommand, context: &Context) -> Result<Exit, 
             (json!({ "key": key }), format!("the new key is {key}"))
         }
     };
-    context.output.show(&shown, |_| said);
+    context.output.show(&shown, |_| message);
     Ok(Exit::Done)
 }
 
-/// Has the running mesh perform a command.
+/// Sends an operator command to the running mesh.
 pub(super) async fn send<T: DeserializeOwned>(
     command: &Command,
     context: &Context,
@@ -80,11 +82,11 @@ pub(super) async fn send<T: DeserializeOwned>(
                 FailureKind::Unreachable | FailureKind::TimedOut => Exit::Unavailable,
                 _ => Exit::Failed,
             };
-            let told = Failure::new(exit, failure.kind.code(), safe(&failure.message));
+            let converted = Failure::new(exit, failure.kind.code(), safe(&failure.message));
             failure
                 .hint
                 .into_iter()
-                .fold(told, |told, hint| told.hint(safe(&hint)))
+                .fold(converted, |converted, hint| converted.hint(safe(&hint)))
         })
 }
 

@@ -7,11 +7,12 @@ use kgents_cli_base::exit::{Exit, Failure};
 
 const OUTPUT_TOKENS_MAX: u32 = 1000;
 
-/// The model's answer to `input`, under these instructions.
+/// Sends `input` and `instructions` to the model, and returns its JSON answer.
 pub async fn json(
     mesh: &Mesh,
     model: &str,
-    (instructions, input): (&str, &str),
+    instructions: &str,
+    input: &str,
     schema: &Value,
 ) -> Result<Value, Failure> {
     let request = json!({
@@ -21,7 +22,7 @@ pub async fn json(
         "response_format": { "type": "json_schema", "json_schema": { "name": "answer", "schema": schema } },
     });
     let response: Value = mesh
-        .patient()
+        .with_long_timeout()
         .post("/v1/chat/completions", request.to_string().into())
         .await?;
     let content = response

@@ -18,4 +18,4 @@ pub mod tasks;
 mod tool_arguments;
 
 use kgents_cli_base::Context;
-use kgents_cli_base::input::words;
+use kgents_cli_base::input::message_text;

@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{Context, words};
+use super::{Context, message_text};
 use kgents_cli_args::RouteArgs;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::{Style, percent, safe};
 
-/// A routing decision. Fields that a later mesh adds are kept in `more`.
+/// A routing decision. Unknown fields from a newer mesh are kept in `extra`.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Route {
     id: String,
@@ -24,7 +24,7 @@ pub struct Route {
     encoder: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     degraded: Option<String>,
-    /// The agent that the question names and that policies keep from the caller.
+    /// The agent that the question names, if a policy denies the caller access to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     denied: Option<String>,
     #[serde(default)]
@@ -34,10 +34,10 @@ pub struct Route {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     explanation: Option<Explanation>,
     #[serde(flatten)]
-    more: serde_json::Map<String, serde_json::Value>,
+    extra: serde_json::Map<String, serde_json::Value>,
 }
 
-/// What is asked.
+/// The body of `POST /v1/route`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct RouteRequest<'a> {
@@ -48,24 +48,27 @@ struct RouteRequest<'a> {
     explain: bool,
 }
 
-/// How a decision came about, where that was asked for.
+/// The details that `--explain` requests.
 #[derive(Debug, Deserialize, Serialize)]
 struct Explanation {
     accept: f64,
-    rungs: Vec<Stage>,
+    #[serde(rename = "rungs")]
+    stages: Vec<Stage>,
     #[serde(default)]
     otherwise: Vec<String>,
     #[serde(flatten)]
-    more: serde_json::Map<String, serde_json::Value>,
+    extra: serde_json::Map<String, serde_json::Value>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
 struct Stage {
-    rung: String,
+    #[serde(rename = "rung")]
+    name: String,
     decided: bool,
-    says: String,
+    #[serde(rename = "says")]
+    summary: String,
     #[serde(flatten)]
-    more: serde_json::Map<String, serde_json::Value>,
+    extra: serde_json::Map<String, serde_json::Value>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -74,7 +77,7 @@ struct Alternative {
     cluster: String,
     confidence: f64,
     #[serde(flatten)]
-    more: serde_json::Map<String, serde_json::Value>,
+    extra: serde_json::Map<String, serde_json::Value>,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -85,20 +88,20 @@ struct Policy {
     #[serde(default)]
     policies_checked: Vec<String>,
     #[serde(flatten)]
-    more: serde_json::Map<String, serde_json::Value>,
+    extra: serde_json::Map<String, serde_json::Value>,
 }
 
 /// Runs `kgents route`.
 pub async fn run(args: &RouteArgs, context: &Context) -> Result<Exit, Failure> {
     let question = RouteRequest {
-        text: words(&args.text.join(" "))?,
+        text: message_text(&args.text.join(" "))?,
         context_id: args.context.as_deref(),
         explain: args.explain,
     };
     let question = json!(question).to_string().into_bytes();
     let route: Route = context
         .mesh()?
-        .declaring(args.data_class.as_ref())
+        .with_data_class(args.data_class.as_ref())
         .post("/v1/route", question)
         .await?;
     context.output.show(&route, |style| {
@@ -109,12 +112,12 @@ pub async fn run(args: &RouteArgs, context: &Context) -> Result<Exit, Failure> {
 }
 
 impl Route {
-    /// Who would answer.
+    /// Returns the agent that would answer.
     pub fn agent(&self) -> Option<&str> {
         self.agent.as_deref()
     }
 
-    /// Whether nobody fitted.
+    /// Whether no agent matched.
     pub const fn is_fallback(&self) -> bool {
         self.fallback
     }
@@ -130,10 +133,10 @@ fn exit(route: &Route) -> Exit {
     }
 }
 
-/// A decision for a person.
+/// Formats a decision as text.
 pub fn explanation(route: &Route, style: &Style) -> String {
     let mut lines = vec![headline(route, style)];
-    // Where nobody was found, the headline is the reason already.
+    // If no agent was found, the headline already is the reason.
     if route.agent.is_some() {
         lines.push(format!("  {}", safe(&route.reason)));
     }
@@ -160,19 +163,19 @@ pub fn explanation(route: &Route, style: &Style) -> String {
             style.yellow("keyword matching only: no embedding model (kgents model install)")
         ));
     }
-    // Nobody is considered whose probability does not come to a percent.
-    let near = |other: &&Alternative| other.confidence >= 0.01;
-    if route.alternatives.iter().any(|other| near(&other)) {
+    // Hide alternatives below 1 %.
+    let is_close = |other: &&Alternative| other.confidence >= 0.01;
+    if route.alternatives.iter().any(|other| is_close(&other)) {
         let title = if route.agent.is_some() {
             "also considered"
         } else {
             "closest matches"
         };
         lines.push(style.dim(title));
-        for other in route.alternatives.iter().filter(near) {
-            let sure = percent(other.confidence);
+        for other in route.alternatives.iter().filter(is_close) {
+            let confidence = percent(other.confidence);
             lines.push(format!(
-                "  {sure:>5}  {}",
+                "  {confidence:>5}  {}",
                 safe(&format!("{} in {}", other.agent, other.cluster))
             ));
         }
@@ -183,21 +186,24 @@ pub fn explanation(route: &Route, style: &Style) -> String {
     lines.join("\n")
 }
 
-/// What each rung said, and what would have changed the answer.
+/// Formats each stage's result, and what would have changed the decision.
 fn stage_lines(explanation: &Explanation, style: &Style) -> Vec<String> {
     let accept = percent(explanation.accept);
     let title = format!("routing stages; the first to decide wins (threshold {accept})");
     let mut lines = vec![style.dim(&title)];
-    let name = |rung: &Stage| safe(&rung.rung);
-    let widths = explanation.rungs.iter().map(|r| name(r).chars().count());
+    let name = |stage: &Stage| safe(&stage.name);
+    let widths = explanation
+        .stages
+        .iter()
+        .map(|stage| name(stage).chars().count());
     let width = widths.max().unwrap_or(0);
-    let mut is_open = true;
-    for rung in &explanation.rungs {
-        let first = rung.decided && is_open;
-        is_open &= !first;
+    let mut is_undecided = true;
+    for stage in &explanation.stages {
+        let first = stage.decided && is_undecided;
+        is_undecided &= !first;
         let mark = if first { "→" } else { " " };
-        let line = format!("{mark} {:width$}  {}", name(rung), safe(&rung.says));
-        lines.push(match (first, is_open) {
+        let line = format!("{mark} {:width$}  {}", name(stage), safe(&stage.summary));
+        lines.push(match (first, is_undecided) {
             (true, _) => style.bold(&line),
             (false, true) => line,
             (false, false) => style.dim(&line),
@@ -216,15 +222,15 @@ fn headline(route: &Route, style: &Style) -> String {
         return style.yellow(&safe(&route.reason));
     };
     let cluster = route.cluster.as_deref().unwrap_or("?");
-    let who = format!("{} in {}", style.bold(&safe(agent)), safe(cluster));
+    let agent_label = format!("{} in {}", style.bold(&safe(agent)), safe(cluster));
     if route.fallback {
         return format!(
-            "{who}, {}",
+            "{agent_label}, {}",
             style.yellow("the fallback: no other agent matched")
         );
     }
     format!(
-        "{who}, found by {}, {} confidence",
+        "{agent_label}, found by {}, {} confidence",
         safe(&route.method),
         percent(route.confidence)
     )
@@ -265,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_the_fallback_and_a_denial_end_differently() {
+    fn no_match_fallback_and_denial_have_their_own_output() {
         check(
             &route(
                 json!({"agent": null, "cluster": null, "method": "fallback", "fallback": true,
@@ -298,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_decision_had_to_do_without_is_told() {
+    fn a_degraded_decision_shows_the_cause() {
         let why = "the encoder did not answer in time";
         let degraded = json!({"alternatives": [], "encoder": null, "degraded": why});
         let text = explanation(&route(degraded), &Style::plain());
@@ -307,23 +313,23 @@ mod tests {
     }
 
     #[test]
-    fn agents_that_do_not_come_near_are_not_told() {
+    fn unlikely_alternatives_are_hidden() {
         let far = json!([{"agent": "a", "cluster": "local", "confidence": 0.009}]);
         let text = explanation(&route(json!({ "alternatives": far })), &Style::plain());
         assert!(!text.contains("considered"), "{text}");
     }
 
     #[test]
-    fn every_rung_is_told_and_the_one_that_decided_is_marked() {
+    fn every_stage_is_shown_and_the_deciding_one_is_marked() {
         let rung = |name, decided| json!({"rung": name, "decided": decided, "says": "it says", "evidence": 1});
         let explained = route(json!({ "alternatives": [], "explanation": {
             "accept": 0.8, "otherwise": ["a name"],
             "rungs": [rung("exact", false), rung("classifier", true), rung("search", true)],
         }}));
         let text = explanation(&explained, &Style::plain());
-        let ladder: Vec<&str> = text.lines().skip(3).collect();
+        let stages: Vec<&str> = text.lines().skip(3).collect();
         assert_eq!(
-            ladder,
+            stages,
             [
                 "routing stages; the first to decide wins (threshold 80 %)",
                 "  exact       it says",

@@ -9,7 +9,7 @@ use super::ask::{exit, show};
 use kgents_cli_args::{TaskArgs, TaskListArgs, TasksCommand};
 use kgents_cli_base::client::Answer;
 use kgents_cli_base::exit::{Exit, Failure};
-use kgents_cli_base::output::{Style, one_line, said, table};
+use kgents_cli_base::output::{Style, content_of, one_line, table};
 use kgents_config::values::Label;
 
 /// The first and the longest wait between two polls of a task. Each poll is an audit event.
@@ -18,19 +18,19 @@ const POLL_MAX: Duration = Duration::from_secs(3);
 
 /// Runs `kgents tasks`.
 pub async fn run(command: TasksCommand, context: &Context) -> Result<Exit, Failure> {
-    let once = async |method, args: &TaskArgs| {
+    let request_and_show = async |method, args: &TaskArgs| {
         let agent = args.agent.as_ref().map(Label::get);
         show(&request(method, agent, &args.id, context).await?, context);
         Ok(Exit::Done)
     };
     match command {
         TasksCommand::List(args) => list(&args, context).await,
-        TasksCommand::Get(args) => once("GetTask", &args).await,
-        TasksCommand::Cancel(args) => once("CancelTask", &args).await,
+        TasksCommand::Get(args) => request_and_show("GetTask", &args).await,
+        TasksCommand::Cancel(args) => request_and_show("CancelTask", &args).await,
         TasksCommand::Watch(args) => {
             let answer = wait(args.agent.as_ref().map(Label::get), &args.id, context).await?;
             show(&answer, context);
-            Ok(exit(&answer.head, &said(&answer.result)))
+            Ok(exit(&answer.head, &content_of(&answer.result)))
         }
     }
 }
@@ -42,7 +42,7 @@ pub async fn request(
     id: &str,
     context: &Context,
 ) -> Result<Answer, Failure> {
-    // Found anew each time: a wait can outlast a token.
+    // Reconnect each time, because a wait can outlast a token.
     let Answer { head, result } = context
         .mesh()?
         .rpc(agent, method, &json!({ "id": id }))
@@ -56,20 +56,20 @@ pub async fn request(
 /// Polls a task until it ends or needs input. Polling works with agents that do not stream.
 /// Changes of its state go to standard error.
 pub async fn wait(agent: Option<&str>, id: &str, context: &Context) -> Result<Answer, Failure> {
-    let (mut pause, mut told) = (POLL_FIRST, None);
+    let (mut pause, mut shown_state) = (POLL_FIRST, None);
     loop {
         let answer = request("GetTask", agent, id, context).await?;
-        let now = said(&answer.result);
-        if !now.is_running() {
+        let current = content_of(&answer.result);
+        if !current.is_running() {
             return Ok(answer);
         }
-        if pause == POLL_MAX && told != now.state {
-            let state = now.remark().unwrap_or_default();
+        if pause == POLL_MAX && shown_state != current.state {
+            let state = current.state_label().unwrap_or_default();
             context.output.note(&format!(
                 "task {} is {state}; Ctrl-C stops waiting, not the task",
                 one_line(id)
             ));
-            told = now.state;
+            shown_state = current.state;
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(POLL_MAX);
@@ -106,7 +106,7 @@ fn list_text(listing: &Value, columns: Option<usize>, style: &Style) -> String {
                     .unwrap_or_default(),
             )
         };
-        let state = said(&json!({ "task": task })).remark();
+        let state = content_of(&json!({ "task": task })).state_label();
         vec![
             text("/id"),
             one_line(state.as_deref().unwrap_or("completed")),

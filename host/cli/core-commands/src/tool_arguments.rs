@@ -9,9 +9,9 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::{Context, language_model};
 use kgents_cli_base::client::Mesh;
 use kgents_cli_base::exit::{Exit, Failure};
-use kgents_cli_base::output::{one_line, tell};
+use kgents_cli_base::output::{one_line, print_stderr};
 
-/// The tool that the mesh chose, and did not run.
+/// The tool that the mesh selected but did not run, because it needs arguments.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Tool {
@@ -21,10 +21,12 @@ struct Tool {
     schema: String,
 }
 
-/// The server, and the data part that calls the tool. A tool that may write needs confirmation.
+/// Returns the server's name and the data part that calls the tool. A tool that may write needs
+/// confirmation.
 pub async fn fill(
     mesh: &Mesh,
-    (model, question): (&str, &str),
+    model: &str,
+    question: &str,
     tool: &serde_json::Value,
     is_confirmed: bool,
     context: &Context,
@@ -40,7 +42,8 @@ pub async fn fill(
     let arguments = language_model::json(
         mesh,
         model,
-        (&instructions, question),
+        &instructions,
+        question,
         &serde_json::from_str(&tool.schema).map_err(malformed)?,
     )
     .await?;
@@ -67,7 +70,7 @@ pub async fn fill(
 fn confirms(call: &str) -> bool {
     let mut answer = String::new();
     std::io::stdin().is_terminal() && {
-        tell(&format!("run {call}? It may write. [y/N]"));
+        print_stderr(&format!("run {call}? It may write. [y/N]"));
         std::io::stdin().read_line(&mut answer).is_ok()
             && matches!(answer.trim(), "y" | "Y" | "yes")
     }

@@ -1,15 +1,18 @@
 //! Steps that show refusals: by policy, without a token, and for a stopped agent.
 
 use super::reporter::Reporter;
-use super::requests::{self, DirectCall, RoutedRequest, refused};
+use super::requests::{self, Caller, DirectCall, ExpectedRefusal, RoutedRequest, refused};
 use super::scenario::Callers;
 
-/// How a line begins that somebody types who has no rights of their own.
+/// The shell prompt of the visitor, a user without any extra permissions.
 const VISITOR: &str = "visitor>";
 
-/// Shows what somebody else may and may not.
+/// Shows what the visitor may and may not do.
 pub async fn show(reporter: &mut Reporter, callers: &Callers, has_model: bool) {
-    let visitor = (VISITOR, &callers.visitor);
+    let visitor = Caller {
+        prompt: VISITOR,
+        mesh: &callers.visitor,
+    };
     let balance = DirectCall {
         title: "A visitor may read a balance, as policies/visitors.cedar permits",
         caller: visitor,
@@ -24,20 +27,42 @@ pub async fn show(reporter: &mut Reporter, callers: &Callers, has_model: bool) {
     );
     let text = "allocate 500 tokens to visitor";
     reporter.command(&mut step, format!("{VISITOR} call b-gent \"{text}\""));
-    let to = (&callers.visitor, Some("b-gent"));
-    let outcome = refused(reporter, &mut step, to, text, (403, "DENIED")).await;
+    let expected = ExpectedRefusal {
+        status: 403,
+        reason: "DENIED",
+    };
+    let outcome = refused(
+        reporter,
+        &mut step,
+        &callers.visitor,
+        Some("b-gent"),
+        text,
+        expected,
+    )
+    .await;
     reporter.end(step, outcome);
 
     let mut step = reporter.begin("An agent that the visitor may not call is reported as unknown");
     let text = "which agents are there?";
     reporter.command(&mut step, format!("{VISITOR} call l-gent \"{text}\""));
-    let to = (&callers.visitor, Some("l-gent"));
-    let outcome = refused(reporter, &mut step, to, text, (404, "UNKNOWN_AGENT")).await;
+    let expected = ExpectedRefusal {
+        status: 404,
+        reason: "UNKNOWN_AGENT",
+    };
+    let outcome = refused(
+        reporter,
+        &mut step,
+        &callers.visitor,
+        Some("l-gent"),
+        text,
+        expected,
+    )
+    .await;
     reporter.end(step, outcome);
 
     let sum = RoutedRequest {
         title: "The visitor's requests are routed only to permitted agents",
-        // One of the card's examples, so it is found at every stage of the classifier's training.
+        // One of the card's examples, so it matches even before the classifier is trained.
         text: "add up the numbers 12, 30 and 38",
         agent: "calc",
         expected: "80",
@@ -51,17 +76,39 @@ pub async fn show(reporter: &mut Reporter, callers: &Callers, has_model: bool) {
         &mut step,
         format!("$ curl {} …  (no token)", callers.anonymous.run().listen),
     );
-    let to = (&callers.anonymous, None);
-    let outcome = refused(reporter, &mut step, to, text, (401, "UNAUTHENTICATED")).await;
+    let expected = ExpectedRefusal {
+        status: 401,
+        reason: "UNAUTHENTICATED",
+    };
+    let outcome = refused(
+        reporter,
+        &mut step,
+        &callers.anonymous,
+        None,
+        text,
+        expected,
+    )
+    .await;
     reporter.end(step, outcome);
 }
 
-/// Calls an agent that has gone away.
+/// Calls an agent that has stopped.
 pub async fn unreachable(reporter: &mut Reporter, callers: &Callers) {
     let mut step = reporter.begin("A call to a stopped agent fails as unreachable");
     let text = "how many words are in \"nobody is listening\"?";
     reporter.command(&mut step, format!("$ kgents call text-stats '{text}'"));
-    let to = (&callers.operator, Some("text-stats"));
-    let outcome = refused(reporter, &mut step, to, text, (200, "UNREACHABLE")).await;
+    let expected = ExpectedRefusal {
+        status: 200,
+        reason: "UNREACHABLE",
+    };
+    let outcome = refused(
+        reporter,
+        &mut step,
+        &callers.operator,
+        Some("text-stats"),
+        text,
+        expected,
+    )
+    .await;
     reporter.end(step, outcome);
 }

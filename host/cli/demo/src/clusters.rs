@@ -1,5 +1,5 @@
-//! `kgents demo --clusters N`: clusters join, find and call each other's agents, and are cut
-//! apart. Each is reached through a TCP relay, which the demo stops for the partition.
+//! `kgents demo --clusters N`: clusters join, find and call each other's agents, and survive a
+//! network partition. Each cluster sits behind a TCP relay, which the demo stops to partition it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) struct Cluster {
 /// Runs the demo.
 ///
 /// # Errors
-/// When a process does not start. Everything else is in the steps.
+/// When a process does not start. Other failures are recorded in the steps.
 pub async fn run(
     reporter: &mut Reporter,
     count: usize,
@@ -70,22 +70,21 @@ pub async fn run(
         );
         reporter.print(&kgents(&cluster.folder, &["federation", "join", &token]).await?);
     }
-    let outcome = us
-        .show_peers((reporter, &mut step), count - 1, "live")
-        .await;
+    let outcome = us.show_peers(reporter, &mut step, count - 1, "live").await;
     reporter.end(step, outcome);
 
     let mut step = reporter.begin("A question finds an agent in another cluster");
     let outcome = us
-        .show((reporter, &mut step), &["route", QUESTION], "federated")
+        .show(reporter, &mut step, &["route", QUESTION], "federated")
         .await;
     let outcome = outcome.and(
-        us.show((reporter, &mut step), &["ask", REQUEST], "article 7")
+        us.show(reporter, &mut step, &["ask", REQUEST], "article 7")
             .await,
     );
     let outcome = outcome.and(
         eu.show(
-            (reporter, &mut step),
+            reporter,
+            &mut step,
             &["audit", "tail", "-n", "1"],
             "compliance-gent",
         )
@@ -93,15 +92,16 @@ pub async fn run(
     );
     reporter.end(step, outcome);
 
-    let mut step =
-        reporter.begin("Cut the network; remote agents become unavailable, local ones go on");
+    let mut step = reporter
+        .begin("Partition the network: remote agents become unavailable, local ones still work");
     is_connected.send_replace(false);
     let outcome = us
-        .show_peers((reporter, &mut step), count - 1, "unavailable")
+        .show_peers(reporter, &mut step, count - 1, "unavailable")
         .await;
     let outcome = outcome.and(
         us.show(
-            (reporter, &mut step),
+            reporter,
+            &mut step,
             &["ask", "What is the sum of 12 and 30?"],
             "42",
         )
@@ -110,7 +110,8 @@ pub async fn run(
     let twin = open(Arc::new(Calc)).await.map_err(failed)?;
     let outcome = outcome.and(
         eu.show(
-            (reporter, &mut step),
+            reporter,
+            &mut step,
             &["agents", "add", &twin.card_url()],
             "calc",
         )
@@ -118,13 +119,11 @@ pub async fn run(
     );
     reporter.end(step, outcome);
 
-    let mut step = reporter.begin("Heal it; the agent that was added meanwhile arrives");
+    let mut step = reporter.begin("Heal the partition: the agent that was added meanwhile appears");
     is_connected.send_replace(true);
-    let outcome = us
-        .show_peers((reporter, &mut step), count - 1, "live")
-        .await;
+    let outcome = us.show_peers(reporter, &mut step, count - 1, "live").await;
     let outcome = outcome.and(
-        us.show((reporter, &mut step), &["agents", "list"], "calc--eu")
+        us.show(reporter, &mut step, &["agents", "list"], "calc--eu")
             .await,
     );
     reporter.end(step, outcome);
@@ -132,7 +131,8 @@ pub async fn run(
     let mut step = reporter.begin("The other clusters witness the audit trail");
     let outcome = us
         .show(
-            (reporter, &mut step),
+            reporter,
+            &mut step,
             &["audit", "verify", "--witnesses"],
             "confirmed by",
         )
@@ -174,8 +174,14 @@ impl Cluster {
             .map_err(|error| error.to_string())
     }
 
-    /// Shows the status once so many peers have this state, and their agents are imported.
-    async fn show_peers(&self, to: (&Reporter, &mut Step), count: usize, state: &str) -> Outcome {
+    /// Waits until `count` peers are in `state` with their agents imported, then shows the status.
+    async fn show_peers(
+        &self,
+        reporter: &Reporter,
+        step: &mut Step,
+        count: usize,
+        state: &str,
+    ) -> Outcome {
         eventually(async || {
             let peers = self.status().await?.peers;
             let ready = peers
@@ -187,13 +193,15 @@ impl Cluster {
             })
         })
         .await?;
-        self.show(to, &["federation", "status"], state).await
+        self.show(reporter, step, &["federation", "status"], state)
+            .await
     }
 
     /// Shows a command's output once it contains `expected`.
     async fn show(
         &self,
-        (reporter, step): (&Reporter, &mut Step),
+        reporter: &Reporter,
+        step: &mut Step,
         arguments: &[&str],
         expected: &str,
     ) -> Outcome {
@@ -226,20 +234,20 @@ impl Cluster {
     }
 }
 
-/// Passes connections on to `to`, and closes them while the network is cut.
+/// Relays connections to `to`, and closes them during the partition.
 async fn forward(relay: TcpListener, to: SocketAddr, is_connected: watch::Receiver<bool>) {
-    while let Ok((mut near, _)) = relay.accept().await {
+    while let Ok((mut inbound, _)) = relay.accept().await {
         let mut is_connected = is_connected.clone();
         tokio::spawn(async move {
-            let passing = async {
-                let mut far = TcpStream::connect(to).await?;
-                near.set_nodelay(true).and(far.set_nodelay(true))?;
-                tokio::io::copy_bidirectional(&mut near, &mut far).await
+            let relaying = async {
+                let mut outbound = TcpStream::connect(to).await?;
+                inbound.set_nodelay(true).and(outbound.set_nodelay(true))?;
+                tokio::io::copy_bidirectional(&mut inbound, &mut outbound).await
             };
             tokio::select! {
                 biased;
                 _ = is_connected.wait_for(|is_connected| !is_connected) => {}
-                _ = passing => {}
+                _ = relaying => {}
             }
         });
     }

@@ -8,14 +8,14 @@ use super::folder::Folder;
 use super::reporter::Outcome;
 use kgents_cli_base::exit::{Exit, Failure};
 
-/// For another process to learn of a change.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+/// How long to wait for another process to observe a change.
+pub const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub async fn eventually(attempt: impl AsyncFn() -> Outcome) -> Outcome {
     let began = Instant::now();
     loop {
         match attempt().await {
-            Err(_) if began.elapsed() < PATIENCE => {
+            Err(_) if began.elapsed() < CONVERGE_TIMEOUT => {
                 tokio::time::sleep(Duration::from_millis(100)).await
             }
             outcome => return outcome,
@@ -23,7 +23,7 @@ pub async fn eventually(attempt: impl AsyncFn() -> Outcome) -> Outcome {
     }
 }
 
-/// What a command prints about the demo's mesh.
+/// Runs a `kgents` command against the demo's mesh and returns its stdout.
 pub async fn kgents(folder: &Folder, arguments: &[&str]) -> Result<String, Failure> {
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     command

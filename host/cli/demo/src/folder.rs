@@ -4,18 +4,14 @@ use std::path::{Path, PathBuf};
 
 use kgents_cli_base::clock;
 
-/// A new folder below the system's folder for temporary files; removed when
-/// dropped, unless it is kept.
+/// A new temporary folder. It is removed on drop, unless `keep` is set.
 pub struct Folder {
     path: PathBuf,
     keep: bool,
 }
 
 impl Folder {
-    /// Makes one.
-    ///
-    /// # Errors
-    /// What the operating system says.
+    /// Creates the folder, accessible only to its owner.
     pub fn make(keep: bool) -> std::io::Result<Self> {
         let name = format!("kgents-demo-{:x}-{:x}", std::process::id(), clock::now_ms());
         let path = std::env::temp_dir().join(name);
@@ -26,7 +22,7 @@ impl Folder {
         Ok(Self { path, keep })
     }
 
-    /// A folder in it, for one of several meshes. It goes with this one.
+    /// Returns a subfolder for one of several meshes. It is removed with its parent.
     pub fn inner(&self, name: &str) -> Self {
         Self {
             path: self.path.join(name),
@@ -34,27 +30,27 @@ impl Folder {
         }
     }
 
-    /// The folder itself.
+    /// Returns the folder's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Whether it stays.
+    /// Whether the folder survives the demo.
     pub const fn is_kept(&self) -> bool {
         self.keep
     }
 
-    /// The mesh folder in it.
+    /// Returns the path of the mesh folder.
     pub fn mesh(&self) -> PathBuf {
         self.path.join("mesh")
     }
 
-    /// The mesh's data folder in it.
+    /// Returns the path of the mesh's data folder.
     pub fn data(&self) -> PathBuf {
         self.path.join("data")
     }
 
-    /// What the mesh logs.
+    /// Returns the path of the mesh's log file.
     pub fn log(&self) -> PathBuf {
         self.path.join("mesh.log")
     }
@@ -73,18 +69,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_goes_with_its_owner_unless_it_is_kept() {
+    fn a_folder_is_removed_on_drop_unless_it_is_kept() {
         let folder = Folder::make(false).unwrap();
         let path = folder.path().to_owned();
         assert!(path.is_dir());
         drop(folder);
         assert!(!path.exists());
-        let outcome = Folder {
+        let kept = Folder {
             path: tempfile::tempdir().unwrap().keep(),
             keep: true,
         };
-        let path = outcome.path().to_owned();
-        drop(outcome);
+        let path = kept.path().to_owned();
+        drop(kept);
         assert!(path.is_dir());
         std::fs::remove_dir(path).unwrap();
     }

@@ -36,12 +36,12 @@ use process::MeshProcess;
 use reporter::{Reporter, Step, milliseconds};
 use scenario::RunInfo;
 
-/// Where the demo's mesh listens unless it is told: any free port of loopback.
+/// The default listen address of the demo's mesh: any free loopback port.
 const LISTEN: &str = "127.0.0.1:0";
-/// What everyone may do in the demo's mesh besides what `agents add` permits.
+/// The policy for all callers, in addition to those that `agents add` writes.
 const VISITORS: (&str, &str) = ("visitors.cedar", include_str!("visitors.cedar"));
 
-/// The whole demo for a program.
+/// The demo's result in JSON or YAML output.
 #[derive(Serialize)]
 struct Report<'a> {
     ok: bool,
@@ -74,8 +74,8 @@ async fn serve_agent(listen: Address, context: &Context) -> Result<Exit, Failure
 /// Runs the demo.
 ///
 /// # Errors
-/// When no mesh comes up, or it was interrupted; a failed step is not an
-/// error but exit code 1.
+/// When the mesh does not start, or the demo is interrupted. A failed step instead returns exit
+/// code 1.
 pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
     if let Some(listen) = args.listen.filter(|_| args.agent) {
         return serve_agent(listen, context).await;
@@ -96,7 +96,7 @@ pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
         return result;
     }
     let result = match args.clusters {
-        None => one_mesh(args, context, &folder, (&mut reporter, &mut facts)).await,
+        None => one_mesh(args, context, &folder, &mut reporter, &mut facts).await,
         Some(count) => tokio::select! {
             biased;
             () = shutdown_signal() => Err(interrupted()),
@@ -124,7 +124,8 @@ async fn one_mesh(
     args: &DemoArgs,
     context: &Context,
     folder: &Folder,
-    (reporter, facts): (&mut Reporter, &mut RunInfo),
+    reporter: &mut Reporter,
+    facts: &mut RunInfo,
 ) -> Result<(), Failure> {
     write_mesh(folder, &context.environment.operator())?;
     let listen = match args.listen {
@@ -133,21 +134,21 @@ async fn one_mesh(
             .parse::<Address>()
             .map_err(|error| Failure::new(Exit::Failed, "DEMO_START", error))?,
     };
-    let own = Context {
+    let demo_context = Context {
         output: context.output,
         data_dir: folder.data(),
         remote: None,
         environment: context.environment.clone(),
     };
-    // Dropping it kills the mesh, so it outlives the scenario, however that ends.
+    // Dropping `mesh` kills the process, so it is owned outside the cancellable scenario.
     let mut mesh = MeshProcess::start(folder, &listen)?;
     let result = tokio::select! {
         biased;
         () = shutdown_signal() => Err(interrupted()),
         result = async {
             match args.sidecars {
-                true => sidecars::run(reporter, facts, &mut mesh, &own, folder).await,
-                false => scenario::run(reporter, facts, &mut mesh, &own, folder).await,
+                true => sidecars::run(reporter, facts, &mut mesh, &demo_context, folder).await,
+                false => scenario::run(reporter, facts, &mut mesh, &demo_context, folder).await,
             }
         } => result,
     };
@@ -157,7 +158,7 @@ async fn one_mesh(
     result
 }
 
-/// What `init` writes, and what visitors may.
+/// Writes the default mesh folder and the visitors' policy.
 fn write_mesh(folder: &Folder, operator: &str) -> Result<(), Failure> {
     let (name, text) = VISITORS;
     templates::write(&folder.mesh(), operator, false)

@@ -34,7 +34,7 @@ const QUESTIONS: [&str; 7] = [
 ];
 const PHEROMONES: [&str; 4] = ["OPPORTUNITY", "SCARCITY", "INTENT", "STATE"];
 const TICK: Duration = Duration::from_millis(250);
-/// The spare agent is down for half of so many ticks.
+/// The length of the outage cycle. The spare agent is down for the first half.
 const OUTAGE_TICKS: u32 = 240;
 
 /// Runs until it is dropped.
@@ -103,7 +103,7 @@ pub async fn run(home: &Folder, operator: &str, context: &Context) -> Result<Exi
             .zip(&clusters)
             .filter(|(number, _)| tick % (number * (1 + tick / 80 % 2)) == 0)
         {
-            // Refusals are part of the show.
+            // The demo includes refused requests on purpose.
             let _ = send(&cluster.folder, tick / number + number).await;
         }
         tokio::time::sleep(TICK).await;
@@ -145,11 +145,11 @@ async fn send(folder: &Folder, turn: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One proposal that merges by itself, and one that waits for the operator.
+/// Creates one proposal that merges automatically, and one that needs approval.
 async fn propose(folder: &Folder) -> Result<(), Failure> {
     let examples = "apiVersion: routing.kgents.io/v1\nkind: RoutingExamples\nmetadata:\n  name: calc\nspec:\n  agent: calc\n  examples:\n    - add up these numbers\n";
     let budget = "apiVersion: policy.kgents.io/v1\nkind: Budget\nmetadata:\n  name: planner\nspec:\n  account: planner\n  parent: mesh\n  tokens: 500000\n";
-    // The demo's policy is in force once the mesh has reloaded its folder.
+    // Retry until the mesh has reloaded its folder and the demo's policy is active.
     super::commands::eventually(async || {
         let mesh = Mesh::find(&folder.data(), "/agents/planner", clock::now_ms())
             .map_err(|error| error.to_string())?;

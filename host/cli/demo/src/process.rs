@@ -13,14 +13,14 @@ use kgents_config::values::Address;
 
 /// How long a mesh may take to start: a second or two, more on a busy machine.
 const START_MAX: Duration = Duration::from_secs(60);
-/// How long it may take to stop: its own grace for calls under way, and a bit.
+/// How long a mesh may take to stop: its shutdown grace period plus a margin.
 const STOP_MAX: Duration = Duration::from_secs(15);
-/// Between two looks; a person does not notice less.
+/// The delay between checks of the process's state.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Lines of the log that are shown when it does not start.
+/// How many log lines to show when the mesh does not start.
 const LOG_LINES: usize = 8;
 
-/// A mesh that was started, and is killed at the latest when this is dropped.
+/// A running mesh process, which is killed on drop.
 pub struct MeshProcess {
     child: Child,
     data: PathBuf,
@@ -29,7 +29,7 @@ pub struct MeshProcess {
 }
 
 impl MeshProcess {
-    /// Starts one on what `folder` holds.
+    /// Starts a mesh on `folder`.
     ///
     /// # Errors
     /// When the binary cannot be run.
@@ -40,7 +40,7 @@ impl MeshProcess {
         let binary = std::env::current_exe()
             .map_err(|error| failed("cannot find the kgents binary", error))?;
         let log = folder.log();
-        let logged =
+        let log_file =
             File::create(&log).map_err(|error| failed("cannot create the log file", error))?;
         let started = Instant::now();
         let child = Command::new(binary)
@@ -52,7 +52,7 @@ impl MeshProcess {
             .args(["--log", "text", "--color", "never"])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(logged)
+            .stderr(log_file)
             .spawn()
             .map_err(|error| failed("cannot start the mesh", error))?;
         Ok(Self {
@@ -63,7 +63,7 @@ impl MeshProcess {
         })
     }
 
-    /// Since when it runs.
+    /// Returns the time when the process was started.
     pub const fn started(&self) -> Instant {
         self.started
     }
@@ -73,10 +73,10 @@ impl MeshProcess {
         self.child.id()
     }
 
-    /// Waits until it listens.
+    /// Waits until the mesh is listening.
     ///
     /// # Errors
-    /// When it ends before, or takes longer than a minute; with the end of its log.
+    /// When the mesh exits first, or takes over a minute. The error includes the end of its log.
     pub async fn listening(&mut self) -> Result<Run, Failure> {
         loop {
             if let Found::Running(run) = run::find(&self.data)
@@ -97,20 +97,20 @@ impl MeshProcess {
         }
     }
 
-    /// Tells it to stop, as Ctrl-C would, and waits until it has.
+    /// Sends SIGTERM and waits for the mesh to exit.
     ///
     /// # Errors
-    /// When it does not end in time, or not well.
+    /// When it does not exit in time, or exits with an error.
     pub async fn stop(&mut self) -> Result<(), Failure> {
         let failed = |message: String| Failure::new(Exit::Failed, "DEMO_STOP", message);
         if !terminate::process(self.child.id()) {
             return Err(failed("cannot send the stop signal to the mesh".to_owned()));
         }
-        let asked = Instant::now();
+        let signalled_at = Instant::now();
         loop {
             match self.child.try_wait() {
-                Ok(Some(status)) => return ended(status).map_err(failed),
-                Ok(None) if asked.elapsed() < STOP_MAX => {}
+                Ok(Some(status)) => return check_exit(status).map_err(failed),
+                Ok(None) if signalled_at.elapsed() < STOP_MAX => {}
                 Ok(None) => {
                     let seconds = STOP_MAX.as_secs();
                     return Err(failed(format!(
@@ -148,7 +148,7 @@ impl Drop for MeshProcess {
     }
 }
 
-fn ended(status: ExitStatus) -> Result<(), String> {
+fn check_exit(status: ExitStatus) -> Result<(), String> {
     if status.success() {
         Ok(())
     } else {

@@ -11,38 +11,39 @@ use kgents_cli_base::output::{Format, Output, Style, safe};
 use kgents_core_commands::audit::{Entry, Latest};
 use kgents_core_commands::route::Route;
 
-/// How far what belongs to a step stands from the edge.
+/// The indentation of a step's output.
 const INDENT: &str = "    ";
 
-/// One thing that was shown, and whether it passed.
+/// One demo step and its result.
 #[derive(Debug, Default, Serialize)]
 pub struct Step {
-    /// What it shows.
+    /// The step's title.
     title: &'static str,
-    /// What was asked and by whom, as one would type it.
-    asked: Vec<String>,
-    /// Where the question goes and why, if one was decided.
+    /// The commands, as a user would type them.
+    #[serde(rename = "asked")]
+    commands: Vec<String>,
+    /// The routing decision, if the step made one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decision: Option<Route>,
-    /// What the answer's headers told.
+    /// The response's `kgents-*` headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub head: Option<Head>,
-    /// The answer in words.
+    /// The response's text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answer: Option<String>,
-    /// What was refused, if that was expected.
+    /// The refusal, if the step expected one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<Failure>,
-    /// Anything else that was found out.
+    /// Any other result of the step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub found: Option<serde_json::Value>,
-    /// What the audit trail recorded meanwhile.
+    /// The audit events recorded during the step.
     events: Vec<Entry>,
-    /// Milliseconds from its beginning to its end.
+    /// The step's duration.
     took_ms: f64,
     /// Whether it passed.
     pub ok: bool,
-    /// Why not.
+    /// Why the step failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     #[serde(skip)]
@@ -59,16 +60,13 @@ pub struct Reporter {
 /// The result of a step; the error says why it failed.
 pub type Outcome = Result<(), String>;
 
-/// Fails with the message of `otherwise` unless `holds`.
-///
-/// # Errors
-/// What came instead.
-pub fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Outcome {
-    if holds { Ok(()) } else { Err(otherwise()) }
+/// Fails with the message from `otherwise` unless `condition` is true.
+pub fn ensure(condition: bool, otherwise: impl FnOnce() -> String) -> Outcome {
+    if condition { Ok(()) } else { Err(otherwise()) }
 }
 
 impl Reporter {
-    /// An empty one.
+    /// Creates a reporter without steps.
     pub fn new(output: Output) -> Self {
         Self {
             output,
@@ -77,7 +75,7 @@ impl Reporter {
         }
     }
 
-    /// From now on each step gets what the trail in `dir` records meanwhile.
+    /// Attaches to each later step the events that the trail in `dir` records during it.
     pub fn watch_trail(&mut self, dir: PathBuf) {
         let mut latest = Latest::new(0);
         latest.follow();
@@ -95,7 +93,7 @@ impl Reporter {
         entries.map(Entry::event).collect()
     }
 
-    /// Colours of what is shown.
+    /// Returns the output's style.
     pub const fn style(&self) -> &Style {
         &self.output.style
     }
@@ -121,10 +119,10 @@ impl Reporter {
         }
     }
 
-    /// Tells what is asked, as one would type it.
-    pub fn command(&self, step: &mut Step, asked: String) {
-        self.print(&self.style().cyan(&safe(&asked)));
-        step.asked.push(asked);
+    /// Prints a command as a user would type it, and records it in the step.
+    pub fn command(&self, step: &mut Step, command: String) {
+        self.print(&self.style().cyan(&safe(&command)));
+        step.commands.push(command);
     }
 
     /// Shows lines that belong to the step.
@@ -136,8 +134,7 @@ impl Reporter {
         self.show(&lines.concat());
     }
 
-    /// Shows a piece of a line as it comes; the first of a line stands where a
-    /// line of [`Self::print`] would.
+    /// Prints part of a line. The start of each line is indented as in [`Self::print`].
     pub fn print_part(&self, piece: &str, begins_line: bool) {
         let indent = if begins_line { INDENT } else { "" };
         let piece = match piece.strip_suffix('\n') {
@@ -147,7 +144,7 @@ impl Reporter {
         self.show(&format!("{indent}{piece}"));
     }
 
-    /// Ends a step: tells the last thing that was recorded, and whether it passed.
+    /// Ends a step: prints its last audit event and whether it passed.
     pub fn end(&mut self, mut step: Step, mut outcome: Outcome) {
         if let Some((dir, latest)) = &mut self.trail {
             match latest.read(dir) {
@@ -177,7 +174,7 @@ impl Reporter {
         self.steps.push(step);
     }
 
-    /// Shows text to a person; a program gets everything at the end.
+    /// Prints text, unless the format is JSON or YAML, which is printed once at the end.
     pub fn show(&self, text: &str) {
         if self.output.format == Format::Text {
             self.output.write_part(text);
@@ -220,8 +217,8 @@ mod tests {
     }
 
     #[test]
-    fn milliseconds_are_told_to_a_tenth() {
-        let told = milliseconds(std::time::Duration::from_micros(1_249));
-        assert!((told - 1.2).abs() < 1e-9);
+    fn milliseconds_are_rounded_to_a_tenth() {
+        let rounded = milliseconds(std::time::Duration::from_micros(1_249));
+        assert!((rounded - 1.2).abs() < 1e-9);
     }
 }

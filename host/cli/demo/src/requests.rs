@@ -8,70 +8,88 @@ use super::reporter::{Outcome, Reporter, Step, ensure, milliseconds};
 use kgents_cli_base::client::{Answer, Error, Head, Mesh, Message, MessageId, exit_of};
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::Failure;
-use kgents_cli_base::output::{Said, attribution, said};
-use kgents_core_commands::ask::Printed;
+use kgents_cli_base::output::{Content, attribution, content_of};
+use kgents_core_commands::ask::StreamPrinter;
 use kgents_core_commands::route::{Route, explanation};
 
-/// How often a question that was decided is asked, until it comes from the cache. The mesh is
-/// still learning the new cards, and each model that comes into force forgets what was decided.
+/// How often a routed question is sent before it must hit the route cache. The mesh is still
+/// training on the new cards, and each new model clears the cache.
 const ATTEMPTS_MAX: usize = 3;
 
-/// Who calls: how a line that they type begins, and the mesh as they see it.
-pub type Caller<'a> = (&'a str, &'a Mesh);
+/// A user of the demo's mesh.
+#[derive(Clone, Copy)]
+pub struct Caller<'a> {
+    /// The text before each of the user's commands.
+    pub prompt: &'a str,
+    /// A client with the user's identity.
+    pub mesh: &'a Mesh,
+}
+
+/// The refusal that a step expects. JSON-RPC uses status 200 for errors about the request
+/// itself, as opposed to authentication or authorization.
+pub struct ExpectedRefusal {
+    /// The HTTP status.
+    pub status: u16,
+    /// The error code.
+    pub reason: &'static str,
+}
 
 /// A message to an agent by its name.
 pub struct DirectCall<'a> {
     /// The step's title.
     pub title: &'static str,
-    /// Who calls.
+    /// The user who sends the message.
     pub caller: Caller<'a>,
     /// The agent.
     pub agent: &'a str,
     /// The message.
     pub text: &'a str,
-    /// Whether the answer is taken event by event.
+    /// Whether to stream the response.
     pub stream: bool,
 }
 
-/// A question to whoever fits.
+/// A question that the mesh routes to an agent.
 pub struct RoutedRequest {
     /// The step's title.
     pub title: &'static str,
     /// The question.
     pub text: &'static str,
-    /// Who shall answer it.
+    /// The agent that must answer.
     pub agent: &'static str,
-    /// What the answer shall hold.
+    /// Text that the answer must contain.
     pub expected: &'static str,
-    /// Whether words alone may not find the agent.
+    /// Whether keyword search alone may miss the agent.
     pub needs_model: bool,
 }
 
-/// Calls an agent; what it says shall hold all of `expected`.
-pub async fn call(reporter: &mut Reporter, plain: &DirectCall<'_>, expected: &[&str]) {
-    let mut step = reporter.begin(plain.title);
-    let stream = if plain.stream { "--stream " } else { "" };
-    let (prompt, mesh) = plain.caller;
+/// Calls an agent, and checks that its answer contains all of `expected`.
+pub async fn call(reporter: &mut Reporter, request: &DirectCall<'_>, expected: &[&str]) {
+    let mut step = reporter.begin(request.title);
+    let stream = if request.stream { "--stream " } else { "" };
+    let Caller { prompt, mesh } = request.caller;
     reporter.command(
         &mut step,
-        format!("{prompt} call {stream}{} \"{}\"", plain.agent, plain.text),
+        format!(
+            "{prompt} call {stream}{} \"{}\"",
+            request.agent, request.text
+        ),
     );
-    let heard = if plain.stream {
-        listen(reporter, &mut step, plain).await
+    let response = if request.stream {
+        send_streaming(reporter, &mut step, request).await
     } else {
-        send(reporter, &mut step, mesh, Some(plain.agent), plain.text).await
+        send(reporter, &mut step, mesh, Some(request.agent), request.text).await
     };
-    let outcome = heard.map_err(message).and_then(|(head, said)| {
-        expect_agent(&head, plain.agent)?;
-        ensure(!said.is_failed(), || {
-            format!("the agent failed: `{}`", said.text)
+    let outcome = response.map_err(message).and_then(|(head, content)| {
+        expect_agent(&head, request.agent)?;
+        ensure(!content.is_failed(), || {
+            format!("the agent failed: `{}`", content.text)
         })?;
-        expect_text(&said.text, expected)
+        expect_text(&content.text, expected)
     });
     reporter.end(step, outcome);
 }
 
-/// Decides a question, then asks it: the decision is the same, and remembered.
+/// Routes a question, then sends it, and checks that the cached decision is reused.
 pub async fn ask(
     reporter: &mut Reporter,
     caller: Caller<'_>,
@@ -86,7 +104,7 @@ pub async fn ask(
 async fn route_and_send(
     reporter: &Reporter,
     step: &mut Step,
-    (prompt, mesh): Caller<'_>,
+    Caller { prompt, mesh }: Caller<'_>,
     request: &RoutedRequest,
     has_model: bool,
 ) -> Outcome {
@@ -109,22 +127,22 @@ async fn route_and_send(
     })?;
     for _ in 0..ATTEMPTS_MAX {
         reporter.command(step, format!("{prompt} ask \"{}\"", request.text));
-        let (head, said) = send(reporter, step, mesh, None, request.text)
+        let (head, content) = send(reporter, step, mesh, None, request.text)
             .await
             .map_err(message)?;
         expect_agent(&head, request.agent)?;
-        expect_text(&said.text, &[request.expected])?;
+        expect_text(&content.text, &[request.expected])?;
         if head.method.as_deref() == Some("cache") {
             return Ok(());
         }
-        let anew = "not from the cache, which is cleared when the mesh finishes training";
-        reporter.print(&reporter.style().dim(anew));
+        let note = "not from the cache, which is cleared when the mesh finishes training";
+        reporter.print(&reporter.style().dim(note));
     }
     Err(format!("no cache hit in {ATTEMPTS_MAX} attempts"))
 }
 
-/// A question that nobody here answers is told as that, and nobody is called.
-pub async fn unroutable(reporter: &mut Reporter, (prompt, mesh): Caller<'_>, text: &str) {
+/// Checks that a question with no matching agent is refused.
+pub async fn unroutable(reporter: &mut Reporter, Caller { prompt, mesh }: Caller<'_>, text: &str) {
     let mut step = reporter.begin("A request that matches no agent is refused");
     reporter.command(&mut step, format!("{prompt} route \"{text}\""));
     let outcome = match route(reporter, mesh, text).await {
@@ -141,29 +159,33 @@ pub async fn unroutable(reporter: &mut Reporter, (prompt, mesh): Caller<'_>, tex
     let refused = refused(
         reporter,
         &mut step,
-        (mesh, None),
+        mesh,
+        None,
         text,
-        (200, "NOBODY_FOUND"),
+        ExpectedRefusal {
+            status: 200,
+            reason: "NOBODY_FOUND",
+        },
     )
     .await;
     reporter.end(step, outcome.and(refused));
 }
 
-/// Sends what shall be refused with this status and reason. JSON-RPC answers
-/// with 200 what is about the request and not about who may.
+/// Sends a message, and checks that the mesh refuses it as expected.
 pub async fn refused(
     reporter: &Reporter,
     step: &mut Step,
-    (mesh, agent): (&Mesh, Option<&str>),
+    mesh: &Mesh,
+    agent: Option<&str>,
     text: &str,
-    (status, reason): (u16, &str),
+    ExpectedRefusal { status, reason }: ExpectedRefusal,
 ) -> Outcome {
-    let refusal = match mesh.send(agent, &words(text, false)).await {
+    let refusal = match mesh.send(agent, &new_message(text, false)).await {
         Err(Error::Refused(refusal)) => refusal,
         Err(error) => return Err(message(error)),
         Ok(answer) => {
-            let said = said(&answer.result).text;
-            return Err(format!("expected a refusal, got `{said}`"));
+            let content = content_of(&answer.result).text;
+            return Err(format!("expected a refusal, got `{content}`"));
         }
     };
     let style = reporter.style();
@@ -178,18 +200,18 @@ pub async fn refused(
         )),
     ));
     let is_expected = refusal.reason == reason && refusal.status == status;
-    let came = format!("{} with HTTP {}", refusal.reason, refusal.status);
+    let actual = format!("{} with HTTP {}", refusal.reason, refusal.status);
     step.refusal = Some(Failure::from(Error::Refused(refusal)));
     ensure(is_expected, || {
-        format!("expected {reason} with HTTP {status}, got {came}")
+        format!("expected {reason} with HTTP {status}, got {actual}")
     })
 }
 
 async fn route(reporter: &Reporter, mesh: &Mesh, text: &str) -> Result<Route, Error> {
     let body = json!({ "text": text }).to_string().into_bytes();
-    let asked = Instant::now();
+    let started = Instant::now();
     let route: Route = mesh.post("/v1/route", body).await?;
-    let took_ms = milliseconds(asked.elapsed());
+    let took_ms = milliseconds(started.elapsed());
     reporter.print(&explanation(&route, reporter.style()));
     reporter.print(&reporter.style().dim(&format!("routed in {took_ms:.1} ms")));
     Ok(route)
@@ -201,58 +223,58 @@ async fn send(
     mesh: &Mesh,
     agent: Option<&str>,
     text: &str,
-) -> Result<(Head, Said), Error> {
-    let asked = Instant::now();
-    let Answer { head, result } = mesh.send(agent, &words(text, false)).await?;
-    let took_ms = milliseconds(asked.elapsed());
-    let said = said(&result);
-    reporter.print(said.text.trim_end());
-    print_attribution(reporter, &head, &said, took_ms);
-    step.answer = Some(said.text.clone());
+) -> Result<(Head, Content), Error> {
+    let started = Instant::now();
+    let Answer { head, result } = mesh.send(agent, &new_message(text, false)).await?;
+    let took_ms = milliseconds(started.elapsed());
+    let content = content_of(&result);
+    reporter.print(content.text.trim_end());
+    print_attribution(reporter, &head, &content, took_ms);
+    step.answer = Some(content.text.clone());
     step.head = Some(head.clone());
-    Ok((head, said))
+    Ok((head, content))
 }
 
-async fn listen(
+async fn send_streaming(
     reporter: &Reporter,
     step: &mut Step,
-    plain: &DirectCall<'_>,
-) -> Result<(Head, Said), Error> {
-    let asked = Instant::now();
-    let mut stream = plain
+    request: &DirectCall<'_>,
+) -> Result<(Head, Content), Error> {
+    let started = Instant::now();
+    let mut stream = request
         .caller
-        .1
-        .stream(Some(plain.agent), &words(plain.text, true))
+        .mesh
+        .stream(Some(request.agent), &new_message(request.text, true))
         .await?;
     let head = stream.head.clone();
-    let mut printed = Printed::default();
-    let mut whole = Said::default();
+    let mut printer = StreamPrinter::default();
+    let mut combined = Content::default();
     while let Some(event) = stream.next().await? {
-        let said = said(&event);
-        let begins_line = !printed.is_mid_line();
-        let piece = printed.piece(&event, &said.text);
+        let content = content_of(&event);
+        let begins_line = !printer.is_mid_line();
+        let piece = printer.piece(&event, &content.text);
         reporter.print_part(&piece, begins_line && !piece.is_empty());
-        whole.text.push_str(&piece);
-        whole.state = said.state.or(whole.state);
-        whole.task = said.task.or(whole.task);
+        combined.text.push_str(&piece);
+        combined.state = content.state.or(combined.state);
+        combined.task = content.task.or(combined.task);
     }
-    reporter.show(printed.gap());
-    print_attribution(reporter, &head, &whole, milliseconds(asked.elapsed()));
-    step.answer = Some(whole.text.clone());
+    reporter.show(printer.gap());
+    print_attribution(reporter, &head, &combined, milliseconds(started.elapsed()));
+    step.answer = Some(combined.text.clone());
     step.head = Some(head.clone());
-    Ok((head, whole))
+    Ok((head, combined))
 }
 
-fn print_attribution(reporter: &Reporter, head: &Head, said: &Said, took_ms: f64) {
+fn print_attribution(reporter: &Reporter, head: &Head, content: &Content, took_ms: f64) {
     let style = reporter.style();
-    let who = attribution(head, said, style);
+    let source = attribution(head, content, style);
     reporter.print(&format!(
-        "{who} {}",
+        "{source} {}",
         style.dim(&format!("· answered in {took_ms:.1} ms"))
     ));
 }
 
-fn words(text: &str, stream: bool) -> Message<'_> {
+fn new_message(text: &str, stream: bool) -> Message<'_> {
     use std::sync::atomic::{AtomicU32, Ordering};
     static SENT: AtomicU32 = AtomicU32::new(0);
     let number = SENT.fetch_add(1, Ordering::Relaxed);

@@ -10,7 +10,7 @@ use super::agents::{Agent, AgentServer, Calc, TextStats, open};
 use super::folder::Folder;
 use super::process::MeshProcess;
 use super::reporter::{Outcome, Reporter, ensure, milliseconds};
-use super::requests::{self, DirectCall, RoutedRequest};
+use super::requests::{self, Caller, DirectCall, RoutedRequest};
 use super::{authorization, trail};
 use kgents_cli_base::Context;
 use kgents_cli_base::client::{Error, Mesh};
@@ -23,12 +23,12 @@ use kgents_core_commands::allow;
 use kgents_core_commands::audit;
 use kgents_core_commands::model;
 
-/// What is known about the mesh and the whole run.
+/// Facts about the mesh and the run, for the report.
 #[derive(Debug, Default, Serialize)]
 pub struct RunInfo {
-    /// Where the mesh listened, and what else it wrote about itself.
+    /// The mesh's run.json.
     pub mesh: Option<Run>,
-    /// The language model behind the search; none where words alone decided.
+    /// The embedding model; `None` if routing used keywords only.
     pub encoder: Option<&'static str>,
     /// Milliseconds from starting the process until it listened.
     pub listening_ms: Option<f64>,
@@ -36,20 +36,29 @@ pub struct RunInfo {
     pub first_answer_ms: Option<f64>,
 }
 
-/// Those who call the mesh.
+/// The demo's clients, one per identity.
 pub struct Callers {
     /// The local operator, who may do everything.
     pub operator: Mesh,
-    /// Somebody with an identity and no rights of their own.
+    /// An authenticated user without any extra permissions.
     pub visitor: Mesh,
-    /// Somebody without an identity.
+    /// A caller without a token.
     pub anonymous: Mesh,
+}
+
+impl Callers {
+    fn as_operator(&self) -> Caller<'_> {
+        Caller {
+            prompt: "$ kgents",
+            mesh: &self.operator,
+        }
+    }
 }
 
 /// Runs the whole demo.
 ///
 /// # Errors
-/// When there is no mesh to show, or no agents. Everything else is in the steps.
+/// When the mesh or an agent does not start. Other failures are recorded in the steps.
 pub async fn run(
     reporter: &mut Reporter,
     facts: &mut RunInfo,
@@ -78,7 +87,7 @@ pub async fn run(
     Ok(())
 }
 
-/// The model that the mesh will find, as it looks in the same place.
+/// Returns the name of the installed model, which the mesh will also find.
 fn encoder(context: &Context) -> Option<&'static str> {
     let status = model::status(context.environment.model_path());
     (status.installed && status.problem.is_none()).then_some(status.name)
@@ -92,12 +101,12 @@ async fn start(
     folder: &Folder,
 ) -> Result<Callers, Failure> {
     let mut step = reporter.begin("Start a mesh: one process, one folder");
-    let typed = format!(
+    let command = format!(
         "$ kgents init {mesh} && kgents up {mesh}",
         mesh = folder.mesh().display()
     );
-    reporter.command(&mut step, typed);
-    // Looked for while the mesh starts.
+    reporter.command(&mut step, command);
+    // Check the model while the mesh is starting.
     facts.encoder = encoder(context);
     let run = mesh.listening().await?;
     let took_ms = milliseconds(mesh.started().elapsed());
@@ -131,14 +140,14 @@ async fn first_answer(
     mesh: &MeshProcess,
     callers: &Callers,
 ) {
-    let plain = DirectCall {
+    let call = DirectCall {
         title: "Call a built-in agent",
-        caller: ("$ kgents", &callers.operator),
+        caller: callers.as_operator(),
         agent: "l-gent",
         text: "which agents are there?",
         stream: false,
     };
-    requests::call(reporter, &plain, &["b-gent", "echo"]).await;
+    requests::call(reporter, &call, &["b-gent", "echo"]).await;
     facts.first_answer_ms = Some(milliseconds(mesh.started().elapsed()));
 }
 
@@ -152,7 +161,7 @@ async fn start_agent(agent: Arc<dyn Agent>) -> Result<AgentServer, Failure> {
 
 async fn register(reporter: &mut Reporter, callers: &Callers, servers: &[&AgentServer]) {
     let mut step = reporter.begin("Register two agents by their card URLs");
-    let typed = |url: &str| format!("$ kgents agents add {url} --allow everyone");
+    let command = |url: &str| format!("$ kgents agents add {url} --allow everyone");
     let mut all = Vec::new();
     let mut outcome: Outcome = Ok(());
     for server in servers {
@@ -160,15 +169,15 @@ async fn register(reporter: &mut Reporter, callers: &Callers, servers: &[&AgentS
         match register_one(callers, &url).await {
             Ok(added) => all.push((url, added)),
             Err(failure) => {
-                reporter.command(&mut step, typed(&url));
+                reporter.command(&mut step, command(&url));
                 outcome = Err(failure.message);
             }
         }
     }
-    // Both are written before the mesh is waited for: it reads them at once.
+    // Both policies are written before waiting, so that one reload picks them up.
     for (url, added) in &mut all {
-        reporter.command(&mut step, typed(url));
-        let in_force = allow::is_in_force(&callers.operator, &added.name).await;
+        reporter.command(&mut step, command(url));
+        let in_force = allow::is_loaded(&callers.operator, &added.name).await;
         added.in_force = in_force.ok();
         reporter.print(&agents::added_text(added, reporter.style()));
         if added.in_force != Some(true) {
@@ -206,7 +215,7 @@ async fn list(reporter: &mut Reporter, callers: &Callers) {
                 reporter.columns().map(|columns| columns.saturating_sub(4)),
                 reporter.style(),
             ));
-            let wanted = BTreeSet::from([
+            let expected = BTreeSet::from([
                 "b-gent",
                 "calc",
                 "echo",
@@ -222,25 +231,27 @@ async fn list(reporter: &mut Reporter, callers: &Callers) {
                 .flatten()
                 .filter_map(|agent| agent.get("name")?.as_str())
                 .collect();
-            let outcome = ensure(wanted == names, || format!("unexpected agents: {names:?}"));
+            let outcome = ensure(expected == names, || {
+                format!("unexpected agents: {names:?}")
+            });
             step.found = Some(listing);
             outcome
         });
     reporter.end(step, outcome);
 }
 
-/// Plain language to five agents. Paraphrases that share no word with a card
-/// need the language model.
+/// Sends natural-language requests. A paraphrase that shares no word with a card needs the
+/// embedding model.
 async fn route_requests(reporter: &mut Reporter, callers: &Callers, has_model: bool) {
     let allocate = DirectCall {
         title: "Call an agent by name to allocate tokens to a team",
-        caller: ("$ kgents", &callers.operator),
+        caller: callers.as_operator(),
         agent: "b-gent",
         text: "allocate 2000 tokens to translation",
         stream: false,
     };
     requests::call(reporter, &allocate, &["2,000", "translation"]).await;
-    let asked = [
+    let routed = [
         RoutedRequest {
             title: "Route a request: show the decision, then send the request, which hits the cache",
             text: "how many tokens does the translation team have left?",
@@ -270,20 +281,20 @@ async fn route_requests(reporter: &mut Reporter, callers: &Callers, has_model: b
             needs_model: false,
         },
     ];
-    for request in &asked {
-        let caller = ("$ kgents", &callers.operator);
+    for request in &routed {
+        let caller = callers.as_operator();
         requests::ask(reporter, caller, request, has_model).await;
     }
     let steps = DirectCall {
         title: "Stream a response",
-        caller: ("$ kgents", &callers.operator),
+        caller: callers.as_operator(),
         agent: "calc",
         text: "add 72, 12 and 76",
         stream: true,
     };
     requests::call(reporter, &steps, &["72 + 12 = 84", "84 + 76 = 160", "160"]).await;
-    let nobody = "book me a flight to Lisbon on Friday";
-    requests::unroutable(reporter, ("$ kgents", &callers.operator), nobody).await;
+    let unmatched = "book me a flight to Lisbon on Friday";
+    requests::unroutable(reporter, callers.as_operator(), unmatched).await;
 }
 
 async fn stop(reporter: &mut Reporter, mesh: &mut MeshProcess, context: &Context) {

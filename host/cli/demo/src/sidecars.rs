@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
 use super::agents::{Agent, AgentServer, Calc, TextStats, open};
-use super::commands::{PATIENCE, eventually, failed, kgents};
+use super::commands::{CONVERGE_TIMEOUT, eventually, failed, kgents};
 use super::folder::Folder;
 use super::process::MeshProcess;
 use super::reporter::{Outcome, Reporter, Step, ensure};
@@ -20,7 +20,7 @@ use kgents_cli_base::Context;
 use kgents_cli_base::client::chain;
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::Failure;
-use kgents_cli_base::output::said;
+use kgents_cli_base::output::content_of;
 use kgents_config::templates;
 use kgents_core_commands::audit;
 
@@ -29,9 +29,9 @@ const POLICY: &str =
 const CALLS_WITHOUT_NUCLEUS: usize = 100;
 
 /// An agent and its sidecar, which is killed when this is dropped.
-struct Cell {
+struct MeshedAgent {
     name: &'static str,
-    /// What the other agent asks it.
+    /// The question that the other agent sends to this one.
     question: &'static str,
     client: Client,
     _sidecar: Child,
@@ -41,7 +41,7 @@ struct Cell {
 /// Runs the demo.
 ///
 /// # Errors
-/// When a process does not start. Everything else is in the steps.
+/// When a process does not start. Other failures are recorded in the steps.
 pub async fn run(
     reporter: &mut Reporter,
     facts: &mut RunInfo,
@@ -53,30 +53,30 @@ pub async fn run(
     templates::put(&folder.mesh().join("policies/agents.cedar"), POLICY)
         .map_err(|error| failed(chain(&error)))?;
     let run = mesh.listening().await?;
-    let cells = [
-        Cell::start(
-            (Arc::new(Calc), "calc", "add 12 and 30"),
+    let meshed = [
+        MeshedAgent::start(
+            Arc::new(Calc),
+            "add 12 and 30",
             &run.listen,
             folder,
-            (reporter, &mut step),
+            reporter,
+            &mut step,
         )
         .await?,
-        Cell::start(
-            (
-                Arc::new(TextStats),
-                "text-stats",
-                "count the words in: to be or not to be",
-            ),
+        MeshedAgent::start(
+            Arc::new(TextStats),
+            "count the words in: to be or not to be",
             &run.listen,
             folder,
-            (reporter, &mut step),
+            reporter,
+            &mut step,
         )
         .await?,
     ];
-    let [calc, stats] = &cells;
-    let both = [(stats, calc), (calc, stats)];
+    let [calc, stats] = &meshed;
+    let pairs = [(stats, calc), (calc, stats)];
     let ready = eventually(async || {
-        for (from, to) in both {
+        for (from, to) in pairs {
             from.call(to).await?;
         }
         Ok(())
@@ -85,15 +85,16 @@ pub async fn run(
 
     let mut events = Vec::new();
     let step = reporter.begin("The agents call each other over mutual TLS");
-    let outcome = exchange(reporter, &both, both.len(), &mut events).await;
+    let outcome = exchange(reporter, &pairs, pairs.len(), &mut events).await;
     reporter.end(step, outcome);
 
-    let step = reporter.begin("Stop the nucleus; calls go on within the sidecars' leases");
+    let step = reporter.begin("Stop the nucleus: calls continue within the sidecars' leases");
     mesh.stop().await?;
-    let outcome = exchange(reporter, &both, CALLS_WITHOUT_NUCLEUS, &mut events).await;
+    let outcome = exchange(reporter, &pairs, CALLS_WITHOUT_NUCLEUS, &mut events).await;
     reporter.end(step, outcome);
 
-    let mut step = reporter.begin("Start it again; every call is in its audit trail, once");
+    let mut step =
+        reporter.begin("Restart the nucleus: every call is in its audit trail exactly once");
     let listen = run
         .listen
         .trim_start_matches("http://")
@@ -105,17 +106,20 @@ pub async fn run(
     reporter.command(&mut step, "$ kgents sidecars list".to_owned());
     reporter.print(&kgents(folder, &["sidecars", "list"]).await?);
     reporter.end(step, outcome);
-    drop(cells);
+    drop(meshed);
     mesh.stop().await
 }
 
-impl Cell {
+impl MeshedAgent {
     async fn start(
-        (agent, name, question): (Arc<dyn Agent>, &'static str, &'static str),
+        agent: Arc<dyn Agent>,
+        question: &'static str,
         server: &str,
         folder: &Folder,
-        (reporter, step): (&Reporter, &mut Step),
+        reporter: &Reporter,
+        step: &mut Step,
     ) -> Result<Self, Failure> {
+        let name = agent.name();
         let agent = open(agent).await.map_err(failed)?;
         let upstream = agent.card_url().replace("/.well-known/agent-card.json", "");
         let arguments = [
@@ -160,7 +164,7 @@ impl Cell {
         let mut line = String::new();
         if let Some(stdout) = sidecar.stdout.take() {
             let mut stdout = BufReader::new(stdout);
-            let _ = tokio::time::timeout(PATIENCE, stdout.read_line(&mut line)).await;
+            let _ = tokio::time::timeout(CONVERGE_TIMEOUT, stdout.read_line(&mut line)).await;
         }
         let listening: Value = serde_json::from_str(&line).unwrap_or_default();
         let text = |key| {
@@ -170,7 +174,7 @@ impl Cell {
                 .ok_or_else(|| failed(format!("the sidecar did not start: {line}")))
         };
         reporter.print(&format!(
-            "{} takes calls at {}",
+            "{} accepts calls at {}",
             text("svid")?,
             text("inbound")?
         ));
@@ -183,7 +187,7 @@ impl Cell {
         })
     }
 
-    /// Asks the other agent as this one; returns the event and the answer.
+    /// Calls `other` through this agent's sidecar. Returns the audit event's name and the answer.
     async fn call(&self, other: &Self) -> Result<(String, String), String> {
         let id = MessageId::new(clock::now_ms(), std::process::id(), 0);
         let message = Message {
@@ -199,7 +203,7 @@ impl Cell {
             .map_err(|error| chain(&error))?;
         Ok((
             answer.head.event.unwrap_or_default(),
-            said(&answer.result).text,
+            content_of(&answer.result).text,
         ))
     }
 }
@@ -207,14 +211,14 @@ impl Cell {
 /// Makes `count` calls, in both directions.
 async fn exchange(
     reporter: &Reporter,
-    both: &[(&Cell, &Cell)],
+    pairs: &[(&MeshedAgent, &MeshedAgent)],
     count: usize,
     events: &mut Vec<String>,
 ) -> Outcome {
-    for (number, (from, to)) in both.iter().cycle().take(count).enumerate() {
+    for (number, (from, to)) in pairs.iter().cycle().take(count).enumerate() {
         let (event, answer) = from.call(to).await?;
         events.push(event);
-        if number < both.len() {
+        if number < pairs.len() {
             reporter.print(&format!(
                 "{} asks {}: {}\n  {}",
                 from.name,

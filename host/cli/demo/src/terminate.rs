@@ -1,7 +1,7 @@
 //! Sends SIGTERM to another process. The standard library can only send SIGKILL, and the
 //! shell's `kill` avoids a signal dependency.
 
-/// Sends SIGTERM to a process; true when it was there.
+/// Sends SIGTERM to a process. Returns false if there is no such process.
 #[cfg(unix)]
 pub fn process(id: u32) -> bool {
     use std::process::{Command, Stdio};
@@ -14,7 +14,7 @@ pub fn process(id: u32) -> bool {
         .is_ok_and(|status| status.success())
 }
 
-/// Here nothing short of killing stops a process, which callers do next.
+/// Does nothing: without signals, a process can only be killed, which callers do next.
 #[cfg(not(unix))]
 pub fn process(_id: u32) -> bool {
     false
@@ -27,7 +27,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn a_process_ends_when_it_is_told() {
+    fn sigterm_ends_a_process() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         assert!(process(child.id()));
         assert_eq!(child.wait().unwrap().signal(), Some(15));

@@ -13,12 +13,12 @@ use kgents_cli_base::exit::Failure;
 use kgents_cli_base::output::safe;
 use kgents_core_commands::audit::{self, Latest, line, verdict};
 
-/// Events that are shown at the end.
+/// How many events `tail` shows.
 const SHOWN: usize = 8;
 /// The name that is changed in a copy of the trail.
 const ALTERED_NAME: &[u8] = b"b-gent";
 
-/// Shows the latest events; every answer's event is among all of them.
+/// Shows the latest events, and checks that every response has an audit event.
 pub fn tail(reporter: &mut Reporter, context: &Context) {
     let mut step = reporter.begin("Show the audit trail, which records every call");
     reporter.command(&mut step, format!("$ kgents audit tail -n {SHOWN}"));
@@ -59,7 +59,7 @@ pub fn verify(reporter: &mut Reporter, context: &Context) {
     reporter.end(step, outcome);
 }
 
-/// Verifies the trail and shows the verdict: it holds, and nothing is open.
+/// Verifies the trail, and checks that it is intact and every event has an outcome.
 pub fn check(reporter: &Reporter, context: &Context, step: &mut Step) -> Outcome {
     let report =
         audit::report(&audit::dir(&context.data_dir), None).map_err(|failure| failure.message)?;
@@ -80,7 +80,7 @@ pub fn check(reporter: &Reporter, context: &Context, step: &mut Step) -> Outcome
     })
 }
 
-/// Changes one byte in a copy of the trail: verifying names the event.
+/// Changes one byte in a copy of the trail, and checks that verification names the event.
 pub fn tamper(reporter: &mut Reporter, context: &Context, folder: &Folder) {
     let mut step = reporter
         .begin("Change one byte in a copy of the trail: verification names the altered event");
@@ -91,7 +91,7 @@ pub fn tamper(reporter: &mut Reporter, context: &Context, folder: &Folder) {
 
 fn tampered(reporter: &Reporter, context: &Context, step: &mut Step, copy: &Path) -> Outcome {
     let io = |error: std::io::Error| format!("cannot copy the audit trail: {error}");
-    // The first call of b-gent, the allocation: somebody might want to hide it.
+    // Alter the first call to b-gent, the token allocation, as an attacker might.
     let event = reporter
         .steps()
         .iter()
@@ -135,7 +135,7 @@ fn copy_files(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Changes the agent's name in the record of `event`, and tells in which file.
+/// Changes the agent's name in the record of `event`. Returns the changed file.
 fn change_one_byte(trail: &Path, event: &str) -> std::io::Result<Option<PathBuf>> {
     for entry in std::fs::read_dir(trail)? {
         let path = entry?.path();
@@ -162,7 +162,7 @@ fn find(bytes: &[u8], part: &[u8]) -> Option<usize> {
     bytes.windows(part.len()).position(|window| window == part)
 }
 
-/// Reads what the mesh counted.
+/// Reads the mesh's metrics and compares them with the audit trail.
 pub async fn metrics(reporter: &mut Reporter, callers: &Callers) {
     let mut step = reporter.begin("Read the metrics");
     let mesh = &callers.operator;

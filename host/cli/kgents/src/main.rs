@@ -1,9 +1,9 @@
 //! The `kgents` binary: parses the arguments, runs a command and sets the exit code.
 //!
-//! Reading order: `cli` (the arguments), `commands` (their implementation), `client` (the
-//! connection to the local mesh), `output` (formatting), `up` (the mesh process).
+//! The arguments are defined in `kgents-cli-args`. Commands are implemented in `commands`,
+//! `kgents-core-commands` and `kgents-demo`, and all of them build on `kgents-cli-base`.
 
-// They panic where a reader went away, as `| head` does; `output` does not.
+// `println!` panics on a closed pipe, as with `| head`. `output` does not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod commands;
@@ -25,7 +25,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Colour, Format, Output, Style, cut};
 use crate::remote::Target;
 
-/// Columns of a wrong argument that are repeated before what is wrong with it.
+/// How many columns of an invalid argument an error message repeats.
 const REPEATED_MAX: usize = 80;
 
 #[global_allocator]
@@ -35,7 +35,7 @@ fn main() -> ExitCode {
     let environment = Environment::read();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(error) => return usage(&brief(error), &environment).into(),
+        Err(error) => return usage(&truncate_argument(error), &environment).into(),
     };
     let output = output(&cli.global, &environment);
     let data_dir = match environment.data_dir(cli.data_dir()) {
@@ -107,13 +107,13 @@ fn run(command: Command, context: Context, target: Option<Target>) -> Result<Exi
         .build()
         .map_err(|error| Failure::new(Exit::Failed, "RUNTIME", error.to_string()))?;
     let ended = runtime.block_on(commands::run(command, context, target));
-    // A name lookup or connection attempt still under way must not hold us up.
+    // Do not wait for a pending DNS lookup or connection attempt.
     runtime.shutdown_background();
     ended
 }
 
-/// The same error, with no more of the argument than it takes to recognise it.
-fn brief(mut error: clap::Error) -> clap::Error {
+/// Truncates a long invalid argument in a clap error.
+fn truncate_argument(mut error: clap::Error) -> clap::Error {
     if let Some(ContextValue::String(given)) = error.get(ContextKind::InvalidValue) {
         let given = ContextValue::String(cut(given, REPEATED_MAX));
         error.insert(ContextKind::InvalidValue, given);
@@ -127,8 +127,8 @@ fn usage(error: &clap::Error, environment: &Environment) -> Exit {
     if !error.use_stderr() {
         return Exit::Done;
     }
-    // The arguments could not be read, so what they say of the output is looked
-    // for by hand: a program that asked for JSON gets its error as JSON.
+    // Parsing failed, so look for `--output` by hand: a caller that asked for JSON must get the
+    // error as JSON.
     let words: Vec<String> = std::env::args_os()
         .map(|word| word.to_string_lossy().into_owned())
         .collect();
@@ -194,16 +194,16 @@ mod tests {
     fn an_example_that_is_too_long_is_not_repeated_in_full() {
         let example = "rent me a bike ".repeat(10_000);
         let line = ["kgents", "router", "teach", "planner", example.as_str()];
-        let told = brief(Cli::try_parse_from(line).err().unwrap()).to_string();
+        let message = truncate_argument(Cli::try_parse_from(line).err().unwrap()).to_string();
         assert!(
-            told.contains("rent me a bike") && told.contains("bytes"),
-            "{told}"
+            message.contains("rent me a bike") && message.contains("bytes"),
+            "{message}"
         );
-        assert!(told.len() < 500, "{told}");
+        assert!(message.len() < 500, "{message}");
     }
 
     #[test]
-    fn a_wrong_command_line_still_tells_how_its_error_is_wanted() {
+    fn the_output_format_is_found_in_an_invalid_command_line() {
         let check = |line: &str, expected: Option<Format>| {
             let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
             assert_eq!(format_in(&words), expected, "{line}");

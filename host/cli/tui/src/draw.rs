@@ -14,12 +14,12 @@ use crate::rows;
 use crate::state::{Mode, State, VIEWS, View, text};
 
 /// An older status is marked as stale.
-const FRESH: Duration = Duration::from_secs(6);
+const STATUS_AGE_MAX: Duration = Duration::from_secs(6);
 
 pub(crate) fn draw(frame: &mut Frame<'_>, state: &mut State, now: Instant) {
     let [head, tabs, body, foot] =
         Layout::vertical([Length(1), Length(1), Fill(1), Length(1)]).areas(frame.area());
-    header(frame, (head, tabs), state, now);
+    header(frame, head, tabs, state, now);
     match (
         state.view,
         state.status.as_ref().map(|(status, _)| status.clone()),
@@ -69,12 +69,14 @@ pub(crate) fn draw(frame: &mut Frame<'_>, state: &mut State, now: Instant) {
     }
 }
 
-fn header(frame: &mut Frame<'_>, (head, tabs): (Rect, Rect), state: &State, now: Instant) {
+fn header(frame: &mut Frame<'_>, head: Rect, tabs: Rect, state: &State, now: Instant) {
     let age = state.status.as_ref().map(|(_, at)| now.duration_since(*at));
     let connection = match (age, state.errors.get(&View::Overview)) {
         (None, _) => "connecting".yellow(),
         (Some(age), Some(error)) => format!("● stale for {} s: {error}", age.as_secs()).red(),
-        (Some(age), None) if age > FRESH => format!("● stale for {} s", age.as_secs()).red(),
+        (Some(age), None) if age > STATUS_AGE_MAX => {
+            format!("● stale for {} s", age.as_secs()).red()
+        }
         (Some(_), None) => "● live".green(),
     };
     let clusters = state
@@ -108,8 +110,11 @@ fn header(frame: &mut Frame<'_>, (head, tabs): (Rect, Rect), state: &State, now:
 
 /// Builds only the rows that fit, so a long list costs no more than its filter.
 fn table(frame: &mut Frame<'_>, area: Rect, state: &mut State, view: View) {
-    let mut made = Vec::new();
-    let (items, is_own) = (rows::matching(state, view, &mut made), view == state.view);
+    let mut derived = Vec::new();
+    let (items, is_focused) = (
+        rows::matching(state, view, &mut derived),
+        view == state.view,
+    );
     let block = frame_with(&format!("{view:?} ({})", items.len()));
     if let Some(message) = state
         .errors
@@ -117,7 +122,7 @@ fn table(frame: &mut Frame<'_>, area: Rect, state: &mut State, view: View) {
         .map(|error| format!("{error} (open the view again to retry)"))
         .or(items
             .is_empty()
-            .then(|| "nothing that you may see".to_owned()))
+            .then(|| "no items are visible to you".to_owned()))
     {
         frame.render_widget(
             Paragraph::new(message)
@@ -131,7 +136,7 @@ fn table(frame: &mut Frame<'_>, area: Rect, state: &mut State, view: View) {
     }
     let has_header = area.height > 5;
     let (selected, height) = (
-        if is_own {
+        if is_focused {
             state.selected.min(items.len() - 1)
         } else {
             0
@@ -139,7 +144,7 @@ fn table(frame: &mut Frame<'_>, area: Rect, state: &mut State, view: View) {
         usize::from(area.height.saturating_sub(2 + u16::from(has_header))).max(1),
     );
     let row = |(number, item): (usize, &&serde_json::Value)| {
-        Row::new(rows::cells(view, item)).style(if is_own && number == selected {
+        Row::new(rows::cells(view, item)).style(if is_focused && number == selected {
             Style::new().bg(Color::Indexed(237)).fg(Color::White)
         } else {
             Style::new()
@@ -160,7 +165,7 @@ fn table(frame: &mut Frame<'_>, area: Rect, state: &mut State, view: View) {
         table = table.header(Row::new(columns.iter().map(|(title, _)| *title)).dim());
     }
     frame.render_widget(table, area);
-    if is_own {
+    if is_focused {
         (state.item, state.selected) = (items.get(selected).copied().cloned(), selected);
     }
 }
@@ -186,10 +191,10 @@ fn footer(state: &State) -> Line<'static> {
     match &state.mode {
         Mode::Filter => prompt("filter:", &state.filter),
         Mode::Ask(question) => prompt("ask:", question),
-        Mode::Confirm(verb, one) => Line::from(format!(
+        Mode::Confirm(verb, proposal) => Line::from(format!(
             " {verb} {} ({})? y/N",
-            text(one, "/target"),
-            text(one, "/id")
+            text(proposal, "/target"),
+            text(proposal, "/id")
         ))
         .yellow()
         .bold(),

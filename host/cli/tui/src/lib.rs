@@ -20,7 +20,7 @@ use tokio::sync::{Notify, mpsc};
 
 use state::{Effect, State};
 
-/// In place of a path: send the body, a string, to the mesh as a question, and return the answer's text.
+/// A pseudo-path for `call`: send the body, a string, as a question and return the answer's text.
 pub const ASK: &str = "ask";
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
@@ -35,7 +35,8 @@ impl Drop for Restore {
     }
 }
 
-/// Runs until the user quits or `stop` resolves. `call` gets a path, or posts a body to it.
+/// Runs until the user quits or `stop` resolves. `call` sends a GET request for a path, or a POST
+/// if there is a body.
 ///
 /// # Errors
 /// When the terminal fails.

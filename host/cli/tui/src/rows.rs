@@ -54,25 +54,25 @@ pub(crate) fn columns(view: View) -> &'static [(&'static str, Constraint)] {
     }
 }
 
-/// The items of a view that match the filter.
+/// Returns a view's items that match the filter. `derived` holds items computed for the view.
 pub(crate) fn matching<'a>(
     state: &'a State,
     view: View,
-    made: &'a mut Vec<Value>,
+    derived: &'a mut Vec<Value>,
 ) -> Vec<&'a Value> {
     match (view, &state.status) {
-        (View::Pheromones, _) => made.extend(state.heat.iter().map(|((kind, target), samples)| json!({ "type": kind, "target": target, "intensities": samples }))),
+        (View::Pheromones, _) => derived.extend(state.heat.iter().map(|((kind, target), samples)| json!({ "type": kind, "target": target, "intensities": samples }))),
         (View::Clusters, Some((status, _))) => {
-            let own = status.clusters.first().map(|name| (name, "this cluster"));
-            let rate = |is_it: &dyn Fn(&kgents_status::Traffic) -> bool| status.requests.as_ref().map(|_| format!("{:.1}/min", status.traffic.iter().filter(|flow| is_it(flow)).fold(0.0, |sum, flow| sum + flow.per_minute)));
-            let all = own.into_iter().chain(status.peers.iter().map(|peer| (&peer.cluster, peer.state.as_str())));
-            made.extend(all.map(|(name, state)| json!({ "cluster": name, "state": state, "out": rate(&|flow| flow.from == *name), "in": rate(&|flow| flow.to == *name) })));
+            let local = status.clusters.first().map(|name| (name, "this cluster"));
+            let rate = |matches: &dyn Fn(&kgents_status::Traffic) -> bool| status.requests.as_ref().map(|_| format!("{:.1}/min", status.traffic.iter().filter(|flow| matches(flow)).fold(0.0, |sum, flow| sum + flow.per_minute)));
+            let all = local.into_iter().chain(status.peers.iter().map(|peer| (&peer.cluster, peer.state.as_str())));
+            derived.extend(all.map(|(name, state)| json!({ "cluster": name, "state": state, "out": rate(&|flow| flow.from == *name), "in": rate(&|flow| flow.to == *name) })));
         }
         _ => {}
     }
     let (filter, all) = (
         state.filter.to_lowercase(),
-        state.lists.get(&view).unwrap_or(made),
+        state.lists.get(&view).unwrap_or(derived),
     );
     all.iter()
         .filter(|item| filter.is_empty() || contains(item, &filter))

@@ -83,7 +83,7 @@ pub(crate) fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
         .map_or(&[], Vec::as_slice)
 }
 
-/// Whether a text of the value has `filter`, which is in lower case.
+/// Whether any string in `value` contains `filter`, which must be in lower case.
 pub(crate) fn contains(value: &Value, filter: &str) -> bool {
     match value {
         Value::String(text) => text.to_lowercase().contains(filter),
@@ -148,7 +148,7 @@ impl State {
             View::Clusters => {}
             View::Decisions => paths.push(events),
         }
-        // Each denial is an audit event, and many are an anomaly.
+        // Stop polling feeds that failed: each denial is audited, and many would raise an anomaly.
         paths.retain(|(feed, _)| *feed == View::Overview || !self.errors.contains_key(feed));
         paths
     }
@@ -179,7 +179,7 @@ impl State {
             View::Proposals => "proposals",
         };
         if let Some(Value::Array(list)) = value.get_mut(name).map(Value::take) {
-            // A new proposal must not slip under the cursor.
+            // Keep the selection on the same item, so that a new proposal is not approved by mistake.
             let position =
                 |list: &[Value]| row_of(list, self.item.as_ref()?.get("id")?, &self.filter);
             if let Some(now) = position(&list).filter(|_| feed == self.view) {

@@ -5,10 +5,10 @@ use serde_json::Value;
 use super::style::{Style, one_line, safe};
 use crate::client::Head;
 
-/// The words of an answer.
+/// The printable content of an A2A response.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Said {
-    /// Text parts, joined by line ends; when there are none, data parts as JSON.
+pub struct Content {
+    /// The text parts joined by newlines, or else the data parts as JSON.
     pub text: String,
     /// The task's state, for example `TASK_STATE_COMPLETED`, if it is a task.
     pub state: Option<String>,
@@ -16,8 +16,8 @@ pub struct Said {
     pub task: Option<String>,
 }
 
-impl Said {
-    /// Whether the task ended without doing what was asked.
+impl Content {
+    /// Whether the task failed, was rejected or was canceled.
     pub fn is_failed(&self) -> bool {
         let failed = [
             "TASK_STATE_FAILED",
@@ -29,7 +29,7 @@ impl Said {
             .is_some_and(|state| failed.contains(&state))
     }
 
-    /// Whether the task goes on without the caller.
+    /// Whether the task is still running and needs no input.
     pub fn is_running(&self) -> bool {
         matches!(
             self.state.as_deref(),
@@ -37,8 +37,8 @@ impl Said {
         )
     }
 
-    /// The state in plain words, unless it is the usual one.
-    pub fn remark(&self) -> Option<String> {
+    /// Returns the state in lower case, unless the task completed.
+    pub fn state_label(&self) -> Option<String> {
         let state = self.state.as_deref()?;
         let plain = state.strip_prefix("TASK_STATE_").unwrap_or(state);
         let plain = plain.to_lowercase().replace('_', " ");
@@ -46,17 +46,17 @@ impl Said {
     }
 }
 
-/// The words in an A2A 1.0 SendMessageResponse or StreamResponse: of the
-/// message, or of the task's artifacts and status. Source: A2A 1.0, 4.1.
-pub fn said(response: &Value) -> Said {
+/// Extracts the content of a SendMessageResponse or StreamResponse (A2A 1.0, 4.1): the message,
+/// or the task's artifacts and status.
+pub fn content_of(response: &Value) -> Content {
     let mut parts: Vec<&Value> = Vec::new();
-    let mut said = Said::default();
+    let mut content = Content::default();
     if let Some(message) = response.get("message") {
         parts.extend(parts_of(message));
     }
     if let Some(task) = response.get("task") {
-        said.task = text_at(task, "id");
-        said.state = task
+        content.task = text_at(task, "id");
+        content.state = task
             .get("status")
             .and_then(|status| text_at(status, "state"));
         for artifact in task
@@ -73,7 +73,7 @@ pub fn said(response: &Value) -> Said {
                 .flat_map(parts_of),
         );
         // Some frameworks leave the answer in the history only.
-        if parts.is_empty() && !said.is_running() {
+        if parts.is_empty() && !content.is_running() {
             let last = task
                 .get("history")
                 .and_then(Value::as_array)
@@ -84,8 +84,8 @@ pub fn said(response: &Value) -> Said {
         }
     }
     if let Some(update) = response.get("statusUpdate") {
-        said.task = text_at(update, "taskId");
-        said.state = update
+        content.task = text_at(update, "taskId");
+        content.state = update
             .get("status")
             .and_then(|status| text_at(status, "state"));
         parts.extend(
@@ -96,14 +96,14 @@ pub fn said(response: &Value) -> Said {
         );
     }
     if let Some(update) = response.get("artifactUpdate") {
-        said.task = text_at(update, "taskId");
+        content.task = text_at(update, "taskId");
         parts.extend(update.get("artifact").into_iter().flat_map(parts_of));
     }
-    said.text = words(&parts);
-    said
+    content.text = join_parts(&parts);
+    content
 }
 
-fn words(parts: &[&Value]) -> String {
+fn join_parts(parts: &[&Value]) -> String {
     let texts: Vec<&str> = parts
         .iter()
         .filter_map(|part| part.get("text"))
@@ -112,12 +112,15 @@ fn words(parts: &[&Value]) -> String {
     if !texts.is_empty() {
         return safe(&texts.join("\n"));
     }
-    let others: Vec<String> = parts.iter().filter_map(|part| other(part)).collect();
+    let others: Vec<String> = parts
+        .iter()
+        .filter_map(|part| describe_part(part))
+        .collect();
     safe(&others.join("\n"))
 }
 
-/// A part that is not text.
-fn other(part: &Value) -> Option<String> {
+/// Describes a data or file part.
+fn describe_part(part: &Value) -> Option<String> {
     if let Some(data) = part.get("data") {
         return serde_json::to_string_pretty(data).ok();
     }
@@ -147,8 +150,8 @@ fn text_at(value: &Value, name: &str) -> Option<String> {
     value.get(name).and_then(Value::as_str).map(str::to_owned)
 }
 
-/// The line under an answer: who gave it, how it was found, how sure that is.
-pub fn attribution(head: &Head, said: &Said, style: &Style) -> String {
+/// Formats the line below an answer: the agent, the routing method and its confidence.
+pub fn attribution(head: &Head, content: &Content, style: &Style) -> String {
     let mut facts = vec![match (&head.agent, &head.cluster) {
         (Some(agent), Some(cluster)) => format!("{agent} in {cluster}"),
         (Some(agent), None) => agent.clone(),
@@ -158,7 +161,7 @@ pub fn attribution(head: &Head, said: &Said, style: &Style) -> String {
         facts.push("fallback, no agent matched".to_owned());
     } else if let Some(method) = &head.method {
         facts.push(match head.confidence {
-            Some(confidence) => format!("{method}, {} sure", percent(confidence)),
+            Some(confidence) => format!("{method}, {} confidence", percent(confidence)),
             None => method.clone(),
         });
     }
@@ -171,12 +174,13 @@ pub fn attribution(head: &Head, said: &Said, style: &Style) -> String {
                 false => format!("in place of {old}, which is deprecated"),
             }),
     );
-    if let Some(remark) = said.remark() {
-        facts.push(remark);
+    if let Some(state_label) = content.state_label() {
+        facts.push(state_label);
         facts.extend(
-            said.task
+            content
+                .task
                 .iter()
-                .filter(|_| !said.is_failed())
+                .filter(|_| !content.is_failed())
                 .map(|id| format!("task {id}")),
         );
     }
@@ -184,10 +188,10 @@ pub fn attribution(head: &Head, said: &Said, style: &Style) -> String {
     style.dim(&one_line(&format!("— {}", facts.join(" · "))))
 }
 
-/// A probability as whole percent, rounded down as in the router's reasons, so
-/// that what missed a threshold is not shown as reaching it.
+/// Formats a probability in whole percent. Rounds down, as the router's reasons do, so that a
+/// value below a threshold never appears to reach it.
 pub fn percent(share: f64) -> String {
-    // The small addend keeps 0.29, stored as 0.28999999, from reading 28.
+    // The epsilon keeps 0.29, stored as 0.28999999, from printing as 28.
     format!("{:.0} %", (share * 100.0 + 1e-3).floor())
 }
 
@@ -197,7 +201,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_words_are_found_wherever_a2a_puts_them() {
+    fn text_is_extracted_from_every_response_type() {
         let parts = |text: &str| json!([{ "text": text }]);
         for (response, expected) in [
             (
@@ -228,24 +232,24 @@ mod tests {
             (json!(null), ""),
             (json!({"message": {"parts": "?"}}), ""),
         ] {
-            assert_eq!(said(&response).text, expected, "{response}");
+            assert_eq!(content_of(&response).text, expected, "{response}");
         }
     }
 
     #[test]
     fn a_failed_task_is_not_a_success() {
-        let state = |state: &str| said(&json!({"task": {"status": {"state": state}}}));
+        let state = |state: &str| content_of(&json!({"task": {"status": {"state": state}}}));
         assert!(state("TASK_STATE_FAILED").is_failed());
         assert!(!state("TASK_STATE_COMPLETED").is_failed());
         assert_eq!(
-            state("TASK_STATE_INPUT_REQUIRED").remark().as_deref(),
+            state("TASK_STATE_INPUT_REQUIRED").state_label().as_deref(),
             Some("input required")
         );
-        assert_eq!(state("TASK_STATE_COMPLETED").remark(), None);
+        assert_eq!(state("TASK_STATE_COMPLETED").state_label(), None);
     }
 
     #[test]
-    fn the_line_below_tells_who_how_and_how_sure() {
+    fn the_attribution_shows_agent_method_and_confidence() {
         let head = Head {
             agent: Some("b-gent".into()),
             cluster: Some("local".into()),
@@ -254,9 +258,12 @@ mod tests {
             event: Some("evt-1".into()),
             ..Head::default()
         };
-        let line = |head: &Head| attribution(head, &Said::default(), &Style::plain());
-        assert_eq!(line(&head), "— b-gent in local · search, 93 % sure · evt-1");
-        for (old, says) in [
+        let line = |head: &Head| attribution(head, &Content::default(), &Style::plain());
+        assert_eq!(
+            line(&head),
+            "— b-gent in local · search, 93 % confidence · evt-1"
+        );
+        for (old, expected) in [
             ("b-gent", "· deprecated ·"),
             ("a-gent", "· in place of a-gent,"),
         ] {
@@ -266,14 +273,14 @@ mod tests {
                     deprecated,
                     ..head.clone()
                 })
-                .contains(says)
+                .contains(expected)
             );
         }
         let degraded = Head {
             degraded: Some("it is late".into()),
             ..head.clone()
         };
-        assert!(line(&degraded).contains("sure · degraded: it is late · evt-1"));
+        assert!(line(&degraded).contains("confidence · degraded: it is late · evt-1"));
         let fallback = Head {
             fallback: true,
             ..head

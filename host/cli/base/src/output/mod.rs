@@ -11,20 +11,20 @@ use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
 
-pub use answer::{Said, attribution, percent, said};
+pub use answer::{Content, attribution, content_of, percent};
 pub use style::{Style, one_line, safe, shell_word};
 pub use table::{cut, table};
 pub use time::{ago, parse_rfc3339};
 
-/// How a result is written.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// For programs: one JSON value, or one a line where results stream.
+    /// One JSON value, or one per line when results are streamed.
     Json,
-    /// For people who like YAML.
+    /// YAML.
     Yaml,
 }
 
@@ -40,21 +40,21 @@ pub enum Colour {
     Never,
 }
 
-/// Where a command writes its result.
+/// Prints a command's results and errors.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
-    /// How it is written.
+    /// The output format.
     pub format: Format,
     /// Colours of stdout.
     pub style: Style,
     /// Colours of stderr.
     pub error_style: Style,
-    /// Columns of the terminal; none when stdout is not one.
+    /// The terminal's width; `None` when stdout is not a terminal.
     pub columns: Option<usize>,
 }
 
 impl Output {
-    /// Writes a result: `text` for people, else `value` itself.
+    /// Prints a result: the output of `text`, or `value` as JSON or YAML.
     pub fn show<T: Serialize>(&self, value: &T, text: impl FnOnce(&Style) -> String) {
         match self.format {
             Format::Text => self.write(&text(&self.style)),
@@ -72,7 +72,7 @@ impl Output {
         }
     }
 
-    /// Writes lines to stdout. A reader that went away (`| head`) is no error.
+    /// Writes lines to stdout. Ignores a closed pipe, as with `| head`.
     pub fn write(&self, text: &str) {
         self.write_part(text);
         if !text.ends_with('\n') && !text.is_empty() {
@@ -80,7 +80,7 @@ impl Output {
         }
     }
 
-    /// Writes part of a line to stdout at once.
+    /// Writes to stdout and flushes, without adding a newline.
     pub fn write_part(&self, text: &str) {
         let mut stdout = std::io::stdout().lock();
         let _ = stdout
@@ -88,12 +88,12 @@ impl Output {
             .and_then(|()| stdout.flush());
     }
 
-    /// Tells something on stderr that is no result.
+    /// Prints a dimmed note on stderr.
     pub fn note(&self, text: &str) {
-        tell(&self.error_style.dim(text));
+        print_stderr(&self.error_style.dim(text));
     }
 
-    /// Reports a failure: words on stderr, and for programs an object on stdout.
+    /// Prints a failure on stderr. With JSON or YAML output, also prints it on stdout.
     pub fn fail(&self, failure: &Failure) -> Exit {
         let _ = std::io::stderr()
             .lock()
@@ -117,9 +117,8 @@ impl Output {
     }
 }
 
-/// Writes a line to stderr that is no result, as it is. A reader that went away
-/// (`2>&1 | head`) is no error, and would be a panic to `eprintln!`.
-pub fn tell(text: &str) {
+/// Writes a line to stderr. Unlike `eprintln!`, it does not panic on a closed pipe.
+pub fn print_stderr(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 

@@ -1,53 +1,53 @@
 //! Terminal colours (ECMA-48 SGR) and the escaping of untrusted text.
 
-/// Whether, and so how, text is coloured.
+/// Colours text, if colours are enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Style {
     on: bool,
 }
 
 impl Style {
-    /// With colours, or without.
+    /// Creates a style with colours on or off.
     pub const fn new(on: bool) -> Self {
         Self { on }
     }
 
-    /// Without colours.
+    /// Creates a style without colours.
     pub const fn plain() -> Self {
         Self { on: false }
     }
 
-    /// Whether it paints at all.
+    /// Whether colours are enabled.
     pub const fn is_coloured(&self) -> bool {
         self.on
     }
 
-    /// What matters most.
+    /// Emphasises text.
     pub fn bold(&self, text: &str) -> String {
         self.paint("1", text)
     }
 
-    /// What is beside the point.
+    /// Marks text as secondary.
     pub fn dim(&self, text: &str) -> String {
         self.paint("2", text)
     }
 
-    /// Good.
+    /// Marks a success.
     pub fn green(&self, text: &str) -> String {
         self.paint("32", text)
     }
 
-    /// So so.
+    /// Marks a warning.
     pub fn yellow(&self, text: &str) -> String {
         self.paint("33", text)
     }
 
-    /// Bad.
+    /// Marks an error.
     pub fn red(&self, text: &str) -> String {
         self.paint("31", text)
     }
 
-    /// A pointer to what helps.
+    /// Marks a hint.
     pub fn cyan(&self, text: &str) -> String {
         self.paint("36", text)
     }
@@ -61,19 +61,19 @@ impl Style {
     }
 }
 
-/// Text of somebody else's without control characters, so that an agent cannot
-/// steer the terminal. Line ends and tabs stay.
+/// Removes control characters from untrusted text, to prevent terminal escape injection. Keeps
+/// newlines and tabs.
 pub fn safe(text: &str) -> String {
-    let directs = |c: char| {
-        // Besides C0 and C1: marks that reverse the direction of text.
+    let is_unsafe = |c: char| {
+        // C0 and C1 controls, and Unicode bidirectional overrides.
         c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
     text.chars()
-        .filter(|c| matches!(c, '\n' | '\t') || !directs(*c))
+        .filter(|c| matches!(c, '\n' | '\t') || !is_unsafe(*c))
         .collect()
 }
 
-/// As [`safe`], on one line, so that a value cannot pose as the next field of the output.
+/// Like [`safe`], but also joins lines, so that a value cannot spoof the next output field.
 pub fn one_line(text: &str) -> String {
     let is_break = |c: char| matches!(c, '\n' | '\r' | '\u{2028}' | '\u{2029}');
     let lines = text.split(is_break).map(|line| safe(line.trim()));
@@ -83,7 +83,7 @@ pub fn one_line(text: &str) -> String {
         .join(" ")
 }
 
-/// A word that a shell takes as it is.
+/// Quotes a value for a POSIX shell.
 pub fn shell_word(value: &str) -> String {
     format!("'{}'", value.replace('\'', r"'\''"))
 }
@@ -102,7 +102,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_that_steers_a_terminal_passes(text in "(\\PC|\\x1b|\\x07|\\x9b|\\n|\u{202e}){0,40}") {
+        fn control_characters_are_removed(text in "(\\PC|\\x1b|\\x07|\\x9b|\\n|\u{202e}){0,40}") {
             let safe = safe(&text);
             prop_assert!(safe.chars().all(|c| c == '\n' || c == '\t' || !c.is_control()));
             prop_assert_eq!(safe.find('\u{202e}'), None);

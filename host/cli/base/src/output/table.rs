@@ -4,14 +4,14 @@ use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 use super::style::{Style, safe};
 
-/// Blanks between columns.
+/// Spaces between columns.
 const GAP: usize = 2;
-/// The last column is never cut below this, however narrow the terminal.
+/// The last column is never truncated below this width.
 const LAST_COLUMN_MIN: usize = 16;
 
-/// Draws a table: a dim head, a line for each row, columns as wide as their
-/// widest cell. `paint` colours a finished cell by row and column. The last
-/// column is cut to `columns`, if there is such a limit.
+/// Formats a table with a dimmed header. Each column is as wide as its widest cell. `paint`
+/// receives a cell's row, column and text, and returns it coloured. The last column is truncated
+/// to fit the terminal width `columns`.
 pub fn table(
     style: &Style,
     columns: Option<usize>,
@@ -46,8 +46,8 @@ pub fn table(
         for (column, (painted, width)) in cells.into_iter().enumerate() {
             text.push_str(&painted);
             if column + 1 < count {
-                let wide = widths.get(column).copied().unwrap_or(0);
-                text.push_str(&" ".repeat(wide.saturating_sub(width) + GAP));
+                let column_width = widths.get(column).copied().unwrap_or(0);
+                text.push_str(&" ".repeat(column_width.saturating_sub(width) + GAP));
             }
         }
         text
@@ -61,7 +61,7 @@ pub fn table(
         let last = cells.len().saturating_sub(1);
         let cells = cells.iter().enumerate().map(|(column, cell)| {
             let cell = match last_max {
-                Some(most) if column == last => cut(cell, most),
+                Some(max_width) if column == last => cut(cell, max_width),
                 _ => cell.clone(),
             };
             (paint(row, column, &cell), cell.width())
@@ -72,12 +72,12 @@ pub fn table(
     trimmed.join("\n")
 }
 
-/// A cell on one line, without what would move the cursor.
+/// Collapses a cell to one line and removes control characters.
 fn one_line(cell: &str) -> String {
     safe(cell).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Text of at most so many columns, with `…` where something is missing.
+/// Truncates text to a display width of `columns`, ending it with `…`.
 pub fn cut(text: &str, columns: usize) -> String {
     if text.width() <= columns {
         return text.to_owned();

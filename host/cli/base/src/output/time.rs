@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_told_in_their_largest_unit() {
+    fn times_use_their_largest_unit() {
         for (seconds, expected) in [
             (0, "just now"),
             (1, "1 s ago"),

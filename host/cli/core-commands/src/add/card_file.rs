@@ -19,7 +19,7 @@ use kgents_config::templates;
 /// How long the mesh may take to notice a file.
 const RELOAD_TIMEOUT: Duration = Duration::from_millis(RELOAD_TIMEOUT_MS);
 
-/// Writes the card and waits until the mesh has the agent and, of an MCP server, its tools.
+/// Writes the card and waits until the mesh has loaded the agent and any MCP tools.
 ///
 /// # Errors
 /// When the mesh has no folder, the name is taken, or the agent is not up within `timeout`.
@@ -29,13 +29,13 @@ pub async fn add(
     context: &Context,
 ) -> Result<Registered, Failure> {
     let name = &card.metadata.name;
-    let refused = |why: String| Failure::new(Exit::Usage, "MCP", why);
+    let usage_error = |why: String| Failure::new(Exit::Usage, "MCP", why);
     let parsed = kgents_a2a::Card::parse(Payload::of(card));
     let is_server = parsed
-        .map_err(|failure| refused(failure.message))?
+        .map_err(|failure| usage_error(failure.message))?
         .is_server();
     let folder = context.mesh()?.run().mesh_dir.clone().ok_or_else(|| {
-        refused(
+        usage_error(
             "programs and credentials can only be configured in a mesh folder, and this mesh \
              has none"
                 .to_owned(),
@@ -45,14 +45,14 @@ pub async fn add(
     let path = folder.join(AGENTS).join(format!("{name}.yaml"));
     if path.exists() {
         let why = format!("`{}` already exists", path.display());
-        return Err(refused(why).hint("edit that file, or choose another name"));
+        return Err(usage_error(why).hint("edit that file, or choose another name"));
     }
-    if described(name, context).await?.is_some() {
+    if get_agent(name, context).await?.is_some() {
         let why = format!("an agent named `{name}` already exists");
-        return Err(refused(why).hint("remove it first, or choose another name"));
+        return Err(usage_error(why).hint("remove it first, or choose another name"));
     }
     templates::put_card(&path, card).map_err(|error| not_added(chain(&error)))?;
-    let coming_up = async {
+    let startup = async {
         let agent = wait_for(name, true, context).await?.ok_or_else(|| {
             not_added(format!("the mesh did not load `{}`", path.display())).hint(
                 "see the mesh's log for the cause; `kgents check` reports errors in other \
@@ -71,7 +71,7 @@ pub async fn add(
             warnings,
         })
     };
-    let mut failure: Failure = match coming_up.await {
+    let mut failure: Failure = match startup.await {
         Ok(registered) => return Ok(registered),
         Err(failure) => failure,
     };
@@ -83,16 +83,16 @@ pub async fn add(
     Err(failure)
 }
 
-/// Waits until the agent is there, or until it is gone, and returns what the mesh has by then.
+/// Waits until the agent exists, or no longer exists. Returns its last description.
 async fn wait_for(
     name: &str,
-    is_wanted: bool,
+    should_exist: bool,
     context: &Context,
 ) -> Result<Option<Value>, Failure> {
     let deadline = Instant::now() + RELOAD_TIMEOUT;
     loop {
-        let agent = described(name, context).await?;
-        if agent.is_some() == is_wanted || Instant::now() >= deadline {
+        let agent = get_agent(name, context).await?;
+        if agent.is_some() == should_exist || Instant::now() >= deadline {
             return Ok(agent);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -108,7 +108,7 @@ async fn wait_for_tools(
     context: &Context,
 ) -> Result<Vec<String>, Failure> {
     let started = Instant::now();
-    let mut is_told = false;
+    let mut has_announced = false;
     let mesh = context.mesh()?;
     let why = loop {
         let status = server_status(&mesh, name).await?;
@@ -116,7 +116,7 @@ async fn wait_for_tools(
             break format!("`{name}` failed to start: {error}");
         }
         if let Some(tools) = status.tools {
-            let agent = described(name, context).await?.unwrap_or_default();
+            let agent = get_agent(name, context).await?.unwrap_or_default();
             if agent.get("skills").and_then(Value::as_array).map(Vec::len) == Some(tools) {
                 return Ok(status
                     .left_out
@@ -131,7 +131,7 @@ async fn wait_for_tools(
                 "timed out after {timeout} waiting for `{name}` to list its tools (--timeout)"
             );
         }
-        if started.elapsed() >= RELOAD_TIMEOUT && !std::mem::replace(&mut is_told, true) {
+        if started.elapsed() >= RELOAD_TIMEOUT && !std::mem::replace(&mut has_announced, true) {
             context.output.note(&format!(
                 "wrote {}; waiting for `{name}` to start",
                 path.display()
@@ -163,7 +163,7 @@ async fn problems_of(name: &str, context: &Context) -> Result<Vec<String>, Failu
     Ok(problems.iter().filter_map(about).collect())
 }
 
-async fn described(name: &str, context: &Context) -> Result<Option<Value>, Failure> {
+async fn get_agent(name: &str, context: &Context) -> Result<Option<Value>, Failure> {
     match context.mesh()?.get(&format!("/v1/agents/{name}")).await {
         Ok(agent) => Ok(Some(agent)),
         Err(Error::Refused(_)) => Ok(None),

@@ -1,5 +1,5 @@
-//! Adds an A2A agent that needs credentials: fetches its card with them, and turns the card into
-//! an AgentCard resource that names them.
+//! Adds an A2A agent that needs credentials: fetches its card with the credentials, and converts
+//! the card to an AgentCard resource that references them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,11 +23,11 @@ use kgents_config::{Problems, folder};
 
 /// The largest card that is read.
 const BYTES_MAX: usize = 1024 * 1024;
-/// A card is served at once.
+/// Timeout for fetching a card.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The credentials on the command line; files are looked for from `dir`.
-pub fn of(args: &AddArgs, dir: &Path) -> Result<Vec<Credentials>, Failure> {
+/// Collects the credentials from the command line. File paths are relative to `dir`.
+pub fn from_args(args: &AddArgs, dir: &Path) -> Result<Vec<Credentials>, Failure> {
     let mut all: Vec<Credentials> = args
         .headers
         .iter()
@@ -43,8 +43,8 @@ pub fn of(args: &AddArgs, dir: &Path) -> Result<Vec<Credentials>, Failure> {
     Ok(all)
 }
 
-/// Refuses where mesh.yaml requires signed cards: the file that would be written is unsigned, and
-/// the mesh trusts it as the operator's own.
+/// Fails if mesh.yaml requires signed cards. The card file that this module writes is unsigned,
+/// and the mesh trusts files as the operator's, so it would bypass that requirement.
 pub fn check_signatures_optional(context: &Context) -> Result<(), Failure> {
     let Some(dir) = context.mesh()?.run().mesh_dir.clone() else {
         return Ok(());
@@ -64,7 +64,7 @@ pub fn check_signatures_optional(context: &Context) -> Result<(), Failure> {
 /// Fetches the card at or below `url`.
 ///
 /// # Errors
-/// When there is none, or it would have the credentials sent to another origin.
+/// When there is no card, or its endpoint would receive the credentials at another origin.
 pub async fn fetch_card(
     url: &str,
     args: &AddArgs,
@@ -100,13 +100,13 @@ pub async fn fetch_card(
 async fn find(url: &str, headers: &HeaderMap) -> Result<Payload, Failure> {
     let unreachable =
         |why: String| Failure::new(Exit::Unavailable, "UNREACHABLE", format!("`{url}`: {why}"));
-    let poster =
+    let client =
         InternalHttpClient::new(TIMEOUT).map_err(|error| unreachable(error.to_string()))?;
     let mut tried = Vec::new();
     let mut hint = "pass the card's URL or the agent's base URL";
     for candidate in endpoint::card_urls(url) {
-        let getting = poster.get_with(candidate.clone(), headers.clone(), BYTES_MAX);
-        let answer = tokio::time::timeout(TIMEOUT, getting).await;
+        let request = client.get_with(candidate.clone(), headers.clone(), BYTES_MAX);
+        let answer = tokio::time::timeout(TIMEOUT, request).await;
         let answer =
             answer.map_err(|_| unreachable(format!("timed out after {} s", TIMEOUT.as_secs())))?;
         let (status, body) = answer.map_err(|error| unreachable(error.to_string()))?;
@@ -122,8 +122,8 @@ async fn find(url: &str, headers: &HeaderMap) -> Result<Payload, Failure> {
     Err(failed(format!("no card found: {}", tried.join("; "))).hint(hint))
 }
 
-/// A resource for the agent of `card`, which is called with `credentials`. Of a fetched resource
-/// nothing is taken that only the operator may say: no program, credentials or labels.
+/// Builds the AgentCard resource for `card` and `credentials`. Fields that only the operator may
+/// set (program, credentials and labels) are never copied from a fetched card.
 pub fn resource(
     card: &Card,
     args: &AddArgs,

@@ -1,8 +1,8 @@
 //! `kgents agents add`: registers agents from a URL, a file of cards, an MCP client's settings or
 //! a command line.
 //!
-//! Most go through the API. Programs and credentials may be named only in the mesh folder, so for
-//! those a card is written there (`card_file`).
+//! Most agents are registered through the API. Programs and credentials may be configured only in
+//! the mesh folder, so `card_file` writes a card there for those agents.
 
 mod card_file;
 mod credentials;
@@ -32,7 +32,7 @@ enum Item {
     File(Box<AgentCard>),
 }
 
-/// The items to add, each with a name for messages. An invalid item is its error.
+/// The items to add, each with a name for messages. An invalid item holds its error.
 struct Plan {
     items: Vec<(String, Result<Item, Failure>)>,
     /// Whether the result is a [`Report`] rather than one [`Added`].
@@ -125,9 +125,9 @@ async fn add(
         failure
     })?;
     added.policy = Some(path.display().to_string());
-    let is_in_force = allow::is_in_force(&context.mesh()?, &added.name).await?;
-    added.in_force = Some(is_in_force);
-    if !is_in_force {
+    let is_loaded = allow::is_loaded(&context.mesh()?, &added.name).await?;
+    added.in_force = Some(is_loaded);
+    if !is_loaded {
         let warning = "the mesh has not loaded the policy yet; run `kgents check` to validate it";
         added.warnings.push(warning.to_owned());
     }
@@ -136,7 +136,7 @@ async fn add(
 
 async fn plan(args: &AddArgs, context: &Context) -> Result<Plan, Failure> {
     let dir = &context.environment.current_dir;
-    let credentials = credentials::of(args, dir)?;
+    let credentials = credentials::from_args(args, dir)?;
     if !credentials.is_empty() {
         credentials::check_signatures_optional(context)?;
     }
@@ -171,7 +171,7 @@ async fn plan(args: &AddArgs, context: &Context) -> Result<Plan, Failure> {
     })
 }
 
-/// The cards of a file, or the servers of an MCP client's settings.
+/// Plans adding the cards in a file, or the servers in an MCP client's configuration.
 fn from_file(
     file: &Path,
     args: &AddArgs,
@@ -185,7 +185,7 @@ fn from_file(
     })?;
     if let Some(settings) = mcp_settings::read(&text, &dir.join(file)) {
         let entries = settings.map_err(|why| invalid(format!("`{shown}`: {why}")))?;
-        return imported(entries, args, context);
+        return import_servers(entries, args, context);
     }
     let endpoint = args.url.as_ref().map(HttpUrl::get);
     let cards = cards_json(&text, endpoint).map_err(|mistakes| {
@@ -233,7 +233,7 @@ fn from_file(
     Ok(Plan { items, is_list })
 }
 
-/// The text of a file, or of a pipe such as `/dev/stdin`.
+/// Reads a file, or a pipe such as `/dev/stdin`.
 fn read(dir: &Path, file: &Path) -> Result<String, String> {
     if dir.join(file).is_file() {
         let first = |mistakes: Vec<kgents_config::FileError>| {
@@ -247,7 +247,7 @@ fn read(dir: &Path, file: &Path) -> Result<String, String> {
     Ok(text.into_owned())
 }
 
-fn imported(
+fn import_servers(
     entries: Vec<mcp_settings::Entry>,
     args: &AddArgs,
     context: &Context,
@@ -281,7 +281,7 @@ fn imported(
     })
 }
 
-/// A program as the user typed it: it runs in the current folder, where its relative paths lead.
+/// Builds the card for a program. It runs in the current folder, so its relative paths work.
 fn program(program: &Path, args: &AddArgs, dir: &Path) -> Result<Item, Failure> {
     if args.has_credentials() {
         return Err(

@@ -34,7 +34,7 @@ fn failed(error: impl std::fmt::Display) -> Failure {
     )
 }
 
-/// Copies the mesh's trail, or that of `cluster`, to the new folder `to/audit`, and returns that.
+/// Copies the trail of the mesh, or of `cluster`, to the new folder `to/audit`. Returns its path.
 pub async fn trail(
     cluster: Option<&str>,
     to: &Path,
@@ -50,7 +50,7 @@ pub async fn trail(
         return Err(failed(format!("`{}` exists", dir.display())));
     }
     for File { name, bytes } in listing.files {
-        // The name comes from another machine.
+        // The name comes from another machine, so guard against path traversal.
         if name.starts_with('.')
             || !name
                 .bytes()

@@ -24,20 +24,19 @@ pub use trail::{Entry, Latest, line};
 
 /// Name of the trail's folder in the data folder.
 const AUDIT_DIR: &str = "audit";
-/// Between two looks for new events; a person does not notice less.
-const FOLLOW_EVERY: Duration = Duration::from_millis(300);
+/// The polling interval of `tail --follow`.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Where the trail lies.
+/// Returns the audit trail's folder.
 pub fn dir(data_dir: &Path) -> PathBuf {
     data_dir.join(AUDIT_DIR)
 }
 
-/// Verifies the trail, with the key in `key_file` as the only one that counts
-/// if it is given.
+/// Verifies the trail. If `key_file` is given, only its key is trusted.
 ///
 /// # Errors
-/// When there is no trail, it cannot be read, or the key is none. Damage is no
-/// error but the report.
+/// When the trail is missing or unreadable, or the key is invalid. Damage is described in the
+/// report instead.
 pub fn report(dir: &Path, key_file: Option<&Path>) -> Result<Report, Failure> {
     let key = key_file.map(key).transpose()?;
     verify_disk(&FsDisk::read_only(dir), key.as_ref()).map_err(failure)
@@ -68,7 +67,7 @@ pub async fn run(command: AuditCommand, context: &Context) -> Result<Exit, Failu
     }
 }
 
-/// What `verify` tells a program.
+/// The result of `verify`.
 #[derive(Serialize)]
 struct Verified {
     #[serde(flatten)]
@@ -83,7 +82,7 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
         .as_ref()
         .map(|file| context.environment.current_dir.join(file));
     let dir = dir(&context.data_dir);
-    // First, so that the trail is verified at least as far as any checkpoint reaches.
+    // Fetch the checkpoints first, so that verification covers every record they include.
     let witnessed: Option<Vec<_>> = match args.witnesses {
         true => Some(super::federation::send(&Command::Witnessed, context).await?),
         false => None,
@@ -99,7 +98,7 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
         .map(compare)
         .transpose()
         .map_err(failure)?;
-    report.ok &= witnesses.as_deref().is_none_or(witnesses::holds);
+    report.ok &= witnesses.as_deref().is_none_or(witnesses::is_confirmed);
     let shown = Verified { report, witnesses };
     context.output.show(&shown, |style| match &shown.witnesses {
         Some(all) if shown.report.ok => format!(
@@ -118,7 +117,7 @@ async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
     })
 }
 
-/// A report for a person.
+/// Formats a verification report as text.
 pub fn verdict(report: &Report, style: &Style) -> String {
     let mut lines = Vec::new();
     match &report.first_bad {
@@ -168,7 +167,7 @@ pub fn verdict(report: &Report, style: &Style) -> String {
     lines.join("\n")
 }
 
-/// The folder of a trail that exists.
+/// Fails if the trail's folder does not exist.
 fn require_trail(dir: PathBuf) -> Result<PathBuf, Failure> {
     if dir.is_dir() {
         return Ok(dir);
@@ -179,7 +178,7 @@ fn require_trail(dir: PathBuf) -> Result<PathBuf, Failure> {
     }))
 }
 
-/// What `tail` tells a program.
+/// The result of `tail`.
 #[derive(Serialize)]
 struct Tail<'a> {
     events: Vec<&'a Entry>,
@@ -219,7 +218,7 @@ async fn tail(args: &TailArgs, context: &Context) -> Result<Exit, Failure> {
     show(&entries);
     latest.follow();
     loop {
-        tokio::time::sleep(FOLLOW_EVERY).await;
+        tokio::time::sleep(FOLLOW_INTERVAL).await;
         latest.read(&dir).map_err(failure)?;
         show(&latest.take());
     }
@@ -271,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trail_that_never_began_is_told_alike_by_tail_and_verify() {
+    fn tail_and_verify_report_a_missing_trail_alike() {
         let data = tempfile::tempdir().unwrap();
         let dir = dir(data.path());
         let tailed = require_trail(dir.clone()).unwrap_err();

@@ -20,14 +20,14 @@ use kgents_cli_base::clock;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::safe;
 
-/// The folders of the mesh's trail and of the others that were asked for; with the folder that
-/// holds the copies of remote ones.
+/// Returns the folders of the mesh's trail and of the trails that `extra` selects. Remote trails
+/// are copied to the returned temporary folder.
 pub async fn folders(
-    more: Option<&TrailArgs>,
+    extra: Option<&TrailArgs>,
     context: &Context,
 ) -> Result<(Vec<PathBuf>, Option<TempDir>), Failure> {
-    let of_all = more.is_some_and(|more| more.all_clusters);
-    let copies = (of_all || context.remote.is_some())
+    let all_clusters = extra.is_some_and(|extra| extra.all_clusters);
+    let copies = (all_clusters || context.remote.is_some())
         .then(tempfile::tempdir)
         .transpose()
         .map_err(|error| failure(error.into()))?;
@@ -35,12 +35,12 @@ pub async fn folders(
         Some(copies) => copy::trail(None, copies.path(), context).await?,
         None => super::dir(&context.data_dir),
     }];
-    if let Some(copies) = copies.as_ref().filter(|_| of_all) {
+    if let Some(copies) = copies.as_ref().filter(|_| all_clusters) {
         dirs.extend(copy::other_clusters(copies.path(), context).await?);
     }
-    let given = more
+    let given = extra
         .iter()
-        .flat_map(|more| &more.trail)
+        .flat_map(|extra| &extra.trail)
         .map(|dir| context.environment.current_dir.join(dir));
     dirs.extend(given.map(|dir| {
         Some(super::dir(&dir))
@@ -54,9 +54,12 @@ pub async fn folders(
     Ok((dirs, copies))
 }
 
-/// The verified trails that a search or an export reads. Says what they leave out.
-async fn trails(more: &TrailArgs, context: &Context) -> Result<(Trails, Option<TempDir>), Failure> {
-    let (dirs, copies) = folders(Some(more), context).await?;
+/// Opens and verifies the trails for a search or export. Prints a note about omitted records.
+async fn trails(
+    extra: &TrailArgs,
+    context: &Context,
+) -> Result<(Trails, Option<TempDir>), Failure> {
+    let (dirs, copies) = folders(Some(extra), context).await?;
     let trails = Trails::open(&dirs, None).map_err(failure)?;
     for Checkpoint {
         origin,
@@ -82,7 +85,7 @@ async fn trails(more: &TrailArgs, context: &Context) -> Result<(Trails, Option<T
 
 /// Converts a query error to a failure with an exit code and a hint.
 pub fn failure(error: Error) -> Failure {
-    let told = |exit| {
+    let with_exit = |exit| {
         Failure::new(
             exit,
             &error.code().to_uppercase().replace('-', "_"),
@@ -91,10 +94,10 @@ pub fn failure(error: Error) -> Failure {
     };
     match error {
         Error::Audit(error) => super::failure(error),
-        Error::Usage(_) => told(Exit::Usage),
-        Error::Damaged { .. } => told(Exit::Failed)
+        Error::Usage(_) => with_exit(Exit::Usage),
+        Error::Damaged { .. } => with_exit(Exit::Failed)
             .hint("no figure can be proven; run `kgents audit verify`, and use a backup"),
-        Error::Unproven(_) | Error::Write(_) => told(Exit::Failed),
+        Error::Unproven(_) | Error::Write(_) => with_exit(Exit::Failed),
     }
 }
 
@@ -204,7 +207,7 @@ pub(super) async fn export(args: &ExportArgs, context: &Context) -> Result<Exit,
         .hint("name a new file in a folder that exists")
     })?;
     let written = export::write(&trails, &filter, format, BufWriter::new(file));
-    // Half an export would pass for a whole one.
+    // Remove a partial export, which could be mistaken for a complete one.
     let count = written
         .inspect_err(|_| drop(std::fs::remove_file(&path)))
         .map_err(failure)?;

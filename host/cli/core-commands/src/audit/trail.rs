@@ -12,13 +12,13 @@ use serde::Serialize;
 
 use kgents_cli_base::output::{Style, ago, parse_rfc3339, percent, safe};
 
-/// Something that happened, or that began and has no outcome.
+/// A finished event, or a request that started and has no recorded outcome.
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
 pub enum Entry {
-    /// It ended: the event as it is kept.
+    /// A finished event, as stored.
     Ended(Box<AgentAuditEvent>),
-    /// Nobody knows how it ended.
+    /// A request without an outcome: still running, or interrupted by a crash.
     Unknown(Unknown),
 }
 
@@ -31,14 +31,13 @@ impl Entry {
         }
     }
 
-    /// The decision in a few words: how it ended, by which policy of how many,
-    /// under which name.
+    /// Summarises the decision: outcome, policy, policies checked, latency and event name.
     pub fn verdict(&self) -> String {
         let Self::Ended(event) = self else {
             return format!("unknown · {}", self.event());
         };
         let decision = &event.spec.decision;
-        let how = match decision.outcome {
+        let outcome = match decision.outcome {
             DecisionOutcome::Allowed => "allowed",
             DecisionOutcome::Denied => "denied",
             DecisionOutcome::Failed => "failed",
@@ -50,7 +49,7 @@ impl Entry {
         let policy = &decision.policy;
         let latency_ms = decision.latency_ms;
         let name = self.event();
-        format!("{how} by {policy} · {checked} checked · {latency_ms} ms · {name}")
+        format!("{outcome} by {policy} · {checked} checked · {latency_ms} ms · {name}")
     }
 }
 
@@ -67,11 +66,11 @@ pub struct Unknown {
     svid: String,
     /// The operation.
     action: String,
-    /// What it was about.
+    /// The operation's target.
     target: String,
 }
 
-/// The latest entries, read from where the last reading ended.
+/// Reads the trail incrementally and keeps its latest entries.
 pub struct Latest {
     count: usize,
     next: Position,
@@ -94,13 +93,13 @@ impl Latest {
         }
     }
 
-    /// From now on everything that ends is kept; what is under way waits for
-    /// its outcome.
+    /// Switches to follow mode: keeps every finished event, and holds back running requests until
+    /// they have an outcome.
     pub fn follow(&mut self) {
         self.follows = true;
     }
 
-    /// Reads what has been added.
+    /// Reads the records appended since the last call.
     ///
     /// # Errors
     /// When the trail cannot be read, or is damaged.
@@ -148,7 +147,7 @@ impl Latest {
         }
     }
 
-    /// The latest entries, oldest first; they are given once.
+    /// Removes and returns the latest entries, oldest first.
     pub fn take(&mut self) -> Vec<Entry> {
         let mut entries: Vec<(u64, Entry)> = self.ended.drain(..).collect();
         if self.follows {
@@ -166,20 +165,20 @@ impl Latest {
     }
 }
 
-/// One entry on one line: when (how long ago at `now_ms`, else the time of day),
-/// how it ended, who, what, whom, how and by which policy.
+/// Formats an entry on one line: time, outcome, action, caller, target, routing and policy. The
+/// time is relative to `now_ms`, or else the time of day.
 pub fn line(entry: &Entry, now_ms: Option<u64>, style: &Style) -> String {
     let text = match entry {
         Entry::Ended(event) => ended(event, now_ms, style),
         Entry::Unknown(unknown) => {
-            let when = style.dim(&format!("{:>12}", moment(&unknown.timestamp, now_ms)));
-            let what = format!(
+            let time = style.dim(&format!("{:>12}", format_time(&unknown.timestamp, now_ms)));
+            let summary = format!(
                 "{} {} → {}",
                 unknown.action,
-                last(&unknown.svid),
+                last_segment(&unknown.svid),
                 unknown.target
             );
-            format!("{when}  {}  {}", style.yellow("unknown"), safe(&what))
+            format!("{time}  {}  {}", style.yellow("unknown"), safe(&summary))
         }
     };
     text.replace('\n', " ")
@@ -187,8 +186,8 @@ pub fn line(entry: &Entry, now_ms: Option<u64>, style: &Style) -> String {
 
 fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String {
     let spec = &event.spec;
-    let when = style.dim(&format!("{:>12}", moment(&spec.timestamp, now_ms)));
-    let how = match spec.decision.outcome {
+    let time = style.dim(&format!("{:>12}", format_time(&spec.timestamp, now_ms)));
+    let outcome = match spec.decision.outcome {
         DecisionOutcome::Allowed => style.green("allowed"),
         DecisionOutcome::Denied => style.red("denied "),
         DecisionOutcome::Failed => style.red("failed "),
@@ -197,7 +196,7 @@ fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String 
     if spec.processing.to_cluster.is_some() {
         caller = format!("{caller}@{}", spec.agent.cluster);
     }
-    let what = format!("{} {caller} → {}", spec.action.kind, spec.action.target);
+    let summary = format!("{} {caller} → {}", spec.action.kind, spec.action.target);
     let mut facts = Vec::new();
     facts.extend(spec.decision.reason.clone());
     if let Some(routing) = &spec.routing {
@@ -210,13 +209,13 @@ fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String 
     facts.push(format!("{} ms", spec.decision.latency_ms));
     facts.push(event.metadata.name.clone());
     format!(
-        "{when}  {how}  {}  {}",
-        safe(&what),
+        "{time}  {outcome}  {}  {}",
+        safe(&summary),
         style.dim(&safe(&facts.join(" · ")))
     )
 }
 
-fn moment(timestamp: &str, now_ms: Option<u64>) -> String {
+fn format_time(timestamp: &str, now_ms: Option<u64>) -> String {
     match (parse_rfc3339(timestamp), now_ms) {
         (Some(then_ms), Some(now_ms)) => ago(then_ms, now_ms),
         // `2025-12-11T14:30:52.123Z`: the time of day.
@@ -227,7 +226,7 @@ fn moment(timestamp: &str, now_ms: Option<u64>) -> String {
 }
 
 /// The last segment of a SPIFFE ID.
-fn last(svid: &str) -> &str {
+fn last_segment(svid: &str) -> &str {
     svid.rsplit('/').next().unwrap_or(svid)
 }
 
@@ -288,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn while_following_all_that_ends_is_told_once() {
+    fn follow_mode_returns_each_finished_event_once() {
         let mut latest = latest(1, vec![intent("a"), outcome("a", "ALLOWED"), intent("b")]);
         assert_eq!(names(&latest.take()), ["b?"]);
         latest.follow();
@@ -300,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_told_on_one_line() {
+    fn an_entry_is_formatted_on_one_line() {
         let check = |record: Record, now_ms: Option<u64>, expected: &str| {
             let entries = latest(1, vec![record]).take();
             assert_eq!(line(&entries[0], now_ms, &Style::plain()), expected);

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use kgents_cli_base::output::{Style, safe};
 
-/// What one member of the federation says of the trail.
+/// The result of comparing the trail with one other cluster's checkpoint.
 #[derive(Serialize)]
 pub struct Verdict {
     cluster: String,
@@ -64,24 +64,28 @@ pub fn compare(dir: &Path, witnessed: Witnessed) -> Result<Verdict, kgents_audit
     })
 }
 
-/// Whether one confirms the trail and none contradicts it.
-pub fn holds(verdicts: &[Verdict]) -> bool {
-    let has = |state| verdicts.iter().any(|one| one.state == state);
+/// Whether at least one cluster confirms the trail and none contradicts it.
+pub fn is_confirmed(verdicts: &[Verdict]) -> bool {
+    let has = |state| verdicts.iter().any(|verdict| verdict.state == state);
     has(State::Confirmed) && !has(State::Contradicted)
 }
 
 pub fn text(verdicts: &[Verdict], style: &Style) -> String {
-    let line = |one: &Verdict| {
-        let word = match one.state {
+    let line = |verdict: &Verdict| {
+        let word = match verdict.state {
             State::Confirmed => style.green("confirmed by"),
             State::Contradicted => style.red("contradicted by"),
             State::Unreachable => style.yellow("not checked with"),
             State::None => return None,
         };
-        Some(format!("{word} {}: {}", one.cluster, safe(&one.why)))
+        Some(format!(
+            "{word} {}: {}",
+            verdict.cluster,
+            safe(&verdict.why)
+        ))
     };
     let mut lines: Vec<String> = verdicts.iter().filter_map(line).collect();
-    if verdicts.iter().all(|one| one.size.is_none()) {
+    if verdicts.iter().all(|verdict| verdict.size.is_none()) {
         lines.push(format!(
             "{} no other cluster showed a checkpoint of this trail",
             style.red("not witnessed:")

@@ -13,35 +13,38 @@ use reqwest::{Client, Response, Url, redirect};
 use kgents_cli_base::client::chain;
 use kgents_cli_base::exit::Failure;
 
-/// Where the files are, unless `HF_ENDPOINT` names a mirror.
+/// The default hub; `HF_ENDPOINT` overrides it.
 const HUB: &str = "https://huggingface.co";
-/// The model as its makers published it, at one commit.
+/// The upstream model repository, pinned to one commit.
 const FILES: &str =
     "sentence-transformers/all-MiniLM-L6-v2/resolve/1110a243fdf4706b3f48f1d95db1a4f5529b4d41";
-/// The hub answers from another host.
+/// The hub redirects downloads to a CDN.
 const REDIRECTS_MAX: usize = 5;
-/// To connect, and between two pieces: the hub is slow at times, a dead line is slower.
+/// Timeout for connecting and between chunks. It is generous because the hub can be slow.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The weights are 91 MB; what is much longer is something else.
+/// The download size limit. The weights are 91 MB.
 const BYTES_MAX: usize = 128 * 1024 * 1024;
-/// What helps without the hub.
+/// The hint for when the download fails.
 const ALTERNATIVES: &str = "set HTTPS_PROXY or, for a mirror of the hub, HF_ENDPOINT; or fetch \
                          model.safetensors and vocab.txt elsewhere and use --from DIR";
 
-/// A mirror's address and an `Authorization` value, each if the environment has one.
-pub type Access<'a> = (Option<&'a str>, Option<&'a HeaderValue>);
+/// The optional hub settings from the environment.
+#[derive(Clone, Copy, Default)]
+pub struct Access<'a> {
+    /// The URL of a mirror.
+    pub endpoint: Option<&'a str>,
+    /// The value of the `Authorization` header.
+    pub token: Option<&'a HeaderValue>,
+}
 
 /// The hub's address, or the mirror's.
 pub fn address(endpoint: Option<&str>) -> &str {
     endpoint.unwrap_or(HUB).trim_end_matches('/')
 }
 
-/// Fetches one file, and tells `bar` how far it is.
-///
-/// # Errors
-/// When the hub cannot be reached or does not have it, with what helps.
+/// Downloads one file and reports progress to `bar`.
 pub async fn fetch(
-    (endpoint, token): Access<'_>,
+    Access { endpoint, token }: Access<'_>,
     name: &str,
     bar: &ProgressBar,
 ) -> Result<Bytes, Failure> {
@@ -109,9 +112,9 @@ fn client(url: &Url) -> Result<Client, String> {
     builder.build().map_err(|error| chain(&error))
 }
 
-/// The proxy that leads to `url`. A mirror without TLS is near, and has no use for a tunnel.
-fn proxy(known: &Matcher, url: &Uri) -> Result<Option<Intercept>, String> {
-    let proxy = known.intercept(url);
+/// Returns the proxy for `url`. A plain HTTP mirror is assumed to be local, and is not proxied.
+fn proxy(matcher: &Matcher, url: &Uri) -> Result<Option<Intercept>, String> {
+    let proxy = matcher.intercept(url);
     let proxy = proxy.filter(|_| url.scheme_str() == Some("https"));
     match proxy {
         Some(proxy) if proxy.uri().scheme_str() != Some("http") => Err(format!(
@@ -149,43 +152,50 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
-    /// A mirror that gives these answers in turn, one a connection; tells what it was asked.
+    /// Starts a mirror that sends one of `answers` per connection. Its task returns the requests.
     async fn mirror(
         answers: &'static [&'static str],
     ) -> (String, tokio::task::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
         let serving = tokio::spawn(async move {
-            let mut asked = Vec::new();
+            let mut requests = Vec::new();
             for answer in answers {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut head = Vec::new();
                 while !head.ends_with(b"\r\n\r\n") {
                     head.push(stream.read_u8().await.unwrap());
                 }
-                asked.push(String::from_utf8(head).unwrap());
+                requests.push(String::from_utf8(head).unwrap());
                 stream.write_all(answer.as_bytes()).await.unwrap();
             }
-            asked
+            requests
         });
         (address, serving)
     }
 
     #[tokio::test]
-    async fn a_file_comes_from_where_the_hub_leads() {
-        let (hub, asked) = mirror(&[
+    async fn redirects_are_followed() {
+        let (hub, requests) = mirror(&[
             "HTTP/1.1 302 Found\r\nlocation: /cdn/file?signed=1\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
             "HTTP/1.1 200 OK\r\ncontent-length: 5\r\nconnection: close\r\n\r\nwords",
         ])
         .await;
         let bar = ProgressBar::hidden();
-        let file = fetch((Some(&format!("{hub}/")), None), "vocab.txt", &bar)
-            .await
-            .unwrap();
+        let file = fetch(
+            Access {
+                endpoint: Some(&format!("{hub}/")),
+                token: None,
+            },
+            "vocab.txt",
+            &bar,
+        )
+        .await
+        .unwrap();
         assert_eq!(&file[..], b"words");
-        let asked = asked.await.unwrap();
-        assert!(asked[0].starts_with(&format!("GET /{FILES}/vocab.txt HTTP/1.1")));
-        assert!(asked[1].starts_with("GET /cdn/file?signed=1 HTTP/1.1"));
+        let requests = requests.await.unwrap();
+        assert!(requests[0].starts_with(&format!("GET /{FILES}/vocab.txt HTTP/1.1")));
+        assert!(requests[1].starts_with("GET /cdn/file?signed=1 HTTP/1.1"));
     }
 
     #[tokio::test]
@@ -196,7 +206,10 @@ mod tests {
         let (hub, at_hub) = mirror(Box::leak(Box::new([&*redirect.leak()]))).await;
         let token = HeaderValue::from_static("Bearer hf_1");
         fetch(
-            (Some(&hub), Some(&token)),
+            Access {
+                endpoint: Some(&hub),
+                token: Some(&token),
+            },
             "vocab.txt",
             &ProgressBar::hidden(),
         )
@@ -207,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_hub_does_not_give_is_told_with_what_helps() {
+    async fn a_failed_download_has_a_hint() {
         let answers = [
             ("HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n", "404"),
             (
@@ -216,31 +229,38 @@ mod tests {
             ),
         ];
         for (answer, problem) in answers {
-            let (hub, _asked) = mirror(Box::leak(Box::new([answer]))).await;
+            let (hub, _requests) = mirror(Box::leak(Box::new([answer]))).await;
             let bar = ProgressBar::hidden();
-            let failure = fetch((Some(&hub), None), "vocab.txt", &bar)
-                .await
-                .unwrap_err();
+            let failure = fetch(
+                Access {
+                    endpoint: Some(&hub),
+                    token: None,
+                },
+                "vocab.txt",
+                &bar,
+            )
+            .await
+            .unwrap_err();
             assert!(failure.message.contains(problem), "{}", failure.message);
             assert!(failure.hint.is_some_and(|hint| hint.contains("--from")));
         }
     }
 
     #[test]
-    fn a_proxy_that_speaks_something_else_is_named_without_its_password() {
-        let led = |through: &str, to: &str| {
-            let known = Matcher::builder().all(through).build();
-            let proxy = proxy(&known, &to.parse().unwrap())?;
+    fn an_unsupported_proxy_is_reported_without_its_password() {
+        let proxy_for = |through: &str, to: &str| {
+            let matcher = Matcher::builder().all(through).build();
+            let proxy = proxy(&matcher, &to.parse().unwrap())?;
             Ok::<_, String>(proxy.map(|proxy| proxy.uri().to_string()))
         };
         let hub = "https://hub.example/a";
         let at = Some("http://p.example:3128/".to_owned());
-        assert_eq!(led("http://u:hidden@p.example:3128", hub), Ok(at));
+        assert_eq!(proxy_for("http://u:hidden@p.example:3128", hub), Ok(at));
         assert_eq!(
-            led("http://p.example:3128", "http://near.example/"),
+            proxy_for("http://p.example:3128", "http://near.example/"),
             Ok(None)
         );
-        let problem = led("socks5h://u:hidden@p.example:1080", hub).unwrap_err();
+        let problem = proxy_for("socks5h://u:hidden@p.example:1080", hub).unwrap_err();
         assert!(problem.contains("socks5h://p.example:1080"), "{problem}");
         assert!(!problem.contains("hidden"), "{problem}");
     }

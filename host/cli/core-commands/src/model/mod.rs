@@ -17,28 +17,28 @@ use super::Context;
 use kgents_cli_args::{ModelCommand, ModelInstallArgs};
 use kgents_cli_base::client::chain;
 use kgents_cli_base::exit::{Exit, Failure};
-use kgents_cli_base::output::tell;
+use kgents_cli_base::output::print_stderr;
 use kgents_cli_base::signal::shutdown_signal;
 
 const WEIGHTS: &str = "model.safetensors";
 const VOCABULARY: &str = "vocab.txt";
-/// The hub's own cache folders lie this deep; deeper ones are somebody else's.
+/// How deep `--from` is searched; enough for the hub's cache layout.
 const DEPTH_MAX: usize = 4;
-/// How the bar looks. The template is fixed, and one that is wrong leaves indicatif's.
+/// The progress bar's template. If it is invalid, indicatif's default is used.
 const TEMPLATE: &str = "{msg} {bar:30} {bytes} of {total_bytes}  {eta} left";
 
-/// Whether the model is there.
+/// The state of the installed model.
 #[derive(Debug, Serialize)]
 pub struct Status {
     /// The model's name in routing decisions.
     pub name: &'static str,
-    /// Where it is looked for.
+    /// The expected path of the model file.
     pub path: Option<PathBuf>,
-    /// Whether it is there.
+    /// Whether the file exists.
     pub installed: bool,
-    /// Its size, if it is there.
+    /// The file's size.
     pub bytes: Option<u64>,
-    /// What is wrong with it, if something is.
+    /// Why the file cannot be loaded.
     pub problem: Option<String>,
 }
 
@@ -66,12 +66,12 @@ pub async fn run(command: ModelCommand, context: &Context) -> Result<Exit, Failu
     }
 }
 
-/// Looks at the packed model: there, readable, and as its digest says.
+/// Checks that the packed model exists, is readable and matches its digest.
 pub fn status(path: Option<PathBuf>) -> Status {
     let bytes = path
         .as_deref()
         .and_then(|path| path.metadata().ok())
-        .map(|facts| facts.len());
+        .map(|metadata| metadata.len());
     let problem = match (&path, bytes) {
         (Some(path), Some(_)) => Encoder::open(path).err().map(|error| chain(&error)),
         _ => None,
@@ -96,12 +96,12 @@ async fn install(args: ModelInstallArgs, context: &Context) -> Result<Exit, Fail
     let before = status(Some(target.clone()));
     if !before.installed || before.problem.is_some() {
         let environment = &context.environment;
-        let hub = (
-            environment.model_hub.as_deref(),
-            environment.model_hub_token.as_ref(),
-        );
+        let hub = hub::Access {
+            endpoint: environment.model_hub.as_deref(),
+            token: environment.model_hub_token.as_ref(),
+        };
         tokio::select! {
-            made = make(from.as_deref(), hub, &target) => made?,
+            made = pack_and_write(from.as_deref(), hub, &target) => made?,
             () = shutdown_signal() => {
                 let message = "interrupted; nothing was installed";
                 return Err(Failure::new(Exit::Failed, "INTERRUPTED", message));
@@ -116,15 +116,18 @@ async fn install(args: ModelInstallArgs, context: &Context) -> Result<Exit, Fail
     Ok(Exit::Done)
 }
 
-/// Makes the packed model from the files in a folder or at the hub, and leaves it
-/// whole or not at all.
-async fn make(from: Option<&Path>, hub: hub::Access<'_>, target: &Path) -> Result<(), Failure> {
+/// Packs the model from the files in a folder or on the hub, and writes it atomically.
+async fn pack_and_write(
+    from: Option<&Path>,
+    hub: hub::Access<'_>,
+    target: &Path,
+) -> Result<(), Failure> {
     let unwritable = |error: std::io::Error| {
         let target = target.display();
         failed(format!("cannot write `{target}`: {error}"))
     };
-    // Nobody is to wait for a download that cannot be kept.
-    let fresh = fresh(target).map_err(unwritable)?;
+    // Check that the target is writable before the download starts.
+    let temp_file = temp_file(target).map_err(unwritable)?;
     let (weights, vocabulary) = match from {
         Some(dir) => (read(dir, WEIGHTS)?, read(dir, VOCABULARY)?),
         None => {
@@ -137,43 +140,43 @@ async fn make(from: Option<&Path>, hub: hub::Access<'_>, target: &Path) -> Resul
     };
     let source = match from {
         Some(dir) => format!("`{}`", dir.display()),
-        None => hub::address(hub.0).to_owned(),
+        None => hub::address(hub.endpoint).to_owned(),
     };
     let packing = tokio::task::spawn_blocking(move || {
-        let other = |why: &str| {
+        let wrong_model = |why: &str| {
             failed(format!(
                 "the files from {source} are not the expected model: {why}"
             ))
         };
         let vocabulary = std::str::from_utf8(&vocabulary)
-            .map_err(|_| other(&format!("{VOCABULARY} is not UTF-8")))?;
-        pack_pinned(&weights, vocabulary).map_err(|error| other(&chain(&error)))
+            .map_err(|_| wrong_model(&format!("{VOCABULARY} is not UTF-8")))?;
+        pack_pinned(&weights, vocabulary).map_err(|error| wrong_model(&chain(&error)))
     });
     let packed = packing.await.map_err(|error| failed(error.to_string()))??;
-    write(fresh, &packed, target).map_err(unwritable)
+    write(temp_file, &packed, target).map_err(unwritable)
 }
 
-/// A file beside the model that goes by itself when nothing comes of it. Its name is its
-/// own: another install may be under way, from another machine too.
-fn fresh(target: &Path) -> std::io::Result<NamedTempFile> {
+/// Creates a temporary file beside the model, which is deleted on drop. Its name is unique
+/// because another install may be running, even on another machine.
+fn temp_file(target: &Path) -> std::io::Result<NamedTempFile> {
     let dir = target.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(dir)?;
     let mut builder = tempfile::Builder::new();
-    // Others who share the folder may read the model, as far as the umask lets them.
+    // Let other users of the folder read the model, subject to the umask.
     #[cfg(unix)]
     builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
     builder.tempfile_in(dir)
 }
 
-fn write(mut fresh: NamedTempFile, packed: &[u8], target: &Path) -> std::io::Result<()> {
-    fresh.write_all(packed)?;
-    // Some disks say only now that they are full.
-    fresh.as_file().sync_all()?;
-    fresh.persist(target)?;
+fn write(mut temp_file: NamedTempFile, packed: &[u8], target: &Path) -> std::io::Result<()> {
+    temp_file.write_all(packed)?;
+    // Some file systems report a full disk only on sync.
+    temp_file.as_file().sync_all()?;
+    temp_file.persist(target)?;
     Ok(())
 }
 
-/// A folder that was named has to be one, even when nothing is needed from it.
+/// Checks that `--from` is a folder, even if the model is already installed.
 fn folder(dir: PathBuf) -> Result<PathBuf, Failure> {
     if dir.is_dir() {
         return Ok(dir);
@@ -182,7 +185,7 @@ fn folder(dir: PathBuf) -> Result<PathBuf, Failure> {
     Err(failed(message).hint("pass the folder that contains model.safetensors, or omit `--from`"))
 }
 
-/// The first file of this name, in this folder or below.
+/// Finds the first file with this name in `dir` or below.
 fn find(dir: &Path, name: &str, depth: usize) -> Option<PathBuf> {
     let here = dir.join(name);
     if here.is_file() {
@@ -211,14 +214,14 @@ fn read(dir: &Path, name: &str) -> Result<Bytes, Failure> {
     Ok(bytes.into())
 }
 
-/// Shows how much has come: a bar on a terminal, else a line.
+/// Creates a progress bar. Prints one line instead if stderr is not a terminal.
 fn bar(what: &str) -> ProgressBar {
     let mut bar = ProgressBar::new(0).with_message(what.to_owned());
     if let Ok(style) = ProgressStyle::with_template(TEMPLATE) {
         bar = bar.with_style(style);
     }
     if bar.is_hidden() {
-        tell(&format!("{what} …"));
+        print_stderr(&format!("{what} …"));
     }
     bar.enable_steady_tick(Duration::from_millis(100));
     bar
@@ -245,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_not_there_is_told_before_anything_else() {
+    fn a_missing_source_folder_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(folder(dir.path().to_owned()).unwrap(), dir.path());
         let failure = folder(dir.path().join("absent")).unwrap_err();
@@ -253,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_found_below_the_folder_but_not_for_ever() {
+    fn the_file_search_has_a_depth_limit() {
         let dir = tempfile::tempdir().unwrap();
         let deep = dir.path().join("a/b");
         std::fs::create_dir_all(&deep).unwrap();
@@ -266,7 +269,7 @@ mod tests {
     async fn a_folder_without_the_weights_is_refused_with_what_is_needed() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("made/model");
-        let failure = make(Some(dir.path()), (None, None), &target)
+        let failure = pack_and_write(Some(dir.path()), hub::Access::default(), &target)
             .await
             .unwrap_err();
         assert!(failure.message.contains("model.safetensors"));
@@ -274,12 +277,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_the_published_model_is_refused_and_leaves_nothing() {
+    async fn other_weights_are_rejected_and_nothing_is_written() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(WEIGHTS), "other weights").unwrap();
         std::fs::write(dir.path().join(VOCABULARY), "other words").unwrap();
         let target = dir.path().join("made/model");
-        let failure = make(Some(dir.path()), (None, None), &target)
+        let failure = pack_and_write(Some(dir.path()), hub::Access::default(), &target)
             .await
             .unwrap_err();
         assert!(failure.message.contains("sha256"), "{}", failure.message);
@@ -287,11 +290,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_place_that_cannot_be_written_is_told_before_anything_is_fetched() {
+    async fn an_unwritable_target_is_reported_before_the_download() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let target = file.path().join("model");
         let nowhere = Some("http://127.0.0.1:1");
-        let failure = make(None, (nowhere, None), &target).await.unwrap_err();
+        let failure = pack_and_write(
+            None,
+            hub::Access {
+                endpoint: nowhere,
+                token: None,
+            },
+            &target,
+        )
+        .await
+        .unwrap_err();
         assert!(
             failure.message.contains("cannot write"),
             "{}",
@@ -300,10 +312,10 @@ mod tests {
     }
 
     #[test]
-    fn a_model_is_written_whole_by_two_at_once() {
+    fn concurrent_installs_write_a_complete_model() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("models/one");
-        let (first, second) = (fresh(&target).unwrap(), fresh(&target).unwrap());
+        let (first, second) = (temp_file(&target).unwrap(), temp_file(&target).unwrap());
         write(first, b"packed", &target).unwrap();
         write(second, b"packed", &target).unwrap();
         assert_eq!(std::fs::read(&target).unwrap(), b"packed");

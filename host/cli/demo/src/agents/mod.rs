@@ -18,31 +18,31 @@ pub trait Agent: Send + Sync + 'static {
     /// Its name, an RFC 1123 label.
     fn name(&self) -> &'static str;
 
-    /// What it is for, in a sentence.
+    /// A one-sentence description.
     fn description(&self) -> &'static str;
 
-    /// What it can do, as A2A's AgentSkill objects.
+    /// Its skills, as A2A AgentSkill objects.
     fn skills(&self) -> Value;
 
-    /// Works on a message.
+    /// Handles a message.
     ///
     /// # Errors
-    /// A sentence for the asker when the words ask for nothing it can do.
+    /// A message for the caller, if the agent cannot handle the request.
     fn solve(&self, text: &str) -> Result<Solution, String>;
 }
 
-/// What came of a message.
+/// An agent's result.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Solution {
-    /// How it got there, a line each, in order; told one by one when streamed.
+    /// The intermediate steps, one line each. A stream sends them one by one.
     pub steps: Vec<String>,
-    /// The answer in words.
+    /// The answer as text.
     pub answer: String,
-    /// The same for a program.
+    /// The answer as structured data.
     pub data: Value,
 }
 
-/// An agent's card, reached at `url`. Source: A2A 1.0, 4.4.1.
+/// Builds the card of an agent at `url` (A2A 1.0, 4.4.1).
 fn card(agent: &dyn Agent, url: &str) -> Value {
     json!({
         "name": agent.name(),

@@ -7,19 +7,19 @@ use serde_json::{Value, json};
 
 use super::{Agent, Solution};
 
-/// Tasks that can still be read; the oldest goes.
+/// How many tasks are kept; the oldest is evicted first.
 const TASKS_MAX: usize = 64;
 
-/// An answer, before HTTP.
+/// A reply, independent of the HTTP transport.
 #[derive(Debug, PartialEq)]
 pub enum Reply {
     /// One JSON-RPC response.
     Once(Value),
-    /// One for each event.
+    /// One JSON-RPC response per stream event.
     Events(Vec<Value>),
 }
 
-/// What the agent remembers.
+/// The agent's recent tasks.
 #[derive(Default)]
 pub struct TaskStore {
     state: Mutex<Tasks>,
@@ -46,8 +46,7 @@ impl RpcError {
     }
 }
 
-/// Answers a request: `version` is its A2A-Version header, `now` the time in
-/// RFC 3339.
+/// Handles a request. `version` is its A2A-Version header, and `now` an RFC 3339 time.
 pub fn answer(
     agent: &dyn Agent,
     store: &TaskStore,
@@ -97,16 +96,16 @@ fn dispatch(
     let params = request.get("params").unwrap_or(&Value::Null);
     match method {
         "SendMessage" => {
-            let worked = agent.solve(&text_of(params)?);
-            Ok(Handled::Result(match worked {
-                Ok(work) => json!({"message": store.message(agent, params, &work)}),
+            let result = agent.solve(&text_of(params)?);
+            Ok(Handled::Result(match result {
+                Ok(solution) => json!({"message": store.message(agent, params, &solution)}),
                 Err(why) => json!({"task": store.rejected(agent, params, &why, now)}),
             }))
         }
         "SendStreamingMessage" => {
-            let worked = agent.solve(&text_of(params)?);
-            Ok(Handled::Events(match worked {
-                Ok(work) => store.events(agent, params, &work, now),
+            let result = agent.solve(&text_of(params)?);
+            Ok(Handled::Events(match result {
+                Ok(solution) => store.events(agent, params, &solution, now),
                 Err(why) => vec![json!({"task": store.rejected(agent, params, &why, now)})],
             }))
         }
@@ -123,7 +122,7 @@ fn dispatch(
     }
 }
 
-/// The words of a message.
+/// Joins the text parts of a message.
 fn text_of(params: &Value) -> Result<String, RpcError> {
     let parts = params.pointer("/message/parts").and_then(Value::as_array);
     let Some(parts) = parts.filter(|parts| !parts.is_empty()) else {
@@ -152,19 +151,19 @@ impl TaskStore {
         given.map_or_else(|| self.id(agent, "context"), str::to_owned)
     }
 
-    fn message(&self, agent: &dyn Agent, params: &Value, work: &Solution) -> Value {
+    fn message(&self, agent: &dyn Agent, params: &Value, solution: &Solution) -> Value {
         json!({
             "messageId": self.id(agent, "message"),
             "contextId": self.context(agent, params),
             "role": "ROLE_AGENT",
-            "parts": [{"text": work.answer}, {"data": work.data}],
-            // These agents use no model, so they report their words.
-            "metadata": {"usage": {"totalTokens": work.answer.split_whitespace().count()}},
+            "parts": [{"text": solution.answer}, {"data": solution.data}],
+            // These agents use no model, so they report their word count as tokens.
+            "metadata": {"usage": {"totalTokens": solution.answer.split_whitespace().count()}},
         })
     }
 
     fn rejected(&self, agent: &dyn Agent, params: &Value, why: &str, now: &str) -> Value {
-        let words = json!({
+        let message_with = json!({
             "messageId": self.id(agent, "message"),
             "role": "ROLE_AGENT",
             "parts": [{"text": why}],
@@ -172,35 +171,41 @@ impl TaskStore {
         let task = json!({
             "id": self.id(agent, "task"),
             "contextId": self.context(agent, params),
-            "status": {"state": "TASK_STATE_REJECTED", "timestamp": now, "message": words},
+            "status": {"state": "TASK_STATE_REJECTED", "timestamp": now, "message": message_with},
         });
         self.keep(task.clone());
         task
     }
 
-    /// A task told event by event: begun, each step, the answer, done.
-    fn events(&self, agent: &dyn Agent, params: &Value, work: &Solution, now: &str) -> Vec<Value> {
+    /// Returns a task's stream events: started, each step, the answer, completed.
+    fn events(
+        &self,
+        agent: &dyn Agent,
+        params: &Value,
+        solution: &Solution,
+        now: &str,
+    ) -> Vec<Value> {
         let (task, context) = (self.id(agent, "task"), self.context(agent, params));
         let status = |state: &str| json!({"state": state, "timestamp": now});
         let mut events = vec![json!({"task": {
             "id": task, "contextId": context, "status": status("TASK_STATE_WORKING"),
         }})];
-        let count = work.steps.len();
-        for (place, step) in work.steps.iter().enumerate() {
-            let text = if place + 1 < count {
+        let count = solution.steps.len();
+        for (index, step) in solution.steps.iter().enumerate() {
+            let text = if index + 1 < count {
                 format!("{step}\n")
             } else {
                 step.clone()
             };
             events.push(json!({"artifactUpdate": {
                 "taskId": task, "contextId": context,
-                "append": place > 0, "lastChunk": place + 1 == count,
+                "append": index > 0, "lastChunk": index + 1 == count,
                 "artifact": {"artifactId": "steps", "name": "Steps", "parts": [{"text": text}]},
             }}));
         }
         let answer = json!({
             "artifactId": "answer", "name": "Answer",
-            "parts": [{"text": work.answer}, {"data": work.data}],
+            "parts": [{"text": solution.answer}, {"data": solution.data}],
         });
         events.push(json!({"artifactUpdate": {
             "taskId": task, "contextId": context, "lastChunk": true, "artifact": answer,
@@ -211,7 +216,7 @@ impl TaskStore {
         self.keep(json!({
             "id": task, "contextId": context, "status": status("TASK_STATE_COMPLETED"),
             "artifacts": [
-                {"artifactId": "steps", "name": "Steps", "parts": [{"text": work.steps.join("\n")}]},
+                {"artifactId": "steps", "name": "Steps", "parts": [{"text": solution.steps.join("\n")}]},
                 answer,
             ],
         }));
@@ -268,7 +273,7 @@ mod tests {
         json!({"jsonrpc": "2.0", "id": 7, "method": method, "params": params})
     }
 
-    fn words(text: &str) -> Value {
+    fn message_with(text: &str) -> Value {
         json!({"message": {"messageId": "m", "role": "ROLE_USER", "parts": [{"text": text}]}})
     }
 
@@ -277,7 +282,7 @@ mod tests {
         let response = once(
             &TaskStore::default(),
             Some("1.0"),
-            &call("SendMessage", words("35 + 7")),
+            &call("SendMessage", message_with("35 + 7")),
         );
         assert_eq!(response["id"], 7);
         let parts = &response["result"]["message"]["parts"];
@@ -286,14 +291,14 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_tells_each_step_and_its_task_can_be_read_but_not_cancelled() {
+    fn a_stream_sends_each_step_and_its_task_can_be_read_but_not_cancelled() {
         let store = TaskStore::default();
-        let body = call("SendStreamingMessage", words("1 + 2 + 3")).to_string();
+        let body = call("SendStreamingMessage", message_with("1 + 2 + 3")).to_string();
         let Reply::Events(events) = answer(&Calc, &store, Some("1.0"), body.as_bytes(), NOW) else {
             panic!("no events")
         };
-        let text = |place: usize| {
-            events[place]["result"]["artifactUpdate"]["artifact"]["parts"][0]["text"].clone()
+        let text = |index: usize| {
+            events[index]["result"]["artifactUpdate"]["artifact"]["parts"][0]["text"].clone()
         };
         assert_eq!(events.len(), 5);
         assert_eq!(
@@ -310,7 +315,7 @@ mod tests {
     #[test]
     fn bad_requests_get_the_errors_of_the_protocol() {
         let store = TaskStore::default();
-        let ok = call("SendMessage", words("1+1"));
+        let ok = call("SendMessage", message_with("1+1"));
         for (version, body, code) in [
             (Some("1.0"), json!([]), -32600),
             (
@@ -343,12 +348,12 @@ mod tests {
     }
 
     #[test]
-    fn what_it_cannot_do_is_a_rejected_task() {
+    fn an_unsupported_request_is_a_rejected_task() {
         let store = TaskStore::default();
         let response = once(
             &store,
             Some("1.0"),
-            &call("SendMessage", words("good morning")),
+            &call("SendMessage", message_with("good morning")),
         );
         let status = &response["result"]["task"]["status"];
         assert_eq!(status["state"], "TASK_STATE_REJECTED");
@@ -357,7 +362,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_message_gets_a_result(text in "([0-9]{1,20}|[-+,. ]|and|é){0,12}") {
-            let request = call("SendMessage", words(&text));
+            let request = call("SendMessage", message_with(&text));
             prop_assert!(once(&TaskStore::default(), Some("1.0"), &request)["result"].is_object());
         }
     }

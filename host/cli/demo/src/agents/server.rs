@@ -22,7 +22,7 @@ use kgents_listener::serve::serve;
 
 /// Largest request that is read, in bytes.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
-/// Where A2A wants the card. Source: A2A 1.0, 8.2.
+/// The well-known card path (A2A 1.0, 8.2).
 const CARD_PATH: &str = "/.well-known/agent-card.json";
 
 type Body = Either<Full<Bytes>, StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
@@ -35,23 +35,19 @@ pub struct AgentServer {
 }
 
 impl AgentServer {
-    /// Where its card is.
+    /// Returns the URL of the agent's card.
     pub fn card_url(&self) -> String {
         format!("{}{CARD_PATH}", self.url.trim_end_matches('/'))
     }
 
-    /// Stops answering: what is under way finishes, connections close, and the
-    /// port is free when this returns.
+    /// Shuts down gracefully. The port is free when this returns.
     pub async fn close(self) {
         let _ = self.stop.send(true);
         let _ = self.serving.await;
     }
 }
 
-/// Opens an agent on a free port of loopback.
-///
-/// # Errors
-/// When the system has no port for it.
+/// Serves an agent on a free loopback port.
 pub async fn open(agent: Arc<dyn Agent>) -> std::io::Result<AgentServer> {
     let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
     open_on(agent, listener)
@@ -120,7 +116,7 @@ fn empty(status: StatusCode, allowed: &'static str) -> Response<Body> {
     response
 }
 
-/// Server-sent events, each in a frame of its own.
+/// Builds a server-sent event response, with one frame per event.
 fn streamed(events: Vec<Value>) -> Response<Body> {
     let frames = events.into_iter().map(|event| {
         let bytes = Bytes::from(format!("data: {event}\n\n"));

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Agent, Solution};
 
-/// Words that are named as the most frequent ones.
+/// How many of the most frequent words are listed.
 const FREQUENT: usize = 3;
 
 /// Counts lines, words and characters, and finds the most frequent words.
@@ -72,8 +72,8 @@ impl Agent for TextStats {
     }
 }
 
-/// The text that a request is about: what follows the first colon or line end,
-/// or stands in quotes, whichever begins first. None when it holds no word.
+/// Extracts the text to count: what follows the first colon or newline, or the first quotation,
+/// whichever starts first. Returns `None` if it contains no word.
 fn text_in(request: &str) -> Option<&str> {
     let begins = request.find(|c| matches!(c, ':' | '\n') || closing(c).is_some())?;
     let rest = request.get(begins..)?;
@@ -86,7 +86,7 @@ fn text_in(request: &str) -> Option<&str> {
     text.contains(char::is_alphanumeric).then_some(text)
 }
 
-/// What ends a quotation that begins with `open`.
+/// Returns the closing quotation mark for `open`.
 fn closing(open: char) -> Option<char> {
     match open {
         '"' => Some('"'),
@@ -96,8 +96,7 @@ fn closing(open: char) -> Option<char> {
     }
 }
 
-/// The inside of a quotation, and what comes after it left out; a text that
-/// does not begin with one, or has no end of it, is left as it is.
+/// Returns the inside of a leading quotation. Text without a complete one is returned unchanged.
 fn unquoted(text: &str) -> &str {
     let inside = text.chars().next().and_then(|open| {
         let (inside, _) = text.get(open.len_utf8()..)?.rsplit_once(closing(open)?)?;
@@ -116,14 +115,14 @@ fn words(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// The most frequent words, those that came first before others as frequent.
+/// Returns the most frequent words. Ties go to the word that appears first.
 fn frequent(words: &[String]) -> Vec<(&str, usize)> {
     let mut counts: HashMap<&str, (usize, usize)> = HashMap::new();
-    for (place, word) in words.iter().enumerate() {
-        counts.entry(word).or_insert((0, place)).0 += 1;
+    for (index, word) in words.iter().enumerate() {
+        counts.entry(word).or_insert((0, index)).0 += 1;
     }
     let mut sorted: Vec<_> = counts.into_iter().collect();
-    sorted.sort_by_key(|(_, (count, place))| (usize::MAX - count, *place));
+    sorted.sort_by_key(|(_, (count, index))| (usize::MAX - count, *index));
     sorted
         .into_iter()
         .take(FREQUENT)

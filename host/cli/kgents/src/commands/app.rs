@@ -11,19 +11,19 @@ use super::Context;
 use crate::cli::{AppCommand, AppPullArgs, AppPushArgs};
 use crate::exit::{Exit, Failure};
 
-/// Folder of pulled contents below the data folder.
+/// The cache of pulled blobs, relative to the data folder.
 const CACHE_DIR: &str = "apps/oci";
 
-/// What was pushed or pulled.
+/// The result of a push or pull.
 #[derive(Serialize)]
 struct TransferReport {
-    /// As it was named.
+    /// The reference from the command line.
     reference: String,
-    /// The artefact: `REGISTRY/NAME@DIGEST` is this one for ever.
+    /// The manifest's digest, for an immutable `REGISTRY/NAME@DIGEST` reference.
     digest: String,
     /// Its components, by name.
     components: Vec<String>,
-    /// All its contents together.
+    /// The total size of the blobs.
     bytes: u64,
 }
 
@@ -36,7 +36,7 @@ pub async fn run(command: AppCommand, context: &Context) -> Result<Exit, Failure
 
 async fn push(args: &AppPushArgs, context: &Context) -> Result<Exit, Failure> {
     let reference = reference(&args.reference)?;
-    check_is_no_digest(&reference)?;
+    require_tag(&reference)?;
     let packed = pack(&args.from)?;
     let settings = settings(args.insecure, context);
     let digest = kgents_oci::push(&packed, &reference, &settings)
@@ -54,8 +54,8 @@ async fn pull(args: &AppPullArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// What is pushed is named by a tag.
-fn check_is_no_digest(reference: &Reference) -> Result<(), Failure> {
+/// Rejects a digest reference, because a push needs a tag.
+fn require_tag(reference: &Reference) -> Result<(), Failure> {
     if reference.digest().is_none() {
         return Ok(());
     }
@@ -70,10 +70,10 @@ fn show_report(
     reference: &Reference,
     digest: String,
     packed: &Packed,
-    done: &str,
+    verb: &str,
     context: &Context,
 ) {
-    let moved = TransferReport {
+    let report = TransferReport {
         reference: reference.to_string(),
         digest,
         components: packed
@@ -84,31 +84,24 @@ fn show_report(
             .collect(),
         bytes: packed.blobs.values().map(|bytes| bytes.len() as u64).sum(),
     };
-    context.output.show(&moved, |style| {
+    context.output.show(&report, |style| {
         format!(
-            "{done} {}\n  digest      {}\n  components  {}\n  bytes       {}\n",
-            style.bold(&moved.reference),
-            moved.digest,
-            moved.components.join(", "),
-            moved.bytes
+            "{verb} {}\n  digest      {}\n  components  {}\n  bytes       {}\n",
+            style.bold(&report.reference),
+            report.digest,
+            report.components.join(", "),
+            report.bytes
         )
     });
 }
 
-/// An application of this machine: a folder or a manifest, with its contents.
-///
-/// # Errors
-/// What is wrong with it.
+/// Packs a local application from its folder or manifest.
 pub fn pack(from: &std::path::Path) -> Result<Packed, Failure> {
     Packed::from_folder_or_manifest(from, &PackOptions::default())
         .map_err(|error| failure_of_app(&error))
 }
 
-/// The application that a registry has under this name; contents are kept, so
-/// that the next time only the manifest is asked for.
-///
-/// # Errors
-/// What the registry or the network says, or what is wrong with the artefact.
+/// Pulls an application. Blobs are cached, so a repeated pull fetches only the manifest.
 pub async fn fetch(
     reference: &Reference,
     insecure: bool,
@@ -119,10 +112,7 @@ pub async fn fetch(
         .map_err(|error| failure_of_registry(&error))
 }
 
-/// Reads an artefact's name.
-///
-/// # Errors
-/// When it is none.
+/// Parses an OCI reference.
 pub fn reference(text: &str) -> Result<Reference, Failure> {
     Reference::from_str(text).map_err(|error| {
         Failure::new(Exit::Usage, "REFERENCE", error.to_string())
@@ -130,10 +120,10 @@ pub fn reference(text: &str) -> Result<Reference, Failure> {
     })
 }
 
-/// An application that cannot be used, as a command's failure.
+/// Converts an application error to a failure.
 pub fn failure_of_app(error: &AppError) -> Failure {
     let code = format!("APP_{}", error.code().replace('-', "_").to_uppercase());
-    let failure = Failure::new(Exit::Failed, &code, in_full(error));
+    let failure = Failure::new(Exit::Failed, &code, error_chain(error));
     match error {
         AppError::Read { at, source, .. }
             if at.starts_with("component.") && source.kind() == std::io::ErrorKind::NotFound =>
@@ -152,7 +142,7 @@ fn failure_of_registry(error: &OciError) -> Failure {
         }
         _ => Exit::Failed,
     };
-    let failure = Failure::new(exit, &code, in_full(error));
+    let failure = Failure::new(exit, &code, error_chain(error));
     match error {
         OciError::Digest { .. } => failure.hint(
             "if you specified that digest, `kgents app pull REGISTRY/NAME:TAG` prints the tag's \
@@ -162,17 +152,17 @@ fn failure_of_registry(error: &OciError) -> Failure {
     }
 }
 
-/// An error and what is behind it, in one sentence.
-pub fn in_full(error: &dyn std::error::Error) -> String {
+/// Joins an error's message with those of its sources, skipping repeats.
+pub fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
-    let mut behind = error.source();
-    while let Some(source) = behind {
-        let words = source.to_string();
-        if !text.contains(&words) {
+    let mut next = error.source();
+    while let Some(source) = next {
+        let message = source.to_string();
+        if !text.contains(&message) {
             text.push_str(": ");
-            text.push_str(&words);
+            text.push_str(&message);
         }
-        behind = source.source();
+        next = source.source();
     }
     text
 }
@@ -195,8 +185,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_pushed_is_named_by_a_tag() {
-        let named = |text: &str| reference(text).and_then(|named| check_is_no_digest(&named));
+    fn a_push_needs_a_tag() {
+        let named = |text: &str| reference(text).and_then(|named| require_tag(&named));
         assert!(named("127.0.0.1:5000/mesh:dev").is_ok());
         let digest = "0".repeat(64);
         let failure = named(&format!("127.0.0.1:5000/mesh@sha256:{digest}")).unwrap_err();
@@ -205,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_registry_without_a_name_in_it_is_no_reference() {
+    fn a_reference_needs_a_repository_name() {
         let failure = reference("127.0.0.1:28500").unwrap_err();
         assert!(
             failure.message.contains("REGISTRY/NAME:TAG"),

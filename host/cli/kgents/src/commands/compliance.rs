@@ -19,7 +19,7 @@ pub async fn run(command: ComplianceCommand, context: &Context) -> Result<Exit, 
     match command {
         ComplianceCommand::Report(args) => report(args, context).await,
         ComplianceCommand::Verify { file, key, trails } => {
-            verify((&file, key.as_deref()), &trails, context).await
+            verify(&file, key.as_deref(), &trails, context).await
         }
         ComplianceCommand::Erase { subject } => return erase(&subject, context).await,
         ComplianceCommand::Hold { name, reason, .. } => {
@@ -48,7 +48,7 @@ async fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
             .map(|(name, value)| (name, Some(value.as_str())));
             context
                 .mesh()?
-                .patient()
+                .with_long_timeout()
                 .get(&super::with_query("/v1/compliance/report", &query))
                 .await?
         } else {
@@ -75,8 +75,9 @@ async fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
 }
 
 async fn verify(
-    (file, key): (&Path, Option<&Path>),
-    more: &TrailArgs,
+    file: &Path,
+    key: Option<&Path>,
+    extra_trails: &TrailArgs,
     context: &Context,
 ) -> Result<(), Failure> {
     let key = key
@@ -90,7 +91,7 @@ async fn verify(
         )
         .hint("give the file that `--output json` wrote")
     })?;
-    let (signer, said) = match Inclusion::deserialize(&given) {
+    let (signer, summary) = match Inclusion::deserialize(&given) {
         Ok(proof) => {
             proof.verify(key.as_ref()).map_err(failure)?;
             (
@@ -99,7 +100,7 @@ async fn verify(
             )
         }
         Err(_) => {
-            let (dirs, _copies) = folders(Some(more), context).await?;
+            let (dirs, _copies) = folders(Some(extra_trails), context).await?;
             let recompute = |trails: &Trails| verify_report(&given, trails);
             let signer = Trails::with_verified(&dirs, key.as_ref(), recompute).map_err(failure)?;
             if key.is_some() && signer.is_none() {
@@ -120,7 +121,7 @@ async fn verify(
                 || "the report is not signed".to_owned(),
                 |key| format!("signed by {}", crate::output::safe(key)),
             );
-            format!("{} {said}\n{signed}", style.green("ok"))
+            format!("{} {summary}\n{signed}", style.green("ok"))
         });
     Ok(())
 }
@@ -149,14 +150,14 @@ fn field(value: &Value, name: &str) -> String {
 async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
     let result: Value = context
         .mesh()?
-        .patient()
+        .with_long_timeout()
         .post(
             "/v1/compliance/erasures",
             json!({ "subject": subject }).to_string().into(),
         )
         .await
         .map_err(Failure::from)
-        // A legal hold refuses it, and the request stays open.
+        // A legal hold refuses the erasure, and the request stays open.
         .map_err(|failure| match failure.code.as_str() {
             "REFUSED" => Failure {
                 exit: Exit::Unavailable,
@@ -167,21 +168,21 @@ async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
     let is_complete = result.get("receipt").is_some_and(Value::is_string);
     let is_unmatched = is_complete && result.get("matched") == Some(&Value::Bool(false));
     context.output.show(&result, |style| {
-        let line = |one: &Value| match one.get("done") {
+        let line = |result_of_cluster: &Value| match result_of_cluster.get("done") {
             Some(_) => format!(
                 "{}     {}: keys destroyed: {}, events unlinked: {}, feedback deleted: {}, pheromones deleted: {}",
                 style.green("ok"),
-                field(one, "cluster"),
-                field(one, "keys"),
-                field(one, "events"),
-                field(one, "feedback"),
-                field(one, "pheromones")
+                field(result_of_cluster, "cluster"),
+                field(result_of_cluster, "keys"),
+                field(result_of_cluster, "events"),
+                field(result_of_cluster, "feedback"),
+                field(result_of_cluster, "pheromones")
             ),
             None => format!(
                 "{} {}: {}",
                 style.red("failed"),
-                field(one, "cluster"),
-                field(one, "error")
+                field(result_of_cluster, "cluster"),
+                field(result_of_cluster, "error")
             ),
         };
         let end = match is_complete {
@@ -248,7 +249,10 @@ async fn hold(
 }
 
 fn read(file: &Path) -> Result<Value, String> {
-    if file.metadata().is_ok_and(|it| it.len() > FILE_BYTES_MAX) {
+    if file
+        .metadata()
+        .is_ok_and(|metadata| metadata.len() > FILE_BYTES_MAX)
+    {
         return Err("it is larger than 256 MiB".to_owned());
     }
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;

@@ -12,7 +12,7 @@ use crate::cli::ControllerArgs;
 use crate::exit::Failure;
 use crate::up::{bind, logs, serve, shutdown_signal};
 
-/// Runs until it is told to stop.
+/// Runs the controller until it receives a stop signal.
 ///
 /// # Errors
 /// When it has no credentials for a cluster, or cannot listen.
@@ -41,7 +41,7 @@ pub fn run(args: ControllerArgs, context: &Context, verbosity: u8) -> anyhow::Re
         let client = client.map_err(Failure::from)?;
         let listener = bind(args.listen, "listen").await?;
         let (_running, stop) = tokio::sync::watch::channel(false);
-        // A standby is ready too, and a restart would not bring the API server back.
+        // Always healthy: a standby is ready too, and a restart cannot fix the API server.
         tokio::spawn(serve(listener, stop, |request, _| async move {
             match request.uri().path() {
                 "/healthz" | "/readyz" => text(StatusCode::OK, "ok\n"),

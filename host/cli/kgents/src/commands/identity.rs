@@ -30,12 +30,12 @@ pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure>
     let settings = mesh_file(context)?.sidecars;
     let ttl = settings.svid_ttl.get();
     match command {
-        IdentityCommand::Show => show(&keys, (&authorities, ttl), context)?,
+        IdentityCommand::Show => show(&keys, &authorities, ttl, context)?,
         IdentityCommand::Bundle => {
             let bundle: Vec<_> = authorities
                 .bundle(ttl, now_ms)
                 .into_iter()
-                .map(|one| one.certificate)
+                .map(|authority| authority.certificate)
                 .collect();
             let pem = files::to_pem(&bundle);
             output.show(&json!({ "bundle": pem }), |_| pem.trim_end().to_owned());
@@ -52,7 +52,7 @@ pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure>
             let rotated = keys
                 .rotate(authorities.trust_domain(), delay, now_ms)
                 .map_err(failed)?;
-            show(&keys, (&rotated, ttl), context)?;
+            show(&keys, &rotated, ttl, context)?;
         }
         IdentityCommand::Join {
             agent,
@@ -84,7 +84,7 @@ pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure>
         }
         IdentityCommand::Revoke { agent } => {
             keys.revoke(&agent, now_ms).map_err(failed)?;
-            let said = match agent.contains('.') {
+            let message = match agent.contains('.') {
                 true => format!(
                     "revoked the ServiceAccount tokens and SVIDs of `{agent}`; its sidecars stop within seconds"
                 ),
@@ -92,7 +92,7 @@ pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure>
                     "revoked the join tokens and SVIDs of `{agent}`; its sidecars stop within seconds. For a pod, revoke `{agent}.NAMESPACE`"
                 ),
             };
-            output.show(&json!({ "revoked": agent }), |_| said);
+            output.show(&json!({ "revoked": agent }), |_| message);
         }
     }
     Ok(Exit::Done)
@@ -100,7 +100,8 @@ pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure>
 
 fn show(
     keys: &Keys,
-    (authorities, ttl): (&Authorities, Duration),
+    authorities: &Authorities,
+    ttl: Duration,
     context: &Context,
 ) -> Result<(), Failure> {
     let (trust_domain, key) = (
@@ -108,15 +109,15 @@ fn show(
         keys.signer().map_err(failed)?.public_key().to_string(),
     );
     let (mut listed, mut rows) = (Vec::new(), Vec::new());
-    for one in authorities.bundle(ttl, clock::now_ms()) {
+    for authority in authorities.bundle(ttl, clock::now_ms()) {
         let (from, until) = (
-            timestamp(one.signs_from_ms),
-            timestamp(one.trusted_until_ms),
+            timestamp(authority.signs_from_ms),
+            timestamp(authority.trusted_until_ms),
         );
-        listed.push(json!({ "fingerprint": one.fingerprint, "state": one.state, "signs_from": from, "trusted_until": until }));
+        listed.push(json!({ "fingerprint": authority.fingerprint, "state": authority.state, "signs_from": from, "trusted_until": until }));
         rows.push(vec![
-            format!("{:.16}", one.fingerprint),
-            one.state.to_owned(),
+            format!("{:.16}", authority.fingerprint),
+            authority.state.to_owned(),
             from,
             until,
         ]);
@@ -135,7 +136,7 @@ fn show(
     Ok(())
 }
 
-/// That of the mesh that runs here, else of the current folder, else the defaults.
+/// Reads the mesh.yaml of the running mesh, else of the current folder, else the defaults.
 fn mesh_file(context: &Context) -> Result<MeshFile, Failure> {
     let dir = match run::find(&context.data_dir) {
         Found::Running(run) | Found::Stale(run) => run.mesh_dir,

@@ -27,7 +27,7 @@ pub fn run(args: &InitArgs, context: &Context) -> Result<Exit, Failure> {
             templates::Error::Io { .. } => failure,
         }
     })?;
-    let made = InitReport {
+    let report = InitReport {
         dir: args.dir.display().to_string(),
         operator,
         files: files
@@ -35,19 +35,19 @@ pub fn run(args: &InitArgs, context: &Context) -> Result<Exit, Failure> {
             .map(|file| file.display().to_string())
             .collect(),
     };
-    context.output.show(&made, |style| {
+    context.output.show(&report, |style| {
         let mut text = String::new();
-        for file in &made.files {
+        for file in &report.files {
             text.push_str(&format!(
                 "{} {}/{file}\n",
                 style.green("wrote"),
-                made.dir.trim_end_matches('/')
+                report.dir.trim_end_matches('/')
             ));
         }
         text.push_str(&format!(
             "\n{} has full access to this mesh. Next:\n  kgents up {}\n",
-            style.bold(&made.operator),
-            made.dir
+            style.bold(&report.operator),
+            report.dir
         ));
         text
     });

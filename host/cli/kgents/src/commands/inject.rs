@@ -13,7 +13,7 @@ use crate::remote::{NAMESPACE, Target};
 
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// What is added to a pod.
+/// The container and volumes that are added to a pod.
 struct Template {
     container: Value,
     volumes: Vec<Value>,
@@ -77,7 +77,7 @@ impl Template {
         })
     }
 
-    /// Adds the sidecar in place of an earlier one, and a note for each pod.
+    /// Adds the sidecar, replacing an existing one. Appends a note for each pod.
     fn apply(&self, manifest: &mut Value, notes: &mut Vec<String>) -> Result<(), Failure> {
         let text = |value: &Value, pointer: &str| {
             value
@@ -121,16 +121,16 @@ impl Template {
                 "uses the host's network, where every process could act as its agent",
             ));
         }
-        let own = |key| {
+        let existing = |key| {
             spec.get(key)
                 .and_then(Value::as_array)
                 .cloned()
                 .unwrap_or_default()
         };
-        let (mut containers, mut volumes) = (own("initContainers"), own("volumes"));
+        let (mut containers, mut volumes) = (existing("initContainers"), existing("volumes"));
         containers.retain(|one| one.get("name") != self.container.get("name"));
         containers.insert(0, self.container.clone());
-        // A pod may bring its own, to keep the sidecar's data.
+        // Keep a volume that the pod already defines, such as one that persists the sidecar's data.
         for new in &self.volumes {
             if volumes.iter().all(|one| one.get("name") != new.get("name")) {
                 volumes.push(new.clone());

@@ -24,7 +24,7 @@ use crate::cli::{McpCommand, McpServeArgs};
 use crate::client::{Body, ConnectError, Events, MCP_PATH, chain};
 use crate::exit::{Exit, Failure};
 
-/// Before the stream of changes is opened again that ended.
+/// The delay before reopening a notification stream that ended.
 const RECONNECT_DELAY: Duration = Duration::from_secs(2);
 
 /// Runs a command of `kgents mcp`.
@@ -48,8 +48,8 @@ pub async fn run(command: McpCommand, context: &Context) -> Result<Exit, Failure
         "command": program.unwrap_or_else(|| "kgents".into()),
         "args": args,
     }}});
-    let told = json!({ "url": url, "config": config });
-    context.output.show(&told, |style| {
+    let result = json!({ "url": url, "config": config });
+    context.output.show(&result, |style| {
         format!(
             "the mesh serves MCP at {}; authenticate with `Authorization: Bearer $(kgents \
              token)`\nconfiguration for stdio clients:\n{config:#}",
@@ -59,14 +59,14 @@ pub async fn run(command: McpCommand, context: &Context) -> Result<Exit, Failure
     Ok(Exit::Done)
 }
 
-/// Carries the messages of one client.
+/// Proxies the messages of one client.
 struct StdioProxy<'a> {
     context: &'a Context,
-    /// Of a client of an earlier revision.
+    /// The session ID, if the client uses a session-based MCP revision.
     session: RefCell<Option<HeaderValue>>,
-    /// What that client began with, to begin anew where the mesh was restarted.
+    /// The client's `initialize` request, replayed if the mesh restarts.
     initialize_request: RefCell<Bytes>,
-    /// Schemas of tools of which some arguments go beside the message over HTTP, by name.
+    /// By tool name, the input schemas that mirror arguments into HTTP headers.
     tool_schemas: RefCell<HashMap<String, Object>>,
     out: Mutex<Stdout>,
 }
@@ -82,18 +82,18 @@ impl<'a> StdioProxy<'a> {
         }
     }
 
-    /// Until the client ends its stream; then what it still waits for is finished.
+    /// Proxies messages until stdin closes, then finishes the requests in flight.
     async fn serve(&self) -> Result<Exit, Failure> {
-        // Bytes: a line that is no text is a bad message, not the end of all.
+        // Read bytes, so that invalid UTF-8 fails one message rather than the stream.
         let mut lines = BufReader::new(tokio::io::stdin()).split(b'\n');
-        let mut waiting: FuturesUnordered<LocalBoxFuture<'_, ()>> = FuturesUnordered::new();
-        let mut listening: FuturesUnordered<LocalBoxFuture<'_, ()>> = FuturesUnordered::new();
-        let mut running: HashMap<String, oneshot::Sender<()>> = HashMap::new();
+        let mut in_flight: FuturesUnordered<LocalBoxFuture<'_, ()>> = FuturesUnordered::new();
+        let mut subscriptions: FuturesUnordered<LocalBoxFuture<'_, ()>> = FuturesUnordered::new();
+        let mut cancellations: HashMap<String, oneshot::Sender<()>> = HashMap::new();
         loop {
             let line = tokio::select! {
                 line = lines.next_segment() => line,
-                Some(()) = waiting.next() => continue,
-                Some(()) = listening.next() => continue,
+                Some(()) = in_flight.next() => continue,
+                Some(()) = subscriptions.next() => continue,
             };
             let line =
                 line.map_err(|error| Failure::new(Exit::Failed, "STDIN", error.to_string()))?;
@@ -104,58 +104,58 @@ impl<'a> StdioProxy<'a> {
             let body = Bytes::from(line);
             match Message::read(&body) {
                 Err(_) if message::is_batch(&body) && self.has_batches() => {
-                    waiting.push(Box::pin(self.forward(None, HeaderMap::new(), body)));
+                    in_flight.push(Box::pin(self.forward(None, HeaderMap::new(), body)));
                 }
-                Err(unread) => {
-                    self.write_message(&message::response(unread.id.as_ref(), &Err(unread.fault)))
+                Err(invalid) => {
+                    self.write_message(&message::response(invalid.id.as_ref(), &Err(invalid.fault)))
                         .await
                 }
                 Ok(Message::Request { id, method, .. }) if method == "initialize" => {
-                    // What comes next belongs to the session that this one begins.
+                    // Await the response: later messages need the session that it creates.
                     self.session.replace(None);
                     self.initialize_request.replace(body.clone());
                     self.forward(Some(id), HeaderMap::new(), body).await;
                 }
                 Ok(Message::Request { id, method, params }) => {
                     let (cancel, cancelled) = oneshot::channel();
-                    running.retain(|_, running| !running.is_closed());
-                    running.insert(id.as_str().to_owned(), cancel);
+                    cancellations.retain(|_, cancellations| !cancellations.is_closed());
+                    cancellations.insert(id.as_str().to_owned(), cancel);
                     let headers = self.headers(&method, &params);
-                    let carrying = Box::pin(async move {
+                    let forwarding = Box::pin(async move {
                         tokio::select! {
                             () = self.forward(Some(id), headers, body) => {}
                             _ = cancelled => {}
                         }
                     });
                     let all = if method == modern::LISTEN {
-                        &listening
+                        &subscriptions
                     } else {
-                        &waiting
+                        &in_flight
                     };
-                    all.push(carrying);
+                    all.push(forwarding);
                 }
                 Ok(Message::Notification { method, params }) => {
                     if method == "notifications/cancelled" && self.session.borrow().is_none() {
-                        // Hanging up is how that is said over HTTP.
+                        // Over HTTP, a request is cancelled by closing its connection.
                         let id = params.get("requestId").map(|id| id.get());
-                        id.and_then(|id| running.remove(id));
+                        id.and_then(|id| cancellations.remove(id));
                         continue;
                     }
                     if method == "notifications/initialized" {
-                        listening.push(Box::pin(self.listen()));
+                        subscriptions.push(Box::pin(self.listen()));
                     }
-                    waiting.push(Box::pin(self.forward(None, HeaderMap::new(), body)));
+                    in_flight.push(Box::pin(self.forward(None, HeaderMap::new(), body)));
                 }
                 Ok(Message::Response { .. }) => {
-                    waiting.push(Box::pin(self.forward(None, HeaderMap::new(), body)));
+                    in_flight.push(Box::pin(self.forward(None, HeaderMap::new(), body)));
                 }
             }
         }
-        while waiting.next().await.is_some() {}
+        while in_flight.next().await.is_some() {}
         Ok(Exit::Done)
     }
 
-    /// Whether the client began in the revision that has batches.
+    /// Whether the client initialized with the MCP revision that supports batches.
     fn has_batches(&self) -> bool {
         let initialize_request = Message::read(&self.initialize_request.borrow());
         let Ok(Message::Request { params, .. }) = initialize_request else {
@@ -164,24 +164,24 @@ impl<'a> StdioProxy<'a> {
         params.text("protocolVersion").as_deref() == Some(version::BATCHES)
     }
 
-    /// Sends a message, or a batch, and says what comes back.
+    /// Sends a message or a batch to the mesh, and writes the response to stdout.
     async fn forward(&self, id: Option<Id>, headers: HeaderMap, body: Bytes) {
         let is_request = id.is_some() || message::is_batch(&body);
-        let mut answered = self.send(Method::POST, headers.clone(), body.clone()).await;
-        let status = answered.as_ref().map(Response::status).ok();
+        let mut response = self.send(Method::POST, headers.clone(), body.clone()).await;
+        let status = response.as_ref().map(Response::status).ok();
         let has_session = self.session.borrow().is_some();
         if has_session && status == Some(StatusCode::NOT_FOUND) && self.reinitialize().await {
-            answered = self.send(Method::POST, headers, body).await;
+            response = self.send(Method::POST, headers, body).await;
         } else if status == Some(StatusCode::BAD_REQUEST)
             && let Some(headers) = self.refreshed_headers(&headers, &body).await
         {
-            answered = self.send(Method::POST, headers, body).await;
+            response = self.send(Method::POST, headers, body).await;
         }
-        let said = match answered {
+        let relayed = match response {
             Ok(answer) => self.relay_response(answer, is_request).await,
             Err(error) => Err(chain(&error)),
         };
-        if let (Err(why), true) = (said, is_request) {
+        if let (Err(why), true) = (relayed, is_request) {
             let fault = Fault::new(fault::INTERNAL, why);
             self.write_message(&message::response(id.as_ref(), &Err(fault)))
                 .await;
@@ -197,7 +197,7 @@ impl<'a> StdioProxy<'a> {
         if let Some(session) = self.session.borrow().clone() {
             headers.insert(SESSION, session);
         }
-        // Found each time: it may be another process by now, and tokens are short-lived.
+        // Reconnect each time: the mesh may have restarted, and tokens are short-lived.
         let answer = self.context.mesh()?.mcp(method, headers, body).await?;
         if let Some(session) = answer.headers().get(SESSION) {
             self.session.replace(Some(session.clone()));
@@ -205,29 +205,29 @@ impl<'a> StdioProxy<'a> {
         Ok(answer)
     }
 
-    /// A session that the mesh does not know any more.
+    /// Starts a new session after the mesh lost the old one. Returns whether that succeeded.
     async fn reinitialize(&self) -> bool {
         self.session.replace(None);
         let initialize_request = self.initialize_request.borrow().clone();
-        let begun = self
+        let response = self
             .send(Method::POST, HeaderMap::new(), initialize_request)
             .await;
-        begun.is_ok_and(|answer| answer.status().is_success())
+        response.is_ok_and(|answer| answer.status().is_success())
     }
 
-    /// Says what is in an answer. An answer to no request has nothing to say.
+    /// Writes a response's messages to stdout. The response to a notification has none.
     async fn relay_response(&self, answer: Response<Body>, is_request: bool) -> Result<(), String> {
         let status = answer.status();
         let kind = answer.headers().get(header::CONTENT_TYPE);
-        let streams = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
+        let is_stream = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
         let mut body = answer.into_body();
-        if !streams {
+        if !is_stream {
             let body = body
                 .collect()
                 .await
                 .map_err(|error| chain(&error))?
                 .to_bytes();
-            // A request that was cancelled has no answer either.
+            // A cancelled request has no response either.
             if !is_request || status == StatusCode::ACCEPTED {
                 return Ok(());
             }
@@ -253,7 +253,7 @@ impl<'a> StdioProxy<'a> {
         Ok(())
     }
 
-    /// Tells a client of an earlier revision what changes, for as long as it is there.
+    /// Relays server notifications to a session-based client, reconnecting indefinitely.
     async fn listen(&self) {
         loop {
             if let Ok(answer) = self.send(Method::GET, HeaderMap::new(), Bytes::new()).await
@@ -265,10 +265,10 @@ impl<'a> StdioProxy<'a> {
         }
     }
 
-    /// The headers that a request has over HTTP.
+    /// Builds the HTTP headers for a request.
     fn headers(&self, method: &str, params: &Object) -> HeaderMap {
-        let own = header_params::of(method, params).into_iter();
-        let own = own.map(|(name, value)| (name.to_owned(), value));
+        let standard = header_params::of(method, params).into_iter();
+        let standard = standard.map(|(name, value)| (name.to_owned(), value));
         let tool = params.text("name").filter(|_| method == "tools/call");
         let schemas = self.tool_schemas.borrow();
         let schema = tool.and_then(|name| schemas.get(&name));
@@ -278,12 +278,12 @@ impl<'a> StdioProxy<'a> {
             let name = HeaderName::try_from(name).ok()?;
             Some((name, HeaderValue::try_from(value).ok()?))
         };
-        let all = own.chain(arguments.into_iter().flatten());
+        let all = standard.chain(arguments.into_iter().flatten());
         all.filter_map(pair).collect()
     }
 
-    /// Remembers which arguments tools want beside the message: clients over standard streams
-    /// need not know of that.
+    /// Caches which tool arguments must also be sent as HTTP headers. Stdio clients do not need to
+    /// know about those headers.
     fn cache_tool_schemas(&self, message: &Bytes) {
         let is_marked =
             std::str::from_utf8(message).is_ok_and(|text| text.contains(header_params::MARK));
@@ -305,8 +305,8 @@ impl<'a> StdioProxy<'a> {
         self.tool_schemas.borrow_mut().extend(schemas);
     }
 
-    /// Other headers for a tool's call that was refused with these. Whoever calls over standard
-    /// streams need not have listed the tools, or not since one wants other arguments there.
+    /// Refetches the tool schemas after a call was refused, and returns the call's headers if they
+    /// have changed. A stdio client may never have listed the tools, or the schema may have changed.
     async fn refreshed_headers(&self, refused: &HeaderMap, call: &Bytes) -> Option<HeaderMap> {
         let Ok(Message::Request { id, method, params }) = Message::read(call) else {
             return None;
@@ -314,10 +314,10 @@ impl<'a> StdioProxy<'a> {
         if method != "tools/call" || self.session.borrow().is_some() {
             return None;
         }
-        let mut asked = Object::default();
-        asked.set(META, &params.object(META));
-        let headers = self.headers("tools/list", &asked);
-        let list = message::request(Some(&id), "tools/list", &asked);
+        let mut list_params = Object::default();
+        list_params.set(META, &params.object(META));
+        let headers = self.headers("tools/list", &list_params);
+        let list = message::request(Some(&id), "tools/list", &list_params);
         let answer = self.send(Method::POST, headers, list).await.ok()?;
         let tools = answer.into_body().collect().await.ok()?.to_bytes();
         self.cache_tool_schemas(&tools);
@@ -330,7 +330,7 @@ impl<'a> StdioProxy<'a> {
         let mut line = one_line(message).to_vec();
         line.push(b'\n');
         let mut out = self.out.lock().await;
-        // A client that does not read any more has its own reasons.
+        // Ignore write errors: the client has closed the pipe.
         let _ = out.write_all(&line).await;
         let _ = out.flush().await;
     }

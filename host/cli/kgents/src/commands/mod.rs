@@ -37,8 +37,8 @@ use crate::config::Problems;
 use crate::exit::{Exit, Failure};
 use crate::remote::Target;
 
-/// What a command does with a remote mesh.
-pub enum Reach {
+/// How a command uses a mesh, which decides whether it can use a remote one.
+pub enum MeshAccess {
     /// It calls the mesh.
     Remote,
     /// It reads the data folder of a mesh on this machine.
@@ -47,19 +47,19 @@ pub enum Reach {
     Nothing,
 }
 
-/// What a command does with a remote mesh.
-pub const fn reach(command: &Command) -> Reach {
+/// Returns how `command` uses a mesh.
+pub const fn mesh_access(command: &Command) -> MeshAccess {
     use crate::cli::{PolicyCommand as Policy, ReflexCommand as Reflex, RouterCommand as Router};
     match command {
-        Command::Federation(crate::cli::FederationCommand::Status) => Reach::Remote,
+        Command::Federation(crate::cli::FederationCommand::Status) => MeshAccess::Remote,
         Command::Audit(crate::cli::AuditCommand::Tail(_) | crate::cli::AuditCommand::Verify(_))
         | Command::Federation(_)
         | Command::Identity(_)
         | Command::Router(Router::Replay(_) | Router::Forget(_))
-        | Command::Reflex(Reflex::Replay(_)) => Reach::DataFolder,
+        | Command::Reflex(Reflex::Replay(_)) => MeshAccess::DataFolder,
         Command::Router(Router::Eval(_) | Router::Fit(_))
         | Command::Policy(Policy::Check(_) | Policy::Fmt { .. } | Policy::Test(_))
-        | Command::Card(crate::cli::CardCommand::Sign(_)) => Reach::Nothing,
+        | Command::Card(crate::cli::CardCommand::Sign(_)) => MeshAccess::Nothing,
         Command::Agents(_)
         | Command::Audit(_)
         | Command::Compliance(_)
@@ -79,8 +79,8 @@ pub const fn reach(command: &Command) -> Reach {
         | Command::Token(_)
         | Command::Pheromones(_)
         | Command::Reflex(Reflex::Explain(_) | Reflex::Forget(_))
-        | Command::Mcp(_) => Reach::Remote,
-        _ => Reach::Nothing,
+        | Command::Mcp(_) => MeshAccess::Remote,
+        _ => MeshAccess::Nothing,
     }
 }
 
@@ -90,9 +90,11 @@ pub async fn run(
     mut context: Context,
     target: Option<Target>,
 ) -> Result<Exit, Failure> {
-    match (reach(&command), target.clone()) {
-        (Reach::Remote, Some(target)) => context.remote = Some(Box::pin(target.connect()).await?),
-        (Reach::DataFolder, Some(_)) => {
+    match (mesh_access(&command), target.clone()) {
+        (MeshAccess::Remote, Some(target)) => {
+            context.remote = Some(Box::pin(target.connect()).await?)
+        }
+        (MeshAccess::DataFolder, Some(_)) => {
             let message = "this command reads the data folder, so it cannot use a remote mesh";
             return Err(Failure::new(Exit::Usage, "USAGE", message)
                 .hint("run it there: kubectl -n kgents exec kgents-0 -- kgents COMMAND"));
@@ -107,7 +109,7 @@ pub async fn run(
             "UP",
             "internal error: `up` must be handled before other commands",
         )),
-        // Its future is large, and made once.
+        // Boxed because its future is large.
         Command::Demo(args) => Box::pin(kgents_demo::run(&args, context)).await,
         Command::App(command) => app::run(command, context).await,
         Command::Agents(command) => agents::run(command, context).await,
@@ -140,7 +142,7 @@ pub async fn run(
     }
 }
 
-/// A text file that an argument names, in any encoding that an editor saves.
+/// Reads a text file that an argument names, in any supported encoding.
 fn read_text(file: &Path, context: &Context) -> Result<String, Failure> {
     crate::config::files::text_of(&context.environment.current_dir, file).map_err(|mistakes| {
         Failure::new(
@@ -151,8 +153,7 @@ fn read_text(file: &Path, context: &Context) -> Result<String, Failure> {
     })
 }
 
-/// Why there is nothing to look back on: `folder` has no `what`, or what it has cannot be
-/// read.
+/// Returns the failure for a history `folder` that has no readable records of the kind `what`.
 fn no_history(folder: &Path, what: &str, is_damaged: bool) -> Failure {
     let shown = folder.display();
     if is_damaged {

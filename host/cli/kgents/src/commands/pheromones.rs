@@ -17,10 +17,10 @@ pub async fn run(command: PheromonesCommand, context: &Context) -> Result<Exit, 
 }
 
 async fn list(args: &PheromoneListArgs, context: &Context) -> Result<Exit, Failure> {
-    let sensed: Value = context.mesh()?.get(&path(args)).await?;
+    let listing: Value = context.mesh()?.get(&path(args)).await?;
     let now_ms = clock::now_ms();
-    context.output.show(&sensed, |style| {
-        list_text(&sensed, now_ms, context.output.columns, style)
+    context.output.show(&listing, |style| {
+        list_text(&listing, now_ms, context.output.columns, style)
     });
     Ok(Exit::Done)
 }
@@ -32,8 +32,8 @@ fn path(args: &PheromoneListArgs) -> String {
             path.push_str(&format!("&{name}={}", escaped(value)));
         }
     }
-    if let Some(least) = args.min_intensity {
-        path.push_str(&format!("&min_intensity={least}"));
+    if let Some(min) = args.min_intensity {
+        path.push_str(&format!("&min_intensity={min}"));
     }
     path
 }
@@ -50,29 +50,32 @@ fn escaped(text: &str) -> String {
         .collect()
 }
 
-fn list_text(sensed: &Value, now_ms: u64, columns: Option<usize>, style: &Style) -> String {
+fn list_text(listing: &Value, now_ms: u64, columns: Option<usize>, style: &Style) -> String {
     let empty = Vec::new();
-    let all = sensed
+    let all = listing
         .get("pheromones")
         .and_then(Value::as_array)
         .unwrap_or(&empty);
     if all.is_empty() {
         return "no active pheromones".to_owned();
     }
-    let text = |one: &Value, name: &str| one.get(name).and_then(Value::as_str).map(safe);
+    let text =
+        |pheromone: &Value, name: &str| pheromone.get(name).and_then(Value::as_str).map(safe);
     let rows: Vec<Vec<String>> = all
         .iter()
-        .map(|one| {
-            let strength = one.get("intensity").and_then(Value::as_f64);
-            let emitted = one
+        .map(|pheromone| {
+            let strength = pheromone.get("intensity").and_then(Value::as_f64);
+            let emitted = pheromone
                 .get("emittedAt")
                 .and_then(|at| at.as_u64().or_else(|| at.as_str().and_then(parse_rfc3339)));
-            let payload = one.get("payload").filter(|payload| !payload.is_null());
+            let payload = pheromone
+                .get("payload")
+                .filter(|payload| !payload.is_null());
             vec![
-                text(one, "type").unwrap_or_default(),
+                text(pheromone, "type").unwrap_or_default(),
                 strength.map(percent).unwrap_or_default(),
-                text(one, "source").unwrap_or_default(),
-                text(one, "target").unwrap_or_else(|| "all".to_owned()),
+                text(pheromone, "source").unwrap_or_default(),
+                text(pheromone, "target").unwrap_or_else(|| "all".to_owned()),
                 emitted.map(|at| ago(at, now_ms)).unwrap_or_default(),
                 payload.map(ToString::to_string).unwrap_or_default(),
             ]
@@ -153,13 +156,13 @@ mod tests {
 
     #[test]
     fn signals_are_listed_with_their_strength_and_age() {
-        let sensed = json!({"pheromones": [
+        let listing = json!({"pheromones": [
             {"type": "WARNING", "intensity": 0.49, "source": "ada", "target": null,
              "emittedAt": "1970-01-01T00:00:10.000Z", "payload": {"about": "rail"}},
             {"type": "STATE", "intensity": 0.1, "source": "b", "target": "planner", "emittedAt": 70_000},
         ]});
         assert_eq!(
-            list_text(&sensed, 70_000, None, &Style::plain()),
+            list_text(&listing, 70_000, None, &Style::plain()),
             "TYPE     STRENGTH  FROM  FOR      EMITTED    PAYLOAD\n\
              WARNING  49 %      ada   all      1 min ago  {\"about\":\"rail\"}\n\
              STATE    10 %      b     planner  just now"
@@ -171,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_draft_holds_only_what_was_said() {
+    fn a_draft_omits_unset_options() {
         let args = EmitArgs {
             kind: "DREAM".into(),
             intensity: None,

@@ -135,7 +135,7 @@ fn test(dir: &Path, context: &Context) -> Result<Exit, Failure> {
             .as_ref()
             .map(|region| region.get().to_owned()),
     );
-    let filed = content.cards.iter().filter_map(|card| {
+    let from_files = content.cards.iter().filter_map(|card| {
         let Card::File { path, json } = card else {
             return None;
         };
@@ -151,12 +151,12 @@ fn test(dir: &Path, context: &Context) -> Result<Exit, Failure> {
             ),
         ))
     });
-    let own = kgents_nucleus::builtin_agents::cards()
+    let built_in = kgents_nucleus::builtin_agents::cards()
         .unwrap_or_default()
         .into_iter()
         .map(|(name, card)| (name, card, (Origin::Own, SignatureStatus::Own)));
-    let agents: HashMap<_, _> = own
-        .chain(filed)
+    let agents: HashMap<_, _> = built_in
+        .chain(from_files)
         .map(|(name, card, origin)| {
             (
                 name.clone(),
@@ -263,7 +263,7 @@ async fn replay(since: Duration, dir: &Path, context: &Context) -> Result<Exit, 
     let request = json!({ "sources": up::sources(&files), "since_seconds": since.as_secs() });
     let found: Value = context
         .mesh()?
-        .patient()
+        .with_long_timeout()
         .post("/v1/policies/replay", request.to_string().into())
         .await?;
     context.output.show(&found, |style| {

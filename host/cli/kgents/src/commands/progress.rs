@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 use kgents_evaluation::{Step, Told};
 
-use crate::output::tell;
+use crate::output::print_stderr;
 
-/// What is done sooner is not worth a bar.
+/// Steps that finish sooner show no bar.
 const BAR_DELAY: Duration = Duration::from_secs(1);
-/// How a bar looks. The template is fixed, and one that is wrong leaves indicatif's.
+/// The progress bar's template. If it is invalid, indicatif's default is used.
 const TEMPLATE: &str = "{msg} {bar:30} {percent:>3} %  {eta} left";
 
-/// Shows the step that is under way.
+/// Shows the progress of the current step.
 #[derive(Default)]
 pub struct Progress(Mutex<Option<CurrentStep>>);
 
@@ -25,7 +25,7 @@ struct CurrentStep {
 }
 
 impl Told for Progress {
-    fn at(&self, step: Step, done: usize, of: usize) {
+    fn at(&self, step: Step, done: usize, total: usize) {
         let mut shown = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let shown = match &mut *shown {
             Some(shown) if shown.step == step => shown,
@@ -39,17 +39,17 @@ impl Told for Progress {
             }
         };
         if shown.bar.is_none() && shown.began.elapsed() >= BAR_DELAY {
-            shown.bar = Some(bar(step, of));
+            shown.bar = Some(bar(step, total));
         }
         if let Some(bar) = &shown.bar {
-            bar.set_length(of as u64);
+            bar.set_length(total as u64);
             bar.set_position(done as u64);
         }
     }
 }
 
 impl Progress {
-    /// Takes away what is shown: the result comes.
+    /// Clears the bar, before the result is printed.
     pub fn finish(&self) {
         clear(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
     }
@@ -61,13 +61,13 @@ fn clear(shown: &mut Option<CurrentStep>) {
     }
 }
 
-fn bar(step: Step, of: usize) -> ProgressBar {
-    let mut bar = ProgressBar::new(of as u64).with_message(step.words());
+fn bar(step: Step, total: usize) -> ProgressBar {
+    let mut bar = ProgressBar::new(total as u64).with_message(step.words());
     if let Ok(style) = ProgressStyle::with_template(TEMPLATE) {
         bar = bar.with_style(style);
     }
     if bar.is_hidden() {
-        tell(&format!("{} …", step.words()));
+        print_stderr(&format!("{} …", step.words()));
     }
     bar.enable_steady_tick(Duration::from_millis(100));
     bar
@@ -78,13 +78,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_done_within_a_moment_shows_nothing() {
+    fn a_fast_step_shows_no_bar() {
         let progress = Progress::default();
         for done in 0..100 {
             progress.at(Step::Routing, done, 100);
         }
-        let is_bare = |shown: &Option<CurrentStep>| shown.as_ref().is_none_or(|s| s.bar.is_none());
-        assert!(is_bare(&progress.0.lock().unwrap()));
+        let has_no_bar =
+            |shown: &Option<CurrentStep>| shown.as_ref().is_none_or(|s| s.bar.is_none());
+        assert!(has_no_bar(&progress.0.lock().unwrap()));
         progress.finish();
         assert!(progress.0.lock().unwrap().is_none());
     }

@@ -164,11 +164,9 @@ fn text(proposal: &Proposal, style: &Style) -> String {
                 style.dim(&term.reason)
             )
         }));
-        lines.extend(
-            risk.widens_rights.then(|| {
-                "  it may change rights or routing, so it never merges by itself".to_owned()
-            }),
-        );
+        lines.extend(risk.widens_rights.then(|| {
+            "  it may change permissions or routing, so it never merges automatically".to_owned()
+        }));
     }
     lines.push(String::new());
     lines.extend(proposal.steps.iter().map(|step| {

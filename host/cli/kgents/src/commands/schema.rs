@@ -10,7 +10,7 @@ use crate::exit::{Exit, Failure};
 use kgents_config_yaml::schema_of;
 use kgents_reflex_compiler::spec::Reflex;
 
-/// Prints a schema: JSON whatever the output format, unless YAML is asked for.
+/// Prints a schema as JSON, or as YAML with `--output yaml`.
 pub fn schema(args: &SchemaArgs, context: &Context) -> Result<Exit, Failure> {
     let schema = published(args.which);
     context.output.show(&schema, |_| {
@@ -64,7 +64,7 @@ mod tests {
             (SchemaName::Candidate, "schemas/candidate"),
             (SchemaName::Openapi, "openapi"),
         ] {
-            // As values: the order of keys depends on what else is built along.
+            // Compare values, because key order depends on the enabled Cargo features.
             let text = std::fs::read_to_string(docs.join(format!("{file}.json")));
             let text = text.unwrap_or_default();
             let written: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `kgents sidecar` runs one, and `kgents sidecars` lists them.
+//! `kgents sidecar` runs a sidecar, and `kgents sidecars` lists a mesh's sidecars.
 
 use kgents_sidecar_api::SidecarView;
 use serde::{Deserialize, Serialize};
@@ -14,10 +14,7 @@ struct List {
     sidecars: Vec<SidecarView>,
 }
 
-/// Runs a sidecar until it is told to stop.
-///
-/// # Errors
-/// When it cannot start.
+/// Runs a sidecar until it receives a stop signal.
 pub fn run(args: &SidecarArgs, global: &Global, context: &Context) -> Result<Exit, Failure> {
     logs::start(
         args.log,
@@ -69,16 +66,16 @@ fn text(sidecars: &[SidecarView], style: &Style, columns: Option<usize>) -> Stri
     if sidecars.is_empty() {
         return "no sidecars; see `kgents sidecar --help`".to_owned();
     }
-    let row = |one: &SidecarView| {
+    let row = |sidecar: &SidecarView| {
         vec![
-            one.id.clone(),
-            one.state.clone(),
-            ago(0, one.seen_ms_ago),
-            one.lag.to_string(),
-            one.unshipped.to_string(),
-            one.leased_tokens.to_string(),
-            one.version.clone(),
-            one.address.clone().unwrap_or_else(|| "-".to_owned()),
+            sidecar.id.clone(),
+            sidecar.state.clone(),
+            ago(0, sidecar.seen_ms_ago),
+            sidecar.lag.to_string(),
+            sidecar.unshipped.to_string(),
+            sidecar.leased_tokens.to_string(),
+            sidecar.version.clone(),
+            sidecar.address.clone().unwrap_or_else(|| "-".to_owned()),
         ]
     };
     let rows: Vec<_> = sidecars.iter().map(row).collect();

@@ -22,25 +22,24 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Output, safe};
 use crate::up::{bind, logs, serve, shutdown_signal};
 
-/// Where an application listens when nobody says: as under Spin.
+/// The default listen address, the same as Spin's.
 const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 3000);
-/// Where spin-operator says where to listen, beside the argument.
+/// The variable in which spin-operator passes the listen address.
 const LISTEN_VARIABLE: &str = "SPIN_HTTP_LISTEN_ADDR";
-/// Where spin-operator passes on a pod's memory limit for one instance, in bytes.
+/// The variable in which spin-operator passes the memory limit per instance, in bytes.
 const MEMORY_VARIABLE: &str = "SPIN_MAX_INSTANCE_MEMORY";
 /// Folder of applications below the data folder.
 const APPS_DIR: &str = "apps";
-/// Folder of compiled components in it.
+/// The cache of compiled components, below [`APPS_DIR`].
 const COMPILED_DIR: &str = "compiled";
-/// Folder of what applications store in it, one folder each.
+/// The key-value stores, below [`APPS_DIR`], with one subfolder per application.
 const STORES_DIR: &str = "stores";
-/// Longest name that is a folder's as it stands, in bytes.
+/// The longest application name that is used unchanged as a folder name.
 const NAME_BYTES_MAX: usize = 64;
-/// The listener gave requests under way their time; so long components have to
-/// notice that theirs are gone.
+/// How long components get to stop after the listener has drained its requests.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// An application that serves.
+/// The startup announcement of a running application.
 #[derive(Serialize)]
 struct Serving {
     /// Its name.
@@ -51,18 +50,17 @@ struct Serving {
     routes: Vec<Served>,
 }
 
-/// A route and what answers.
+/// A route and the component that handles it.
 #[derive(Serialize)]
 struct Served {
     route: String,
     component: Option<String>,
 }
 
-/// Runs the application `from` until it is told to stop.
+/// Runs the application `from` until it receives a stop signal.
 ///
 /// # Errors
-/// When it cannot start: no such application, something in it that is not
-/// supported, an address in use.
+/// When the application is missing or uses an unsupported feature, or the address is in use.
 pub fn run(
     args: &UpArgs,
     from: &str,
@@ -111,7 +109,7 @@ async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> an
     Ok(())
 }
 
-/// The application: of this machine if there is such a file, else from a registry.
+/// Loads the application from a local path if it exists, or else from a registry.
 async fn packed(from: &str, spin: &SpinArgs, context: &Context) -> Result<Packed, Failure> {
     if Path::new(from).exists() {
         return app::pack(Path::new(from));
@@ -189,25 +187,25 @@ async fn start(
         .map_err(|error| failure(&error))
 }
 
-/// An application's own folder: its name where that is fit for one, else what is
-/// fit of it and a digest, so that no two names share one.
+/// Returns a unique folder name for an application: its name if that is safe, or else the name's
+/// safe characters and a digest.
 fn folder_name(name: &str) -> String {
-    let fit = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    if name.len() <= NAME_BYTES_MAX && !name.is_empty() && name.chars().all(fit) {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    if name.len() <= NAME_BYTES_MAX && !name.is_empty() && name.chars().all(is_safe) {
         return name.to_owned();
     }
-    let some: String = name
+    let prefix: String = name
         .chars()
-        .filter(|c| fit(*c))
+        .filter(|c| is_safe(*c))
         .take(NAME_BYTES_MAX / 2)
         .collect();
     let digest = sha2::Sha256::digest(name);
     let digest = hex::encode(digest.get(..8).unwrap_or_default());
-    format!("{some}.{digest}")
+    format!("{prefix}.{digest}")
 }
 
 fn failure(error: &RunError) -> Failure {
-    let failure = Failure::new(Exit::Failed, "APP_RUN", app::in_full(error));
+    let failure = Failure::new(Exit::Failed, "APP_RUN", app::error_chain(error));
     match error {
         RunError::Cache { .. } => failure.hint("choose a writable data folder with --data DIR"),
         RunError::Store { .. } => failure.hint(
@@ -253,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_or_cache_that_cannot_be_opened_is_told_with_the_option_that_names_another() {
+    fn store_and_cache_errors_suggest_the_data_option() {
         let path = std::path::PathBuf::from("/data/key-value.redb");
         let store = RunError::Store {
             path: path.clone(),
@@ -275,12 +273,12 @@ mod tests {
         assert_eq!(folder_name("mesh-1_a"), "mesh-1_a");
         let names = ["../a b/é", "a/b", "a b", "ab", "", ".", "..", "ä"];
         let folders: Vec<String> = names.iter().map(|name| folder_name(name)).collect();
-        for (place, folder) in folders.iter().enumerate() {
+        for (index, folder) in folders.iter().enumerate() {
             assert!(
                 !folder.contains('/') && !folder.starts_with(".."),
                 "{folder}"
             );
-            assert!(!folders.iter().skip(place + 1).any(|other| other == folder));
+            assert!(!folders.iter().skip(index + 1).any(|other| other == folder));
         }
     }
 }

@@ -69,13 +69,13 @@ pub async fn terrarium(args: &StatusArgs, context: &Context) -> Result<Exit, Fai
                             },
                         )
                         .await?;
-                    let said = crate::output::said(&answer.result);
+                    let content = crate::output::content_of(&answer.result);
                     Ok(format!(
                         "{}\n\n{}",
-                        said.text,
+                        content.text,
                         crate::output::attribution(
                             &answer.head,
-                            &said,
+                            &content,
                             &crate::output::Style::new(false)
                         )
                     )

@@ -25,7 +25,7 @@ struct Token {
 
 pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
     if let Some(remote) = &context.remote {
-        return of_login(args, remote, context);
+        return print_login_token(args, remote, context);
     }
     let now_ms = clock::now_ms();
     let trust_domain = trust_domain(context)?;
@@ -47,7 +47,7 @@ pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
     };
     let authority = authority(&context.data_dir, &trust_domain)?;
     if authority.is_new() {
-        context.output.note(&new_key(&context.data_dir));
+        context.output.note(&new_key_note(&context.data_dir));
     }
     let token = authority.issue(&grant, now_ms).map_err(|error| {
         use kgents_identity::Error;
@@ -69,8 +69,12 @@ pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// A remote mesh gives users their own token only.
-fn of_login(args: &TokenArgs, remote: &Remote, context: &Context) -> Result<Exit, Failure> {
+/// Prints the user's login token. A remote mesh issues no tokens for other subjects.
+fn print_login_token(
+    args: &TokenArgs,
+    remote: &Remote,
+    context: &Context,
+) -> Result<Exit, Failure> {
     let chosen = [&args.user, &args.agent, &args.gateway, &args.audience];
     let is_own = chosen.iter().all(|one| one.is_none());
     let Some(login) = remote.login.as_ref().filter(|_| is_own) else {
@@ -89,8 +93,8 @@ fn of_login(args: &TokenArgs, remote: &Remote, context: &Context) -> Result<Exit
     Ok(Exit::Done)
 }
 
-/// What is told when there was no key: mostly it is the wrong data folder.
-fn new_key(data_dir: &Path) -> String {
+/// Returns the note for a newly created key, which usually means the wrong data folder.
+fn new_key_note(data_dir: &Path) -> String {
     format!(
         "`{}` had no key, so a new one was created; only a mesh that uses this data folder \
          accepts the token",
@@ -98,8 +102,8 @@ fn new_key(data_dir: &Path) -> String {
     )
 }
 
-/// The trust domain of the mesh that runs or ran here, else of the mesh folder
-/// one stands in, else the default.
+/// Returns the trust domain of the running or last mesh, else of the current folder's mesh.yaml,
+/// else the default.
 fn trust_domain(context: &Context) -> Result<String, Failure> {
     if let Found::Running(run) | Found::Stale(run) = run::find(&context.data_dir) {
         return Ok(run.trust_domain);

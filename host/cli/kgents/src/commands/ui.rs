@@ -12,9 +12,9 @@ use crate::client::{ConnectError, authority};
 use crate::exit::{Exit, Failure};
 use crate::remote::Target;
 
-/// A working day.
-const TOKEN_LIFE: Duration = Duration::from_secs(8 * 3600);
-/// The time that a browser gets to read the page that leads to the console.
+/// The console token's lifetime: one working day.
+const TOKEN_TTL: Duration = Duration::from_secs(8 * 3600);
+/// How long the redirect page is kept for the browser to read.
 const OPEN_WAIT: Duration = Duration::from_secs(5);
 
 pub async fn run(args: &UiArgs, context: &Context) -> Result<Exit, Failure> {
@@ -33,7 +33,7 @@ pub async fn run(args: &UiArgs, context: &Context) -> Result<Exit, Failure> {
             let grant = Grant {
                 path: format!("/users/{}", context.environment.operator()),
                 audience: run.trust_domain.clone(),
-                ttl: TOKEN_LIFE,
+                ttl: TOKEN_TTL,
             };
             authority(&context.data_dir, &run.trust_domain)?
                 .issue(&grant, crate::clock::now_ms())

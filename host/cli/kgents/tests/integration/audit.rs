@@ -25,7 +25,7 @@ fn record(name: &str, outcome: Option<&str>) -> Record {
     Record::decode(record.to_string().as_bytes()).unwrap()
 }
 
-/// A data folder with three events and an intent that was cut off.
+/// Creates a data folder with three events and one intent without an outcome.
 fn trail() -> tempfile::TempDir {
     let data = tempfile::tempdir().unwrap();
     let disk = Arc::new(FsDisk::open(&data.path().join("audit")).unwrap());
@@ -57,7 +57,7 @@ fn run(data: &Path, arguments: &[&str]) -> (i32, String) {
     )
 }
 
-/// The file of the trail that holds `needle`, and where.
+/// Returns the trail file that contains `needle`, its bytes, and the offset.
 fn find(dir: &Path, needle: &[u8]) -> (PathBuf, Vec<u8>, usize) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
@@ -73,7 +73,7 @@ fn find(dir: &Path, needle: &[u8]) -> (PathBuf, Vec<u8>, usize) {
 }
 
 #[test]
-fn a_trail_that_holds_is_counted_and_shown() {
+fn an_intact_trail_is_counted_and_shown() {
     let data = trail();
     let (code, text) = run(data.path(), &["audit", "verify", "--output", "json"]);
     let report: Value = serde_json::from_str(&text).unwrap();
@@ -101,7 +101,7 @@ fn a_trail_that_holds_is_counted_and_shown() {
 }
 
 #[test]
-fn a_trail_that_was_changed_is_1_and_names_the_first_bad_event() {
+fn a_changed_trail_exits_with_1_and_names_the_first_bad_event() {
     let data = trail();
     let (path, mut bytes, at) = find(&data.path().join("audit"), b"DENIED");
     bytes[at..at + 6].copy_from_slice(b"FAILED");
@@ -117,7 +117,7 @@ fn a_trail_that_was_changed_is_1_and_names_the_first_bad_event() {
 }
 
 #[test]
-fn another_key_than_the_trusted_one_is_found() {
+fn verification_fails_with_another_key() {
     let data = trail();
     let stored = std::fs::read_dir(data.path().join("audit"))
         .unwrap()
@@ -132,15 +132,15 @@ fn another_key_than_the_trusted_one_is_found() {
     assert_eq!(verify(&stored), 0);
     assert_eq!(verify("no key"), 2);
     let other = Keys::from_secrets([9; 32], &[8; 32]);
-    let elsewhere = tempfile::tempdir().unwrap();
-    let disk = Arc::new(FsDisk::open(elsewhere.path()).unwrap());
+    let other_dir = tempfile::tempdir().unwrap();
+    let disk = Arc::new(FsDisk::open(other_dir.path()).unwrap());
     drop(Log::open(disk, Config::new("local", Arc::new(|| 0)), other).unwrap());
-    let (_, bytes, _) = find(elsewhere.path(), b"kgents/local/audit+");
+    let (_, bytes, _) = find(other_dir.path(), b"kgents/local/audit+");
     assert_eq!(verify(&String::from_utf8(bytes).unwrap()), 1);
 }
 
 #[test]
-fn a_folder_without_a_trail_is_said_to_have_none() {
+fn a_missing_trail_is_reported() {
     let data = tempfile::tempdir().unwrap();
     let output = kgents(data.path(), &["audit", "verify"]);
     assert_eq!(output.status.code(), Some(1));

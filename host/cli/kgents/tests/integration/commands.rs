@@ -1,5 +1,4 @@
-//! The binary against a mesh that answers as it is told: what is sent, what is
-//! printed, how it ends.
+//! Runs the binary against a fake mesh, and checks its requests, output and exit code.
 
 use crate::fake;
 
@@ -26,7 +25,7 @@ fn code(output: &Output) -> i32 {
     output.status.code().unwrap_or_else(|| panic!("{output:?}"))
 }
 
-const FOUND: &[(&str, &str)] = &[
+const ROUTED_HEADERS: &[(&str, &str)] = &[
     ("kgents-agent", "b-gent"),
     ("kgents-cluster", "local"),
     ("kgents-method", "search"),
@@ -41,11 +40,11 @@ fn message(text: &str) -> Value {
 
 #[test]
 fn ask_sends_an_a2a_message_as_the_operator_and_prints_who_answered() {
-    let mesh = FakeMesh::start(|_| Reply::result(message("1,000 tokens")).with(FOUND));
+    let mesh = FakeMesh::start(|_| Reply::result(message("1,000 tokens")).with(ROUTED_HEADERS));
     let output = mesh.run(&["ask", "how many tokens are left?"]);
     assert_eq!(
         stdout(&output),
-        "1,000 tokens\n— b-gent in local · search, 93 % sure · evt-1\n"
+        "1,000 tokens\n— b-gent in local · search, 93 % confidence · evt-1\n"
     );
     assert_eq!(code(&output), 0);
     let seen = &mesh.seen()[0];
@@ -61,7 +60,7 @@ fn ask_sends_an_a2a_message_as_the_operator_and_prints_who_answered() {
 
 #[test]
 fn ask_as_json_has_the_head_and_the_whole_result() {
-    let mesh = FakeMesh::start(|_| Reply::result(message("x")).with(FOUND));
+    let mesh = FakeMesh::start(|_| Reply::result(message("x")).with(ROUTED_HEADERS));
     let output = mesh.run(&["ask", "x", "--output", "json"]);
     assert_eq!(
         parsed(&output),
@@ -81,12 +80,12 @@ fn an_answer_of_the_fallback_is_printed_and_exits_with_3() {
 }
 
 #[test]
-fn without_words_the_hint_fits_every_command() {
+fn an_empty_message_has_the_same_hint_in_every_command() {
     let mesh = FakeMesh::start(|_| Reply::result(message("x")));
     for line in [&["ask", " "][..], &["route", ""], &["call", "b-gent", ""]] {
         let output = mesh.run(line);
-        let told = "error: the message is empty\nhint: pass the text in quotes, like \"who can translate?\"\n";
-        assert_eq!((code(&output), &*stderr(&output)), (2, told), "{line:?}");
+        let printed = "error: the message is empty\nhint: pass the text in quotes, like \"who can translate?\"\n";
+        assert_eq!((code(&output), &*stderr(&output)), (2, printed), "{line:?}");
     }
 }
 
@@ -104,7 +103,7 @@ fn call_sends_words_and_data_to_the_agent_named() {
 }
 
 #[test]
-fn each_refusal_ends_with_its_exit_code_its_words_and_its_hint() {
+fn each_refusal_has_its_exit_code_message_and_hint() {
     for (status, rpc_code, reason, exit) in [
         (401, -32050, "UNAUTHENTICATED", 4),
         (403, -32051, "DENIED", 4),
@@ -118,10 +117,10 @@ fn each_refusal_ends_with_its_exit_code_its_words_and_its_hint() {
         let mesh = FakeMesh::start(move |_| Reply::rpc_error(status, rpc_code, reason, "no way"));
         let output = mesh.run(&["call", "b-gent", "x", "--output", "json"]);
         assert_eq!(code(&output), exit, "{reason}");
-        assert_eq!(stderr(&output), "error: no way\nhint: mend it\n");
+        assert_eq!(stderr(&output), "error: no way\nhint: fix it\n");
         assert_eq!(
             parsed(&output),
-            json!({"error": {"code": reason, "message": "no way", "hint": "mend it", "exit": exit}})
+            json!({"error": {"code": reason, "message": "no way", "hint": "fix it", "exit": exit}})
         );
     }
 }
@@ -155,12 +154,12 @@ fn a_stream_is_printed_as_it_comes_however_it_is_cut() {
             streams: true,
             ..Reply::default()
         }
-        .with(FOUND)
+        .with(ROUTED_HEADERS)
     });
     let output = mesh.run(&["call", "b-gent", "x", "--stream"]);
     assert_eq!(
         stdout(&output),
-        "Guten Tag\n— b-gent in local · search, 93 % sure · evt-1\n"
+        "Guten Tag\n— b-gent in local · search, 93 % confidence · evt-1\n"
     );
     assert_eq!(code(&output), 0);
     assert_eq!(mesh.seen()[0].body["method"], "SendStreamingMessage");
@@ -180,7 +179,7 @@ fn a_stream_is_printed_as_it_comes_however_it_is_cut() {
 fn a_stream_that_is_refused_or_answered_at_once_is_understood_too() {
     let refused = FakeMesh::start(|_| Reply::rpc_error(403, -32051, "DENIED", "no"));
     assert_eq!(code(&refused.run(&["ask", "x", "--stream"])), 4);
-    let at_once = FakeMesh::start(|_| Reply::result(message("here")).with(FOUND));
+    let at_once = FakeMesh::start(|_| Reply::result(message("here")).with(ROUTED_HEADERS));
     let output = at_once.run(&["ask", "x", "--stream"]);
     assert!(stdout(&output).starts_with("here\n— b-gent"), "{output:?}");
 }
@@ -197,7 +196,7 @@ fn a_task_that_failed_is_printed_and_exits_with_1() {
 }
 
 #[test]
-fn route_as_json_is_the_contract_and_ends_by_what_was_found() {
+fn route_prints_the_decision_unchanged_and_sets_the_exit_code() {
     let route = json!({"id": "evt-1", "agent": null, "cluster": null, "method": "fallback",
         "confidence": 0.0, "fallback": true, "reason": "nothing fits", "revision": 3, "encoder": null,
         "alternatives": [], "policy": {"allowed": false, "policy": "default-deny", "policies_checked": []}});
@@ -211,17 +210,17 @@ fn route_as_json_is_the_contract_and_ends_by_what_was_found() {
 }
 
 #[test]
-fn an_agent_is_added_with_a_policy_that_is_seen_to_be_in_force() {
+fn agents_add_waits_until_the_policy_is_loaded() {
     let policies = std::sync::Arc::new(std::sync::OnceLock::<std::path::PathBuf>::new());
     let watched = std::sync::Arc::clone(&policies);
-    let looks = AtomicUsize::new(0);
+    let polls = AtomicUsize::new(0);
     let mesh = FakeMesh::start(move |seen| match seen.line.as_str() {
         "POST /v1/agents" => {
             Reply::json(json!({"name": "planner", "revision": 7, "created": true}))
         }
-        // As a watcher would: in force a look after the file is there.
+        // Like the folder watcher: the policy is active one poll after the file appears.
         "GET /policies"
-            if looks.fetch_add(1, Ordering::Relaxed) > 0
+            if polls.fetch_add(1, Ordering::Relaxed) > 0
                 && watched.get().is_some_and(|path| path.exists()) =>
         {
             Reply::json(json!({"ids": ["operator", "allow-planner"]}))
@@ -250,7 +249,7 @@ fn an_agent_is_added_with_a_policy_that_is_seen_to_be_in_force() {
     assert_eq!(seen[0].body, json!({"url": url, "probe": true}));
     assert_eq!(seen[0].subject, "spiffe://mesh.test/users/ada");
     assert_eq!(seen.len(), 3, "{seen:?}");
-    assert_eq!(seen[1].subject, "", "/policies is told to anybody");
+    assert_eq!(seen[1].subject, "", "/policies needs no token");
 }
 
 #[test]
@@ -269,7 +268,7 @@ fn agents_are_listed_shown_and_removed() {
     let output = mesh.run(&["agents", "list"]);
     assert_eq!(
         stdout(&output),
-        "NAME     HEALTH   SKILLS  CLUSTER  SIGNED BY  WHAT IT DOES\nplanner  healthy  0       local    nobody     Plans.\n"
+        "NAME     HEALTH   SKILLS  CLUSTER  SIGNED BY  DESCRIPTION\nplanner  healthy  0       local    nobody     Plans.\n"
     );
     assert_eq!(
         parsed(&mesh.run(&["agents", "list", "-o", "json"]))["revision"],
@@ -288,7 +287,7 @@ fn agents_are_listed_shown_and_removed() {
 }
 
 #[test]
-fn an_answer_that_is_none_is_reported_and_not_believed() {
+fn a_malformed_response_is_an_error() {
     for (status, body, exit) in [(200, "<html>", 1), (502, "<html>", 5), (200, "{}", 1)] {
         let mesh = FakeMesh::start(move |_| Reply {
             status,
@@ -306,7 +305,7 @@ fn an_answer_that_is_none_is_reported_and_not_believed() {
 }
 
 #[test]
-fn a_mesh_that_is_not_there_is_5_with_a_hint_whatever_the_reason() {
+fn an_unavailable_mesh_exits_with_5_and_a_hint() {
     let dir = tempfile::tempdir().unwrap();
     let check = |message: &str| {
         let output = kgents(dir.path(), &["agents", "list"]);
@@ -345,12 +344,12 @@ fn a_wrong_command_line_is_2_and_json_where_json_was_asked_for() {
 }
 
 #[test]
-fn a_token_is_alone_on_stdout_and_made_for_whom_it_was_asked() {
+fn token_prints_only_a_token_for_the_requested_subject() {
     let dir = tempfile::tempdir().unwrap();
     let output = kgents(dir.path(), &["token"]);
     let token = stdout(&output);
     assert_eq!(token.trim().split('.').count(), 3, "{output:?}");
-    // A key that is made in passing is mostly a data folder that was mistaken.
+    // A newly created key usually means the wrong data folder, so there is a note.
     assert_eq!(stderr(&output).lines().count(), 1, "{output:?}");
     assert!(stderr(&output).contains("had no key"), "{output:?}");
     assert_eq!(stderr(&kgents(dir.path(), &["token"])), "");
@@ -437,7 +436,7 @@ fn check_finds_what_is_wrong_and_says_so_by_its_exit_code() {
 }
 
 #[test]
-fn check_tells_of_policies_and_reflexes_whatever_else_is_wrong() {
+fn check_reports_policies_and_reflexes_despite_other_errors() {
     let dir = tempfile::tempdir().unwrap();
     for (file, text) in [
         ("m/mesh.yaml", "listen: here\n"),
@@ -479,9 +478,9 @@ fn check_names_the_keys_without_which_no_mesh_starts() {
 }
 
 #[test]
-fn check_asks_the_server_that_decisions_are_shared_on() {
+fn check_probes_the_shared_route_cache() {
     let dir = tempfile::tempdir().unwrap();
-    // Nobody listens there.
+    // Nothing listens on this port.
     let yaml = "decisions: {shared: 'redis://127.0.0.1:1'}\n";
     std::fs::write(dir.path().join("mesh.yaml"), yaml).unwrap();
     let report = parsed(&kgents(dir.path(), &["check", "--output", "json"]));
@@ -528,11 +527,11 @@ fn completions_exist_for_every_shell() {
 }
 
 #[test]
-fn a_reader_that_went_away_is_no_panic() {
+fn a_closed_pipe_does_not_panic() {
     let data = tempfile::tempdir().unwrap();
     std::fs::write(data.path().join("wrong.yaml"), "kind: Reflex\n").unwrap();
     for arguments in [
-        // What is wrong with a rule is told on stderr.
+        // Prints its errors on stderr.
         &["reflex", "test", "wrong.yaml"][..],
         &["reflex", "check", "wrong.yaml"],
         &["schema", "reflex"],
@@ -558,7 +557,7 @@ fn a_reader_that_went_away_is_no_panic() {
 }
 
 #[test]
-fn a_rule_that_is_no_text_hides_no_other() {
+fn an_unreadable_reflex_does_not_hide_the_others() {
     let data = tempfile::tempdir().unwrap();
     let rules = data.path().join("rules");
     std::fs::create_dir(&rules).unwrap();
@@ -569,7 +568,7 @@ fn a_rule_that_is_no_text_hides_no_other() {
     let pipe = rules.join("e.yaml");
     assert!(Command::new("mkfifo").arg(pipe).status().unwrap().success());
     let output = kgents(data.path(), &["reflex", "check", "rules"]);
-    let told = stdout(&output);
+    let printed = stdout(&output);
     for part in [
         "invalid UTF-8\n --> rules/a.yaml:1:8",
         "unknown key `knd`; did you mean `kind`?",
@@ -577,22 +576,22 @@ fn a_rule_that_is_no_text_hides_no_other() {
         "expected YAML source, found a compiled reflex",
         "`rules/e.yaml` is not a regular file",
     ] {
-        assert!(told.contains(part), "no {part} in {told}");
+        assert!(printed.contains(part), "no {part} in {printed}");
     }
     assert_eq!(code(&output), 1);
     let output = kgents(data.path(), &["reflex", "test", "rules"]);
-    let told = stdout(&output);
+    let printed = stdout(&output);
     for file in ["a.yaml", "b.yaml", "c.yaml", "d.yaml", "e.yaml"] {
         assert!(
-            told.contains(&format!("failed  rules/{file} (")),
-            "no {file} in {told}"
+            printed.contains(&format!("failed  rules/{file} (")),
+            "no {file} in {printed}"
         );
     }
     assert_eq!(code(&output), 1);
 }
 
 #[test]
-fn rules_are_tested_beside_one_that_is_wrong_and_its_mistakes_have_places() {
+fn valid_reflexes_are_tested_despite_an_invalid_one() {
     let data = tempfile::tempdir().unwrap();
     for name in ["one", "two"] {
         let new = kgents(data.path(), &["reflex", "new", name, "--on", "request"]);
@@ -605,22 +604,22 @@ fn rules_are_tested_beside_one_that_is_wrong_and_its_mistakes_have_places() {
         &[&["reflex", "test", "-o", "json"][..], &files].concat(),
     );
     assert_eq!(code(&output), 1, "{output:?}");
-    let told = parsed(&output);
+    let printed = parsed(&output);
     for (place, (file, ok)) in files.into_iter().zip([true, false, true]).enumerate() {
-        let one = &told[place];
+        let one = &printed[place];
         assert_eq!((&one["file"], &one["ok"]), (&json!(file), &json!(ok)));
-        assert_eq!(one["examples"] == 0, !ok, "{told}");
+        assert_eq!(one["examples"] == 0, !ok, "{printed}");
     }
-    assert_eq!(told[1]["mistakes"][0]["line"], 1, "{told}");
+    assert_eq!(printed[1]["mistakes"][0]["line"], 1, "{printed}");
 }
 
 #[test]
-fn a_situation_that_makes_no_sense_ends_with_1() {
+fn reflex_run_exits_with_1_after_invalid_input() {
     let data = tempfile::tempdir().unwrap();
     let new = kgents(data.path(), &["reflex", "new", "quiet", "--on", "request"]);
     assert_eq!(code(&new), 0, "{new:?}");
-    for (said, expected) in [("{}\n", 0), ("{ bad\n{}\n", 1)] {
-        let mut talk = Command::new(env!("CARGO_BIN_EXE_kgents"))
+    for (lines, expected) in [("{}\n", 0), ("{ bad\n{}\n", 1)] {
+        let mut repl = Command::new(env!("CARGO_BIN_EXE_kgents"))
             .args(["reflex", "run", "quiet.yaml", "-o", "json"])
             .env("KGENTS_DATA", data.path())
             .current_dir(data.path())
@@ -629,24 +628,24 @@ fn a_situation_that_makes_no_sense_ends_with_1() {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut input = talk.stdin.take().unwrap();
-        input.write_all(said.as_bytes()).unwrap();
+        let mut input = repl.stdin.take().unwrap();
+        input.write_all(lines.as_bytes()).unwrap();
         drop(input);
-        let output = talk.wait_with_output().unwrap();
-        assert_eq!(code(&output), expected, "{said}: {output:?}");
+        let output = repl.wait_with_output().unwrap();
+        assert_eq!(code(&output), expected, "{lines}: {output:?}");
     }
 }
 
 #[test]
-fn a_rule_is_not_written_over_by_what_is_made_of_it() {
+fn reflex_build_does_not_overwrite_its_source() {
     let data = tempfile::tempdir().unwrap();
     let new = kgents(data.path(), &["reflex", "new", "quiet", "--on", "request"]);
     assert_eq!(code(&new), 0, "{new:?}");
     let file = data.path().join("quiet.yaml");
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::hard_link(&file, data.path().join("linked")).unwrap();
-    let whole = file.to_str().unwrap();
-    for out in ["quiet.yaml", "./quiet.yaml", whole, "linked"] {
+    let absolute = file.to_str().unwrap();
+    for out in ["quiet.yaml", "./quiet.yaml", absolute, "linked"] {
         let build = ["reflex", "build", "quiet.yaml", "--emit", "rust", "-o", out];
         let output = kgents(data.path(), &build);
         assert_eq!(code(&output), 2, "{output:?}");
@@ -665,10 +664,10 @@ fn a_new_rule_that_check_would_refuse_is_not_written() {
         ("long ".repeat(80), "400 characters"),
         ("a\u{202e}b".to_owned(), "U+202E"),
     ] {
-        let said = format!("--description={description}");
+        let argument = format!("--description={description}");
         let output = kgents(
             data.path(),
-            &["reflex", "new", "quiet", "--on=request", &said],
+            &["reflex", "new", "quiet", "--on=request", &argument],
         );
         assert_eq!(code(&output), 1, "{output:?}");
         assert!(stderr(&output).contains(why), "{output:?}");
@@ -677,7 +676,7 @@ fn a_new_rule_that_check_would_refuse_is_not_written() {
 }
 
 #[test]
-fn damaged_history_is_not_taken_for_none() {
+fn damaged_history_differs_from_missing_history() {
     let data = tempfile::tempdir().unwrap();
     std::fs::write(
         data.path().join("tried.yaml"),
@@ -699,16 +698,16 @@ fn damaged_history_is_not_taken_for_none() {
     let history = data.path().join("history");
     std::fs::create_dir(&history).unwrap();
     std::fs::write(history.join("00000001795500000000.jsonl"), "garbage\n").unwrap();
-    let told = replay();
-    assert_eq!(told["code"], "HISTORY_DAMAGED", "{told}");
+    let printed = replay();
+    assert_eq!(printed["code"], "HISTORY_DAMAGED", "{printed}");
     assert!(
-        !told["hint"].as_str().unwrap().contains("history.days"),
-        "{told}"
+        !printed["hint"].as_str().unwrap().contains("history.days"),
+        "{printed}"
     );
 }
 
-/// What `kgents mcp serve --stdio` says to a client.
-fn over_standard_streams(mesh: &FakeMesh, asked: &[u8]) -> Output {
+/// Runs `kgents mcp serve --stdio` with `request` as its stdin.
+fn run_mcp_stdio(mesh: &FakeMesh, request: &[u8]) -> Output {
     let mut client = Command::new(env!("CARGO_BIN_EXE_kgents"))
         .args(["mcp", "serve", "--stdio"])
         .env("KGENTS_DATA", mesh.data.path())
@@ -718,13 +717,13 @@ fn over_standard_streams(mesh: &FakeMesh, asked: &[u8]) -> Output {
         .spawn()
         .unwrap();
     let mut input = client.stdin.take().unwrap();
-    input.write_all(asked).unwrap();
+    input.write_all(request).unwrap();
     drop(input);
     client.wait_with_output().unwrap()
 }
 
 #[test]
-fn a_tool_can_be_called_over_standard_streams_by_who_has_not_listed_it() {
+fn a_stdio_client_can_call_a_tool_without_listing_it() {
     let is_listed = AtomicBool::new(false);
     let mesh = FakeMesh::start(move |seen| {
         if seen.body["method"] == "tools/list" {
@@ -740,13 +739,13 @@ fn a_tool_can_be_called_over_standard_streams_by_who_has_not_listed_it() {
     });
     let params = json!({ "name": "find", "arguments": { "region": "a" }, "_meta": {} });
     let call = json!({ "jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params });
-    let output = over_standard_streams(&mesh, call.to_string().as_bytes());
-    let said = stdout(&output);
-    assert!(said.contains(r#""content":[]"#), "{said}");
+    let output = run_mcp_stdio(&mesh, call.to_string().as_bytes());
+    let printed = stdout(&output);
+    assert!(printed.contains(r#""content":[]"#), "{printed}");
 }
 
 #[test]
-fn over_standard_streams_come_messages_and_nothing_else() {
+fn the_stdio_proxy_writes_only_messages() {
     let result = r#"{"jsonrpc":"2.0","id":1,"result":{}}"#;
     let mesh = FakeMesh::start(move |_| Reply {
         streams: true,
@@ -756,18 +755,18 @@ fn over_standard_streams_come_messages_and_nothing_else() {
         ],
         ..Reply::default()
     });
-    let output = over_standard_streams(
+    let output = run_mcp_stdio(
         &mesh,
         b"\"\xff\"\n{\"jsonrpc\":\"2.0\",\"id\":1,\"method\":\"ping\"}\r\n",
     );
-    let said = stdout(&output);
-    let (refused, answered) = said.split_once('\n').unwrap();
+    let printed = stdout(&output);
+    let (refused, answered) = printed.split_once('\n').unwrap();
     assert!(refused.contains("-32700"), "{refused}");
     assert_eq!(answered, format!("{result}\n"));
 }
 
 #[test]
-fn a_batch_over_standard_streams_reaches_the_mesh_where_the_revision_has_them() {
+fn a_stdio_batch_is_forwarded_if_the_revision_supports_batches() {
     let answer = r#"{"jsonrpc":"2.0","id":2,"result":{}}"#;
     let mesh = FakeMesh::start(move |seen| match seen.body.is_array() {
         true => Reply {
@@ -782,9 +781,9 @@ fn a_batch_over_standard_streams_reaches_the_mesh_where_the_revision_has_them() 
         let opening =
             json!({ "jsonrpc": "2.0", "id": 1, "method": "initialize", "params": params });
         let batch = json!([{ "jsonrpc": "2.0", "id": 2, "method": "ping" }]);
-        let output = over_standard_streams(&mesh, format!("{opening}\n{batch}\n").as_bytes());
-        let said = stdout(&output);
-        assert_eq!(said.contains(answer), has_batches, "{said}");
-        assert_eq!(said.contains("-32600"), !has_batches, "{said}");
+        let output = run_mcp_stdio(&mesh, format!("{opening}\n{batch}\n").as_bytes());
+        let printed = stdout(&output);
+        assert_eq!(printed.contains(answer), has_batches, "{printed}");
+        assert_eq!(printed.contains("-32600"), !has_batches, "{printed}");
     }
 }

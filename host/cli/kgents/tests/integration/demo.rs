@@ -1,4 +1,4 @@
-//! The demo as people run it: the real binary, its own mesh, nothing left over.
+//! Runs the demo with the real binary, and checks that it cleans up.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-/// `kgents demo` with folders of its own for everything.
+/// Builds a `kgents demo` command whose folders are all below `home`.
 fn demo(home: &Path, arguments: &[&str]) -> Command {
     let scratch = home.join("tmp");
     std::fs::create_dir_all(&scratch).unwrap();
@@ -18,7 +18,7 @@ fn demo(home: &Path, arguments: &[&str]) -> Command {
         .env("USER", "ada")
         .env("TMPDIR", &scratch)
         .env("XDG_DATA_HOME", home.join("data"))
-        // Nowhere is a model, so that the test is the same on every machine.
+        // An empty cache has no model, so the test is the same on every machine.
         .env("XDG_CACHE_HOME", home.join("cache"))
         .env_remove("KGENTS_DATA")
         .current_dir(home);
@@ -52,7 +52,7 @@ fn the_demo_passes_every_step_and_leaves_nothing() {
 }
 
 #[test]
-fn every_step_is_told_in_words_without_a_colour_when_piped() {
+fn piped_output_has_every_step_and_no_colours() {
     let home = tempfile::tempdir().unwrap();
     let output = demo(home.path(), &[]).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
@@ -91,27 +91,27 @@ fn an_interrupted_demo_stops_its_mesh_and_leaves_nothing() {
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let told = lines
+    let announcement = lines
         .find_map(|line| {
             let line = line.unwrap();
             line.contains(" listens on ").then_some(line)
         })
         .unwrap();
-    let mesh = told.split_whitespace().nth(1).unwrap().to_owned();
+    let mesh = announcement.split_whitespace().nth(1).unwrap().to_owned();
     let signalled = Command::new("sh")
         .args(["-c", "kill -TERM \"$1\"", "sh", &child.id().to_string()])
         .status()
         .unwrap();
-    // It may have come to its end by itself, on a machine that fast.
+    // On a fast machine the demo may already have finished.
     if signalled.success() {
         lines.for_each(drop);
     }
     let output = child.wait_with_output().unwrap();
     assert!(matches!(output.status.code(), Some(0 | 1)));
     assert_eq!(left_over(home.path()), [""; 0]);
-    let lives = Command::new("sh")
+    let is_alive = Command::new("sh")
         .args(["-c", "kill -0 \"$1\" 2>/dev/null", "sh", &mesh])
         .status()
         .unwrap();
-    assert!(!lives.success(), "process {mesh} lives on");
+    assert!(!is_alive.success(), "process {mesh} lives on");
 }

@@ -1,4 +1,4 @@
-//! The router commands: over files, and against a mesh that answers as it is told.
+//! Tests the router commands on files and against a fake mesh.
 
 #[allow(dead_code, reason = "other tests need more of it")]
 use crate::fake;
@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use fake::{FakeMesh, Reply, Seen, kgents};
 use serde_json::{Value, json};
 
-/// Routes with four questions each, and what nobody there does.
-const TAUGHT: [(&str, [&str; 4]); 3] = [
+/// The training data: three routes with four questions each.
+const TRAINING: [(&str, [&str; 4]); 3] = [
     (
         "book flight",
         [
@@ -46,25 +46,25 @@ fn line(query: &str, route: Option<&str>) -> String {
     format!("{}\n", json!({ "query": query, "route": route }))
 }
 
-/// A folder with files for training and asking.
+/// Creates a folder with a training file and a test file.
 fn files() -> (tempfile::TempDir, PathBuf, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let (train, data) = (
         dir.path().join("train.jsonl"),
         dir.path().join("data.jsonl"),
     );
-    let lines = TAUGHT.iter().flat_map(|(route, queries)| {
+    let lines = TRAINING.iter().flat_map(|(route, queries)| {
         let line = |query: &&str| line(query, Some(route));
         queries.iter().map(line).collect::<Vec<_>>()
     });
     std::fs::write(&train, lines.collect::<String>()).unwrap();
-    let asked = [
+    let questions = [
         line("please book a flight to madrid", Some("book flight")),
         line("is there rain in rome tomorrow", Some("weather")),
         line("my bank account balance please", Some("bank_balance")),
         line("who painted the night watch", None),
     ];
-    std::fs::write(&data, asked.concat()).unwrap();
+    std::fs::write(&data, questions.concat()).unwrap();
     (dir, train, data)
 }
 
@@ -101,7 +101,7 @@ fn questions_are_measured_without_a_mesh() {
             ],
         );
         assert_eq!(output.status.code(), Some(0), "{output:?}");
-        let told = parsed(&output);
+        let result = parsed(&output);
         for figure in [
             "accuracy",
             "macro_f1",
@@ -111,14 +111,14 @@ fn questions_are_measured_without_a_mesh() {
             "ece",
             "us_per_query",
         ] {
-            assert!(told[figure].is_number(), "{tier}: {figure} in {told}");
+            assert!(result[figure].is_number(), "{tier}: {figure} in {result}");
         }
-        assert_eq!(told["tier"], tier);
-        assert_eq!(told["encoder"], json!(null));
-        assert_eq!(told["counts"]["routes"], 3);
-        assert_eq!(told["counts"]["out_of_scope"], 1);
-        assert_eq!(told["accuracy"], 1.0, "{tier}: {told}");
-        assert_eq!(told["model"].is_object(), tier == "static");
+        assert_eq!(result["tier"], tier);
+        assert_eq!(result["encoder"], json!(null));
+        assert_eq!(result["counts"]["routes"], 3);
+        assert_eq!(result["counts"]["out_of_scope"], 1);
+        assert_eq!(result["accuracy"], 1.0, "{tier}: {result}");
+        assert_eq!(result["model"].is_object(), tier == "static");
     }
 }
 
@@ -137,18 +137,18 @@ fn the_same_questions_give_the_same_figures() {
         "-o",
         "json",
     ];
-    let told = || {
-        let mut told = parsed(&run(dir.path(), &arguments));
-        let members = told.as_object_mut().unwrap();
-        // What is a time differs.
+    let result = || {
+        let mut result = parsed(&run(dir.path(), &arguments));
+        let members = result.as_object_mut().unwrap();
+        // Timings differ between runs.
         members.retain(|name, _| !name.starts_with("us"));
-        told
+        result
     };
-    assert_eq!(told(), told());
+    assert_eq!(result(), result());
 }
 
 #[test]
-fn with_too_few_lines_to_hold_any_out_the_threshold_is_fitted_on_nothing() {
+fn too_few_examples_use_the_default_threshold() {
     let dir = tempfile::tempdir().unwrap();
     let train = dir.path().join("train.jsonl");
     let lines = [
@@ -160,16 +160,16 @@ fn with_too_few_lines_to_hold_any_out_the_threshold_is_fitted_on_nothing() {
     let arguments = [
         "router", "eval", "--train", file, "--data", file, "--tier", "static", "-o", "json",
     ];
-    let told = parsed(&run(dir.path(), &arguments));
-    assert_eq!(told["model"]["calibrated"], "shipped", "{told}");
-    assert_eq!(told["threshold"]["from"], "default", "{told}");
+    let result = parsed(&run(dir.path(), &arguments));
+    assert_eq!(result["model"]["calibrated"], "shipped", "{result}");
+    assert_eq!(result["threshold"]["from"], "default", "{result}");
 }
 
 #[test]
-fn questions_that_the_calibration_has_seen_are_told_of() {
+fn overlap_with_the_calibration_set_is_reported() {
     let (dir, train, data) = files();
     let (train, data) = (path(&train), path(&data));
-    for (calibrate, is_told) in [(data, true), (train, false)] {
+    for (calibrate, expects_note) in [(data, true), (train, false)] {
         let arguments = [
             "router",
             "eval",
@@ -183,12 +183,16 @@ fn questions_that_the_calibration_has_seen_are_told_of() {
         let output = run(dir.path(), &arguments);
         assert_eq!(output.status.code(), Some(0), "{output:?}");
         let notes = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(notes.contains("4 of the 4 questions"), is_told, "{notes}");
+        assert_eq!(
+            notes.contains("4 of the 4 questions"),
+            expects_note,
+            "{notes}"
+        );
     }
 }
 
 #[test]
-fn agents_of_a_file_are_chosen_by_what_they_say_of_themselves() {
+fn agents_from_a_file_are_routed_by_their_descriptions() {
     let (dir, _, data) = files();
     let cards = dir.path().join("cards.jsonl");
     let card = |name: &str, description: &str| {
@@ -213,8 +217,8 @@ fn agents_of_a_file_are_chosen_by_what_they_say_of_themselves() {
             "json",
         ],
     );
-    let told = parsed(&output);
-    assert_eq!(told["accuracy"], 1.0, "{told}");
+    let result = parsed(&output);
+    assert_eq!(result["accuracy"], 1.0, "{result}");
     let output = run(
         dir.path(),
         &["router", "lint", "--cards", path(&cards), "--strict"],
@@ -230,8 +234,8 @@ fn agents_of_a_file_are_chosen_by_what_they_say_of_themselves() {
 fn an_example_that_contradicts_its_own_card_is_found() {
     let dir = tempfile::tempdir().unwrap();
     let cards = dir.path().join("cards.jsonl");
-    let card = |name: &str, about: &str, does: &str, examples: [&str; 2]| {
-        let skill = json!({"id": name, "name": name, "description": does, "tags": [], "examples": examples});
+    let card = |name: &str, about: &str, skill_description: &str, examples: [&str; 2]| {
+        let skill = json!({"id": name, "name": name, "description": skill_description, "tags": [], "examples": examples});
         let card = json!({"name": name, "description": about, "skills": [skill]});
         format!("{card}\n")
     };
@@ -254,12 +258,12 @@ fn an_example_that_contradicts_its_own_card_is_found() {
     ];
     std::fs::write(&cards, agents.concat()).unwrap();
     let arguments = ["router", "lint", "--cards", path(&cards), "-o", "json"];
-    let told = parsed(&run(dir.path(), &arguments));
-    let findings = told["findings"].as_array().unwrap().iter();
+    let result = parsed(&run(dir.path(), &arguments));
+    let findings = result["findings"].as_array().unwrap().iter();
     let found: Vec<&Value> = findings
         .filter(|finding| finding["kind"] == "contradiction")
         .collect();
-    assert_eq!(found.len(), 1, "{told}");
+    assert_eq!(found.len(), 1, "{result}");
     assert_eq!(
         (&found[0]["agent"], &found[0]["other"]),
         (&json!("bank"), &json!("weather"))
@@ -270,29 +274,28 @@ fn an_example_that_contradicts_its_own_card_is_found() {
 fn copies_of_a_card_are_one_finding() {
     let dir = tempfile::tempdir().unwrap();
     let cards = dir.path().join("cards.jsonl");
-    let card = |name: &str, (does, examples): &(&str, [&str; 4])| {
-        let skill =
-            json!({"id": "s", "name": does, "description": does, "tags": [], "examples": examples});
-        let card = json!({"name": name, "description": does, "skills": [skill]});
+    let card = |name: &str, (skill_description, examples): &(&str, [&str; 4])| {
+        let skill = json!({"id": "s", "name": skill_description, "description": skill_description, "tags": [], "examples": examples});
+        let card = json!({"name": name, "description": skill_description, "skills": [skill]});
         format!("{card}\n")
     };
-    let [flight, bank, weather] = &TAUGHT;
+    let [flight, bank, weather] = &TRAINING;
     let copies = (1..=8).map(|number| card(&format!("copy-{number}"), weather));
     let others = [card("flight", flight), card("bank", bank)];
     let agents: String = copies.chain(others).collect();
     std::fs::write(&cards, agents).unwrap();
     let arguments = ["router", "lint", "--cards", path(&cards), "-o", "json"];
-    let told = parsed(&run(dir.path(), &arguments));
-    let findings = told["findings"].as_array().unwrap().iter();
+    let result = parsed(&run(dir.path(), &arguments));
+    let findings = result["findings"].as_array().unwrap().iter();
     let kinds: Vec<&Value> = findings
         .filter(|finding| finding["agent"].as_str().unwrap().starts_with("copy"))
         .map(|finding| &finding["kind"])
         .collect();
-    assert_eq!(kinds, ["alike"], "{told}");
+    assert_eq!(kinds, ["alike"], "{result}");
 }
 
 #[test]
-fn a_threshold_is_fitted_and_doubted_where_there_are_few_lines() {
+fn fitting_on_few_questions_warns() {
     let (dir, train, data) = files();
     let output = run(
         dir.path(),
@@ -311,15 +314,18 @@ fn a_threshold_is_fitted_and_doubted_where_there_are_few_lines() {
             "json",
         ],
     );
-    let told = parsed(&output);
-    let reached = told["accept"].is_number();
-    assert_eq!(output.status.code(), Some(i32::from(!reached)), "{told}");
-    assert!(told["warnings"].as_array().unwrap().len() >= 2, "{told}");
-    assert_eq!(told["mesh_yaml"].is_string(), reached);
+    let result = parsed(&output);
+    let reached = result["accept"].is_number();
+    assert_eq!(output.status.code(), Some(i32::from(!reached)), "{result}");
+    assert!(
+        result["warnings"].as_array().unwrap().len() >= 2,
+        "{result}"
+    );
+    assert_eq!(result["mesh_yaml"].is_string(), reached);
 }
 
 #[test]
-fn what_is_wrong_with_a_file_is_told_with_file_line_and_field() {
+fn a_file_error_names_file_line_and_field() {
     let (dir, train, data) = files();
     let bad = dir.path().join("bad.jsonl");
     let check = |content: &[u8], words: &[&str]| {
@@ -338,10 +344,10 @@ fn what_is_wrong_with_a_file_is_told_with_file_line_and_field() {
                     "static",
                 ],
             );
-            let told = String::from_utf8(output.stderr).unwrap();
-            assert_eq!(output.status.code(), Some(1), "{told}");
+            let result = String::from_utf8(output.stderr).unwrap();
+            assert_eq!(output.status.code(), Some(1), "{result}");
             for word in words.iter().chain(&["bad.jsonl", "hint:"]) {
-                assert!(told.contains(word), "no {word} in {told}");
+                assert!(result.contains(word), "no {word} in {result}");
             }
         }
     };
@@ -359,7 +365,7 @@ fn what_is_wrong_with_a_file_is_told_with_file_line_and_field() {
 }
 
 #[test]
-fn a_route_that_nobody_has_is_told_before_anything_is_learnt() {
+fn an_unknown_route_is_reported_before_training() {
     let (dir, train, _) = files();
     let data = dir.path().join("other.jsonl");
     std::fs::write(&data, line("fly", Some("fly away"))).unwrap();
@@ -389,15 +395,15 @@ fn a_route_that_nobody_has_is_told_before_anything_is_learnt() {
 }
 
 #[test]
-fn without_a_mesh_it_is_told_what_needs_none() {
+fn without_a_mesh_the_hint_suggests_train() {
     let (dir, _, data) = files();
     let output = run(dir.path(), &["router", "eval", "--data", path(&data)]);
-    let told = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(5), "{told}");
-    assert!(told.contains("--train"), "{told}");
+    let result = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(5), "{result}");
+    assert!(result.contains("--train"), "{result}");
 }
 
-/// A mesh of two agents, which gives vectors as well.
+/// Responds as a mesh with two agents, and as an embeddings endpoint.
 fn trips_and_sums(seen: &Seen) -> Reply {
     match seen.line.as_str() {
         "GET /v1/agents" => Reply::json(json!({"revision": 1, "agents": [
@@ -427,21 +433,21 @@ fn trips_and_sums(seen: &Seen) -> Reply {
     }
 }
 
-/// A file of questions for those two.
-fn asked_of_them(mesh: &FakeMesh) -> PathBuf {
+/// Writes a file of questions for those two agents.
+fn write_questions(mesh: &FakeMesh) -> PathBuf {
     let data = mesh.data.path().join("data.jsonl");
-    let asked = [
+    let questions = [
         line("plan a trip to oslo", Some("trips")),
         line("add seven and two", Some("sums")),
     ];
-    std::fs::write(&data, asked.concat()).unwrap();
+    std::fs::write(&data, questions.concat()).unwrap();
     data
 }
 
 #[test]
 fn the_agents_of_a_running_mesh_are_asked_for_their_cards() {
     let mesh = FakeMesh::start(trips_and_sums);
-    let data = asked_of_them(&mesh);
+    let data = write_questions(&mesh);
     let output = mesh.run(&[
         "router",
         "eval",
@@ -452,9 +458,9 @@ fn the_agents_of_a_running_mesh_are_asked_for_their_cards() {
         "-o",
         "json",
     ]);
-    let told = parsed(&output);
-    assert_eq!(told["counts"]["examples"], 4, "{told}");
-    assert_eq!(told["accuracy"], 1.0, "{told}");
+    let result = parsed(&output);
+    assert_eq!(result["counts"]["examples"], 4, "{result}");
+    assert_eq!(result["accuracy"], 1.0, "{result}");
     let lines: Vec<String> = mesh.seen().into_iter().map(|seen| seen.line).collect();
     assert_eq!(
         lines,
@@ -481,7 +487,7 @@ fn the_questions_of_a_mesh_are_measured_with_its_own_encoder() {
             false => trips_and_sums(seen),
         }
     });
-    let data = asked_of_them(&mesh);
+    let data = write_questions(&mesh);
     let run = std::fs::read(mesh.data.path().join("run.json")).unwrap();
     let run: Value = serde_json::from_slice(&run).unwrap();
     let host = run["listen"].as_str().unwrap().replace("http://", "");
@@ -494,14 +500,14 @@ fn the_questions_of_a_mesh_are_measured_with_its_own_encoder() {
         mesh.run(&[&arguments[..], &["-o", "json"][..]].concat())
     };
     configured(&format!("http://{host}/v1"));
-    let told = parsed(&eval("full"));
-    assert_eq!(told["encoder"], format!("openai:{host}/m/3"), "{told}");
+    let result = parsed(&eval("full"));
+    assert_eq!(result["encoder"], format!("openai:{host}/m/3"), "{result}");
 
-    // It goes away while questions are routed.
+    // The endpoint fails while questions are being routed.
     is_down.store(true, Ordering::SeqCst);
     assert_eq!(parsed(&eval("full"))["error"]["code"], "ENCODER");
 
-    // Nobody listens there.
+    // Nothing listens on this port.
     configured("http://127.0.0.1:1/v1");
     let output = eval("full");
     let error = &parsed(&output)["error"];

@@ -25,12 +25,12 @@ use crate::up::trusted;
 pub async fn run(command: CardCommand, context: &Context) -> Result<Exit, Failure> {
     match command {
         CardCommand::Verify(args) => verify(&args, context).await,
-        CardCommand::Sign(args) => signing(&args, context),
+        CardCommand::Sign(args) => sign_card(&args, context),
         CardCommand::Show(args) => show(&args, context).await,
     }
 }
 
-/// What is found out of a card.
+/// The result of `card verify`.
 #[derive(Serialize)]
 struct Answer<'a> {
     #[serde(flatten)]
@@ -50,27 +50,35 @@ async fn verify(args: &CardVerifyArgs, context: &Context) -> Result<Exit, Failur
         })?;
         trust.learn(wanted, Some(keys));
     }
-    let standing = trust.judge(&card.bytes);
+    let status = trust.judge(&card.bytes);
     let answer = Answer {
-        signature: standing.shown(),
+        signature: status.shown(),
         card: &card.from,
     };
     context
         .output
-        .show(&answer, |style| verdict(&card.from, &standing, style));
-    let is_good = standing.signer().is_some();
-    Ok(if is_good { Exit::Done } else { Exit::Failed })
+        .show(&answer, |style| verdict(&card.from, &status, style));
+    let is_verified = status.signer().is_some();
+    Ok(if is_verified {
+        Exit::Done
+    } else {
+        Exit::Failed
+    })
 }
 
-/// Who counts: the keys that were given, else the mesh's own for what it serves, else
-/// those that mesh.yaml names.
+/// Returns the trusted signers: the `--key` arguments, else the mesh's keys for a card that it
+/// serves, else the signers in mesh.yaml.
 fn trust(args: &CardVerifyArgs, card: &Card, context: &Context) -> Result<Trust, Failure> {
     let mut keys = args.keys.clone();
-    if let (Some(own), true) = (&card.served_with, keys.is_empty()) {
-        keys.push(own.parse().map_err(|why: String| failed("KEY", why))?);
+    if let (Some(mesh_keys), true) = (&card.served_with, keys.is_empty()) {
+        keys.push(
+            mesh_keys
+                .parse()
+                .map_err(|why: String| failed("KEY", why))?,
+        );
     }
     if keys.is_empty() {
-        let (cards, dir) = of_mesh(context)?;
+        let (cards, dir) = configured_signers(context)?;
         let issuers: Vec<String> = cards.issuers.iter().map(ToString::to_string).collect();
         return Ok(Trust::new(&trusted(&cards, dir.as_deref())?, &issuers));
     }
@@ -96,8 +104,10 @@ fn trust(args: &CardVerifyArgs, card: &Card, context: &Context) -> Result<Trust,
     Ok(Trust::new(&signers?, &[]))
 }
 
-/// What the mesh that runs here says of signed cards, else the mesh folder one stands in.
-fn of_mesh(context: &Context) -> Result<(mesh_file::Cards, Option<std::path::PathBuf>), Failure> {
+/// Reads `cards` from the running mesh's mesh.yaml, or else from the current folder's.
+fn configured_signers(
+    context: &Context,
+) -> Result<(mesh_file::Cards, Option<std::path::PathBuf>), Failure> {
     let dir = match run::find(&context.data_dir) {
         Found::Running(run) => run.mesh_dir,
         _ => config::mesh_dir(&context.environment.current_dir, None)
@@ -116,8 +126,8 @@ fn of_mesh(context: &Context) -> Result<(mesh_file::Cards, Option<std::path::Pat
     Ok((mesh.cards, dir))
 }
 
-fn verdict(card: &str, standing: &SignatureStatus, style: &Style) -> String {
-    match standing {
+fn verdict(card: &str, status: &SignatureStatus, style: &Style) -> String {
+    match status {
         SignatureStatus::Verified(verified) => {
             let mut text = format!(
                 "{} {} is signed by {}\n{} {}, key {}, {} form",
@@ -147,7 +157,7 @@ fn verdict(card: &str, standing: &SignatureStatus, style: &Style) -> String {
     }
 }
 
-fn signing(args: &CardSignArgs, context: &Context) -> Result<Exit, Failure> {
+fn sign_card(args: &CardSignArgs, context: &Context) -> Result<Exit, Failure> {
     let dir = &context.environment.current_dir;
     let key = source::file(dir, &args.key)?;
     let mut key = PrivateKey::of_pem(&String::from_utf8_lossy(&key)).map_err(|error| {
@@ -180,7 +190,7 @@ fn signing(args: &CardSignArgs, context: &Context) -> Result<Exit, Failure> {
             )
         })?;
     }
-    // The text itself, whatever the format: another would be another card.
+    // Ignore `--output`: reformatting would change the signed card.
     context.output.write(&signed);
     Ok(Exit::Done)
 }
@@ -190,7 +200,7 @@ async fn show(args: &CardShowArgs, context: &Context) -> Result<Exit, Failure> {
     let documents = source::documents(&card)?;
     let all: Vec<Value> = documents
         .iter()
-        .map(|bytes| described(bytes, &card.from))
+        .map(|bytes| describe(bytes, &card.from))
         .collect::<Result<_, _>>()?;
     let text = |style: &Style| {
         let texts: Vec<String> = all.iter().map(|shown| shown_text(shown, style)).collect();
@@ -203,8 +213,8 @@ async fn show(args: &CardShowArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// A card with what its signatures say of themselves.
-fn described(bytes: &[u8], from: &str) -> Result<Value, Failure> {
+/// Describes a card and its unverified signature headers.
+fn describe(bytes: &[u8], from: &str) -> Result<Value, Failure> {
     let unreadable = |why: String| failed("CARD", format!("`{from}`: {why}"));
     let json = Json::read(bytes).map_err(|error| unreadable(error.to_string()))?;
     let signatures: Vec<Value> = protected(&json)
@@ -230,8 +240,8 @@ fn described(bytes: &[u8], from: &str) -> Result<Value, Failure> {
     )
 }
 
-/// A resource or a card of an earlier version, with the fields of A2A 1.0 that are shown;
-/// `None` for one that the mesh would refuse.
+/// Converts a resource or an older card to the A2A 1.0 fields that are shown. Returns `None` if
+/// the mesh would reject the card.
 fn as_current(card: &Value) -> Option<Value> {
     let card = kgents_a2a::Card::parse(kgents_types::Payload::of(card)).ok()?;
     let interfaces = card.interfaces.iter();
@@ -281,7 +291,7 @@ fn shown_text(shown: &Value, style: &Style) -> String {
         fact("signature", "none".to_owned());
     }
     for signature in signatures {
-        let said = match (text(&signature, "reason"), text(&signature, "key_set")) {
+        let summary = match (text(&signature, "reason"), text(&signature, "key_set")) {
             (reason, _) if !reason.is_empty() => reason,
             (_, at) => {
                 let at = if at.is_empty() {
@@ -293,7 +303,7 @@ fn shown_text(shown: &Value, style: &Style) -> String {
                 format!("{algorithm}, key {key}{at}")
             }
         };
-        fact("signature", said);
+        fact("signature", summary);
     }
     let left_out = items(shown.get("left_out_by_sdks"));
     if !left_out.is_empty() {

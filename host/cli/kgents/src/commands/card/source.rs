@@ -14,40 +14,40 @@ use crate::cli::CardShowArgs;
 use crate::config::values::Label;
 use crate::exit::{Exit, Failure};
 
-/// Bytes of a card, or of keys, at most.
+/// The size limit for a card or a key set.
 const BYTES_MAX: usize = 1024 * 1024;
-/// Whoever serves a card does so at once.
+/// Timeout for fetching a card or a key set.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A card as it came.
+/// An unparsed card and its origin.
 pub struct Card {
     /// Its bytes.
     pub bytes: Vec<u8>,
-    /// What it was asked for by.
+    /// The file, URL or agent name from the command line.
     pub from: String,
-    /// Where the keys are with which the mesh signed it, if it did.
+    /// The URL of the mesh's public keys, if the mesh served and signed the card.
     pub served_with: Option<String>,
 }
 
-/// Addresses that the user typed: they are called wherever they are.
+/// Fetches URLs that the user typed. There is no SSRF allowlist for these.
 pub struct Fetcher(InternalHttpClient);
 
 impl Fetcher {
     pub fn new() -> Result<Self, Failure> {
-        let poster = InternalHttpClient::new(TIMEOUT);
-        poster
+        let client = InternalHttpClient::new(TIMEOUT);
+        client
             .map(Self)
             .map_err(|error| failed("TLS", format!("cannot initialize TLS: {error}")))
     }
 
-    /// What is at `url`.
+    /// Returns the response body of a GET request.
     pub async fn get(&self, url: &str) -> Result<Vec<u8>, Failure> {
         let unavailable = |why: String| {
             Failure::new(Exit::Unavailable, "UNREACHABLE", format!("`{url}`: {why}"))
                 .hint("check that the URL is correct and needs no authentication")
         };
-        let getting = self.0.get(url.to_owned(), BYTES_MAX);
-        match tokio::time::timeout(TIMEOUT, getting).await {
+        let request = self.0.get(url.to_owned(), BYTES_MAX);
+        match tokio::time::timeout(TIMEOUT, request).await {
             Err(_) => Err(unavailable(format!(
                 "timed out after {} s",
                 TIMEOUT.as_secs()
@@ -69,7 +69,7 @@ pub fn file(dir: &Path, file: &Path) -> Result<Vec<u8>, Failure> {
     Ok(text.as_bytes().to_vec())
 }
 
-/// The cards of a file as JSON. A file that is JSON stays as it is, for its signatures.
+/// Returns a file's cards as JSON. JSON input is left unchanged, to preserve its signatures.
 pub fn documents(card: &Card) -> Result<Vec<Vec<u8>>, Failure> {
     let text = String::from_utf8_lossy(&card.bytes);
     if text.trim_start().starts_with('{') {
@@ -91,7 +91,7 @@ pub fn documents(card: &Card) -> Result<Vec<Vec<u8>>, Failure> {
     nodes.into_iter().map(json).collect()
 }
 
-/// Finds the card that is meant.
+/// Loads the card that the arguments select.
 pub async fn read(
     args: &CardShowArgs,
     context: &Context,

@@ -10,7 +10,7 @@ use crate::client::chain;
 use crate::clock;
 use crate::remote::Target;
 
-/// Resources that are listed one by one, for each kind.
+/// How many resources with problems are listed per kind.
 const SHOWN_MAX: usize = 10;
 /// The controller repeats the Event of a lasting failure every minute.
 const EVENT_AGE_MAX_MS: i64 = 150_000;
@@ -185,7 +185,8 @@ fn age_ms(time: &str) -> Option<i64> {
     Some(clock::now_ms().cast_signed() - i64::try_from(at_ms).ok()?)
 }
 
-/// A controller without any rights cannot even record an Event, but its Lease shows it.
+/// Checks the controller's Lease. This catches a controller without RBAC permissions, which
+/// cannot even record an Event.
 fn leader(namespace: &str, leases: &[DynamicObject]) -> Finding {
     let is_held = |lease: &&DynamicObject| {
         let age = age_ms(text(&lease.data, "/spec/renewTime"));
@@ -194,7 +195,10 @@ fn leader(namespace: &str, leases: &[DynamicObject]) -> Finding {
     match leases.iter().find(is_held) {
         Some(lease) => Finding::ok(
             "controller",
-            format!("{} leads", text(&lease.data, "/spec/holderIdentity")),
+            format!(
+                "{} is the leader",
+                text(&lease.data, "/spec/holderIdentity")
+            ),
         ),
         None => Finding::fail(
             "controller",
@@ -215,16 +219,16 @@ fn recent_failure(event: &DynamicObject) -> Option<Finding> {
         Finding::warn(
             "controller",
             message,
-            "it retries; if this lasts, fix the cause that is named",
+            "the controller retries; if the error persists, fix its cause",
         )
     })
 }
 
 fn resources(resource: &ApiResource, all: &[DynamicObject]) -> Vec<Finding> {
     let problem = |object: &DynamicObject| {
-        let in_force = condition(object, "InForce");
-        let observed = in_force.get("observedGeneration").and_then(Value::as_i64);
-        let why = match text(in_force, "/status") {
+        let active = condition(object, "InForce");
+        let observed = active.get("observedGeneration").and_then(Value::as_i64);
+        let why = match text(active, "/status") {
             _ if observed != object.metadata.generation => {
                 "the controller has not reported on it yet"
             }
@@ -232,7 +236,7 @@ fn resources(resource: &ApiResource, all: &[DynamicObject]) -> Vec<Finding> {
                 "its endpoint does not answer"
             }
             "True" => return None,
-            _ => text(in_force, "/message"),
+            _ => text(active, "/message"),
         };
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
         let fix = format!(
@@ -240,17 +244,17 @@ fn resources(resource: &ApiResource, all: &[DynamicObject]) -> Vec<Finding> {
             resource.plural, resource.group
         );
         let message = format!("{} {namespace}/{name}: {why}", resource.kind);
-        Some(match text(in_force, "/status") {
+        Some(match text(active, "/status") {
             "False" => Finding::fail("resources", message, fix),
             _ => Finding::warn("resources", message, fix),
         })
     };
     let mut findings: Vec<Finding> = all.iter().filter_map(problem).collect();
-    let fine = all.len() - findings.len();
+    let healthy = all.len() - findings.len();
     findings.sort_by_key(|finding| finding.level != super::Level::Fail);
     findings.truncate(SHOWN_MAX);
     let summary = format!(
-        "{fine} of {} {} without problems",
+        "{healthy} of {} {} without problems",
         all.len(),
         resource.plural
     );
@@ -286,9 +290,9 @@ async fn mesh(target: Target) -> Vec<Finding> {
         (Err(error), _) => Finding::fail("login", chain(&error), "check the token"),
     });
     if let Some(login) = login {
-        let own = env!("CARGO_PKG_VERSION");
-        if login.version != own {
-            let message = format!("the mesh runs {}, and this is {own}", login.version);
+        let cli_version = env!("CARGO_PKG_VERSION");
+        if login.version != cli_version {
+            let message = format!("the mesh runs {}, and this is {cli_version}", login.version);
             findings.push(Finding::warn("version", message, "upgrade the older one"));
         }
         findings.extend(problems::known(&mesh).await);

@@ -4,16 +4,16 @@ use super::Finding;
 use super::files::Folder;
 use crate::up::HttpRemote;
 
-/// Whether they answer; nothing where the mesh asks its own.
+/// Probes the remote deciders. Returns `None` if the mesh uses its embedded ones.
 pub fn remote(folder: &Folder) -> Option<Finding> {
     let url = folder.config.mesh.deciders.as_ref()?.get();
-    let checked = HttpRemote::new(url).and_then(|remote| remote.check());
-    Some(found(url, checked))
+    let probe = HttpRemote::new(url).and_then(|remote| remote.check());
+    Some(to_finding(url, probe))
 }
 
-fn found(url: &str, checked: Result<(), String>) -> Finding {
+fn to_finding(url: &str, probe: Result<(), String>) -> Finding {
     let subject = "deciders";
-    match checked {
+    match probe {
         Ok(()) => Finding::ok(
             subject,
             format!("the remote deciders at {url} are reachable"),
@@ -32,13 +32,13 @@ mod tests {
     use crate::commands::check::Level;
 
     #[test]
-    fn deciders_that_do_not_answer_are_wrong_by_their_address() {
-        let finding = found("http://d.example", Err("refused".to_owned()));
+    fn unreachable_deciders_fail_with_their_url() {
+        let finding = to_finding("http://d.example", Err("refused".to_owned()));
         assert_eq!(finding.level, Level::Fail);
         assert_eq!(
             finding.message,
             "cannot call the remote deciders at http://d.example: refused"
         );
-        assert_eq!(found("http://d.example", Ok(())).level, Level::Ok);
+        assert_eq!(to_finding("http://d.example", Ok(())).level, Level::Ok);
     }
 }

@@ -6,23 +6,23 @@ use crate::config::encoder::EncoderFile;
 use crate::up::open_endpoint;
 use kgents_registry::registry::Encode;
 
-/// Whether it gives vectors; nothing where the installed model does that.
+/// Requests a test embedding. Returns `None` if the mesh uses the installed model.
 pub fn endpoint(folder: &Folder) -> Option<Finding> {
     let file = folder.config.mesh.encoder.as_ref()?;
     let opened = open_endpoint(file, folder.config.mesh_dir.as_deref());
-    let asked = opened
+    let probe = opened
         .map_err(|failure| failure.message)
         .and_then(|endpoint| {
             let vectors = endpoint.encode(&["which agent does this?"]);
             vectors.map_err(|error| error.to_string())?;
             Ok(endpoint.name().unwrap_or_default().to_owned())
         });
-    Some(found(file, asked))
+    Some(to_finding(file, probe))
 }
 
-fn found(file: &EncoderFile, asked: Result<String, String>) -> Finding {
+fn to_finding(file: &EncoderFile, probe: Result<String, String>) -> Finding {
     let subject = "encoder";
-    match asked {
+    match probe {
         Ok(name) => Finding::ok(subject, format!("{name} returns embeddings")),
         Err(why) => Finding::fail(
             subject,
@@ -44,16 +44,16 @@ mod tests {
     use crate::config::read::parse;
 
     #[test]
-    fn an_endpoint_that_gives_no_vectors_is_wrong_by_model_and_address() {
+    fn a_failing_endpoint_is_reported_with_model_and_url() {
         let yaml = "encoder: {url: http://e.example/v1, model: m}\n";
         let file = parse::<MeshFile>(yaml).unwrap().encoder.unwrap();
-        let finding = found(&file, Err("refused".to_owned()));
+        let finding = to_finding(&file, Err("refused".to_owned()));
         assert_eq!(finding.level, Level::Fail);
         assert_eq!(
             finding.message,
             "cannot get embeddings from `m` at http://e.example/v1: refused"
         );
-        let finding = found(&file, Ok("openai:e.example/m/4".to_owned()));
+        let finding = to_finding(&file, Ok("openai:e.example/m/4".to_owned()));
         assert_eq!(finding.level, Level::Ok);
     }
 }

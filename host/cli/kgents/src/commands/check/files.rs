@@ -11,20 +11,20 @@ use crate::commands::{Context, audit, model};
 use crate::config::paths::{PRIVATE_DIRS, STATE_FILE};
 use crate::config::{Config, PolicyFile, Problems, Start, folder, run};
 
-/// A mesh folder that was read.
+/// A parsed mesh folder.
 pub struct Folder {
-    /// What it says.
+    /// The folder's configuration.
     pub config: Config,
     /// Ids of its policies, when they load.
     pub policies: Option<Vec<String>>,
 }
 
-/// The data folder: there, ours alone, writable.
+/// Checks that the data folder is private and writable.
 pub fn data_dir(dir: &Path) -> Vec<Finding> {
     let subject = "data folder";
     let shown = dir.display();
-    let facts = match dir.metadata() {
-        Ok(facts) => facts,
+    let metadata = match dir.metadata() {
+        Ok(metadata) => metadata,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             return vec![Finding::ok(
                 subject,
@@ -40,7 +40,7 @@ pub fn data_dir(dir: &Path) -> Vec<Finding> {
             )];
         }
     };
-    if !facts.is_dir() {
+    if !metadata.is_dir() {
         let fix = "choose another folder with --data or KGENTS_DATA";
         return vec![Finding::fail(
             subject,
@@ -58,7 +58,7 @@ pub fn data_dir(dir: &Path) -> Vec<Finding> {
             format!("chown -R \"$(id -un)\" {shown}"),
         )),
     }
-    let mode = mode(&facts);
+    let mode = mode(&metadata);
     if mode & 0o022 != 0 {
         let message = format!("{shown} is writable by other users (mode {mode:03o})");
         findings.push(Finding::fail(
@@ -83,36 +83,36 @@ pub fn data_dir(dir: &Path) -> Vec<Finding> {
     findings
 }
 
-/// What others who may enter the data folder may look into.
+/// Reports private files and folders that other users can access.
 fn exposed_entries(dir: &Path) -> Vec<Finding> {
     let names = PRIVATE_DIRS.into_iter().chain([STATE_FILE]);
     let open = names.filter_map(|name| {
         let path = dir.join(name);
-        let facts = path.metadata().ok()?;
-        let mode = mode(&facts);
+        let metadata = path.metadata().ok()?;
+        let mode = mode(&metadata);
         (mode & 0o077 != 0).then(|| {
-            let right = if facts.is_dir() { "700" } else { "600" };
+            let correct_mode = if metadata.is_dir() { "700" } else { "600" };
             let shown = path.display();
             Finding::warn(
                 "data folder",
                 format!("{shown} is accessible to other users (mode {mode:03o})"),
-                format!("chmod {right} {shown}"),
+                format!("chmod {correct_mode} {shown}"),
             )
         })
     });
     open.collect()
 }
 
-/// The state, which only a mesh that does not run leaves free to be looked at.
-/// Opening it repairs what a killed process left, as starting does.
+/// Checks that the state database opens. A running mesh holds it exclusively, so it is then
+/// skipped. Opening it also recovers from a crash, as startup does.
 pub fn state(data_dir: &Path) -> Option<Finding> {
     let subject = "state";
     let path = data_dir.join(STATE_FILE);
     if !path.exists() {
-        // Opening would make it.
+        // Opening would create the database.
         return None;
     }
-    // Held meanwhile, so that a mesh that starts just now waits for us.
+    // Hold the lock during the check, so that a starting mesh waits for it.
     let lock = std::fs::File::open(data_dir.join(run::LOCK_FILE)).ok();
     if lock
         .as_ref()
@@ -136,7 +136,7 @@ pub fn state(data_dir: &Path) -> Option<Finding> {
     }
 }
 
-/// Private keys: readable by their owner alone.
+/// Checks that only their owner can read the private keys.
 pub fn keys(data_dir: &Path) -> Vec<Finding> {
     let subject = "keys";
     let mut findings = Vec::new();
@@ -146,8 +146,10 @@ pub fn keys(data_dir: &Path) -> Vec<Finding> {
         .flat_map(|dir| keys_in(&data_dir.join(dir)))
     {
         count += 1;
-        let Ok(facts) = path.metadata() else { continue };
-        let mode = mode(&facts);
+        let Ok(metadata) = path.metadata() else {
+            continue;
+        };
+        let mode = mode(&metadata);
         if mode & 0o077 != 0 {
             let message = format!(
                 "{} is accessible to other users (mode {mode:03o})",
@@ -185,7 +187,7 @@ fn keys_in(dir: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).filter(is_key).collect()
 }
 
-/// The mesh folder: mesh.yaml, budgets and cards parse, policies load.
+/// Checks that mesh.yaml, the budgets and the cards parse, and that the policies load.
 pub fn mesh_folder(context: &Context, mesh_dir: Option<PathBuf>) -> (Vec<Finding>, Option<Folder>) {
     let start = Start {
         data_dir: context.data_dir.clone(),
@@ -241,8 +243,8 @@ pub fn counted(count: usize, what: &str) -> String {
     format!("{count} {what}{plural}")
 }
 
-/// The policies of a mesh folder in which something else is wrong, as far as their files
-/// can be read; that one cannot is among what is wrong.
+/// Checks only the readable policies, for a mesh folder that has other errors. Unreadable policy
+/// files are already reported among those errors.
 pub fn policies_alone(mesh_dir: &Path) -> Option<Finding> {
     let files = folder::readable_policies(mesh_dir);
     if files.is_empty() && folder::read_policies(mesh_dir).is_err() {
@@ -272,8 +274,8 @@ fn policies(files: &[PolicyFile]) -> (Finding, Option<Vec<String>>) {
     }
 }
 
-/// Whether anything can be kept of questions, what is kept can be read, and whether their
-/// words are, which whoever runs the mesh has to answer for.
+/// Checks that routing history can be recorded and read. Also reports whether question text is
+/// stored, because the operator is responsible for that personal data.
 pub fn history(folder: &Folder, data_dir: &Path) -> Vec<Finding> {
     let subject = "history";
     let history = &folder.config.mesh.history;
@@ -310,12 +312,12 @@ pub fn history(folder: &Folder, data_dir: &Path) -> Vec<Finding> {
     findings
 }
 
-/// Reads all that is kept of the past, or says how much cannot be.
+/// Reads all history records. The error says how many are damaged.
 fn check_readable(history: &Path) -> Result<(), String> {
-    let unread = |error: std::io::Error| format!("cannot read records: {error}");
-    let mut lines = kgents_history::read(history).map_err(unread)?;
+    let read_error = |error: std::io::Error| format!("cannot read records: {error}");
+    let mut lines = kgents_history::read(history).map_err(read_error)?;
     for line in lines.by_ref() {
-        line.map_err(unread)?;
+        line.map_err(read_error)?;
     }
     match usize::try_from(lines.damaged()) {
         Ok(0) => Ok(()),
@@ -326,7 +328,7 @@ fn check_readable(history: &Path) -> Result<(), String> {
     }
 }
 
-/// The model: without it routing goes by words alone.
+/// Checks the embedding model. Without it, routing uses keywords only.
 pub fn model(context: &Context) -> Finding {
     let status = model::status(context.environment.model_path());
     let path = status.path.as_deref().unwrap_or(Path::new("?")).display();
@@ -341,7 +343,7 @@ pub fn model(context: &Context) -> Finding {
     }
 }
 
-/// The audit trail: whole and unchanged.
+/// Verifies the audit trail.
 pub fn audit(data_dir: &Path) -> Finding {
     let dir = audit::dir(data_dir);
     if !dir.exists() {
@@ -383,11 +385,11 @@ pub fn audit(data_dir: &Path) -> Finding {
 }
 
 #[cfg(unix)]
-fn mode(facts: &std::fs::Metadata) -> u32 {
-    std::os::unix::fs::PermissionsExt::mode(&facts.permissions()) & 0o777
+fn mode(metadata: &std::fs::Metadata) -> u32 {
+    std::os::unix::fs::PermissionsExt::mode(&metadata.permissions()) & 0o777
 }
 
-/// Where modes do not exist, access lists are the administrator's business.
+/// Reports a private mode on systems without Unix modes. ACLs are not checked.
 #[cfg(not(unix))]
 fn mode(_facts: &std::fs::Metadata) -> u32 {
     0o700
@@ -424,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_may_look_into_in_the_data_folder_is_named() {
+    fn exposed_entries_of_the_data_folder_are_named() {
         let dir = tempfile::tempdir().unwrap();
         let audit = dir.path().join("audit");
         std::fs::create_dir(&audit).unwrap();
@@ -460,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_the_past_that_cannot_be_read_are_counted() {
+    fn damaged_history_records_are_counted() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(check_readable(&dir.path().join("none")), Ok(()));
         let file = dir.path().join(format!("{:020}.jsonl", 1));
@@ -474,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_others_may_read_fails_with_the_command_that_mends_it() {
+    fn a_readable_key_fails_with_a_chmod_command() {
         let dir = tempfile::tempdir().unwrap();
         let key = dir.path().join("identity/authority.p8");
         std::fs::create_dir(dir.path().join("identity")).unwrap();

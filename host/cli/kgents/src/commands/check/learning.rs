@@ -4,19 +4,19 @@ use super::Finding;
 use crate::client::Mesh;
 
 const SUBJECT: &str = "learning";
-/// How the line of a metric begins that tells the state.
+/// The prefix of the metric that gives the training state.
 const STATE: &str = "kgents_router_model_state{state=\"";
-/// How that one begins that counts agents whose texts are not embedded yet.
+/// The prefix of the metric that counts agents without embeddings.
 const WAITING: &str = "kgents_agents_without_vectors ";
 
-/// What the mesh says; nothing where it does not answer, which is told elsewhere.
-pub async fn learnt(mesh: &Mesh) -> Vec<Finding> {
+/// Reports the training status. An unreachable mesh is reported by another check.
+pub async fn findings(mesh: &Mesh) -> Vec<Finding> {
     let metrics = mesh.admin("/metrics").await.unwrap_or_default();
     let found = [training_status(&metrics), embedding(&metrics)];
     found.into_iter().flatten().collect()
 }
 
-/// How far it is with embedding the cards; nothing once that is done.
+/// Reports the progress of embedding the cards, or `None` once it has finished.
 fn embedding(metrics: &str) -> Option<Finding> {
     let mut counts = metrics
         .lines()
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_state_of_the_teacher_is_told() {
+    fn every_training_state_has_a_level() {
         for (state, level) in [
             ("learnt", Level::Ok),
             ("waiting", Level::Ok),
@@ -81,9 +81,9 @@ mod tests {
 
     #[test]
     fn agents_that_are_not_embedded_yet_are_counted() {
-        let told = |count| embedding(&format!("# TYPE x gauge\n{WAITING}{count}\n"));
-        assert_eq!(told(0), None);
-        let found = told(12).unwrap();
+        let finding_for = |count| embedding(&format!("# TYPE x gauge\n{WAITING}{count}\n"));
+        assert_eq!(finding_for(0), None);
+        let found = finding_for(12).unwrap();
         assert_eq!(found.level, Level::Ok);
         assert!(found.message.ends_with(": 12"), "{}", found.message);
     }

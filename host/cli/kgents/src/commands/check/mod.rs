@@ -25,24 +25,24 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe};
 use crate::remote::{NAMESPACE, Target};
 
-/// How bad it is.
+/// A finding's severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
-    /// As it should be.
+    /// No problem.
     Ok,
-    /// It works, but not as well as it could.
+    /// Works, but is degraded or risky.
     Warn,
     /// It does not work.
     Fail,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity.
     pub level: Level,
-    /// What was looked at.
+    /// The part of the installation that was checked.
     pub subject: &'static str,
     /// What was found.
     pub message: String,
@@ -103,7 +103,7 @@ pub async fn run(
         None => local(args, context).await,
     };
     let report = Report {
-        ok: findings.iter().all(|one| one.level != Level::Fail),
+        ok: findings.iter().all(|finding| finding.level != Level::Fail),
         findings,
     };
     context
@@ -120,7 +120,7 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
     });
     let mut findings = files::data_dir(&context.data_dir);
     findings.extend(files::keys(&context.data_dir));
-    // What is wrong elsewhere in the folder hides neither its policies nor its reflexes.
+    // Check policies and reflexes even if another file in the folder has errors.
     let dir = config::mesh_dir(&context.environment.current_dir, mesh_dir.clone());
     let dir = dir.ok().flatten();
     let (folder, mesh) = files::mesh_folder(context, mesh_dir);
@@ -128,12 +128,13 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
     if mesh.is_none() {
         findings.extend(dir.as_deref().and_then(files::policies_alone));
     }
-    let runs = |folder| matches!(&found, Found::Running(run) if runtime::is_of(run, folder));
-    let is_running = mesh.as_ref().is_some_and(runs);
-    let rules = dir.map(|dir| reflexes::in_folder(&dir, is_running));
-    let (rules, misread) = rules.unwrap_or_default();
-    findings.extend(rules);
-    // An endpoint stands in for the model.
+    let is_served =
+        |folder| matches!(&found, Found::Running(run) if runtime::uses_folder(run, folder));
+    let is_running = mesh.as_ref().is_some_and(is_served);
+    let reflex_findings = dir.map(|dir| reflexes::in_folder(&dir, is_running));
+    let (reflex_findings, invalid_files) = reflex_findings.unwrap_or_default();
+    findings.extend(reflex_findings);
+    // A configured embeddings endpoint replaces the installed model.
     let encoder = mesh.as_ref().and_then(encoder::endpoint);
     let encoder = encoder.unwrap_or_else(|| files::model(context));
     let has_encoder = encoder.level == Level::Ok;
@@ -148,7 +149,7 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
     findings.extend(mesh.as_ref().and_then(route_cache::shared));
     let on_disk = runtime::OnDisk {
         folder: mesh.as_ref(),
-        misread: &misread,
+        invalid_files: &invalid_files,
         has_encoder,
     };
     findings.extend(runtime::mesh(context, &found, on_disk).await);
@@ -160,31 +161,36 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
 }
 
 fn text(findings: &[Finding], style: &Style) -> String {
-    let wide = findings
+    let width = findings
         .iter()
-        .map(|one| one.subject.len())
+        .map(|finding| finding.subject.len())
         .max()
         .unwrap_or(0);
     let mut lines = Vec::new();
-    for one in findings {
-        let level = match one.level {
+    for finding in findings {
+        let level = match finding.level {
             Level::Ok => style.green("ok  "),
             Level::Warn => style.yellow("warn"),
             Level::Fail => style.red("fail"),
         };
-        let indent = format!("\n      {:wide$}  ", "");
-        let message = safe(&one.message).replace('\n', &indent);
-        lines.push(format!("{level}  {:wide$}  {message}", one.subject));
-        if let Some(fix) = &one.fix {
+        let indent = format!("\n      {:width$}  ", "");
+        let message = safe(&finding.message).replace('\n', &indent);
+        lines.push(format!("{level}  {:width$}  {message}", finding.subject));
+        if let Some(fix) = &finding.fix {
             lines.push(format!(
-                "      {:wide$}  {} {}",
+                "      {:width$}  {} {}",
                 "",
                 style.cyan("fix:"),
                 safe(fix)
             ));
         }
     }
-    let count = |level: Level| findings.iter().filter(|one| one.level == level).count();
+    let count = |level: Level| {
+        findings
+            .iter()
+            .filter(|finding| finding.level == level)
+            .count()
+    };
     lines.push(match (count(Level::Fail), count(Level::Warn)) {
         (0, 0) => style.green("all checks passed"),
         (0, warnings) => format!("no failures; warnings: {warnings}"),
@@ -198,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn findings_line_up_and_name_what_mends_them() {
+    fn findings_are_aligned_and_show_their_fix() {
         let findings = [
             Finding::ok("data", "fine"),
             Finding::fail("mesh.yaml", "two\nlines", "do this"),

@@ -17,26 +17,28 @@ use crate::config::folder::{self, RuleFile};
 const SUBJECT: &str = "reflexes";
 const FIX: &str = "correct the file; until then a running mesh keeps the last valid version";
 
-/// What of the admin listener's `/reflexes` is read here.
+/// The admin listener's `/reflexes` response.
 #[derive(Deserialize)]
 struct ReflexStatus {
-    /// Of files.
+    /// Errors in reflex files.
     problems: Vec<String>,
-    /// Of reflexes that are deployed.
-    troubles: Vec<String>,
-    /// What had no value for these lately. A mesh of an older version does not tell.
+    /// Errors of deployed reflexes.
+    #[serde(rename = "troubles")]
+    runtime_errors: Vec<String>,
+    /// Recent reads of missing values. Older meshes omit this field.
     #[serde(default)]
     faults: Vec<String>,
-    /// Of the applications that mesh.yaml names.
-    elsewhere: Vec<String>,
+    /// Errors of the remote reflex applications in mesh.yaml.
+    #[serde(rename = "elsewhere")]
+    remote_errors: Vec<String>,
 }
 
-/// What loads compiled reflexes, once a file has one.
+/// The engine for compiled reflexes, created when the first one is found.
 type Engine = LazyCell<Result<ReflexEngine, Error>>;
 
-/// Checks the files of a mesh folder, without compiling any rule; nothing to say where there
-/// are none. Where a mesh that runs `is_asked` as well, it tells of what is compiled, and of
-/// names. Beside what was found: the files in which something is wrong.
+/// Checks the mesh folder's reflex files without compiling them. If the mesh `is_running`,
+/// compiled components and duplicate names are skipped, because the mesh reports those. Returns
+/// the findings and the paths of the invalid files.
 pub fn in_folder(mesh_dir: &Path, is_running: bool) -> (Vec<Finding>, Vec<PathBuf>) {
     let mut files = match folder::read_rules(mesh_dir) {
         Ok(files) => files,
@@ -44,13 +46,13 @@ pub fn in_folder(mesh_dir: &Path, is_running: bool) -> (Vec<Finding>, Vec<PathBu
     };
     files.retain(|file| !(is_running && file.is_component && file.read.is_ok()));
     let engine = Engine::new(|| ReflexEngine::new(ReflexConfig::default()));
-    let (mut found, mut misread, mut named) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut found, mut invalid_files, mut named) = (Vec::new(), Vec::new(), Vec::new());
     for file in &files {
         match name(file, &engine) {
             Ok(name) => named.push((name, file.path.as_path())),
             Err(why) => {
                 found.push(wrong(&file.path, &why));
-                misread.push(file.path.clone());
+                invalid_files.push(file.path.clone());
             }
         }
     }
@@ -61,10 +63,10 @@ pub fn in_folder(mesh_dir: &Path, is_running: bool) -> (Vec<Finding>, Vec<PathBu
         let count = super::files::counted(files.len(), "file");
         found.push(Finding::ok(SUBJECT, format!("{count}, no errors")));
     }
-    (found, misread)
+    (found, invalid_files)
 }
 
-/// What the reflex of a file is called, or what is wrong with the file.
+/// Validates a file and returns its reflex's name.
 fn name(file: &RuleFile, engine: &Engine) -> Result<String, String> {
     let bytes = file.read.as_ref().map_err(String::clone)?;
     if file.is_component {
@@ -82,12 +84,12 @@ fn name(file: &RuleFile, engine: &Engine) -> Result<String, String> {
     Ok(checked(bytes).map_err(lines)?.manifest.name)
 }
 
-/// Tells of each file whose reflex is called like that of a file before it.
+/// Reports each file that reuses the reflex name of an earlier file.
 fn duplicate_names(named: Vec<(String, &Path)>) -> Vec<Finding> {
-    let mut holders = BTreeMap::new();
+    let mut first_paths = BTreeMap::new();
     let mut found = Vec::new();
     for (name, path) in named {
-        match holders.entry(name) {
+        match first_paths.entry(name) {
             Entry::Vacant(free) => {
                 free.insert(path);
             }
@@ -114,15 +116,15 @@ fn checked(bytes: &[u8]) -> Result<Checked, Vec<Mistake>> {
     )
 }
 
-/// What is wrong in the mesh that runs; but of files that were `misread` here, which is told
-/// already.
-pub async fn in_force(mesh: &Mesh, misread: &[PathBuf]) -> Vec<Finding> {
-    let told = match mesh.admin("/reflexes").await {
+/// Reports the running mesh's reflex problems, except those in `invalid_files`, which are already
+/// reported.
+pub async fn in_running_mesh(mesh: &Mesh, invalid_files: &[PathBuf]) -> Vec<Finding> {
+    let status = match mesh.admin("/reflexes").await {
         Ok(page) => serde_json::from_str::<ReflexStatus>(&page).map_err(|error| error.to_string()),
         Err(error) => Err(chain(&error)),
     };
-    match told {
-        Ok(told) => found(told, misread),
+    match status {
+        Ok(status) => found(status, invalid_files),
         Err(why) => {
             let message = format!("cannot get the active reflexes: {why}");
             let fix = "check that the `admin` address in mesh.yaml is reachable";
@@ -131,33 +133,33 @@ pub async fn in_force(mesh: &Mesh, misread: &[PathBuf]) -> Vec<Finding> {
     }
 }
 
-fn found(told: ReflexStatus, misread: &[PathBuf]) -> Vec<Finding> {
-    let known: Vec<String> = misread
+fn found(status: ReflexStatus, invalid_files: &[PathBuf]) -> Vec<Finding> {
+    let known: Vec<String> = invalid_files
         .iter()
         .map(|path| format!("{}: ", path.display()))
         .collect();
-    let mut files = told.problems;
+    let mut files = status.problems;
     files.retain(|problem| !known.iter().any(|file| problem.starts_with(file)));
     let wrong = [
         (files, FIX),
         (
-            told.troubles,
+            status.runtime_errors,
             "`kgents reflex explain NAME` shows its recent runs; correct the reflex and save it \
              again",
         ),
         (
-            told.elsewhere,
+            status.remote_errors,
             "start the application at that URL, or remove it from `reflexes.elsewhere` in \
              mesh.yaml",
         ),
     ];
     let wrong = wrong.into_iter().filter(|(lines, _)| !lines.is_empty());
     let wrong = wrong.map(|(lines, fix)| Finding::fail(SUBJECT, lines.join("\n"), fix));
-    // A caller's odd request may be enough for one.
-    let faults = (!told.faults.is_empty()).then(|| {
+    // Only a warning, because one unusual request can cause a fault.
+    let faults = (!status.faults.is_empty()).then(|| {
         let fix =
             "make the reflex check that the value exists before reading it, then save it again";
-        Finding::warn(SUBJECT, told.faults.join("\n"), fix)
+        Finding::warn(SUBJECT, status.faults.join("\n"), fix)
     });
     wrong.chain(faults).collect()
 }
@@ -176,31 +178,31 @@ mod tests {
     const IMPORTS: &[u8] = b"\0asm\x01\0\0\0\x01\x04\x01\x60\0\0\x02\x07\x01\x01a\x01b\0\0";
 
     #[test]
-    fn what_was_stopped_rolled_back_faulted_or_is_down_elsewhere_is_told_beside_files() {
-        let told = || ReflexStatus {
+    fn runtime_and_remote_errors_are_reported_with_file_errors() {
+        let status = || ReflexStatus {
             problems: vec!["a.yaml: why".into(), "b.wasm: no component".into()],
-            troubles: vec!["`b`: stopped".into(), "`c`: taken back".into()],
+            runtime_errors: vec!["`b`: stopped".into(), "`c`: taken back".into()],
             faults: vec!["`e`: no such key".into()],
-            elsewhere: vec!["http://d.example: refused".into()],
+            remote_errors: vec!["http://d.example: refused".into()],
         };
-        let messages = |misread: &[PathBuf]| {
-            let findings = found(told(), misread).into_iter();
+        let messages = |invalid_files: &[PathBuf]| {
+            let findings = found(status(), invalid_files).into_iter();
             findings.map(|one| one.message).collect::<Vec<_>>()
         };
-        let beside = [
+        let others = [
             "`b`: stopped\n`c`: taken back",
             "http://d.example: refused",
             "`e`: no such key",
         ];
         assert_eq!(messages(&[])[0], "a.yaml: why\nb.wasm: no component");
-        assert_eq!(messages(&[])[1..], beside);
-        // One file that is told already hides no other.
+        assert_eq!(messages(&[])[1..], others);
+        // A file that is already reported does not hide the others.
         assert_eq!(messages(&["a.yaml".into()])[0], "b.wasm: no component");
-        assert_eq!(messages(&["a.yaml".into(), "b.wasm".into()]), beside);
+        assert_eq!(messages(&["a.yaml".into(), "b.wasm".into()]), others);
     }
 
     #[test]
-    fn what_is_wrong_with_a_file_is_told_without_a_mesh() {
+    fn invalid_files_are_reported_without_a_mesh() {
         let dir = tempfile::tempdir().unwrap();
         let rules = dir.path().join(folder::REFLEXES);
         std::fs::create_dir(&rules).unwrap();
@@ -211,9 +213,9 @@ mod tests {
             "b.yaml",
             include_bytes!("../../../../../../reflexes/heartbeat.yaml"),
         );
-        let (found, misread) = in_folder(dir.path(), false);
+        let (found, invalid_files) = in_folder(dir.path(), false);
         assert_eq!(found[0].message, "2 files, no errors");
-        assert!(misread.is_empty());
+        assert!(invalid_files.is_empty());
 
         let mut imports = shell::around(IMPORTS);
         Manifest::read(SHIPPED).unwrap().add(&mut imports);
@@ -221,34 +223,37 @@ mod tests {
         write("d.wasm", b"garbage");
         write("e.wasm", SHIPPED);
         write("f.yaml", b"a: 1");
-        let (found, misread) = in_folder(dir.path(), false);
-        let told = |name: &str, why: &str| {
+        let (found, invalid_files) = in_folder(dir.path(), false);
+        let reports = |name: &str, why: &str| {
             let line = format!("reflexes/{name}: {why}");
             found.iter().any(|one| one.message.starts_with(&line))
         };
         assert!(
-            told("c.wasm", "reflex `route-by-rule` imports `b`"),
+            reports("c.wasm", "reflex `route-by-rule` imports `b`"),
             "{found:?}"
         );
-        assert!(told("d.wasm", "not a WebAssembly component"), "{found:?}");
         assert!(
-            told(
+            reports("d.wasm", "not a WebAssembly component"),
+            "{found:?}"
+        );
+        assert!(
+            reports(
                 "e.wasm",
                 "`route-by-rule` is already defined in reflexes/a.wasm"
             ),
             "{found:?}"
         );
-        assert!(told("f.yaml", ""), "{found:?}");
-        let misread: Vec<String> = misread
+        assert!(reports("f.yaml", ""), "{found:?}");
+        let invalid_files: Vec<String> = invalid_files
             .iter()
             .map(|path| path.display().to_string())
             .collect();
         assert_eq!(
-            misread,
+            invalid_files,
             ["reflexes/c.wasm", "reflexes/d.wasm", "reflexes/f.yaml"]
         );
         assert_eq!(found.len(), 4, "{found:?}");
-        // A mesh that runs tells of all but the specification.
+        // With a running mesh, only the YAML file is checked here.
         let (found, _) = in_folder(dir.path(), true);
         assert_eq!(found.len(), 1, "{found:?}");
     }

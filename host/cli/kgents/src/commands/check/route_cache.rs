@@ -6,17 +6,17 @@ use super::Finding;
 use super::files::Folder;
 use crate::client::chain;
 
-/// Whether it answers; nothing where decisions stay in memory.
+/// Probes the Redis server. Returns `None` if the route cache is in memory only.
 pub fn shared(folder: &Folder) -> Option<Finding> {
     let server = folder.config.mesh.decisions.shared.as_ref()?.get();
     let opened = Redis::new(server).map_err(|error| chain(&error));
-    let asked = opened.and_then(|redis| redis.check().map_err(str::to_owned));
-    Some(found(server, asked))
+    let probe = opened.and_then(|redis| redis.check().map_err(str::to_owned));
+    Some(to_finding(server, probe))
 }
 
-fn found(server: &RedisUrl, asked: Result<(), String>) -> Finding {
+fn to_finding(server: &RedisUrl, probe: Result<(), String>) -> Finding {
     let subject = "decisions";
-    match asked {
+    match probe {
         Ok(()) => Finding::ok(
             subject,
             format!("the shared route cache at {server} is reachable"),
@@ -36,14 +36,14 @@ mod tests {
     use crate::commands::check::Level;
 
     #[test]
-    fn a_server_that_does_not_answer_costs_time_alone_and_is_told_without_its_password() {
+    fn an_unreachable_server_is_a_warning_without_its_password() {
         let server = "redis://:hidden@r.example:6379/1".parse().unwrap();
-        let finding = found(&server, Err("it cannot be reached".to_owned()));
+        let finding = to_finding(&server, Err("it cannot be reached".to_owned()));
         assert_eq!(finding.level, Level::Warn);
         assert_eq!(
             finding.message,
             "cannot use the shared route cache at redis://r.example:6379/1: it cannot be reached"
         );
-        assert_eq!(found(&server, Ok(())).level, Level::Ok);
+        assert_eq!(to_finding(&server, Ok(())).level, Level::Ok);
     }
 }

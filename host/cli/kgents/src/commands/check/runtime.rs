@@ -16,30 +16,30 @@ use crate::commands::Context;
 use crate::config::Config;
 use crate::config::run::{Found, Run};
 
-/// How often a mesh is asked again that has not yet seen what was just saved,
+/// How often to poll a mesh that has not reloaded a file that was just saved.
 const POLLS_MAX: u32 = 20;
-/// and how long after the last time.
+/// The delay between those polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What of the admin listener's `/policies` is read here.
+/// The admin listener's `/policies` response.
 #[derive(Deserialize)]
 struct ActivePolicies {
     ids: BTreeSet<String>,
     problems: Vec<String>,
 }
 
-/// What lies on disk, to compare with what the mesh has of it.
+/// The state on disk, to compare with the running mesh.
 #[derive(Clone, Copy)]
 pub struct OnDisk<'a> {
     /// The mesh folder, if it can be read.
     pub folder: Option<&'a Folder>,
-    /// Files of reflexes in which something is wrong, as is told already.
-    pub misread: &'a [PathBuf],
-    /// Whether there is an encoder to be used.
+    /// Reflex files whose errors are already reported.
+    pub invalid_files: &'a [PathBuf],
+    /// Whether an encoder is available.
     pub has_encoder: bool,
 }
 
-/// The mesh of the data folder, and whether it answers.
+/// Checks that a mesh runs on the data folder and responds.
 pub async fn mesh(context: &Context, found: &Found, on_disk: OnDisk<'_>) -> Vec<Finding> {
     let config = on_disk.folder.map(|folder| &folder.config);
     let subject = "mesh";
@@ -60,9 +60,9 @@ pub async fn mesh(context: &Context, found: &Found, on_disk: OnDisk<'_>) -> Vec<
             findings.extend(config.map(port));
             findings
         }
-        Found::Unreadable(why) => vec![Finding::fail(
+        Found::Unreadable(reason) => vec![Finding::fail(
             subject,
-            format!("cannot read run.json: {why}"),
+            format!("cannot read run.json: {reason}"),
             format!(
                 "stop the mesh, delete {}, and start it again",
                 context.data_dir.join("run.json").display()
@@ -74,13 +74,13 @@ pub async fn mesh(context: &Context, found: &Found, on_disk: OnDisk<'_>) -> Vec<
 async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Finding> {
     let subject = "mesh";
     let mut findings = Vec::new();
-    let ours = env!("CARGO_PKG_VERSION");
-    if run.version == ours {
+    let cli_version = env!("CARGO_PKG_VERSION");
+    if run.version == cli_version {
         let message = format!("running at {} (process {})", run.listen, run.pid);
         findings.push(Finding::ok(subject, message));
     } else {
         let message = format!(
-            "the mesh runs version {}, but this CLI is version {ours}",
+            "the mesh runs version {}, but this CLI is version {cli_version}",
             run.version
         );
         findings.push(Finding::warn(
@@ -105,7 +105,7 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
             let fix = "fix the reported problem; the mesh's log has the details";
             Finding::fail(
                 "readiness",
-                format!("/readyz returned {status}{}", why(&body)),
+                format!("/readyz returned {status}{}", reason(&body)),
                 fix,
             )
         }
@@ -116,66 +116,73 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
         ),
     });
     if let (Ok(mesh), Some(folder)) = (&mesh, on_disk.folder)
-        && is_of(run, folder)
+        && uses_folder(run, folder)
     {
         if let Some(ids) = &folder.policies {
-            findings.push(in_force(mesh, ids).await);
+            findings.push(active_policies(mesh, ids).await);
         }
-        findings.extend(reflexes::in_force(mesh, on_disk.misread).await);
-        findings.extend(routing::in_force(mesh, on_disk.has_encoder).await);
-        findings.extend(learning::learnt(mesh).await);
+        findings.extend(reflexes::in_running_mesh(mesh, on_disk.invalid_files).await);
+        findings.extend(routing::in_running_mesh(mesh, on_disk.has_encoder).await);
+        findings.extend(learning::findings(mesh).await);
         findings.extend(problems::known(mesh).await);
     }
     findings
 }
 
-/// Whether a mesh runs with this folder.
-pub fn is_of(run: &Run, folder: &Folder) -> bool {
+/// Whether the running mesh was started with this folder.
+pub fn uses_folder(run: &Run, folder: &Folder) -> bool {
     is_same(run.mesh_dir.as_deref(), folder.config.mesh_dir.as_deref())
 }
 
-/// Whether two ways to name a mesh folder, or to name none, mean the same.
+/// Whether two optional paths refer to the same folder.
 fn is_same(one: Option<&Path>, other: Option<&Path>) -> bool {
     let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     one.map(real) == other.map(real)
 }
 
-/// Whether the policies of the folder are those that the mesh decides by.
-async fn in_force(mesh: &Mesh, ids: &[String]) -> Finding {
-    let wanted: BTreeSet<String> = ids.iter().cloned().collect();
-    let mut looks = 0;
+/// Checks that the mesh's active policies match the folder's.
+async fn active_policies(mesh: &Mesh, ids: &[String]) -> Finding {
+    let expected: BTreeSet<String> = ids.iter().cloned().collect();
+    let mut polls = 0;
     loop {
         let page = match mesh.admin("/policies").await {
             Ok(page) => page,
             Err(error) => return unknown(&chain(&error)),
         };
-        let known: ActivePolicies = match serde_json::from_str(&page) {
-            Ok(known) => known,
+        let active: ActivePolicies = match serde_json::from_str(&page) {
+            Ok(active) => active,
             Err(error) => return unknown(&format!("/policies: {error}")),
         };
-        looks += 1;
-        if known.ids == wanted || looks >= POLLS_MAX {
-            return compared(&wanted, &known);
+        polls += 1;
+        if active.ids == expected || polls >= POLLS_MAX {
+            return compare(&expected, &active);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn unknown(why: &str) -> Finding {
-    let message = format!("cannot get the active policies: {why}");
+fn unknown(reason: &str) -> Finding {
+    let message = format!("cannot get the active policies: {reason}");
     let fix = "check that the `admin` address in mesh.yaml is reachable";
     Finding::warn("policies", message, fix)
 }
 
-fn compared(wanted: &BTreeSet<String>, known: &ActivePolicies) -> Finding {
-    if known.ids == *wanted {
+fn compare(expected: &BTreeSet<String>, active: &ActivePolicies) -> Finding {
+    if active.ids == *expected {
         return Finding::ok("policies", "the active policies match the mesh folder");
     }
     let named = |some: Vec<&str>, what: &str| {
         (!some.is_empty()).then(|| format!("{what}: {}", some.join(", ")))
     };
-    let missing = wanted.difference(&known.ids).map(String::as_str).collect();
-    let gone = known.ids.difference(wanted).map(String::as_str).collect();
+    let missing = expected
+        .difference(&active.ids)
+        .map(String::as_str)
+        .collect();
+    let gone = active
+        .ids
+        .difference(expected)
+        .map(String::as_str)
+        .collect();
     let mut lines: Vec<String> = [
         named(missing, "in the folder, but not active"),
         named(gone, "active, but not in the folder"),
@@ -183,12 +190,12 @@ fn compared(wanted: &BTreeSet<String>, known: &ActivePolicies) -> Finding {
     .into_iter()
     .flatten()
     .collect();
-    lines.extend(known.problems.iter().cloned());
+    lines.extend(active.problems.iter().cloned());
     let fix = "see the mesh's log, or restart the mesh with `kgents up`";
     Finding::fail("policies", lines.join("\n"), fix)
 }
 
-/// A mesh that takes requests, perhaps with something to say about itself.
+/// Reports a ready mesh. Any `/readyz` body other than `ready` is a warning.
 pub(super) fn ready(body: &str) -> Finding {
     match body.trim() {
         "" | "ready" => Finding::ok("readiness", "accepting requests"),
@@ -200,8 +207,8 @@ pub(super) fn ready(body: &str) -> Finding {
     }
 }
 
-/// What an unready mesh says of itself.
-fn why(body: &[u8]) -> String {
+/// Formats the body of a failed `/readyz` response.
+fn reason(body: &[u8]) -> String {
     match serde_json::from_slice::<Value>(body) {
         Ok(value) => format!(": {value}"),
         Err(_) => {
@@ -234,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ready_mesh_whose_policies_are_broken_is_not_all_well() {
+    fn a_ready_mesh_with_broken_policies_is_a_warning() {
         assert_eq!(ready("ready\n").level, super::super::Level::Ok);
         let finding = ready("ready, but the newest policies are not in force:\na.cedar:1\n");
         assert_eq!(finding.level, super::super::Level::Warn);
@@ -248,9 +255,9 @@ mod tests {
             ids: ids(known),
             problems: vec!["why".into()],
         };
-        let finding = compared(&ids(&["a", "b"]), &known(&["b", "a"]));
+        let finding = compare(&ids(&["a", "b"]), &known(&["b", "a"]));
         assert_eq!(finding.level, super::super::Level::Ok);
-        let finding = compared(&ids(&["a", "b"]), &known(&["b", "c"]));
+        let finding = compare(&ids(&["a", "b"]), &known(&["b", "c"]));
         assert_eq!(finding.level, super::super::Level::Fail);
         assert_eq!(
             finding.message,
@@ -261,11 +268,11 @@ mod tests {
 
     #[test]
     fn an_unready_mesh_is_quoted_briefly() {
-        assert_eq!(why(b""), "");
+        assert_eq!(reason(b""), "");
         assert_eq!(
-            why(br#"{"policies":"broken"}"#),
+            reason(br#"{"policies":"broken"}"#),
             r#": {"policies":"broken"}"#
         );
-        assert_eq!(why(&[b'x'; 500]).len(), 202);
+        assert_eq!(reason(&[b'x'; 500]).len(), 202);
     }
 }

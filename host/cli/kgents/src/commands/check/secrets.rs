@@ -5,7 +5,7 @@ use std::path::Path;
 use super::Finding;
 use crate::config::{Card, secrets};
 
-/// The files that hold no secret that can be shown, by the cards that name them.
+/// Reports each credential file that is unreadable or cannot be sent in a header.
 pub fn unusable(cards: &[Card]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for card in cards {
@@ -34,14 +34,14 @@ fn check_file(path: &Path, file: &Path) -> Option<Finding> {
     ))
 }
 
-/// Why no header can say it.
+/// Returns why a secret cannot be an HTTP header value.
 fn flaw(secret: &str) -> Option<&'static str> {
     if secret.is_empty() {
         return Some("is empty");
     }
-    let is_unfit = |c: char| c.is_ascii_control() && c != '\t';
+    let is_invalid = |c: char| c.is_ascii_control() && c != '\t';
     secret
-        .contains(is_unfit)
+        .contains(is_invalid)
         .then_some("has several lines, or characters that are invalid in an HTTP header")
 }
 
@@ -51,7 +51,7 @@ mod tests {
     use crate::config::folder;
 
     #[test]
-    fn a_secret_that_cannot_be_shown_is_named_with_its_card() {
+    fn an_unusable_secret_is_reported_with_its_card() {
         let dir = tempfile::tempdir().unwrap();
         let mesh = "mcp: {tickets: {url: 'http://127.0.0.1:1/', credentials: {bearerFile: k}}}\n";
         std::fs::write(dir.path().join("mesh.yaml"), mesh).unwrap();

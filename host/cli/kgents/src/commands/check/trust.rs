@@ -5,7 +5,7 @@ use crate::config::Config;
 use crate::exit::Failure;
 use crate::up;
 
-/// What `kgents up` would refuse to start with, in its words.
+/// Reports the errors with which `kgents up` would refuse to start.
 pub fn refused(config: &Config) -> Vec<Finding> {
     let signers = up::trusted(&config.mesh.cards, config.mesh_dir.as_deref()).err();
     let issuer = up::issuer(config, config.mesh.listen.get()).err();

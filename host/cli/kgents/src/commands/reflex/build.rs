@@ -7,8 +7,8 @@ use kgents_reflex_compiler::examples::prove;
 use kgents_reflex_compiler::{Checked, emit};
 use serde::Serialize;
 
-use super::build_env::{BuildEnv, not_written};
-use super::{Rule, counted, spin};
+use super::build_env::{BuildEnv, write_failure};
+use super::{ReflexFile, counted, spin};
 use crate::cli::{Emit, ReflexBuildArgs};
 use crate::commands::Context;
 use crate::exit::{Exit, Failure};
@@ -21,7 +21,7 @@ struct BuildReport {
     /// Bytes of the component.
     bytes: usize,
     examples: usize,
-    /// Most that one run can cost, in steps.
+    /// The maximum cost of one run, in steps.
     cost: u64,
     /// Where it was written, if anywhere.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,7 +49,7 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
         return Err(Failure::new(Exit::Usage, "REFLEX_OUT", message)
             .hint("choose another output file, for example `-o rule.wasm`"));
     }
-    let rule = Rule::read(file, context)?;
+    let rule = ReflexFile::read(file, context)?;
     let checked = rule.checked(context)?;
     if args.emit == Emit::Rust {
         let rust = emit::module(&checked.program);
@@ -63,7 +63,7 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
     if let Some(out) = &args.out {
         write(out, &built.component, context)?;
     }
-    let made = BuildReport {
+    let report = BuildReport {
         name: checked.manifest.name,
         version: checked.manifest.version,
         bytes: built.component.len(),
@@ -71,15 +71,15 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
         cost: checked.program.cost,
         out: args.out.as_ref().map(|out| out.display().to_string()),
     };
-    context.output.show(&made, |style| {
-        let (bytes, cost) = (made.bytes, made.cost);
-        let examples = counted(made.examples, "example");
+    context.output.show(&report, |style| {
+        let (bytes, cost) = (report.bytes, report.cost);
+        let examples = counted(report.examples, "example");
         let mut text = format!(
             "{} {}: {bytes} bytes, at most {cost} steps per run, {examples} passed",
             style.green("built"),
-            style.bold(&made.name),
+            style.bold(&report.name),
         );
-        text.push_str(&match &made.out {
+        text.push_str(&match &report.out {
             Some(out) => format!("\nwritten to {}", safe(out)),
             None => style.dim("\nnothing was written; use -o FILE to save the component"),
         });
@@ -88,9 +88,9 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// Builds a rule, and makes sure that it does what its examples say.
+/// Builds a reflex and runs its examples. Fails on the first failing example.
 pub(super) fn build_and_test(
-    rule: &Rule,
+    rule: &ReflexFile,
     checked: &Checked,
     build_env: &BuildEnv,
 ) -> Result<Built, Failure> {
@@ -105,22 +105,22 @@ pub(super) fn build_and_test(
     }
 }
 
-/// Whether two paths, seen from `folder`, lead to one regular file: a terminal may well be
-/// read and written.
+/// Whether two paths, relative to `folder`, are the same regular file. Devices never match,
+/// because a terminal can be both input and output.
 fn is_same(folder: &Path, one: &Path, other: &Path) -> bool {
     let file = |path: &Path| identity(&folder.join(path));
     file(one).is_some_and(|one| file(other) == Some(one))
 }
 
-/// What a regular file keeps under each of its names: its device and its number there.
+/// Returns a regular file's device and inode, which all its hard links share.
 #[cfg(unix)]
 fn identity(path: &Path) -> Option<(u64, u64)> {
     use std::os::unix::fs::MetadataExt as _;
-    let facts = path.metadata().ok()?;
-    facts.is_file().then(|| (facts.dev(), facts.ino()))
+    let metadata = path.metadata().ok()?;
+    metadata.is_file().then(|| (metadata.dev(), metadata.ino()))
 }
 
-/// Where files have no numbers, their paths have to do.
+/// Returns a regular file's canonical path, on systems without inodes.
 #[cfg(not(unix))]
 fn identity(path: &Path) -> Option<std::path::PathBuf> {
     path.canonicalize().ok().filter(|path| path.is_file())
@@ -128,5 +128,5 @@ fn identity(path: &Path) -> Option<std::path::PathBuf> {
 
 fn write(out: &Path, bytes: &[u8], context: &Context) -> Result<(), Failure> {
     std::fs::write(context.environment.current_dir.join(out), bytes)
-        .map_err(|error| not_written(out, &error))
+        .map_err(|error| write_failure(out, &error))
 }

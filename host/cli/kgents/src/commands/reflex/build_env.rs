@@ -11,8 +11,8 @@ use crate::commands::Context;
 use crate::config::paths::make_data_dir;
 use crate::exit::{Exit, Failure};
 
-/// Folder of the data folder for what was compiled, which the mesh uses too: only its
-/// owner may write there, and who can decides what reflexes do.
+/// The build cache in the data folder, shared with the mesh. Only its owner may write to it,
+/// because its contents decide what reflexes do.
 const FOLDER: &str = "reflexes/built";
 
 pub struct BuildEnv {
@@ -21,10 +21,10 @@ pub struct BuildEnv {
 }
 
 impl BuildEnv {
-    /// Opens it; nothing is compiled yet.
+    /// Creates the data folder and the engine. Compiles nothing yet.
     pub fn open(context: &Context) -> Result<Self, Failure> {
         let folder = &context.data_dir;
-        make_data_dir(folder).map_err(|error| not_written(folder, &error))?;
+        make_data_dir(folder).map_err(|error| write_failure(folder, &error))?;
         Ok(Self {
             builder: Builder::new(folder.join(FOLDER)),
             engine: ReflexEngine::new(ReflexConfig::default())
@@ -32,12 +32,12 @@ impl BuildEnv {
         })
     }
 
-    /// What it runs them in.
+    /// Returns the engine that runs reflexes.
     pub const fn engine(&self) -> &ReflexEngine {
         &self.engine
     }
 
-    /// Builds a rule and loads what came of it.
+    /// Compiles a reflex and loads the component.
     pub fn build(&self, checked: &Checked) -> Result<(Built, Reflex), Failure> {
         let built = self
             .builder
@@ -51,14 +51,14 @@ impl BuildEnv {
     }
 }
 
-/// What a compiler or an engine said, under its own code.
+/// Converts a compiler or engine error to a failure with the same code.
 pub fn failed(code: &str, error: &dyn std::error::Error) -> Failure {
     let code = code.replace('-', "_").to_uppercase();
     Failure::new(Exit::Failed, &code, error.to_string())
 }
 
-/// A file or folder that the operating system does not let be written.
-pub fn not_written(path: &Path, error: &std::io::Error) -> Failure {
+/// Converts a write error to a failure.
+pub fn write_failure(path: &Path, error: &std::io::Error) -> Failure {
     let message = format!("cannot write `{}`: {error}", path.display());
     Failure::new(Exit::Failed, "REFLEX_FILE", message)
 }

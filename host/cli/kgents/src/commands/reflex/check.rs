@@ -4,7 +4,7 @@ use kgents_engine::reflexes::Deed;
 use kgents_reflex_compiler::{Checked, Mistake, assumed};
 use serde::Serialize;
 
-use super::{FileReport, counted, painted, rules};
+use super::{FileReport, colour_diagnostic, counted, read_reflexes};
 use crate::cli::ReflexFilesArgs;
 use crate::commands::Context;
 use crate::exit::{Exit, Failure};
@@ -13,14 +13,14 @@ use crate::output::safe;
 #[derive(Serialize)]
 struct Diagnostics {
     mistakes: Vec<Mistake>,
-    /// What is no mistake, and still hardly meant.
+    /// Valid constructs that are probably unintended.
     warnings: Vec<String>,
 }
 
 pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
-    let (mut said, mut text) = (Vec::new(), String::new());
+    let (mut reports, mut text) = (Vec::new(), String::new());
     let style = context.output.style;
-    for rule in rules(&args.files, context)? {
+    for rule in read_reflexes(&args.files, context)? {
         let mut warnings = Vec::new();
         let mistakes = match rule.check() {
             Ok(checked) => {
@@ -39,24 +39,31 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
             Err(mistakes) => mistakes,
         };
         for mistake in &mistakes {
-            text.push_str(&painted(&mistake.shown(&rule.shown, &rule.text), &style));
+            text.push_str(&colour_diagnostic(
+                &mistake.shown(&rule.shown, &rule.text),
+                &style,
+            ));
             text.push('\n');
         }
-        said.push(FileReport {
+        reports.push(FileReport {
             ok: mistakes.is_empty(),
             file: rule.shown,
-            more: Diagnostics { mistakes, warnings },
+            details: Diagnostics { mistakes, warnings },
         });
     }
-    let wrong: usize = said.iter().map(|file| file.more.mistakes.len()).sum();
-    if wrong > 0 {
-        text.push_str(&style.red(&counted(wrong, "error")));
+    let errors: usize = reports.iter().map(|file| file.details.mistakes.len()).sum();
+    if errors > 0 {
+        text.push_str(&style.red(&counted(errors, "error")));
     }
-    context.output.show(&said, |_| text);
-    Ok(if wrong == 0 { Exit::Done } else { Exit::Failed })
+    context.output.show(&reports, |_| text);
+    Ok(if errors == 0 {
+        Exit::Done
+    } else {
+        Exit::Failed
+    })
 }
 
-/// The optional values that a rule reads without checking for them, a sentence each.
+/// Returns a warning for each optional value that the reflex reads without checking it.
 fn missing_value_warnings(checked: &Checked) -> Vec<String> {
     let outcome = match checked.manifest.may.contains(&Deed::Deny) {
         true => "is denied",

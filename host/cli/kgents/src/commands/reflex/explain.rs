@@ -8,7 +8,7 @@ use kgents_reflex_compiler::words;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Rule, is_yaml};
+use super::{ReflexFile, is_yaml};
 use crate::cli::ReflexExplainArgs;
 use crate::commands::Context;
 use crate::exit::{Exit, Failure};
@@ -23,7 +23,7 @@ struct Explained {
     manifest: Manifest,
 }
 
-/// What a mesh tells of a reflex that it runs; `/v1/reflexes/NAME`.
+/// The response of `/v1/reflexes/NAME`.
 #[derive(Deserialize)]
 struct ReflexStatus {
     name: String,
@@ -36,27 +36,30 @@ struct ReflexStatus {
     runs: u64,
     fired: u64,
     faults: u64,
-    /// A mesh of an older version does not tell.
-    #[serde(default)]
-    forgotten: u64,
-    quiet: String,
-    lately: Vec<Reaction>,
+    /// How many groups were evicted. Older meshes omit this field.
+    #[serde(default, rename = "forgotten")]
+    evicted_groups: u64,
+    #[serde(rename = "quiet")]
+    idle_reason: String,
+    #[serde(rename = "lately")]
+    recent_runs: Vec<Reaction>,
 }
 
-/// One of the latest reactions.
+/// One recent run of a reflex.
 #[derive(Deserialize)]
 struct Reaction {
     at: String,
-    came: String,
+    #[serde(rename = "came")]
+    outcome: String,
     #[serde(default)]
     group: Option<String>,
-    #[serde(default)]
-    did: Vec<String>,
+    #[serde(default, rename = "did")]
+    actions: Vec<String>,
     #[serde(default)]
     why: Option<String>,
 }
 
-/// Reactions that are told; JSON has all that the mesh keeps.
+/// How many runs the text output shows. JSON output has all that the mesh keeps.
 const RECENT_RUNS_SHOWN: usize = 5;
 
 pub async fn run(args: &ReflexExplainArgs, context: &Context) -> Result<Exit, Failure> {
@@ -66,7 +69,7 @@ pub async fn run(args: &ReflexExplainArgs, context: &Context) -> Result<Exit, Fa
         return live(&args.what, context).await;
     }
     let explained = if is_yaml(file) {
-        let checked = Rule::read(file, context)?.checked(context)?;
+        let checked = ReflexFile::read(file, context)?.checked(context)?;
         Explained {
             when: Some(checked.program.when.text).filter(|when| !when.is_empty()),
             manifest: checked.manifest,
@@ -97,13 +100,15 @@ fn component(file: &Path, context: &Context) -> Result<Manifest, Failure> {
 }
 
 async fn live(name: &str, context: &Context) -> Result<Exit, Failure> {
-    let told: Value = context.mesh()?.get(&format!("/v1/reflexes/{name}")).await?;
-    let live: ReflexStatus = serde_json::from_value(told.clone()).map_err(|error| {
+    let response: Value = context.mesh()?.get(&format!("/v1/reflexes/{name}")).await?;
+    let live: ReflexStatus = serde_json::from_value(response.clone()).map_err(|error| {
         let message = format!("cannot parse the mesh's response for `{name}`: {error}");
         Failure::new(Exit::Failed, "REFLEX_ANSWER", message)
             .hint("use the same kgents version as the mesh")
     })?;
-    context.output.show(&told, |style| live_text(&live, style));
+    context
+        .output
+        .show(&response, |style| live_text(&live, style));
     Ok(Exit::Done)
 }
 
@@ -112,20 +117,20 @@ fn text(manifest: &Manifest, when: Option<&str>, style: &Style) -> String {
     if !manifest.description.is_empty() {
         lines.push(safe(&manifest.description));
     }
-    let mut told = words::told(manifest);
+    let mut rows = words::told(manifest);
     if let Some(when) = when {
-        told.insert(1, ("when", when.to_owned()));
+        rows.insert(1, ("when", when.to_owned()));
     }
-    told.push(("version", manifest.version.clone()));
-    let line = |(question, answer): (&str, String)| labeled_line(question, &answer, style);
-    lines.extend(told.into_iter().map(line));
+    rows.push(("version", manifest.version.clone()));
+    let line = |(label, value): (&str, String)| labeled_line(label, &value, style);
+    lines.extend(rows.into_iter().map(line));
     lines.join("\n")
 }
 
-fn labeled_line(question: &str, answer: &str, style: &Style) -> String {
+fn labeled_line(label: &str, value: &str, style: &Style) -> String {
     let indent = format!("\n{:12}", "");
-    let answer = safe(answer).replace('\n', &indent);
-    format!("  {} {answer}", style.dim(&format!("{question:9}")))
+    let value = safe(value).replace('\n', &indent);
+    format!("  {} {value}", style.dim(&format!("{label:9}")))
 }
 
 fn live_text(live: &ReflexStatus, style: &Style) -> String {
@@ -152,21 +157,21 @@ fn live_text(live: &ReflexStatus, style: &Style) -> String {
     let mut lines = vec![
         text(&manifest, None, style),
         format!("\n{state}: {runs} runs, fired {fired} times, {faults} faults"),
-        safe(&live.quiet),
+        safe(&live.idle_reason),
     ];
-    if live.forgotten > 0 {
+    if live.evicted_groups > 0 {
         lines.push(style.yellow(&format!(
             "group limit exceeded: {} groups were evicted, and start with empty state if they \
              recur",
-            live.forgotten
+            live.evicted_groups
         )));
     }
-    for reaction in live.lately.iter().take(RECENT_RUNS_SHOWN) {
+    for reaction in live.recent_runs.iter().take(RECENT_RUNS_SHOWN) {
         let group = reaction.group.as_ref();
         let group = group.map_or_else(String::new, |group| format!(" ({group})"));
         let what = match &reaction.why {
-            Some(why) => style.yellow(&format!("{}: {}", safe(&reaction.came), safe(why))),
-            None => safe(&reaction.did.join(", ")),
+            Some(why) => style.yellow(&format!("{}: {}", safe(&reaction.outcome), safe(why))),
+            None => safe(&reaction.actions.join(", ")),
         };
         let at = style.dim(&safe(&reaction.at));
         lines.push(format!("  {at}{} {what}", safe(&group)));
@@ -180,7 +185,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_reflex_that_runs_is_told_with_what_it_did_and_why_not() {
+    fn a_running_reflex_shows_its_recent_runs_and_idle_reason() {
         let live: ReflexStatus = serde_json::from_value(json!({
             "name": "check-health",
             "version": "0a",

@@ -23,7 +23,7 @@ use crate::cli::ReflexCommand;
 use crate::config::bytes_of;
 use crate::config::walk::{files_below, has_extension};
 use crate::exit::{Exit, Failure};
-use crate::output::{Style, safe, tell};
+use crate::output::{Style, print_stderr, safe};
 
 pub async fn run(command: ReflexCommand, context: &Context) -> Result<Exit, Failure> {
     match command {
@@ -38,25 +38,26 @@ pub async fn run(command: ReflexCommand, context: &Context) -> Result<Exit, Fail
     }
 }
 
-/// How WebAssembly begins.
+/// The first bytes of a WebAssembly binary.
 const WASM_MAGIC: &[u8] = b"\0asm";
 
-/// A rule's file as it was read.
-struct Rule {
-    /// As the command line names it.
+/// The source of a reflex.
+struct ReflexFile {
+    /// The path as given on the command line.
     shown: String,
-    /// What is no text in it is replaced by signs that say so.
+    /// The contents, with invalid UTF-8 replaced by U+FFFD.
     text: String,
-    /// Why it cannot be read, or not as text.
+    /// Why the file is unreadable or not text.
     read_error: Option<Mistake>,
 }
 
-impl Rule {
+impl ReflexFile {
     /// Reads a file that the command line names.
     fn read(file: &Path, context: &Context) -> Result<Self, Failure> {
         let shown = file.display().to_string();
         let folder = &context.environment.current_dir;
-        // As a mesh reads it; but who names /dev/stdin means that.
+        // Read YAML files as the mesh does, which requires a regular file. Other paths may
+        // be devices, such as /dev/stdin.
         let read = if is_yaml(file) {
             bytes_of(folder, file).map_err(|mistakes| {
                 let why = mistakes.iter().map(|one| one.mistake.to_string());
@@ -83,7 +84,7 @@ impl Rule {
         })
     }
 
-    /// One rule for each reflex of the file.
+    /// Splits a multi-document file into one source per reflex.
     fn split(self) -> Vec<Self> {
         let texts = kgents_reflex_compiler::split(self.text.as_bytes());
         let Some(texts) = texts.filter(|texts| texts.len() > 1 && self.read_error.is_none()) else {
@@ -104,17 +105,20 @@ impl Rule {
         }
     }
 
-    /// The rule, or all of its mistakes, which are shown on stderr.
+    /// Validates the reflex, and prints its errors on stderr.
     fn check_and_report(&self, context: &Context) -> Result<Checked, Vec<Mistake>> {
         self.check().inspect_err(|mistakes| {
             let style = &context.output.error_style;
             for mistake in mistakes {
-                tell(&painted(&mistake.shown(&self.shown, &self.text), style));
+                print_stderr(&colour_diagnostic(
+                    &mistake.shown(&self.shown, &self.text),
+                    style,
+                ));
             }
         })
     }
 
-    /// The same with the mistakes as a failure.
+    /// Like [`Self::check_and_report`], but converts the errors to a failure.
     fn checked(&self, context: &Context) -> Result<Checked, Failure> {
         self.check_and_report(context).map_err(|mistakes| {
             let message = format!("`{}` has {}", self.shown, counted(mistakes.len(), "error"));
@@ -123,23 +127,23 @@ impl Rule {
     }
 }
 
-/// The rules that the command line names. One of several that cannot be read is told like
-/// one that is wrong, and hides no other.
-fn rules(named: &[PathBuf], context: &Context) -> Result<Vec<Rule>, Failure> {
+/// Reads the reflexes that the command line names. Among several files, an unreadable one becomes
+/// an invalid reflex, so that the others are still checked.
+fn read_reflexes(named: &[PathBuf], context: &Context) -> Result<Vec<ReflexFile>, Failure> {
     let files = files(named, context)?;
-    let read = |file: &PathBuf| match Rule::read(file, context) {
-        Err(failure) if files.len() > 1 => Ok(Rule {
+    let read = |file: &PathBuf| match ReflexFile::read(file, context) {
+        Err(failure) if files.len() > 1 => Ok(ReflexFile {
             shown: file.display().to_string(),
             text: String::new(),
             read_error: Some(kgents_config_yaml::Mistake::whole("", failure.message).into()),
         }),
         read => read,
     };
-    let rules: Vec<Rule> = files.iter().map(read).collect::<Result<_, _>>()?;
-    Ok(rules.into_iter().flat_map(Rule::split).collect())
+    let reflexes: Vec<ReflexFile> = files.iter().map(read).collect::<Result<_, _>>()?;
+    Ok(reflexes.into_iter().flat_map(ReflexFile::split).collect())
 }
 
-/// The files that the command line names, folders replaced by the YAML in them.
+/// Expands each folder on the command line to the YAML files in it.
 fn files(named: &[PathBuf], context: &Context) -> Result<Vec<PathBuf>, Failure> {
     let mut files = Vec::new();
     for name in named {
@@ -172,8 +176,8 @@ fn is_yaml(file: &Path) -> bool {
     has_extension(file, &["yaml", "yml"])
 }
 
-/// A mistake as it is shown, in colours: bad, where, what to do.
-fn painted(shown: &str, style: &Style) -> String {
+/// Colours a diagnostic: the error, the underline and the hint.
+fn colour_diagnostic(shown: &str, style: &Style) -> String {
     let mut lines = Vec::new();
     for line in shown.lines() {
         let line = safe(line);
@@ -203,11 +207,11 @@ fn counted(count: usize, what: &str) -> String {
     format!("{count} {what}{plural}")
 }
 
-/// What is said of one file.
+/// The result for one file.
 #[derive(Serialize)]
 struct FileReport<T> {
     file: String,
     ok: bool,
     #[serde(flatten)]
-    more: T,
+    details: T,
 }

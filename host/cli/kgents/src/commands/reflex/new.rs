@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
-use super::Rule;
+use super::ReflexFile;
 use crate::cli::{ReflexNewArgs, TriggerKind};
 use crate::commands::Context;
 use crate::config::folder::mesh_file;
@@ -17,7 +17,7 @@ struct Written {
     file: String,
 }
 
-/// The rule to start from.
+/// Returns the template for a trigger.
 const fn template(on: TriggerKind) -> &'static str {
     match on {
         TriggerKind::Sense => include_str!("../../../../../../reflexes/back-off-on-warnings.yaml"),
@@ -44,7 +44,7 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
     };
     let description = match &args.description {
         Some(description) => Some(description.clone()),
-        // A rule says something already: whoever gave the rest is not asked.
+        // The template has a description, so prompt only if something else was prompted for.
         None if args.name.is_some() && args.on.is_some() => None,
         None => Some(prompt(
             context,
@@ -59,12 +59,12 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
         PathBuf::new()
     };
     let file = folder.join(format!("{name}.yaml"));
-    let new = Rule {
+    let new = ReflexFile {
         shown: file.display().to_string(),
-        text: rule(template(on), &name, description.as_deref()),
+        text: render_template(template(on), &name, description.as_deref()),
         read_error: None,
     };
-    // What is asked for here may be too long, or have signs in it that nobody sees.
+    // The description may be too long, or contain invisible characters.
     new.checked(context)
         .map_err(|failure| failure.hint("nothing was written; choose another description"))?;
     write(here.join(&file), &new.text)?;
@@ -81,7 +81,7 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// Asks on the terminal; elsewhere what is missing is a mistake of the command line.
+/// Prompts for a missing argument. Without a terminal, that is a usage error.
 fn prompt(context: &Context, question: &str, argument: &str) -> Result<String, Failure> {
     if !std::io::stdin().is_terminal() {
         let message = format!("{argument} is required when stdin is not a terminal");
@@ -109,15 +109,15 @@ fn parse_trigger(answer: &str) -> Result<TriggerKind, Failure> {
     })
 }
 
-/// The rule to start from, under its new name.
-fn rule(start: &str, name: &str, description: Option<&str>) -> String {
+/// Fills in the template's name and description.
+fn render_template(template_text: &str, name: &str, description: Option<&str>) -> String {
     let mut lines = Vec::new();
-    for line in start.lines() {
+    for line in template_text.lines() {
         lines.push(match (line.split_once(": "), description) {
-            // In quotes, since YAML reads some names as a number or a truth.
+            // Quoted, because YAML reads some names as numbers or booleans.
             (Some(("metadata", _)), _) => format!("metadata: {{ name: \"{name}\" }}"),
             (Some(("  description", _)), Some(description)) => {
-                // JSON's texts are YAML's.
+                // A JSON string is a valid YAML string.
                 let text = serde_json::to_string(description).unwrap_or_default();
                 format!("  description: {text}")
             }
@@ -152,15 +152,18 @@ mod tests {
     #[test]
     fn a_name_is_text_whatever_it_looks_like() {
         for name in ["404", "true", "null", "1e3", "0x1f"] {
-            let checked =
-                kgents_reflex_compiler::check(&rule(template(TriggerKind::Request), name, None))
-                    .unwrap();
+            let checked = kgents_reflex_compiler::check(&render_template(
+                template(TriggerKind::Request),
+                name,
+                None,
+            ))
+            .unwrap();
             assert_eq!(checked.program.name, name);
         }
     }
 
     #[test]
-    fn every_start_is_a_rule_that_works_under_its_new_name() {
+    fn every_template_is_valid_under_a_new_name() {
         for on in [
             TriggerKind::Sense,
             TriggerKind::Request,
@@ -168,7 +171,7 @@ mod tests {
             TriggerKind::Health,
         ] {
             for description in [None, Some("It \"does\": what\\I want.")] {
-                let text = rule(template(on), "my-rule", description);
+                let text = render_template(template(on), "my-rule", description);
                 let checked = kgents_reflex_compiler::check(&text).unwrap();
                 assert_eq!(checked.program.name, "my-rule");
                 assert!(!checked.examples.is_empty());

@@ -9,7 +9,7 @@ use kgents_nucleus::nucleus::HISTORY;
 use kgents_reflex_compiler::examples::Seen;
 
 use super::build_env::{BuildEnv, failed};
-use super::{Rule, counted};
+use super::{ReflexFile, counted};
 use crate::cli::ReflexReplayArgs;
 use crate::clock;
 use crate::commands::progress::Progress;
@@ -18,16 +18,16 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe, table};
 use crate::up;
 
-/// Lines of a table that people are shown; programs get all that were kept.
+/// How many table rows the text output shows. JSON output has all that were kept.
 const SHOWN: usize = 20;
 
 pub fn run(args: &ReflexReplayArgs, context: &Context) -> Result<Exit, Failure> {
-    let checked = Rule::read(&args.file, context)?.checked(context)?;
+    let checked = ReflexFile::read(&args.file, context)?.checked(context)?;
     let build_env = BuildEnv::open(context)?;
     let (_, reflex) = build_env.build(&checked)?;
     let name = &checked.manifest.name;
-    let in_force = up::in_force(&context.data_dir, name, build_env.engine());
-    let in_force = in_force.unwrap_or_else(|error| {
+    let active = up::in_force(&context.data_dir, name, build_env.engine());
+    let active = active.unwrap_or_else(|error| {
         let note = format!("cannot compare with the active version: {error:#}");
         context.output.note(&note);
         None
@@ -42,52 +42,52 @@ pub fn run(args: &ReflexReplayArgs, context: &Context) -> Result<Exit, Failure> 
     let history = context.data_dir.join(HISTORY);
     let progress = Progress::default();
     let reflex = Arc::new(reflex);
-    let told = replay_reflex(&history, span, &pheromones, reflex, in_force, &progress);
+    let replay = replay_reflex(&history, span, &pheromones, reflex, active, &progress);
     progress.finish();
-    let told = told.map_err(|error| failed(error.code(), &error))?;
+    let replay = replay.map_err(|error| failed(error.code(), &error))?;
     let trigger = &checked.manifest.trigger;
-    if told.begins.is_none() && !matches!(trigger, Trigger::Schedule(_)) {
-        // Garbage without an end of line counts as no line, and is there all the same.
-        let is_there = kgents_history::read(&history).is_ok_and(|lines| lines.progress().1 > 0);
-        return Err(no_history(&history, "recorded events", is_there));
+    if replay.begins.is_none() && !matches!(trigger, Trigger::Schedule(_)) {
+        // Garbage without a newline is not counted as a damaged line, so check the byte count.
+        let has_data = kgents_history::read(&history).is_ok_and(|lines| lines.progress().1 > 0);
+        return Err(no_history(&history, "recorded events", has_data));
     }
     let columns = context.output.columns;
     context
         .output
-        .show(&told, |style| text(&told, trigger, columns, style));
+        .show(&replay, |style| text(&replay, trigger, columns, style));
     Ok(Exit::Done)
 }
 
-fn text(told: &ReflexReplay, trigger: &Trigger, columns: Option<usize>, style: &Style) -> String {
+fn text(replay: &ReflexReplay, trigger: &Trigger, columns: Option<usize>, style: &Style) -> String {
     let what = match trigger {
         Trigger::Sense { .. } => "pheromone check",
         Trigger::Request { .. } => "request",
         Trigger::Schedule(Schedule::Every(_) | Schedule::Cron(_)) => "scheduled run",
         Trigger::Health { .. } => "health change",
     };
-    let fired = match told.fired {
+    let fired = match replay.fired {
         0 => "it would have done nothing".to_owned(),
-        times => style.bold(&format!("it would have acted {}", often(times))),
+        times => style.bold(&format!("it would have acted {}", format_times(times))),
     };
     let mut lines = vec![format!(
         "{} since {}: {fired}",
-        counted(whole(told.woken), what),
-        told.since
+        counted(to_usize(replay.woken), what),
+        replay.since
     )];
-    let rows: Vec<_> = told.cases.iter().take(SHOWN).map(case).collect();
+    let rows: Vec<_> = replay.cases.iter().take(SHOWN).map(case).collect();
     if !rows.is_empty() {
         let head = ["TIMES", "IT WOULD", "FIRST", "LAST"];
         lines.push(table(style, columns, &head, &rows, plain));
-        lines.extend(more(told.cases.len(), told.others, style));
+        lines.extend(more(replay.cases.len(), replay.others, style));
     }
-    if let Some(beside) = &told.beside {
+    if let Some(beside) = &replay.beside {
         let version = safe(&beside.version);
         if beside.differences.is_empty() {
             lines.push(style.green(&format!("the active version ({version}) behaves the same")));
         } else {
             lines.push(format!(
                 "the active version ({version}) acts {}; differences:",
-                often(beside.fired)
+                format_times(beside.fired)
             ));
             let rows: Vec<_> = beside
                 .differences
@@ -95,27 +95,31 @@ fn text(told: &ReflexReplay, trigger: &Trigger, columns: Option<usize>, style: &
                 .take(SHOWN)
                 .map(difference)
                 .collect();
-            let head = ["TIMES", "IT WOULD", "IN FORCE", "FIRST"];
+            let head = ["TIMES", "IT WOULD", "ACTIVE", "FIRST"];
             lines.push(table(style, columns, &head, &rows, plain));
             lines.extend(more(beside.differences.len(), beside.others, style));
         }
     }
-    for open in &told.untold {
+    for open in &replay.untold {
         let line = format!("{} could not be replayed: {}", open.count, open.why.words());
         lines.push(style.yellow(&line));
     }
-    if told.left_out > 0 {
+    if replay.left_out > 0 {
         let line = format!(
             "{} events were not recorded because of overload",
-            told.left_out
+            replay.left_out
         );
         lines.push(style.yellow(&line));
     }
-    if told.damaged > 0 {
-        let line = format!("{} history records are damaged", told.damaged);
+    if replay.damaged > 0 {
+        let line = format!("{} history records are damaged", replay.damaged);
         lines.push(style.yellow(&line));
     }
-    if let Some(begins) = told.begins.as_ref().filter(|begins| **begins > told.since) {
+    if let Some(begins) = replay
+        .begins
+        .as_ref()
+        .filter(|begins| **begins > replay.since)
+    {
         lines.push(style.dim(&format!("history begins at {begins}")));
     }
     lines.join("\n")
@@ -125,7 +129,7 @@ fn plain(_: usize, _: usize, cell: &str) -> String {
     cell.to_owned()
 }
 
-fn often(times: u64) -> String {
+fn format_times(times: u64) -> String {
     match times {
         0 => "never".to_owned(),
         1 => "once".to_owned(),
@@ -133,20 +137,20 @@ fn often(times: u64) -> String {
     }
 }
 
-/// What is not in a table, of as many lines as were kept and of what was only counted.
+/// Returns a footer for the rows that the table omits, and for outcomes that were only counted.
 fn more(kept: usize, others: u64, style: &Style) -> Option<String> {
     let more = kept.saturating_sub(SHOWN);
     let mut line = format!("{more} more: --output json");
     if others > 0 {
         line.push_str(&format!(
             "; other outcomes, not listed, occurred {}",
-            often(others)
+            format_times(others)
         ));
     }
     (more > 0).then(|| style.dim(&line))
 }
 
-fn whole(number: u64) -> usize {
+fn to_usize(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 
@@ -191,7 +195,7 @@ mod tests {
     use kgents_evaluation::reflex_replay::Beside;
 
     #[test]
-    fn what_it_would_have_done_is_told_and_where_the_one_in_force_differs() {
+    fn the_report_shows_actions_and_differences_from_the_active_version() {
         let deny = || Came::Did(vec![Action::Deny("busy".into())]);
         fn case<T>(came: T, count: u64) -> Case<T> {
             Case {
@@ -202,7 +206,7 @@ mod tests {
                 event: None,
             }
         }
-        let mut told = ReflexReplay {
+        let mut replay = ReflexReplay {
             since: "2026-01-01T00:00:00.000Z".into(),
             begins: Some("2026-01-01T00:00:00.000Z".into()),
             woken: 70,
@@ -231,17 +235,17 @@ mod tests {
             from: None,
         };
         assert_eq!(
-            text(&told, &trigger, None, &Style::plain()),
+            text(&replay, &trigger, None, &Style::plain()),
             "70 requests since 2026-01-01T00:00:00.000Z: it would have acted 2 times\n\
              TIMES  IT WOULD                 FIRST                     LAST\n\
              2      deny with reason `busy`  2026-01-01T00:00:00.000Z  2026-01-01T00:01:00.000Z\n\
              the active version (0a) acts once; differences:\n\
-             TIMES  IT WOULD                 IN FORCE    FIRST\n\
+             TIMES  IT WOULD                 ACTIVE      FIRST\n\
              1      deny with reason `busy`  do nothing  2026-01-01T00:00:00.000Z"
         );
-        (told.fired, told.cases, told.beside) = (0, Vec::new(), None);
+        (replay.fired, replay.cases, replay.beside) = (0, Vec::new(), None);
         assert_eq!(
-            text(&told, &trigger, None, &Style::plain()),
+            text(&replay, &trigger, None, &Style::plain()),
             "70 requests since 2026-01-01T00:00:00.000Z: it would have done nothing"
         );
         let line = |kept, others| more(kept, others, &Style::plain());

@@ -14,71 +14,72 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::build_env::BuildEnv;
-use super::{Rule, painted};
+use super::{ReflexFile, colour_diagnostic};
 use crate::cli::ReflexRunArgs;
 use crate::commands::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Style, safe, tell};
+use crate::output::{Style, print_stderr, safe};
 
-/// Editors save in several steps; they are taken for one.
+/// Editors save in several steps, which are debounced into one.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// What the loop waits for.
+/// An event of the REPL's loop.
 enum Input {
     /// A line was typed.
     Line(String),
-    /// Something in the rule's folder changed.
+    /// A file in the reflex's folder changed.
     Saved,
-    /// Nothing more will be typed.
+    /// Stdin was closed.
     End,
 }
 
-/// A situation and what came of it, in the words in which a Spin application of reflexes
-/// is asked and answers.
+/// One input and its result, in the request and response format of a Spin reflex application.
 #[derive(Serialize)]
 struct RunRecord {
-    asked: Value,
-    answered: Value,
+    #[serde(rename = "asked")]
+    input: Value,
+    #[serde(rename = "answered")]
+    result: Value,
 }
 
-/// The rule's file as it was when it was last looked at.
+/// The reflex's file as last read.
 #[derive(Default)]
 struct Source {
     text: String,
-    /// Why it could not be read, if it could not.
-    unread: Option<Failure>,
+    /// The error from the last read, if it failed.
+    read_error: Option<Failure>,
 }
 
-/// What a look at the rule's file shows.
+/// The result of rereading the file.
 enum SourceChange {
-    /// Nothing new.
+    /// The file is unchanged.
     Unchanged,
-    /// It can be read again, and says what it said.
+    /// The file is readable again, with the same text.
     Restored,
-    /// Another text.
-    Changed(Rule),
+    /// The text has changed.
+    Changed(ReflexFile),
 }
 
 impl Source {
-    /// Reads the file again. That it cannot be read is an error once: each change of another
-    /// file in its folder leads here.
-    fn look(&mut self, file: &Path, context: &Context) -> Result<SourceChange, Failure> {
-        let rule = match Rule::read(file, context) {
+    /// Rereads the file. A read error is returned only once, because a change to any file in the
+    /// folder triggers a reread.
+    fn reload(&mut self, file: &Path, context: &Context) -> Result<SourceChange, Failure> {
+        let rule = match ReflexFile::read(file, context) {
             Ok(rule) => rule,
-            Err(failure) if self.unread.as_ref() == Some(&failure) => {
+            Err(failure) if self.read_error.as_ref() == Some(&failure) => {
                 return Ok(SourceChange::Unchanged);
             }
             Err(failure) => {
-                self.unread = Some(failure.clone());
+                self.read_error = Some(failure.clone());
                 return Err(failure);
             }
         };
-        let was_unread = self.unread.take().is_some();
+        let was_unreadable = self.read_error.take().is_some();
         if rule.text != self.text {
             self.text.clone_from(&rule.text);
             return Ok(SourceChange::Changed(rule));
         }
-        Ok(if was_unread {
+        Ok(if was_unreadable {
             SourceChange::Restored
         } else {
             SourceChange::Unchanged
@@ -86,14 +87,14 @@ impl Source {
     }
 }
 
-/// The rule as it is now, and what it remembers.
+/// The current reflex and its state.
 struct Repl<'a> {
     build_env: BuildEnv,
     context: &'a Context,
     source: Source,
     rule: Option<(Checked, Reflex)>,
     memory: Vec<Entry>,
-    /// Failed once something that was said made no sense.
+    /// Becomes `Failed` after any invalid input.
     exit: Exit,
 }
 
@@ -112,7 +113,7 @@ pub fn run(args: &ReflexRunArgs, context: &Context) -> Result<Exit, Failure> {
              defaults, Ctrl-D exits",
     );
     let (input, inputs) = channel();
-    // Dropping it would end the watching.
+    // Dropping the watcher would stop it.
     let _watcher = if args.watch {
         Some(watch(&args.file, context, input.clone())?)
     } else {
@@ -140,7 +141,7 @@ fn watch(file: &Path, context: &Context, input: Sender<Input>) -> Result<impl Si
         }
     })
     .map_err(failed)?;
-    // The folder: editors put a new file in the old one's place.
+    // Watch the folder, because editors save by replacing the file.
     let path = context.environment.current_dir.join(file);
     let folder = path.parent().unwrap_or(&path);
     watcher
@@ -150,9 +151,9 @@ fn watch(file: &Path, context: &Context, input: Sender<Input>) -> Result<impl Si
 }
 
 impl Repl<'_> {
-    /// Reads and builds the rule, if it is another than before.
+    /// Rebuilds the reflex if its source changed. Returns whether it did.
     fn load(&mut self, file: &Path) -> Result<bool, Failure> {
-        let rule = match self.source.look(file, self.context)? {
+        let rule = match self.source.reload(file, self.context)? {
             SourceChange::Changed(rule) => rule,
             SourceChange::Unchanged => return Ok(false),
             SourceChange::Restored => {
@@ -164,7 +165,7 @@ impl Repl<'_> {
         };
         let checked = rule.checked(self.context)?;
         let (_, reflex) = self.build_env.build(&checked)?;
-        // What it remembers stays, as in a mesh, where name and type are the same.
+        // As in a mesh, keep the state cells whose name and type are unchanged.
         let cells = self
             .rule
             .as_ref()
@@ -182,7 +183,7 @@ impl Repl<'_> {
 
     fn event_loop(&mut self, file: &Path, inputs: &Receiver<Input>) -> Exit {
         let mut last = None;
-        // What was typed while a change settled.
+        // Input that arrived during the debounce.
         let mut ready = std::collections::VecDeque::new();
         while let Some(input) = ready.pop_front().or_else(|| inputs.recv().ok()) {
             match input {
@@ -202,7 +203,7 @@ impl Repl<'_> {
                             last.iter().for_each(|line| self.evaluate(line));
                         }
                         Ok(false) => {}
-                        // The rule that worked stays.
+                        // Keep the last working reflex.
                         Err(failure) => drop(self.context.output.fail(&failure)),
                     }
                 }
@@ -211,7 +212,7 @@ impl Repl<'_> {
         self.exit
     }
 
-    /// Lets the rule react to a situation, and shows what it does.
+    /// Runs the reflex on one input, and prints its actions.
     fn evaluate(&mut self, line: &str) {
         let output = &self.context.output;
         let Some((checked, reflex)) = &self.rule else {
@@ -223,7 +224,7 @@ impl Repl<'_> {
                 self.exit = Exit::Failed;
                 for mistake in mistakes {
                     let shown = mistake.shown("<stdin>", line);
-                    tell(&painted(&shown, &output.error_style));
+                    print_stderr(&colour_diagnostic(&shown, &output.error_style));
                 }
                 return;
             }
@@ -231,31 +232,31 @@ impl Repl<'_> {
         if let Some(memory) = memory {
             self.memory = memory;
         }
-        let came = match reflex.react(&stimulus, &self.memory) {
-            Ok(came) => came,
+        let result = match reflex.react(&stimulus, &self.memory) {
+            Ok(result) => result,
             Err(error) => {
                 let failure = Failure::new(Exit::Failed, "REFLEX_STOPPED", error.to_string());
                 self.exit = output.fail(&failure);
                 return;
             }
         };
-        let said = RunRecord {
-            asked: worded(&Ask::new(&stimulus, &self.memory)),
-            answered: worded(&came),
+        let record = RunRecord {
+            input: worded(&Ask::new(&stimulus, &self.memory)),
+            result: worded(&result),
         };
-        output.show_next(&said, |style| text(&came, style));
+        output.show_next(&record, |style| text(&result, style));
         if let Ok(Reaction {
             memory: Some(memory),
             ..
-        }) = came
+        }) = result
         {
             self.memory = memory;
         }
     }
 }
 
-fn text(came: &Result<Reaction, Fault>, style: &Style) -> String {
-    let reaction = match came {
+fn text(result: &Result<Reaction, Fault>, style: &Style) -> String {
+    let reaction = match result {
         Ok(reaction) if reaction.fired => reaction,
         Ok(_) => return style.dim("not fired: the condition is false"),
         Err(fault) => {
@@ -285,7 +286,7 @@ mod tests {
     use kgents_engine::reflexes::Action;
 
     #[test]
-    fn a_file_that_is_gone_is_told_once_and_so_is_its_return() {
+    fn a_deleted_and_a_restored_file_are_each_reported_once() {
         let folder = tempfile::tempdir().unwrap();
         let context = Context {
             remote: None,
@@ -304,21 +305,21 @@ mod tests {
         let file = Path::new("a.yaml");
         let write = |text: &str| std::fs::write(folder.path().join(file), text).unwrap();
         let mut source = Source::default();
-        let mut look = || source.look(file, &context);
+        let mut reload = || source.reload(file, &context);
         write("a: 1\n");
-        assert!(matches!(look(), Ok(SourceChange::Changed(_))));
+        assert!(matches!(reload(), Ok(SourceChange::Changed(_))));
         std::fs::remove_file(folder.path().join(file)).unwrap();
-        assert!(look().is_err());
-        assert!(matches!(look(), Ok(SourceChange::Unchanged)));
+        assert!(reload().is_err());
+        assert!(matches!(reload(), Ok(SourceChange::Unchanged)));
         write("a: 1\n");
-        assert!(matches!(look(), Ok(SourceChange::Restored)));
-        assert!(matches!(look(), Ok(SourceChange::Unchanged)));
+        assert!(matches!(reload(), Ok(SourceChange::Restored)));
+        assert!(matches!(reload(), Ok(SourceChange::Unchanged)));
         write("a: 2\n");
-        assert!(matches!(look(), Ok(SourceChange::Changed(_))));
+        assert!(matches!(reload(), Ok(SourceChange::Changed(_))));
     }
 
     #[test]
-    fn what_came_of_a_situation_is_told_in_words() {
+    fn each_result_is_described_as_text() {
         let reaction = |fired, actions| {
             Ok(Reaction {
                 fired,
@@ -330,7 +331,7 @@ mod tests {
             place: "when".into(),
             reason: "no such key".into(),
         });
-        for (came, expected) in [
+        for (result, expected) in [
             (
                 reaction(false, Vec::new()),
                 "not fired: the condition is false",
@@ -342,7 +343,7 @@ mod tests {
             ),
             (fault, "`when` has no value: no such key"),
         ] {
-            assert_eq!(text(&came, &Style::plain()), expected);
+            assert_eq!(text(&result, &Style::plain()), expected);
         }
     }
 }

@@ -7,20 +7,20 @@ use kgents_reflex_compiler::spin::{Room, application};
 use serde::Serialize;
 
 use super::build::build_and_test;
-use super::build_env::{BuildEnv, not_written};
-use super::{Rule, files};
+use super::build_env::{BuildEnv, write_failure};
+use super::{ReflexFile, files};
 use crate::cli::ReflexBuildArgs;
 use crate::commands::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::safe;
 
-/// The HTTP faces that the build made, one for each number of reflexes.
+/// The prebuilt HTTP adapters, one for each number of reflexes.
 pub const FACES: &[u8] = include_bytes!(concat!(env!("KGENTS_COMPONENTS"), "/reflexes.faces"));
 /// The application's manifest.
 const MANIFEST: &str = "spin.toml";
-/// What a manifest of ours begins with; another is not written over.
+/// The first line of a generated manifest. Any other manifest is never overwritten.
 const MANIFEST_HEADER: &str = "# Reflexes of an agent mesh";
-/// Name of the application where its folder's is none.
+/// The application's name if the folder's name is not a valid label.
 const NAME: &str = "reflexes";
 
 #[derive(Serialize)]
@@ -37,7 +37,7 @@ pub fn run(folder: &Path, args: &ReflexBuildArgs, context: &Context) -> Result<E
     let before = fs::read_to_string(path.join(MANIFEST)).ok();
     if before
         .as_ref()
-        .is_some_and(|there| !there.starts_with(MANIFEST_HEADER))
+        .is_some_and(|manifest| !manifest.starts_with(MANIFEST_HEADER))
     {
         let message = format!(
             "`{}` belongs to another application",
@@ -53,27 +53,27 @@ pub fn run(folder: &Path, args: &ReflexBuildArgs, context: &Context) -> Result<E
         reflexes.push((file.display().to_string(), component));
     }
     let name = name(&path);
-    let made = application(name, args.image.as_deref(), &reflexes, FACES).map_err(|error| {
+    let app = application(name, args.image.as_deref(), &reflexes, FACES).map_err(|error| {
         let code = error.code().replace('-', "_").to_uppercase();
         Failure::new(Exit::Failed, &code, error.to_string())
     })?;
-    fs::create_dir_all(&path).map_err(|error| not_written(folder, &error))?;
-    for file in &made.files {
+    fs::create_dir_all(&path).map_err(|error| write_failure(folder, &error))?;
+    for file in &app.files {
         let to = path.join(&file.name);
-        fs::write(&to, &file.bytes).map_err(|error| not_written(&to, &error))?;
+        fs::write(&to, &file.bytes).map_err(|error| write_failure(&to, &error))?;
     }
-    for name in made.dropped(&before.unwrap_or_default()) {
-        // Nothing names it any more: one that stays does no harm.
+    for name in app.dropped(&before.unwrap_or_default()) {
+        // The manifest no longer references the file, so a failed removal is harmless.
         let _ = fs::remove_file(path.join(name));
     }
-    let told = report(name, folder, made.room);
-    context.output.show(&told, |style| {
-        let folder = safe(&told.folder);
+    let result = report(name, folder, app.room);
+    context.output.show(&result, |style| {
+        let folder = safe(&result.folder);
         format!(
             "{} {}, a Spin application with {}\n{}",
             style.green("written to"),
             style.bold(&folder),
-            made.room,
+            app.room,
             style.dim(&format!(
                 "run it: kgents up -f {folder}; push it: kgents app push -f {folder} REGISTRY/NAME:TAG"
             )),
@@ -92,8 +92,7 @@ fn report(app: &str, folder: &Path, room: Room) -> AppReport {
     }
 }
 
-/// A rule's component: built now, or as it is if it was built before, for which no Rust
-/// compiler is needed.
+/// Builds a reflex's component, or reads a `.wasm` file, which needs no Rust compiler.
 fn component(
     file: &Path,
     build_env: &mut Option<BuildEnv>,
@@ -105,7 +104,7 @@ fn component(
             Failure::new(Exit::Usage, "REFLEX_FILE", message)
         });
     }
-    let rule = Rule::read(file, context)?;
+    let rule = ReflexFile::read(file, context)?;
     let checked = rule.checked(context)?;
     let open = match build_env.take() {
         Some(open) => open,
@@ -114,7 +113,7 @@ fn component(
     build_and_test(&rule, &checked, build_env.insert(open)).map(|built| built.component)
 }
 
-/// The application is called like its folder, where that is a label.
+/// Names the application after its folder, if that is a valid label.
 fn name(folder: &Path) -> &str {
     let name = folder.file_name().and_then(|name| name.to_str());
     let is_label = |name: &&str| {

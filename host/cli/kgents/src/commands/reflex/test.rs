@@ -5,7 +5,7 @@ use kgents_reflex_compiler::{Checked, Mistake};
 use serde::Serialize;
 
 use super::build_env::BuildEnv;
-use super::{FileReport, counted, rules};
+use super::{FileReport, counted, read_reflexes};
 use crate::cli::ReflexFilesArgs;
 use crate::commands::Context;
 use crate::exit::{Exit, Failure};
@@ -15,11 +15,11 @@ use crate::output::{Style, safe};
 struct TestResult {
     examples: usize,
     failed: Vec<Failed>,
-    /// What is wrong with the rule itself; with any, no example is run.
+    /// Validation errors. If there are any, no example is run.
     mistakes: Vec<Mistake>,
 }
 
-/// An example that the rule does not meet.
+/// A failed example.
 #[derive(Serialize)]
 struct Failed {
     name: String,
@@ -38,15 +38,15 @@ impl From<Unmet> for Failed {
 }
 
 pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
-    // All are read before any is built: every mistake in them is told at once.
-    let read = rules(&args.files, context)?.into_iter();
+    // Validate all files before building any, so that all errors are reported at once.
+    let read = read_reflexes(&args.files, context)?.into_iter();
     let read: Vec<_> = read
         .map(|rule| (rule.check_and_report(context), rule.shown))
         .collect();
     let build_env = BuildEnv::open(context)?;
-    let mut said = Vec::new();
+    let mut reports = Vec::new();
     for (rule, file) in read {
-        let tried = match rule {
+        let result = match rule {
             Ok(checked) => run_examples(&checked, &build_env)?,
             Err(mistakes) => TestResult {
                 examples: 0,
@@ -54,18 +54,18 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
                 mistakes,
             },
         };
-        said.push(FileReport {
+        reports.push(FileReport {
             file,
-            ok: tried.failed.is_empty() && tried.mistakes.is_empty(),
-            more: tried,
+            ok: result.failed.is_empty() && result.mistakes.is_empty(),
+            details: result,
         });
     }
-    let ok = said.iter().all(|one| one.ok);
-    context.output.show(&said, |style| text(&said, style));
+    let ok = reports.iter().all(|report| report.ok);
+    context.output.show(&reports, |style| text(&reports, style));
     Ok(if ok { Exit::Done } else { Exit::Failed })
 }
 
-/// Builds a rule and runs its examples.
+/// Builds a reflex and runs its examples.
 fn run_examples(checked: &Checked, build_env: &BuildEnv) -> Result<TestResult, Failure> {
     let (_, reflex) = build_env.build(checked)?;
     let failed = prove(&reflex, &checked.examples);
@@ -76,27 +76,27 @@ fn run_examples(checked: &Checked, build_env: &BuildEnv) -> Result<TestResult, F
     })
 }
 
-fn text(said: &[FileReport<TestResult>], style: &Style) -> String {
+fn text(reports: &[FileReport<TestResult>], style: &Style) -> String {
     let mut lines = Vec::new();
-    for one in said {
-        let (file, tried) = (safe(&one.file), &one.more);
-        if one.ok {
-            let examples = match tried.examples {
+    for report in reports {
+        let (file, result) = (safe(&report.file), &report.details);
+        if report.ok {
+            let examples = match result.examples {
                 0 => style.yellow("no examples"),
                 many => counted(many, "example"),
             };
             lines.push(format!("{}  {file} ({examples})", style.green("ok")));
             continue;
         }
-        let count = match tried.mistakes.len() {
+        let count = match result.mistakes.len() {
             0 => {
-                let examples = counted(tried.examples, "example");
-                format!("{} of {examples}", tried.failed.len())
+                let examples = counted(result.examples, "example");
+                format!("{} of {examples}", result.failed.len())
             }
             mistakes => counted(mistakes, "error"),
         };
         lines.push(format!("{}  {file} ({count})", style.red("failed")));
-        for failed in &tried.failed {
+        for failed in &result.failed {
             let place = style.dim(&format!("{file}:{}", failed.line));
             lines.push(format!("  {} {place}", style.bold(&safe(&failed.name))));
             lines.push(format!("    {}", safe(&failed.reason)));
@@ -110,11 +110,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_example_missed_is_told_with_its_place() {
-        let said = |examples, failed: Vec<Failed>| FileReport {
+    fn a_failed_example_is_shown_with_its_location() {
+        let reports = |examples, failed: Vec<Failed>| FileReport {
             file: "a.yaml".into(),
             ok: failed.is_empty(),
-            more: TestResult {
+            details: TestResult {
                 examples,
                 failed,
                 mistakes: Vec::new(),
@@ -128,9 +128,9 @@ mod tests {
         assert_eq!(
             text(
                 &[
-                    said(2, Vec::new()),
-                    said(0, Vec::new()),
-                    said(3, vec![failed])
+                    reports(2, Vec::new()),
+                    reports(0, Vec::new()),
+                    reports(3, vec![failed])
                 ],
                 &Style::plain()
             ),

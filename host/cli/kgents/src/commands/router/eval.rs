@@ -9,7 +9,7 @@ use crate::commands::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe, table};
 
-/// Confusions that people are told of; programs get more.
+/// How many confusions the text output shows. JSON output has more.
 const CONFUSIONS_SHOWN: usize = 10;
 
 pub async fn run(args: &EvalArgs, context: &Context) -> Result<Exit, Failure> {
@@ -31,7 +31,7 @@ fn text(evaluation: &Evaluation, columns: Option<usize>, style: &Style) -> Strin
     lines.push(table(
         style,
         columns,
-        &["", "", "WHAT IT SAYS"],
+        &["", "", "MEANING"],
         &rows,
         |_, column, cell| match column {
             1 => style.bold(cell),
@@ -54,7 +54,7 @@ fn text(evaluation: &Evaluation, columns: Option<usize>, style: &Style) -> Strin
         .collect();
     if !confused.is_empty() {
         lines.push(String::new());
-        let head = ["LINES", "RIGHT", "TAKEN FOR IT"];
+        let head = ["QUESTIONS", "EXPECTED", "ROUTED TO"];
         let plain = |_: usize, _: usize, cell: &str| cell.to_owned();
         lines.push(table(style, columns, &head, &confused, plain));
     }
@@ -78,7 +78,7 @@ fn headline(evaluation: &Evaluation, style: &Style) -> String {
 
 fn rows(evaluation: &Evaluation) -> Vec<Vec<String>> {
     let figure = |figure: Option<f64>| figure.map_or("-".to_owned(), |f| format!("{f:.4}"));
-    let row = |name: &str, figure: String, says: String| vec![name.to_owned(), figure, says];
+    let row = |name: &str, figure: String, meaning: String| vec![name.to_owned(), figure, meaning];
     let from = match evaluation.threshold.from {
         From::Calibrate => "fitted on --calibrate",
         From::CrossValidation => "by cross-validation",
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_find_the_figures_under_their_names() {
+    fn json_output_has_the_documented_metric_names() {
         let json = serde_json::to_value(evaluation()).unwrap();
         for name in [
             "accuracy",
@@ -201,14 +201,14 @@ mod tests {
     }
 
     #[test]
-    fn people_read_figures_with_what_they_say() {
+    fn text_output_explains_each_metric() {
         let text = text(&evaluation(), None, &Style::plain());
         for part in [
             "3,100 questions, 3,000 in scope, 150 routes; tier static, no embedding model",
             "0.9500",
             "90.0 %",
             "97.5 %",
-            "a b    nobody",
+            "a b       nobody",
         ] {
             assert!(text.contains(part), "no {part} in\n{text}");
         }

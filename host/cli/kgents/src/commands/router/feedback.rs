@@ -9,35 +9,35 @@ use crate::clock;
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, ago, safe, table};
 
-/// Where feedback is given and read.
+/// The feedback API's path.
 pub const PATH: &str = "/v1/router/feedback";
 
 pub async fn run(args: &FeedbackArgs, context: &Context) -> Result<Exit, Failure> {
     let mesh = context.mesh()?;
     let Some(id) = &args.id else {
-        let said: Value = mesh.get(PATH).await?;
+        let listing: Value = mesh.get(PATH).await?;
         let now_ms = clock::now_ms();
         let columns = context.output.columns;
-        context
-            .output
-            .show(&said, |style| listed(&said, now_ms, columns, style));
+        context.output.show(&listing, |style| {
+            list_text(&listing, now_ms, columns, style)
+        });
         return Ok(Exit::Done);
     };
     if args.undo {
-        let gone = mesh.delete(&format!("{PATH}/{id}")).await?;
-        context.output.show(&gone, |style| {
-            format!("{} {}", style.green("withdrawn"), sentence(&gone))
+        let withdrawn = mesh.delete(&format!("{PATH}/{id}")).await?;
+        context.output.show(&withdrawn, |style| {
+            format!("{} {}", style.green("withdrawn"), sentence(&withdrawn))
         });
         return Ok(Exit::Done);
     }
     let draft = serde_json::to_vec(&draft(id, args))
         .map_err(|error| Failure::new(Exit::Usage, "FEEDBACK", error.to_string()))?;
-    let given: Value = mesh.post(PATH, draft).await?;
-    context.output.show(&given, |style| {
-        let id = text(&given, "id");
+    let feedback: Value = mesh.post(PATH, draft).await?;
+    context.output.show(&feedback, |style| {
+        let id = text(&feedback, "id");
         let undo = format!("to undo: kgents router feedback {id} --undo");
-        let told = format!("{} {}", style.green("recorded"), sentence(&given));
-        format!("{told}\n{}", style.dim(&undo))
+        let line = format!("{} {}", style.green("recorded"), sentence(&feedback));
+        format!("{line}\n{}", style.dim(&undo))
     });
     Ok(Exit::Done)
 }
@@ -58,15 +58,20 @@ fn draft(id: &str, args: &FeedbackArgs) -> FeedbackDraft {
     }
 }
 
-fn text(given: &Value, name: &str) -> String {
-    safe(given.get(name).and_then(Value::as_str).unwrap_or_default())
+fn text(feedback: &Value, name: &str) -> String {
+    safe(
+        feedback
+            .get(name)
+            .and_then(Value::as_str)
+            .unwrap_or_default(),
+    )
 }
 
-/// What was said, in words.
-fn sentence(given: &Value) -> String {
-    let question = text(given, "text");
-    let (agent, should_be) = (text(given, "agent"), text(given, "shouldBe"));
-    match (text(given, "verdict").as_str(), &*agent, &*should_be) {
+/// Describes one piece of feedback as a sentence.
+fn sentence(feedback: &Value) -> String {
+    let question = text(feedback, "text");
+    let (agent, should_be) = (text(feedback, "agent"), text(feedback, "shouldBe"));
+    match (text(feedback, "verdict").as_str(), &*agent, &*should_be) {
         ("right", agent, _) => format!("\"{question}\" is for {agent}"),
         (_, "", should_be) => format!("\"{question}\" is for {should_be}"),
         (_, agent, "") => format!("\"{question}\" is not for {agent}"),
@@ -74,26 +79,26 @@ fn sentence(given: &Value) -> String {
     }
 }
 
-fn listed(said: &Value, now_ms: u64, columns: Option<usize>, style: &Style) -> String {
-    let all = said.get("feedback").and_then(Value::as_array);
+fn list_text(listing: &Value, now_ms: u64, columns: Option<usize>, style: &Style) -> String {
+    let all = listing.get("feedback").and_then(Value::as_array);
     let rows: Vec<Vec<String>> = all
         .into_iter()
         .flatten()
-        .map(|given| {
-            let when = given.get("whenMs").and_then(Value::as_u64);
-            let who = text(given, "who");
+        .map(|feedback| {
+            let when = feedback.get("whenMs").and_then(Value::as_u64);
+            let author = text(feedback, "who");
             vec![
-                text(given, "id"),
+                text(feedback, "id"),
                 when.map(|at| ago(at, now_ms)).unwrap_or_default(),
-                who.rsplit('/').next().unwrap_or_default().to_owned(),
-                sentence(given),
+                author.rsplit('/').next().unwrap_or_default().to_owned(),
+                sentence(feedback),
             ]
         })
         .collect();
     if rows.is_empty() {
         return "no feedback yet".to_owned();
     }
-    let head = ["ID", "WHEN", "WHO", "WHAT"];
+    let head = ["ID", "WHEN", "AUTHOR", "FEEDBACK"];
     table(
         style,
         columns,
@@ -112,8 +117,8 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_was_said_is_told_in_words() {
-        for (given, told) in [
+    fn feedback_is_described_as_a_sentence() {
+        for (feedback, line) in [
             (json!({"verdict": "right", "agent": "a"}), "\"x\" is for a"),
             (
                 json!({"verdict": "wrong", "agent": "a"}),
@@ -128,25 +133,25 @@ mod tests {
                 "\"x\" is for b, not for a",
             ),
         ] {
-            let mut given = given;
-            given["text"] = json!("x");
-            assert_eq!(sentence(&given), told);
+            let mut feedback = feedback;
+            feedback["text"] = json!("x");
+            assert_eq!(sentence(&feedback), line);
         }
     }
 
     #[test]
-    fn all_that_was_said_is_a_table_without_control_characters() {
-        let said = json!({"feedback": [{
+    fn the_feedback_table_has_no_control_characters() {
+        let listing = json!({"feedback": [{
             "id": "e-1", "whenMs": 0, "who": "spiffe://mesh.local/users/ada",
             "verdict": "right", "agent": "a", "text": "\u{1b}[31mred",
         }]});
-        let shown = listed(&said, 60_000, None, &Style::plain());
+        let shown = list_text(&listing, 60_000, None, &Style::plain());
         assert!(
             shown.contains("ada") && shown.contains("is for a"),
             "{shown}"
         );
         assert!(!shown.contains('\u{1b}'));
-        let none = listed(&json!({"feedback": []}), 0, None, &Style::plain());
+        let none = list_text(&json!({"feedback": []}), 0, None, &Style::plain());
         assert_eq!(none, "no feedback yet");
     }
 }

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_to_write_is_told_with_what_it_costs() {
+    fn the_setting_is_shown_with_its_coverage() {
         let mut fit = Fit {
             target_precision: 0.95,
             accept: Some(0.734),
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_to_write_is_a_mesh_file() {
+    fn the_suggested_setting_is_valid_in_mesh_yaml() {
         let yaml = "thresholds:\n  accept: 0.734\n";
         let read: crate::config::MeshFile = crate::config::read::parse(yaml).unwrap();
         assert!((read.thresholds.accept - 0.734).abs() < 1e-6);

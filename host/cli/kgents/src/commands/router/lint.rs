@@ -31,10 +31,10 @@ pub async fn run(args: &LintArgs, context: &Context) -> Result<Exit, Failure> {
     let mut found = lint(&trial, &progress);
     progress.finish();
     if args.cards.is_none() {
-        // Of a build that passed its tests there always are some.
-        let own = kgents_nucleus::builtin_agents::cards().unwrap_or_default();
-        let own: Vec<&str> = own.iter().map(|(name, _)| name.as_str()).collect();
-        found.forgive(&own);
+        // The built-in cards are constants that tests validate, so this cannot fail.
+        let built_in = kgents_nucleus::builtin_agents::cards().unwrap_or_default();
+        let built_in: Vec<&str> = built_in.iter().map(|(name, _)| name.as_str()).collect();
+        found.forgive(&built_in);
     }
     context.output.show(&found, |style| text(&found, style));
     let is_failed = args.strict && !found.findings.is_empty();
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_is_told_with_its_fix() {
+    fn a_finding_is_shown_with_its_fix() {
         let mut lint = Lint {
             agents: 2,
             skills: 3,

@@ -36,7 +36,7 @@ use crate::config::values::Span;
 use crate::exit::{Exit, Failure};
 use crate::up;
 
-/// How long an endpoint may take for a question: a model may have to be loaded first.
+/// The minimum timeout for the embeddings endpoint, which may have to load its model first.
 const ENCODER_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub async fn run(command: RouterCommand, context: &Context) -> Result<Exit, Failure> {
@@ -45,7 +45,7 @@ pub async fn run(command: RouterCommand, context: &Context) -> Result<Exit, Fail
         RouterCommand::Fit(args) => fit::run(&args, context).await,
         RouterCommand::Lint(args) => lint::run(&args, context).await,
         RouterCommand::Suggest { agent, model } => {
-            suggest::run(agent.as_ref().map(|it| it.get()), &model, context).await
+            suggest::run(agent.as_ref().map(|name| name.get()), &model, context).await
         }
         RouterCommand::Model => model::run(context).await,
         RouterCommand::Feedback(args) => feedback::run(&args, context).await,
@@ -55,7 +55,7 @@ pub async fn run(command: RouterCommand, context: &Context) -> Result<Exit, Fail
     }
 }
 
-/// A trial, with labelled questions for it.
+/// An offline router, with labelled questions to test it on.
 struct Bench {
     trial: Trial,
     data: Vec<Labelled>,
@@ -63,24 +63,23 @@ struct Bench {
 }
 
 impl Bench {
-    /// Reads all files before anything else is done, so that a mistake in one of
-    /// them is told at once; then makes the trial. Without `data` the questions are
-    /// held out from the examples.
+    /// Reads and validates all files first, so that errors appear before the slow training, then
+    /// builds the router. Without `data`, the questions are held out from the examples.
     async fn open(
         data: Option<&Path>,
         routes: &RoutesArgs,
         context: &Context,
         progress: &Progress,
     ) -> Result<Self, Failure> {
-        let place = |file: &PathBuf| context.environment.current_dir.join(file);
+        let resolve = |file: &PathBuf| context.environment.current_dir.join(file);
         let read = |file: &Path| labelled(file).map_err(|error| failed(&error.into()));
         let data_file = data.map(|file| context.environment.current_dir.join(file));
         let mut questions = data_file.as_deref().map_or(Ok(Vec::new()), read)?;
-        let calibrate_file = routes.calibrate.as_ref().map(place);
+        let calibrate_file = routes.calibrate.as_ref().map(resolve);
         let calibrate = calibrate_file.as_deref().map_or(Ok(Vec::new()), read)?;
         let (mut agents, said) = agents(
-            routes.train.as_ref().map(place).as_deref(),
-            routes.cards.as_ref().map(place).as_deref(),
+            routes.train.as_ref().map(resolve).as_deref(),
+            routes.cards.as_ref().map(resolve).as_deref(),
             context,
         )
         .await?;
@@ -89,7 +88,7 @@ impl Bench {
         }
         note_overlap(&questions, &calibrate, context);
         let tier = tier(routes.tier);
-        // Before the long work, too.
+        // Check the route names before training, too.
         let files = [
             (data_file.as_ref(), &questions),
             (calibrate_file.as_ref(), &calibrate),
@@ -99,8 +98,8 @@ impl Bench {
             check_routes(file, lines, agents.iter().map(|(name, _)| name.as_str()))
                 .map_err(|error| failed(&error.into()))?;
         }
-        let is_of_mesh = routes.train.is_none() && routes.cards.is_none();
-        let mesh_dir = mesh_dir(is_of_mesh, context);
+        let uses_running_mesh = routes.train.is_none() && routes.cards.is_none();
+        let mesh_dir = mesh_dir(uses_running_mesh, context);
         let encoder = encoder(tier, mesh_dir.as_deref(), context);
         let plan = Plan {
             agents,
@@ -125,8 +124,8 @@ impl Bench {
     }
 }
 
-/// Says where questions are measured on that the calibration has seen; two sets that were drawn
-/// apart may share a few.
+/// Warns if over 1 % of the test questions are also calibration questions. Independent samples
+/// may share a few.
 fn note_overlap(questions: &[Labelled], calibrate: &[Labelled], context: &Context) {
     let seen: HashSet<&str> = calibrate.iter().map(|line| line.query.as_str()).collect();
     let both = questions
@@ -155,14 +154,14 @@ fn held_out(agents: &mut [(String, Card)], context: &Context) -> Result<Vec<Labe
     Ok(lines)
 }
 
-/// Between whom is chosen: the labels of `train`, the agents of `cards`, or those of
-/// the running mesh that the operator may see, with what people taught it.
+/// Returns the agents to route among, and their training input: the labels of `train`, the agents
+/// of `cards`, or else the running mesh's agents that the operator may see.
 async fn agents(
     train: Option<&Path>,
     cards: Option<&Path>,
     context: &Context,
 ) -> Result<(Vec<(String, Card)>, TrainingInput), Failure> {
-    let made = match (train, cards) {
+    let agents = match (train, cards) {
         (Some(train), _) => labelled(train).map_err(Error::from).and_then(|lines| {
             let without = lines.iter().filter(|line| line.route.is_none()).count();
             if without > 0 {
@@ -182,9 +181,9 @@ async fn agents(
         (None, Some(cards)) => described(cards)
             .map_err(Error::from)
             .and_then(|agents: Vec<Described>| fleet::of_descriptions(&agents)),
-        (None, None) => return of_mesh(context).await,
+        (None, None) => return from_running_mesh(context).await,
     };
-    let agents = made.map_err(|error| failed(&error))?;
+    let agents = agents.map_err(|error| failed(&error))?;
     let said = TrainingInput {
         is_set: train.is_some(),
         ..TrainingInput::default()
@@ -192,15 +191,16 @@ async fn agents(
     Ok((agents, said))
 }
 
-/// The agents of the running mesh with their cards, examples and all, and what people
-/// said beside them.
-async fn of_mesh(context: &Context) -> Result<(Vec<(String, Card)>, TrainingInput), Failure> {
+/// Fetches the running mesh's agent cards, example files and feedback.
+async fn from_running_mesh(
+    context: &Context,
+) -> Result<(Vec<(String, Card)>, TrainingInput), Failure> {
     let mesh = context.mesh().map_err(|error| {
-        let is_none = matches!(error, client::ConnectError::NotRunning(_));
+        let is_not_running = matches!(error, client::ConnectError::NotRunning(_));
         let failure = Failure::from(error);
         // `--data` is the file of questions here.
         let hint = match &failure.hint {
-            Some(hint) if !is_none => hint.clone(),
+            Some(hint) if !is_not_running => hint.clone(),
             _ => "start a mesh with `kgents up`, or set KGENTS_DATA to its data folder".to_owned(),
         };
         failure.hint(format!(
@@ -220,21 +220,21 @@ async fn of_mesh(context: &Context) -> Result<(Vec<(String, Card)>, TrainingInpu
             let message = format!("cannot read the card of `{name}`: {}", failure.message);
             Failure::new(Exit::Failed, "CARD", message)
         })?;
-        // Policies may go by them, and no card that is served has them.
+        // Policies may depend on labels, which served cards omit.
         let labels = agent.get("labels").cloned().unwrap_or_default();
         card.labels = serde_json::from_value(labels).unwrap_or_default();
         agents.push((name.to_owned(), card));
     }
-    Ok((agents, said(&mesh, context).await))
+    Ok((agents, training_input(&mesh, context).await))
 }
 
-/// What people taught the mesh beside the cards. What cannot be had is left out, which is
-/// said: not everybody may read feedback.
-async fn said(mesh: &client::Mesh, context: &Context) -> TrainingInput {
-    let mut said = TrainingInput::default();
+/// Reads the mesh's example files and feedback. Anything unavailable is skipped with a note; for
+/// example, the user may not be allowed to read feedback.
+async fn training_input(mesh: &client::Mesh, context: &Context) -> TrainingInput {
+    let mut input = TrainingInput::default();
     if let Some(folder) = &mesh.run().mesh_dir {
         match read_taught(folder) {
-            Ok(files) => said.files = files,
+            Ok(files) => input.files = files,
             Err(mistakes) => {
                 let first = mistakes.first().map(ToString::to_string);
                 let first = first.unwrap_or_default();
@@ -252,24 +252,24 @@ async fn said(mesh: &client::Mesh, context: &Context) -> TrainingInput {
             serde_json::from_value(all.unwrap_or_default()).map_err(|error| error.to_string())
         });
     match listed {
-        Ok(feedback) => said.feedback = feedback,
+        Ok(feedback) => input.feedback = feedback,
         Err(why) => context
             .output
             .note(&format!("continuing without routing feedback: {why}")),
     }
-    said
+    input
 }
 
-/// The folder of the running mesh, if it has one and the agents are the mesh's.
-fn mesh_dir(is_of_mesh: bool, context: &Context) -> Option<PathBuf> {
+/// Returns the running mesh's folder, if the agents come from that mesh.
+fn mesh_dir(uses_running_mesh: bool, context: &Context) -> Option<PathBuf> {
     match run::find(&context.data_dir) {
-        Found::Running(run) if is_of_mesh => run.mesh_dir,
+        Found::Running(run) if uses_running_mesh => run.mesh_dir,
         _ => None,
     }
 }
 
-/// What makes vectors, where the tier takes any: as in the mesh of this folder, if it is
-/// about one, the endpoint that its mesh.yaml names, else the installed language model.
+/// Returns the encoder for `tier`: the endpoint in the mesh.yaml of `mesh_dir`, or else the
+/// installed model. The static tier needs none.
 fn encoder(
     tier: Tier,
     mesh_dir: Option<&Path>,
@@ -279,8 +279,8 @@ fn encoder(
         return Ok(None);
     }
     if let Some(dir) = mesh_dir {
-        let unread = |found| Error::Less(Problems::Mistakes(found).to_string());
-        let mesh = read_mesh(dir).map_err(unread)?;
+        let invalid = |found| Error::Less(Problems::Mistakes(found).to_string());
+        let mesh = read_mesh(dir).map_err(invalid)?;
         if let Some(file) = mesh.encoder {
             return Ok(Some(endpoint(file, dir)?));
         }
@@ -288,8 +288,8 @@ fn encoder(
     Ok(installed(context))
 }
 
-/// An endpoint that gives vectors. Nobody waits for an answer here, so it may take longer
-/// than in the mesh.
+/// Opens and probes an embeddings endpoint. Its timeout is longer than in the mesh, because no
+/// caller is waiting.
 fn endpoint(file: EncoderFile, dir: &Path) -> Result<Arc<dyn Encode>, Error> {
     let file = EncoderFile {
         timeout: Span::of(file.timeout.get().max(ENCODER_TIMEOUT)),
@@ -297,8 +297,8 @@ fn endpoint(file: EncoderFile, dir: &Path) -> Result<Arc<dyn Encode>, Error> {
     };
     let endpoint = up::open_endpoint(&file, Some(dir));
     let endpoint = endpoint.map_err(|failure| Error::Less(failure.message))?;
-    let asked = endpoint.encode(&["which agent does this?"]);
-    asked.map_err(|error| {
+    let probe = endpoint.encode(&["which agent does this?"]);
+    probe.map_err(|error| {
         let (model, url) = (&file.model, &file.url);
         Error::Less(format!(
             "cannot get embeddings from `{model}` at {url}: {error}"
@@ -307,7 +307,7 @@ fn endpoint(file: EncoderFile, dir: &Path) -> Result<Arc<dyn Encode>, Error> {
     Ok(Arc::new(endpoint))
 }
 
-/// The installed language model. Without one words decide, which is said.
+/// Opens the installed model. Without one, prints a note that routing uses keywords only.
 fn installed(context: &Context) -> Option<Arc<dyn Encode>> {
     let path = context.environment.model_path();
     let Some(path) = path.filter(|path| path.is_file()) else {
@@ -349,17 +349,17 @@ fn failed(error: &Error) -> Failure {
     }
 }
 
-/// A share as people read it: `95.4 %`.
+/// Formats a fraction as a percentage, such as `95.4 %`.
 fn share(share: f64) -> String {
     format!("{:.1} %", share * 100.0)
 }
 
-/// A number with its thousands set apart.
+/// Formats a number with thousands separators.
 fn count(number: usize) -> String {
     let digits = number.to_string();
     let mut text = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (resolve, digit) in digits.chars().enumerate() {
+        if resolve > 0 && (digits.len() - resolve).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -373,7 +373,7 @@ mod tests {
     use kgents_evaluation::lines::FileError;
 
     #[test]
-    fn a_mistake_in_a_file_is_told_with_its_fix() {
+    fn a_file_error_has_its_fix_as_the_hint() {
         let file = Path::new("d.jsonl");
         let error = FileError::at(file, 3, "`query` is missing".into(), "add it");
         let failure = failed(&error.into());

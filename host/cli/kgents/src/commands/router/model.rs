@@ -8,17 +8,17 @@ use crate::commands::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe, table};
 
-/// Skills that people are told of; programs get all.
+/// How many skills the text output shows. JSON output has all.
 const WEAKEST_SHOWN: usize = 10;
 
-/// `/model` of the admin listener.
+/// The admin listener's `/model` response.
 #[derive(Deserialize, Serialize)]
 struct Learning {
-    /// As the metric `kgents_router_model_state` has it.
+    /// The `state` label of the metric `kgents_router_model_state`.
     state: String,
-    /// Why the newest lesson is not in force.
+    /// Why the newest model is not active.
     problem: Option<String>,
-    /// The one in force.
+    /// The active model.
     model: Option<Report>,
 }
 
@@ -55,7 +55,7 @@ fn text(learning: &Learning, columns: Option<usize>, style: &Style) -> String {
         parts.push(table(style, columns, &head, &tiers(model), plain));
         let weakest = weakest(model);
         if !weakest.is_empty() {
-            let head = ["AGENT", "SKILL", "LED RIGHT", "MOST OTHERS WENT TO"];
+            let head = ["AGENT", "SKILL", "CORRECT", "MOST CONFUSED WITH"];
             parts.push(table(style, columns, &head, &weakest, plain));
         }
     }
@@ -97,7 +97,7 @@ fn tiers(model: &Report) -> Vec<Vec<String>> {
     all.map(row).collect()
 }
 
-/// The skills whose own lines were led wrong most, when they were held out.
+/// Returns the skills whose held-out examples were misrouted most often.
 fn weakest(model: &Report) -> Vec<Vec<String>> {
     let right = |route: &RouteReport| route.right as f64 / route.held_out as f64;
     let routes = model.by_route.iter();

@@ -16,7 +16,7 @@ use kgents_nucleus::nucleus::HISTORY;
 use kgents_registry::registry::{Embedder, Registry};
 use kgents_store::store::Store;
 
-use super::{Progress, count, encoder, failed, of_mesh};
+use super::{Progress, count, encoder, failed, from_running_mesh};
 use crate::cli::{ForgetArgs, ReplayArgs};
 use crate::clock;
 use crate::commands::{Context, failure_of, no_history};
@@ -28,7 +28,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Style, percent, safe, table};
 use crate::up;
 
-/// Differences that people are told of; programs get all.
+/// How many differences the text output shows. JSON output has all.
 const DIFFERENCES_SHOWN: usize = 20;
 
 pub async fn run(args: &ReplayArgs, context: &Context) -> Result<Exit, Failure> {
@@ -54,12 +54,12 @@ pub async fn run(args: &ReplayArgs, context: &Context) -> Result<Exit, Failure> 
         to_ms: now_ms,
     };
     let progress = Progress::default();
-    let anew = || match &mesh {
-        Some(mesh) => mesh.anew(&read, &tried, context, &progress).map(Some),
+    let rerouter = || match &mesh {
+        Some(mesh) => mesh.rerouter(&read, &tried, context, &progress).map(Some),
         None => Ok(None),
     };
     let history = context.data_dir.join(HISTORY);
-    let replayed = replay(&history, span, &tried, anew, &progress);
+    let replayed = replay(&history, span, &tried, rerouter, &progress);
     progress.finish();
     let replayed = replayed.map_err(|error| failed(&error))?;
     if replayed.begins.is_none() {
@@ -69,32 +69,36 @@ pub async fn run(args: &ReplayArgs, context: &Context) -> Result<Exit, Failure> 
     context
         .output
         .show(&replayed, |style| text(&replayed, columns, style));
-    // No difference is not the same as none that can be told.
-    let is_untold = replayed.questions > 0 && replayed.replayed == 0;
-    Ok(if is_untold { Exit::Failed } else { Exit::Done })
+    // Fail if nothing could be replayed, which is different from finding no differences.
+    let none_replayed = replayed.questions > 0 && replayed.replayed == 0;
+    Ok(if none_replayed {
+        Exit::Failed
+    } else {
+        Exit::Done
+    })
 }
 
-/// Erases what history keeps of a caller's words.
+/// Erases a caller's question text from the history.
 pub fn forget(args: &ForgetArgs, context: &Context) -> Result<Exit, Failure> {
     let caller = if args.caller.contains("://") {
         args.caller.clone()
     } else {
         let trust_domain = config(context)?.mesh.trust_domain;
-        // A name alone is a user's, as with `kgents token`.
-        let of_users = if args.caller.starts_with('/') {
+        // A bare name is a user name, as in `kgents token`.
+        let prefix = if args.caller.starts_with('/') {
             ""
         } else {
             "/users/"
         };
-        format!("spiffe://{}{of_users}{}", trust_domain.get(), args.caller)
+        format!("spiffe://{}{prefix}{}", trust_domain.get(), args.caller)
     };
     let history = context.data_dir.join(HISTORY);
     let erased = Secrets::of(&history).destroy(&caller).map_err(|error| {
         let message = format!("cannot destroy the key of `{caller}`: {error}");
         Failure::new(Exit::Failed, "HISTORY", message)
     })?;
-    let told = serde_json::json!({ "caller": caller, "erased": erased });
-    context.output.show(&told, |_| {
+    let result = serde_json::json!({ "caller": caller, "erased": erased });
+    context.output.show(&result, |_| {
         let caller = safe(&caller);
         match erased {
             true => format!("erased the question text of {caller}"),
@@ -104,13 +108,13 @@ pub fn forget(args: &ForgetArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// The mesh whose past it is, as it is now.
+/// The current state of the mesh whose history is replayed.
 struct Mesh {
     config: Config,
     agents: Vec<(String, Card)>,
-    /// What people taught it beside the cards.
+    /// The example files and feedback.
     said: TrainingInput,
-    /// The policies in force; none when they do not load.
+    /// The current policies; `None` if they do not load.
     policies: Option<Arc<dyn Policy>>,
 }
 
@@ -118,10 +122,10 @@ impl Mesh {
     async fn of(context: &Context) -> Result<Self, Failure> {
         let config = config(context)?;
         let (agents, mut said) = match run::find(&context.data_dir) {
-            Found::Running(_) => of_mesh(context).await?,
+            Found::Running(_) => from_running_mesh(context).await?,
             _ => stored(&context.data_dir, &config)?,
         };
-        // The past's questions came to a mesh that ran when it was said.
+        // The recorded questions reached a mesh that had already received this feedback.
         said.is_recent = true;
         Ok(Self {
             policies: policies(&config.policies, &config).ok(),
@@ -141,8 +145,8 @@ impl Mesh {
         })
     }
 
-    /// Two trials: of the mesh as it is, and as it is tried.
-    fn anew(
+    /// Builds two offline routers: one for the current configuration, and one for the candidate.
+    fn rerouter(
         &self,
         read: &Read,
         tried: &Tried,
@@ -187,7 +191,7 @@ impl Mesh {
     }
 }
 
-/// Whether agents and policies as they are now have a say in what is tried.
+/// Whether replaying the candidate needs the current agents and policies.
 fn needs_mesh(read: &Read) -> bool {
     let candidate = &read.candidate;
     read.policies.is_some()
@@ -228,20 +232,20 @@ fn tried(read: &Read, mesh: Option<&Mesh>) -> Result<Tried, Failure> {
     })
 }
 
-/// These policies, ready to judge.
+/// Loads policies into a store that can evaluate them.
 fn policies(files: &[PolicyFile], config: &Config) -> Result<Arc<dyn Policy>, Failure> {
-    let wrong = |problems: String| Failure::new(Exit::Failed, "POLICIES", problems);
-    let decider = up::policy().map_err(|error| wrong(error.to_string()))?;
+    let failure = |problems: String| Failure::new(Exit::Failed, "POLICIES", problems);
+    let decider = up::policy().map_err(|error| failure(error.to_string()))?;
     let (cluster, home) = (config.mesh.cluster.get(), config.mesh.trust_domain.get());
     let store = PolicyStore::open(decider, &up::sources(files), cluster, home);
-    let store = store.map_err(|error| wrong(error.to_string()))?;
+    let store = store.map_err(|error| failure(error.to_string()))?;
     match store.status().problems.as_slice() {
         [] => Ok(Arc::new(store)),
-        problems => Err(wrong(problems.join("\n"))),
+        problems => Err(failure(problems.join("\n"))),
     }
 }
 
-/// The mesh folder's settings: of the mesh that runs or ran last, else of this folder.
+/// Loads the configuration of the running or last mesh, or else of the current folder.
 fn config(context: &Context) -> Result<Config, Failure> {
     let mesh_dir = match run::find(&context.data_dir) {
         Found::Running(run) | Found::Stale(run) => run.mesh_dir,
@@ -255,31 +259,33 @@ fn config(context: &Context) -> Result<Config, Failure> {
     Config::load(&context.environment, start).map_err(|problems| failure_of(&problems))
 }
 
-/// The agents of a mesh that does not run, and what people taught it.
+/// Reads the agents and training input of a stopped mesh from its data folder.
 fn stored(
     data_dir: &Path,
     config: &Config,
 ) -> Result<(Vec<(String, Card)>, TrainingInput), Failure> {
-    let wrong = |error: &dyn std::fmt::Display| {
+    let failure = |error: &dyn std::fmt::Display| {
         let message = format!("cannot read the mesh's agents: {error}");
         Failure::new(Exit::Failed, "STATE", message).hint("kgents check")
     };
-    let own = kgents_nucleus::builtin_agents::cards().map_err(|failure| wrong(&failure.message))?;
+    let built_in =
+        kgents_nucleus::builtin_agents::cards().map_err(|error| failure(&error.message))?;
     let mut said = TrainingInput {
         files: config.taught.clone(),
         ..TrainingInput::default()
     };
     let path = data_dir.join(STATE_FILE);
     if !path.is_file() {
-        // Opening would make it.
-        return Ok((own, said));
+        // Opening would create the database.
+        return Ok((built_in, said));
     }
-    let store = Arc::new(Store::open(&path).map_err(|error| wrong(&error))?);
-    let feedback = Feedback::open(Arc::clone(&store)).map_err(|error| wrong(&error))?;
+    let store = Arc::new(Store::open(&path).map_err(|error| failure(&error))?);
+    let feedback = Feedback::open(Arc::clone(&store)).map_err(|error| failure(&error))?;
     said.feedback = feedback.all();
     let embedder = Embedder::new(None, Arc::clone(&store));
     let cluster = config.mesh.cluster.get();
-    let registry = Registry::open(store, embedder, cluster, own).map_err(|error| wrong(&error))?;
+    let registry =
+        Registry::open(store, embedder, cluster, built_in).map_err(|error| failure(&error))?;
     let directory = registry.directory();
     let agents = directory.agents();
     let agents = agents.map(|agent| (agent.name.clone(), agent.card.clone()));
@@ -304,7 +310,7 @@ fn text(replay: &Replay, columns: Option<usize>, style: &Style) -> String {
         number(replay.replayed),
         number(replay.questions),
     )];
-    let nobody = |agent: &Option<String>| agent.as_deref().map_or("nobody".to_owned(), safe);
+    let agent_name = |agent: &Option<String>| agent.as_deref().map_or("nobody".to_owned(), safe);
     let rows: Vec<Vec<String>> = replay
         .differences
         .iter()
@@ -312,9 +318,9 @@ fn text(replay: &Replay, columns: Option<usize>, style: &Style) -> String {
         .map(|one| {
             vec![
                 number(one.count),
-                nobody(&one.was),
+                agent_name(&one.was),
                 percent(one.confidence),
-                nobody(&one.would_be),
+                agent_name(&one.would_be),
                 percent(one.would_be_confidence),
                 safe(&one.method),
                 safe(&one.event),
@@ -325,9 +331,9 @@ fn text(replay: &Replay, columns: Option<usize>, style: &Style) -> String {
         let head = [
             "TIMES",
             "WENT TO",
-            "SURE",
+            "CONFIDENCE",
             "WOULD GO TO",
-            "SURE",
+            "CONFIDENCE",
             "BY",
             "FOR EXAMPLE",
         ];
@@ -371,7 +377,7 @@ mod tests {
     use kgents_evaluation::replay::{Difference, Untold};
 
     #[test]
-    fn differences_and_what_cannot_be_told_are_told() {
+    fn the_report_shows_differences_and_unreplayable_decisions() {
         let difference = Difference {
             was: Some("planner".to_owned()),
             would_be: None,
@@ -400,8 +406,8 @@ mod tests {
         assert_eq!(
             text(&replay, None, &Style::plain()),
             "5,000 of 5,003 questions replayed: 1,200 would be routed differently\n\
-             TIMES  WENT TO  SURE  WOULD GO TO  SURE  BY        FOR EXAMPLE\n\
-             1,200  planner  84 %  nobody       0 %   fallback  evt-1\n\
+             TIMES  WENT TO  CONFIDENCE  WOULD GO TO  CONFIDENCE  BY        FOR EXAMPLE\n\
+             1,200  planner  84 %        nobody       0 %         fallback  evt-1\n\
              3 could not be replayed: their original decision is no longer in history\n\
              2 were not recorded because of overload\n\
              history begins at 2026-01-02T00:00:00.000Z"

@@ -6,7 +6,7 @@ use super::Context;
 use crate::commands::language_model;
 use crate::exit::{Exit, Failure};
 
-/// A card with fewer examples is thin.
+/// Cards with fewer examples get suggestions.
 const EXAMPLES_MIN: usize = 3;
 const INSTRUCTIONS: &str = "You are given the description of a software agent. Write five short, varied requests that a user could send to it. Answer in JSON.";
 
@@ -44,8 +44,7 @@ pub async fn run(agent: Option<&str>, model: &str, context: &Context) -> Result<
         }
         let about = json!({ "description": card.get("description"), "skills": card.get("skills") });
         let mut examples = list(
-            &language_model::json(&mesh, model, (INSTRUCTIONS, &about.to_string()), &schema)
-                .await?,
+            &language_model::json(&mesh, model, INSTRUCTIONS, &about.to_string(), &schema).await?,
             "examples",
         );
         examples.retain(|example| {

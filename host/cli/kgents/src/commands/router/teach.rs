@@ -24,34 +24,34 @@ pub async fn run(args: &TeachArgs, context: &Context) -> Result<Exit, Failure> {
             .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh"));
     };
     let agent = args.agent.get();
-    // A file may name an agent that comes later; here it is more likely misspelt.
+    // Check that the agent exists: an unknown name here is probably a typo.
     let _: Value = mesh.get(&format!("/v1/agents/{agent}")).await?;
     let file = format!("{ROUTING}/taught-{agent}.yaml");
     let mut taught = read(folder, &file, agent)?;
     let examples = args.examples.iter().cloned().map(String::from);
-    take(&mut taught, examples, args.not);
-    templates::put(&folder.join(&file), &written(&taught))
+    add_examples(&mut taught, examples, args.not);
+    templates::put(&folder.join(&file), &to_yaml(&taught))
         .map_err(|error| Failure::new(Exit::Failed, "EXAMPLES_FILE", chain(&error)))?;
-    let told = json!({
+    let result = json!({
         "agent": agent, "file": file,
         "examples": taught.examples, "counterExamples": taught.counter_examples,
     });
-    context.output.show(&told, |style| {
-        let (is, is_not) = (taught.examples.len(), taught.counter_examples.len());
+    context.output.show(&result, |style| {
+        let (examples, counter_examples) = (taught.examples.len(), taught.counter_examples.len());
         format!(
             "{} {file} has {} examples and {} counter-examples for {agent}; the mesh will load \
              them shortly",
             style.green("written:"),
-            count(is),
-            count(is_not)
+            count(examples),
+            count(counter_examples)
         )
     });
     Ok(Exit::Done)
 }
 
-/// What the file has already; nothing where there is none.
+/// Reads the example file, or returns an empty one if it does not exist.
 fn read(folder: &Path, file: &str, agent: &str) -> Result<ExampleFile, Failure> {
-    let wrong = |message: String| {
+    let invalid = |message: String| {
         Failure::new(Exit::Failed, "EXAMPLES_FILE", format!("{file}: {message}"))
             .hint("correct or remove the file")
     };
@@ -63,24 +63,28 @@ fn read(folder: &Path, file: &str, agent: &str) -> Result<ExampleFile, Failure> 
                 ..ExampleFile::default()
             });
         }
-        Err(error) => return Err(wrong(error.to_string())),
+        Err(error) => return Err(invalid(error.to_string())),
     };
-    let text = kgents_config_yaml::decode(&bytes).map_err(|mistake| wrong(mistake.to_string()))?;
+    let text =
+        kgents_config_yaml::decode(&bytes).map_err(|mistake| invalid(mistake.to_string()))?;
     taught(file, &text).map_err(|mistakes| {
         let mistakes: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
-        wrong(mistakes.join("; "))
+        invalid(mistakes.join("; "))
     })
 }
 
-/// Takes examples in, or counter-examples. What was said of the same words before is
-/// forgotten.
-fn take(taught: &mut ExampleFile, examples: impl Iterator<Item = String>, not: bool) {
+/// Adds examples or counter-examples, replacing earlier entries with the same words.
+fn add_examples(
+    taught: &mut ExampleFile,
+    examples: impl Iterator<Item = String>,
+    is_counter_example: bool,
+) {
     for example in examples {
         let words = as_learnt(&example);
-        let is_another = |known: &String| as_learnt(known) != words;
-        taught.examples.retain(is_another);
-        taught.counter_examples.retain(is_another);
-        if not {
+        let differs = |known: &String| as_learnt(known) != words;
+        taught.examples.retain(differs);
+        taught.counter_examples.retain(differs);
+        if is_counter_example {
             taught.counter_examples.push(example);
         } else {
             taught.examples.push(example);
@@ -88,8 +92,8 @@ fn take(taught: &mut ExampleFile, examples: impl Iterator<Item = String>, not: b
     }
 }
 
-/// The file. Texts are written as JSON, which YAML reads.
-fn written(taught: &ExampleFile) -> String {
+/// Formats the example file. Strings are written as JSON, which is valid YAML.
+fn to_yaml(taught: &ExampleFile) -> String {
     let agent = json!(taught.agent);
     let mut text = format!(
         "# Written by `kgents router teach`, which keeps `spec`, but not comments or other metadata.\n\
@@ -117,25 +121,29 @@ fn written(taught: &ExampleFile) -> String {
 mod tests {
     use super::*;
 
-    fn told(taught: &mut ExampleFile, example: &str, not: bool) {
-        take(taught, std::iter::once(example.to_owned()), not);
+    fn teach(taught: &mut ExampleFile, example: &str, is_counter_example: bool) {
+        add_examples(
+            taught,
+            std::iter::once(example.to_owned()),
+            is_counter_example,
+        );
     }
 
     #[test]
-    fn what_is_written_is_read_and_added_to() {
+    fn a_written_file_can_be_read_and_extended() {
         let dir = tempfile::tempdir().unwrap();
         let file = "routing/taught-null.yaml";
         let mut first = read(dir.path(), file, "null").unwrap();
-        told(&mut first, "rent me a \"bike\": now\nor # later", false);
-        told(&mut first, "what is a bike?", true);
-        templates::put(&dir.path().join(file), &written(&first)).unwrap();
+        teach(&mut first, "rent me a \"bike\": now\nor # later", false);
+        teach(&mut first, "what is a bike?", true);
+        templates::put(&dir.path().join(file), &to_yaml(&first)).unwrap();
         let mut again = read(dir.path(), file, "null").unwrap();
         assert_eq!((&*again.agent, &*again.file), ("null", file));
         assert_eq!(again.examples, first.examples);
         assert_eq!(again.counter_examples, first.counter_examples);
-        told(&mut again, "What is a bike", false);
+        teach(&mut again, "What is a bike", false);
         assert_eq!(again.examples.len(), 2);
-        assert!(again.counter_examples.is_empty(), "the latest word holds");
+        assert!(again.counter_examples.is_empty(), "the latest entry wins");
         std::fs::write(dir.path().join(file), "kind: nonsense\n").unwrap();
         let failure = read(dir.path(), file, "null").unwrap_err();
         assert!(failure.message.starts_with(file), "{}", failure.message);

@@ -1,4 +1,4 @@
-//! A mesh that answers as it is told, for testing the command line against.
+//! A fake mesh with scripted responses, for testing the command line.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -17,7 +17,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
 
-/// A request that the mesh was sent.
+/// A request that the fake mesh received.
 #[derive(Clone, Debug)]
 pub struct Seen {
     /// Method and path, for example `POST /v1/route`.
@@ -30,14 +30,14 @@ pub struct Seen {
     pub body: Value,
 }
 
-/// An answer to give.
+/// A scripted response.
 #[derive(Clone, Debug, Default)]
 pub struct Reply {
-    /// HTTP status; 0 is 200.
+    /// The HTTP status; 0 means 200.
     pub status: u16,
     /// Headers, besides the content type.
     pub headers: Vec<(&'static str, &'static str)>,
-    /// The body, in the pieces it is sent in.
+    /// The body's chunks.
     pub pieces: Vec<String>,
     /// Whether it is an event stream.
     pub streams: bool,
@@ -57,10 +57,10 @@ impl Reply {
         Self::json(json!({"jsonrpc": "2.0", "id": 1, "result": result}))
     }
 
-    /// A refusal of JSON-RPC with its reason and a hint.
+    /// A JSON-RPC error with a reason and a hint.
     pub fn rpc_error(status: u16, code: i64, reason: &str, message: &str) -> Self {
         let data = json!([{"@type": "type.googleapis.com/google.rpc.ErrorInfo", "reason": reason,
-                           "domain": "kgents.io", "metadata": {"hint": "mend it"}}]);
+                           "domain": "kgents.io", "metadata": {"hint": "fix it"}}]);
         let error = json!({"code": code, "message": message, "data": data});
         Self {
             status,
@@ -68,7 +68,7 @@ impl Reply {
         }
     }
 
-    /// The same with these headers.
+    /// Adds headers.
     pub fn with(mut self, headers: &[(&'static str, &'static str)]) -> Self {
         self.headers.extend_from_slice(headers);
         self
@@ -89,7 +89,7 @@ pub struct FakeMesh {
 }
 
 impl FakeMesh {
-    /// Starts one on a free port; `answer` decides.
+    /// Starts a fake mesh on a free port. `answer` produces each response.
     pub fn start(answer: impl Fn(&Seen) -> Reply + Send + Sync + 'static) -> Self {
         let data = tempfile::tempdir().unwrap();
         let mesh_dir = tempfile::tempdir().unwrap();
@@ -119,7 +119,7 @@ impl FakeMesh {
         kgents(self.data.path(), arguments)
     }
 
-    /// What it was sent so far.
+    /// Returns the requests received so far.
     pub fn seen(&self) -> Vec<Seen> {
         self.seen.lock().unwrap().clone()
     }
@@ -213,7 +213,7 @@ async fn reply(
     response.body(body).unwrap()
 }
 
-/// The `sub` of a bearer token, unverified: this mesh believes everyone.
+/// Returns the `sub` claim of a bearer token, without verifying it.
 fn subject(authorization: &str) -> String {
     let claims = authorization
         .strip_prefix("Bearer ")
