@@ -16,7 +16,7 @@ use kgents_a2a::exchange_wire::ExchangeRequest;
 use kgents_a2a::{
     Card, Decoded, Interface, Refusal, RequestHead, decode, grpc, protobuf, upstream,
 };
-use kgents_card_signing::{Form, Json, KeySet, PrivateKey, Trusted, signed, verify};
+use kgents_card_signing::{Form, KeySet, PrivateKey, Trusted, read_json, signed, verify};
 use kgents_config_yaml::{Node, shape};
 use kgents_mcp::catalog::Offer;
 use kgents_mcp::message::{self, Message};
@@ -293,14 +293,14 @@ pub fn signature(bytes: &[u8]) {
     });
     let trusted: Vec<Trusted> = trusted.into_iter().collect();
     let _ = verify(bytes, &trusted);
-    let Ok(card) = Json::read(bytes) else {
+    let Ok(card) = read_json(bytes) else {
         return;
     };
     for form in [Form::Spec, Form::Sdk] {
         let Ok(once) = signed(&card, form) else {
             continue;
         };
-        let again = Json::read(once.payload.as_bytes()).map(|card| signed(&card, form));
+        let again = read_json(once.payload.as_bytes()).map(|card| signed(&card, form));
         let again = again.ok().and_then(Result::ok);
         assert!(
             again.is_some_and(|again| again.payload == once.payload),

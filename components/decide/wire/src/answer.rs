@@ -3,22 +3,19 @@
 
 use crate::{BODY_BYTES_MAX, Error, to_json};
 
-/// What came of reading a request's body.
+/// The result of reading a request's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Body<'a> {
-    /// All of it.
+    /// The complete body.
     Whole(&'a [u8]),
-    /// It goes on after [`BODY_BYTES_MAX`] bytes.
+    /// The body exceeds [`BODY_BYTES_MAX`].
     TooLarge,
-    /// It broke off.
+    /// The body was truncated.
     Broken,
 }
 
 impl<'a> Body<'a> {
-    /// All of it, if it is there and not too large.
-    ///
-    /// # Errors
-    /// [`Refusal::TooLarge`] or [`Refusal::Broken`].
+    /// Returns the body if it is complete and within the size limit.
     pub fn whole(self) -> Result<&'a [u8], Refusal> {
         match self {
             Self::Whole(body) if body.len() <= BODY_BYTES_MAX => Ok(body),
@@ -28,7 +25,7 @@ impl<'a> Body<'a> {
     }
 }
 
-/// A whole answer: always `application/json`.
+/// An HTTP response; always `application/json`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// HTTP status.
@@ -51,37 +48,37 @@ impl Answer {
     }
 }
 
-/// Why a request is not answered with what was asked for.
+/// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Nothing is there.
+    /// Unknown path.
     Path {
-        /// Path of the list of what is.
+        /// The path that lists the valid ones.
         list: &'static str,
     },
-    /// Something is there, for another method.
+    /// The path does not allow the request's method.
     Method {
-        /// The method.
+        /// The allowed method.
         allowed: &'static str,
     },
-    /// A query, which nothing here takes.
+    /// The request has a query, which no path accepts.
     Query,
     /// The body is above the limit.
     TooLarge,
-    /// The body broke off.
+    /// The body was truncated.
     Broken,
-    /// The body is not what is taken there.
+    /// The body is invalid.
     Body {
-        /// What is wrong.
+        /// The parse error.
         wrong: Error,
-        /// Where one reads what a body holds.
+        /// Points to the body's schema.
         hint: String,
     },
-    /// The decider returned what JSON cannot say: a bug.
+    /// The decider returned a value that JSON cannot represent: a bug.
     Unwritable(Error),
 }
 
-/// Name of one kind of error. Source: the table of reasons in docs/api.md.
+/// The wire codes of one kind of error. Source: the table of reasons in docs/api.md.
 struct ErrorCodes {
     status: u16,
     name: &'static str,
@@ -148,7 +145,7 @@ impl Refusal {
         }
     }
 
-    /// The answer that says so.
+    /// Encodes the error response.
     #[must_use]
     pub fn answer(&self) -> Answer {
         let ErrorCodes {
@@ -164,16 +161,16 @@ impl Refusal {
         let message = quoted(&self.message());
         let hint = self.hint().map(|hint| ("hint", hint));
         let allowed = allow.map(|allow| ("allow", allow.to_owned()));
-        let facts: Vec<String> = allowed
+        let metadata: Vec<String> = allowed
             .into_iter()
             .chain(hint)
             .map(|(name, value)| format!("{}:{}", quoted(name), quoted(&value)))
             .collect();
-        let facts = facts.join(",");
+        let metadata = metadata.join(",");
         let body = format!(
             "{{\"error\":{{\"code\":{status},\"status\":\"{name}\",\"message\":{message},\
              \"details\":[{{\"@type\":\"type.googleapis.com/google.rpc.ErrorInfo\",\
-             \"reason\":\"{reason}\",\"domain\":\"{domain}\",\"metadata\":{{{facts}}}}}]}}}}"
+             \"reason\":\"{reason}\",\"domain\":\"{domain}\",\"metadata\":{{{metadata}}}}}]}}}}"
         );
         Answer {
             status,
@@ -183,7 +180,7 @@ impl Refusal {
     }
 }
 
-/// A text of JSON.
+/// Encodes a JSON string.
 fn quoted(text: &str) -> String {
     let json = to_json(text).unwrap_or_default();
     String::from_utf8(json).unwrap_or_default()

@@ -6,15 +6,15 @@ pub enum Error {
     /// It is not JSON, or nested too deeply.
     #[error("the body is not JSON: {0}")]
     Syntax(String),
-    /// It is JSON, and a member of it is missing, unknown or of another type.
+    /// Valid JSON with a field that is missing, unknown or of the wrong type.
     #[error("{}{message}", of_member(.path))]
     Member {
-        /// Where, for example `decide.evidence.exact[0].via`; empty for the whole.
+        /// The field's path, such as `decide.evidence.exact[0].via`; empty for the whole body.
         path: String,
         /// What is wrong there.
         message: String,
     },
-    /// The value has no JSON.
+    /// The value cannot be represented in JSON.
     #[error("the value cannot be written as JSON: {0}")]
     Unwritable(String),
 }

@@ -7,14 +7,14 @@ use serde::de;
 use crate::error::Error;
 use crate::name::json_name;
 
-/// What is wrong, and where, innermost step first.
+/// An error message and the path to its field, innermost segment first.
 #[derive(Debug)]
 pub(crate) struct Fault {
     steps: Vec<Step>,
     message: String,
 }
 
-/// One step towards it.
+/// One segment of a field path.
 #[derive(Debug)]
 pub(crate) enum Step {
     Member(String),
@@ -34,7 +34,7 @@ impl Fault {
         self
     }
 
-    pub(crate) fn told(self) -> Error {
+    pub(crate) fn into_error(self) -> Error {
         let mut path = String::new();
         for step in self.steps.iter().rev() {
             match step {

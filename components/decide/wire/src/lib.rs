@@ -1,28 +1,25 @@
-//! The JSON of `/v1/decide`, for both of its sides: the component that answers
-//! and the nucleus that asks. Records come from `wit/` by two generators that
-//! take no names for JSON, so the rules are kept here, once:
+//! The JSON format of `/v1/decide`, shared by its server (the component) and its client (the
+//! nucleus). The records are generated from `wit/` by two generators that cannot add serde
+//! attributes, so this crate implements the mapping:
 //!
-//! - A record is an object; its members are named in camelCase (`now-ms` is
-//!   `nowMs`). An unknown member, one given twice, or one that is missing is an
-//!   error that names it.
-//! - A case is its name as text, or an object of that one name when it holds a
-//!   value: `"unreachable"`, `{"timedOut": 5000}`. A `result` is `{"ok": …}` or
-//!   `{"err": …}`.
-//! - An option that is none is left out. `null` stands only for the inner none of
-//!   an option of an option: "it was looked for, and there is none".
-//! - Numbers are finite, and arrive with the bits they were sent with.
+//! - A record is an object with camelCase field names (`now-ms` is `nowMs`). An unknown, duplicate
+//!   or missing field is an error that names it.
+//! - A variant case is its name as a string, or a single-field object if it has a value:
+//!   `"unreachable"`, `{"timedOut": 5000}`. A `result` is `{"ok": …}` or `{"err": …}`.
+//! - An absent option is omitted. `null` is only the inner `none` of a nested option, which means
+//!   that a lookup ran and found nothing.
+//! - Numbers are finite and round-trip exactly.
 //!
-//! Reading order: this file, `tree` (a document, each member once), `read` and
-//! `write` (the rules), `fault` and `error`, [`answer`] (statuses, and how errors are told).
+//! Reading order: this file, `read` and `write` (the mapping), `fault` and `error`, [`answer`]
+//! (statuses and error bodies).
 //!
-//! Invariant: nothing here panics, whatever the bytes.
+//! Invariant: no input causes a panic.
 
 pub mod answer;
 mod error;
 mod fault;
 mod name;
 mod read;
-mod tree;
 mod write;
 
 use serde::Serialize;
@@ -35,7 +32,7 @@ pub use name::json_name;
 /// Largest body of a request, in bytes.
 pub const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// Where the list of deciders is; each is below it, under its name.
+/// The path that lists the deciders. Each decider is served at `PATH/NAME`.
 pub const PATH: &str = "/v1/decide";
 
 /// The path of one decider, for example `/v1/decide/router`.
@@ -44,21 +41,16 @@ pub fn path(decider: &str) -> String {
     format!("{PATH}/{decider}")
 }
 
-/// A value of the deciders' records, as JSON.
+/// Serializes a decider record.
 ///
 /// # Errors
-/// [`Error::Unwritable`] for a number that is not finite, and for Rust types that
-/// no record has.
+/// [`Error::Unwritable`] for a non-finite number, or a Rust type that no record uses.
 pub fn to_json<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
     write::write(value)
 }
 
-/// The value of the deciders' records that is written as this JSON.
-///
-/// # Errors
-/// [`Error::Syntax`] when it is not JSON, [`Error::Member`] when it says something
-/// else.
+/// Deserializes a decider record.
 pub fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, Error> {
-    let tree = tree::parse(json)?;
-    read::read(tree)
+    let value = kgents_types::json::parse_value(json);
+    read::read(value.map_err(|error| Error::Syntax(error.to_string()))?)
 }

@@ -1,12 +1,11 @@
 //! Converts between the Rust names of WIT bindings and JSON names.
 
-/// The name in JSON of a field (`now_ms`) or case (`TimedOut`) in Rust: `nowMs`,
-/// `timedOut`.
+/// Converts a Rust field (`now_ms`) or variant (`TimedOut`) to its JSON name: `nowMs`, `timedOut`.
 #[must_use]
 pub fn json_name(rust: &str) -> String {
     let mut name = String::with_capacity(rust.len());
     let mut upper = false;
-    // A field whose name is a keyword of Rust ends in an underscore there.
+    // The bindings append an underscore to a field named like a Rust keyword.
     for char in rust.trim_end_matches('_').chars() {
         match char {
             '_' => upper = !name.is_empty(),

@@ -1,66 +1,69 @@
 //! The deserializer, following the rules in `lib.rs`.
 
+use kgents_types::json::clip;
 use serde::de::value::StrDeserializer;
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess,
     SeqAccess, VariantAccess, Visitor,
 };
 use serde::forward_to_deserialize_any;
+use serde_json::Value;
 
 use crate::error::Error;
 use crate::fault::{Fault, Step};
 use crate::name::json_name;
-use crate::tree::{Number, Tree, clip};
 
-/// Reads a value from a document.
-pub(crate) fn read<T: DeserializeOwned>(tree: Tree) -> Result<T, Error> {
-    T::deserialize(Node::new(tree)).map_err(Fault::told)
+/// Deserializes a record from a parsed document.
+pub(crate) fn read<T: DeserializeOwned>(value: Value) -> Result<T, Error> {
+    T::deserialize(Node::new(value)).map_err(Fault::into_error)
 }
 
-/// One value that is about to be read.
+/// A deserializer over one JSON value.
 struct Node {
-    tree: Tree,
-    /// Whether it is a member of a record, where an option that is none is left
-    /// out and `null` means something.
+    value: Value,
+    /// Whether the value is a record's field. There an absent option is omitted, so `null` is the
+    /// inner `None` of a nested option.
     member: bool,
 }
 
 impl Node {
-    fn new(tree: Tree) -> Self {
+    fn new(value: Value) -> Self {
         Self {
-            tree,
+            value,
             member: false,
         }
     }
 
-    fn must(&self, be: &str) -> Fault {
-        let told = match &self.tree {
-            Tree::Null => "null; omit absent values".to_owned(),
-            Tree::Number(number) => format!("the number {number}"),
-            other => other.kind().to_owned(),
+    fn expected(&self, expected: &str) -> Fault {
+        let found = match &self.value {
+            Value::Null => "null; omit absent values".to_owned(),
+            Value::Number(number) => match number.as_f64() {
+                // `Debug` keeps the fraction of 1.0, and does not write out 1e300.
+                Some(float) if number.is_f64() => format!("the number {float:?}"),
+                _ => format!("the number {number}"),
+            },
+            other => type_name(other).to_owned(),
         };
-        Fault::new(format!("must be {be}, not {told}"))
+        Fault::new(format!("must be {expected}, not {found}"))
     }
 
-    fn whole<'de, V: Visitor<'de>>(
+    fn integer<'de, V: Visitor<'de>>(
         self,
-        least: i64,
-        most: u64,
+        min: i64,
+        max: u64,
         visitor: V,
     ) -> Result<V::Value, Fault> {
-        match self.tree {
-            Tree::Number(Number::Unsigned(number)) if number <= most => visitor.visit_u64(number),
-            Tree::Number(Number::Negative(number)) if number >= least => visitor.visit_i64(number),
-            _ => Err(self.must(&format!("an integer from {least} to {most}"))),
+        match (self.value.as_u64(), self.value.as_i64()) {
+            (Some(number), _) if number <= max => visitor.visit_u64(number),
+            (None, Some(number)) if number >= min => visitor.visit_i64(number),
+            _ => Err(self.expected(&format!("an integer from {min} to {max}"))),
         }
     }
 
-    fn real(&self) -> Result<f64, Fault> {
-        match self.tree {
-            Tree::Number(Number::Unsigned(number)) => Ok(number as f64),
-            Tree::Number(Number::Negative(number)) => Ok(number as f64),
-            Tree::Number(Number::Real(number)) => Ok(number),
-            _ => Err(self.must("a number")),
+    fn float(&self) -> Result<f64, Fault> {
+        match self.value.as_f64() {
+            Some(number) => Ok(number),
+            None => Err(self.expected("a number")),
         }
     }
 }
@@ -69,61 +72,61 @@ impl<'de> Deserializer<'de> for Node {
     type Error = Fault;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        match self.tree {
-            Tree::Null => visitor.visit_unit(),
-            Tree::Bool(value) => visitor.visit_bool(value),
-            Tree::Number(Number::Unsigned(number)) => visitor.visit_u64(number),
-            Tree::Number(Number::Negative(number)) => visitor.visit_i64(number),
-            Tree::Number(Number::Real(number)) => visitor.visit_f64(number),
-            Tree::Text(text) => visitor.visit_string(text),
-            Tree::List(list) => items(list, visitor),
-            Tree::Object(_) => Err(self.must("something else")),
+        match self.value {
+            Value::Null => visitor.visit_unit(),
+            Value::Bool(value) => visitor.visit_bool(value),
+            Value::Number(number) => number
+                .deserialize_any(visitor)
+                .map_err(|error| Fault::new(error.to_string())),
+            Value::String(text) => visitor.visit_string(text),
+            Value::Array(list) => items(list, visitor),
+            Value::Object(_) => Err(self.expected("something else")),
         }
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        match self.tree {
-            Tree::Bool(value) => visitor.visit_bool(value),
-            _ => Err(self.must("true or false")),
+        match self.value {
+            Value::Bool(value) => visitor.visit_bool(value),
+            _ => Err(self.expected("true or false")),
         }
     }
 
     fn deserialize_u8<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        self.whole(0, u8::MAX.into(), visitor)
+        self.integer(0, u8::MAX.into(), visitor)
     }
 
     fn deserialize_u16<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        self.whole(0, u16::MAX.into(), visitor)
+        self.integer(0, u16::MAX.into(), visitor)
     }
 
     fn deserialize_u32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        self.whole(0, u32::MAX.into(), visitor)
+        self.integer(0, u32::MAX.into(), visitor)
     }
 
     fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        self.whole(0, u64::MAX, visitor)
+        self.integer(0, u64::MAX, visitor)
     }
 
     fn deserialize_i64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        self.whole(i64::MIN, i64::MAX.unsigned_abs(), visitor)
+        self.integer(i64::MIN, i64::MAX.unsigned_abs(), visitor)
     }
 
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        let short = self.real()? as f32;
+        let short = self.float()? as f32;
         if short.is_finite() {
             return visitor.visit_f32(short);
         }
-        Err(self.must("a 32-bit float, at most 3.4e38"))
+        Err(self.expected("a 32-bit float, at most 3.4e38"))
     }
 
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        visitor.visit_f64(self.real()?)
+        visitor.visit_f64(self.float()?)
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        match self.tree {
-            Tree::Text(text) => visitor.visit_string(text),
-            _ => Err(self.must("text")),
+        match self.value {
+            Value::String(text) => visitor.visit_string(text),
+            _ => Err(self.expected("text")),
         }
     }
 
@@ -132,16 +135,16 @@ impl<'de> Deserializer<'de> for Node {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        match self.tree {
-            Tree::Null if !self.member => visitor.visit_none(),
-            tree => visitor.visit_some(Self::new(tree)),
+        match self.value {
+            Value::Null if !self.member => visitor.visit_none(),
+            value => visitor.visit_some(Self::new(value)),
         }
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        match self.tree {
-            Tree::List(list) => items(list, visitor),
-            _ => Err(self.must("a list")),
+        match self.value {
+            Value::Array(list) => items(list, visitor),
+            _ => Err(self.expected("a list")),
         }
     }
 
@@ -159,16 +162,22 @@ impl<'de> Deserializer<'de> for Node {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Fault> {
-        let Tree::Object(object) = self.tree else {
-            return Err(self.must("an object"));
+        let Value::Object(object) = self.value else {
+            return Err(self.expected("an object"));
         };
         let mut members = Vec::with_capacity(fields.len());
         for (name, value) in object {
-            match fields.iter().find(|field| json_name(field) == name) {
-                Some(field) => members.push((*field, value)),
+            match fields.iter().position(|field| json_name(field) == name) {
+                Some(index) => members.push((index, value)),
                 None => return Err(unknown(&name, fields)),
             }
         }
+        // Read in declaration order, so that the reported error does not depend on the map's order.
+        members.sort_by_key(|(index, _)| *index);
+        let members: Vec<_> = members
+            .into_iter()
+            .filter_map(|(index, value)| Some((*fields.get(index)?, value)))
+            .collect();
         visitor.visit_map(Members {
             members: members.into_iter(),
             value: None,
@@ -181,16 +190,16 @@ impl<'de> Deserializer<'de> for Node {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Fault> {
-        let (name, value) = match self.tree {
-            Tree::Text(name) => (name, None),
-            Tree::Object(mut object) if object.len() == 1 => match object.pop() {
+        let (name, value) = match self.value {
+            Value::String(name) => (name, None),
+            Value::Object(object) if object.len() == 1 => match object.into_iter().next() {
                 Some((name, value)) => (name, Some(value)),
                 None => return Err(none_of(variants)),
             },
-            Tree::Object(_) => return Err(none_of(variants)),
+            Value::Object(_) => return Err(none_of(variants)),
             other => {
-                let (listed, is) = (listed(variants), other.kind());
-                return Err(Fault::new(format!("must be one of {listed}, not {is}")));
+                let (listed, found) = (listed(variants), type_name(&other));
+                return Err(Fault::new(format!("must be one of {listed}, not {found}")));
             }
         };
         match variants.iter().find(|variant| json_name(variant) == name) {
@@ -208,8 +217,20 @@ impl<'de> Deserializer<'de> for Node {
     }
 }
 
+/// Names a value's JSON type for an error message.
+fn type_name(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "true or false",
+        Value::Number(_) => "a number",
+        Value::String(_) => "text",
+        Value::Array(_) => "a list",
+        Value::Object(_) => "an object",
+    }
+}
+
 fn unknown(name: &str, known: &[&str]) -> Fault {
-    let name = clip(name);
+    let name = clip(name, 64);
     if known.is_empty() {
         return Fault::new(format!("must be empty; unknown field `{name}`"));
     }
@@ -232,11 +253,11 @@ fn listed(names: &[&str]) -> String {
     quoted.join(", ")
 }
 
-fn items<'de, V: Visitor<'de>>(list: Vec<Tree>, visitor: V) -> Result<V::Value, Fault> {
+fn items<'de, V: Visitor<'de>>(list: Vec<Value>, visitor: V) -> Result<V::Value, Fault> {
     visitor.visit_seq(Items(list.into_iter().enumerate()))
 }
 
-struct Items(std::iter::Enumerate<std::vec::IntoIter<Tree>>);
+struct Items(std::iter::Enumerate<std::vec::IntoIter<Value>>);
 
 impl<'de> SeqAccess<'de> for Items {
     type Error = Fault;
@@ -260,8 +281,8 @@ impl<'de> SeqAccess<'de> for Items {
 
 /// The members of a record, under their names in Rust.
 struct Members {
-    members: std::vec::IntoIter<(&'static str, Tree)>,
-    value: Option<(&'static str, Tree)>,
+    members: std::vec::IntoIter<(&'static str, Value)>,
+    value: Option<(&'static str, Value)>,
 }
 
 impl<'de> MapAccess<'de> for Members {
@@ -271,27 +292,30 @@ impl<'de> MapAccess<'de> for Members {
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, Fault> {
-        let Some((field, tree)) = self.members.next() else {
+        let Some((field, value)) = self.members.next() else {
             return Ok(None);
         };
-        self.value = Some((field, tree));
+        self.value = Some((field, value));
         let name: StrDeserializer<'_, Fault> = field.into_deserializer();
         seed.deserialize(name).map(Some)
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Fault> {
-        let Some((field, tree)) = self.value.take() else {
+        let Some((field, value)) = self.value.take() else {
             return Err(Fault::new("has a value without a name"));
         };
-        seed.deserialize(Node { tree, member: true })
-            .map_err(|fault| fault.inside(Step::Member(json_name(field))))
+        seed.deserialize(Node {
+            value,
+            member: true,
+        })
+        .map_err(|fault| fault.inside(Step::Member(json_name(field))))
     }
 }
 
 /// A case of a variant, with its value if it has one.
 struct Case {
     variant: &'static str,
-    value: Option<Tree>,
+    value: Option<Value>,
 }
 
 impl Case {

@@ -37,7 +37,7 @@ impl ser::Error for Fault {
     }
 }
 
-/// Whether anything was written: a member that is none is not.
+/// Whether anything was written. A record field that is `None` is omitted.
 #[derive(Debug, PartialEq)]
 enum Done {
     Written,
@@ -51,7 +51,7 @@ struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// A number, truth or text in the words of serde_json.
+    /// Writes a number, boolean or string with serde_json.
     fn plain<T: Serialize + ?Sized>(self, value: &T) -> Result<Done, Fault> {
         serde_json::to_writer(self.out, value).map_err(ser::Error::custom)?;
         Ok(Done::Written)
@@ -79,11 +79,11 @@ fn name(out: &mut Vec<u8>, rust: &str) -> Result<(), Fault> {
     Ok(())
 }
 
-fn no_record_has(what: &str) -> Fault {
+fn unsupported(what: &str) -> Fault {
     Fault(format!("a record cannot contain {what}"))
 }
 
-/// Numbers, truths and texts.
+/// Implements the methods for scalars.
 macro_rules! plain {
     ($($method:ident: $type:ty,)*) => {$(
         fn $method(self, value: $type) -> Result<Done, Fault> {
@@ -111,9 +111,8 @@ impl<'a> Serializer for Writer<'a> {
     }
 
     fn serialize_f32(self, number: f32) -> Result<Done, Fault> {
-        // The fewest digits that tell it apart are read as 64 bits and then cut to
-        // 32: twice rounded, which in one case of a thousand million is another
-        // number. All its digits then.
+        // The reader parses the shortest representation as f64 and narrows it to f32. This double
+        // rounding changes about one value in a billion; those are written as f64.
         let read = number.to_string().parse::<f64>();
         if number.is_finite() && read.is_ok_and(|wide| wide as f32 == number) {
             return self.plain(&number);
@@ -129,7 +128,7 @@ impl<'a> Serializer for Writer<'a> {
     }
 
     fn serialize_bytes(self, _bytes: &[u8]) -> Result<Done, Fault> {
-        Err(no_record_has("bytes"))
+        Err(unsupported("bytes"))
     }
 
     fn serialize_none(self) -> Result<Done, Fault> {
@@ -201,7 +200,7 @@ impl<'a> Serializer for Writer<'a> {
         _name: &'static str,
         _len: usize,
     ) -> Result<Self::SerializeTupleStruct, Fault> {
-        Err(no_record_has("fields without names"))
+        Err(unsupported("fields without names"))
     }
 
     fn serialize_tuple_variant(
@@ -211,11 +210,11 @@ impl<'a> Serializer for Writer<'a> {
         _variant: &'static str,
         _len: usize,
     ) -> Result<Self::SerializeTupleVariant, Fault> {
-        Err(no_record_has("fields without names"))
+        Err(unsupported("fields without names"))
     }
 
     fn serialize_map(self, _len: Option<usize>) -> Result<Self::SerializeMap, Fault> {
-        Err(no_record_has("a map"))
+        Err(unsupported("a map"))
     }
 
     fn serialize_struct(self, _name: &'static str, _len: usize) -> Result<Compound<'a>, Fault> {

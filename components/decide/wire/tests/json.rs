@@ -1,4 +1,4 @@
-//! The rules of the JSON, on records like those that WIT's generators make.
+//! Tests the JSON mapping on records like those that the WIT generators produce.
 
 #![expect(clippy::unwrap_used, reason = "a test's own functions may fail it")]
 
@@ -50,7 +50,7 @@ fn text<T: Serialize>(value: &T) -> String {
     String::from_utf8(to_json(value).unwrap()).unwrap()
 }
 
-fn wrong<T: for<'de> Deserialize<'de> + std::fmt::Debug>(json: &str) -> String {
+fn invalid<T: for<'de> Deserialize<'de> + std::fmt::Debug>(json: &str) -> String {
     from_json::<T>(json.as_bytes()).unwrap_err().to_string()
 }
 
@@ -88,7 +88,7 @@ fn an_option_that_is_none_is_left_out_and_null_is_the_inner_none() {
         assert_eq!(from_json::<Probe>(json.as_bytes()), Ok(value));
     }
     assert_eq!(
-        wrong::<Probe>(&with(r#""target":null,"#)),
+        invalid::<Probe>(&with(r#""target":null,"#)),
         "`target` must be text, not null; omit absent values"
     );
 }
@@ -96,9 +96,9 @@ fn an_option_that_is_none_is_left_out_and_null_is_the_inner_none() {
 #[test]
 fn every_mistake_names_its_member() {
     let probe = |from: &str, to: &str| {
-        let wrong = PROBE.replace(from, to);
-        assert_ne!(wrong, PROBE);
-        format!(r#"{{"judge":{{"probes":[{PROBE},{wrong}],"nowMs":1}}}}"#)
+        let invalid = PROBE.replace(from, to);
+        assert_ne!(invalid, PROBE);
+        format!(r#"{{"judge":{{"probes":[{PROBE},{invalid}],"nowMs":1}}}}"#)
     };
     let cases = [
         (
@@ -171,7 +171,7 @@ fn every_mistake_names_its_member() {
         ),
         (
             r#"{"a":1,"a":2}"#.to_owned(),
-            "the body is not JSON: the field `a` is given twice at line 1 column 10",
+            "the body is not JSON: duplicate key `a` at line 1 column 10",
         ),
         (
             "1 2".to_owned(),
@@ -187,7 +187,7 @@ fn every_mistake_names_its_member() {
         ),
     ];
     for (json, message) in cases {
-        assert_eq!(wrong::<Ask>(&json), message, "{json}");
+        assert_eq!(invalid::<Ask>(&json), message, "{json}");
     }
 }
 
@@ -198,13 +198,13 @@ fn a_number_that_is_not_finite_is_not_written() {
         assert!(matches!(to_json(&value), Err(Error::Unwritable(_))));
     }
     let strength = f64::NEG_INFINITY;
-    let told = to_json(&Probe {
+    let error = to_json(&Probe {
         strength,
         ..probe()
     })
     .unwrap_err();
     assert_eq!(
-        told.to_string(),
+        error.to_string(),
         "the value cannot be written as JSON: -inf cannot be represented in JSON"
     );
 }
@@ -212,7 +212,7 @@ fn a_number_that_is_not_finite_is_not_written() {
 #[test]
 fn a_document_nested_without_end_is_refused() {
     let deep = "[".repeat(100_000);
-    assert!(wrong::<Ask>(&deep).contains("recursion limit exceeded"));
+    assert!(invalid::<Ask>(&deep).contains("recursion limit exceeded"));
 }
 
 fn probes() -> impl Strategy<Value = Probe> {

@@ -1,7 +1,7 @@
 //! The trusted card signers, their keys, and the signature status of a card.
 
 use arc_swap::ArcSwap;
-use kgents_card_signing::{Json, KeySet, Trusted, Unverified, protected, verify};
+use kgents_card_signing::{KeySet, Trusted, Unverified, protected, read_json, verify};
 use kgents_directory::SignatureStatus;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -133,7 +133,7 @@ impl Trust {
         if self.issuers.is_empty() || !may_be_signed(card) {
             return Vec::new();
         }
-        let Ok(card) = Json::read(card) else {
+        let Ok(card) = read_json(card) else {
             return Vec::new();
         };
         let urls = protected(&card)

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// How a card is signed. Nothing else is accepted, `none` and shared secrets least of all.
+/// An accepted signature algorithm. All others are rejected, including `none` and HMAC.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
@@ -26,7 +26,7 @@ impl Algorithm {
         }
     }
 
-    /// The algorithm of this name. `Ed25519` is EdDSA by its newer one (RFC 9864).
+    /// Parses an algorithm name. `Ed25519` is the newer name of EdDSA (RFC 9864).
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         match name {

@@ -2,37 +2,37 @@
 
 use crate::algorithm::Algorithm;
 
-/// Why one signature does not count.
+/// Why a signature was rejected. Of several faults, the one declared last is reported.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Fault {
-    /// It is no JWS in flattened JSON.
+    /// Not a JWS in flattened JSON serialization.
     #[error("malformed signature: {0}")]
     Malformed(&'static str),
-    /// It is made in a way that is not accepted.
+    /// The algorithm is not accepted.
     #[error("unsupported algorithm `{0}`; only ES256, EdDSA and RS256 are accepted")]
     Algorithm(String),
-    /// It has a `crit` header, and nothing that could stand there is understood.
+    /// It has a `crit` header, and no extension is supported.
     #[error("unsupported critical JWS extension (`crit`)")]
     Critical,
-    /// It does not say which key made it.
+    /// It has no `kid`.
     #[error("the signature has no key id (`kid`)")]
     NoKeyId,
-    /// It holds, but anybody can have changed where the card leads. Reasons of other
-    /// signatures, which may cover that, come first.
+    /// It is valid but does not cover the card's URL, which could therefore have been changed.
+    /// The faults below take precedence, because those signatures may cover the URL.
     #[error("the signature does not cover the card's URL (`url` of A2A 0.3)")]
     NoAddress,
     /// No trusted signer has such a key.
     #[error("key `{0}` does not belong to a trusted signer")]
     UnknownKey(String),
-    /// The key of that name is for another algorithm.
-    #[error("the signature's algorithm is {said}, but its key is for {key}")]
+    /// The named key is for another algorithm.
+    #[error("the signature's algorithm is {declared}, but its key is for {key}")]
     Confusion {
-        /// The signature's.
-        said: Algorithm,
-        /// The key's.
+        /// The algorithm in the signature's header.
+        declared: Algorithm,
+        /// The key's algorithm.
         key: Algorithm,
     },
-    /// None of the keys that it can be from signed this card.
+    /// The signature does not verify with any candidate key.
     #[error("signature mismatch: the card was changed, or another key signed it")]
     Broken,
 }

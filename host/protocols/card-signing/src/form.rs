@@ -4,26 +4,27 @@
 
 use std::fmt;
 
-use crate::json::Json;
+use serde_json::{Map, Value};
+
+use crate::json::canonical;
 use crate::schema::{CARD, Field, Kind, Message};
 
-/// Members that are named as not signed, at most; more are only counted.
+/// The maximum number of unsigned fields that are listed.
 pub const NAMED_MAX: usize = 32;
-/// Characters of one name in them, at most.
+/// The maximum length of one name in such a field's path.
 const NAME_CHARS_MAX: usize = 64;
 
 /// Which members of a card are signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Form {
-    /// All but members of A2A that say nothing. Source: A2A 1.0.1 §8.4.1.
+    /// All fields, except A2A fields with default values. Source: A2A 1.0.1 §8.4.1.
     Spec,
-    /// Only members of A2A, and none that is empty. Source: the Python and JavaScript
-    /// SDKs.
+    /// Only A2A fields that are not empty. Source: the Python and JavaScript SDKs.
     Sdk,
 }
 
 impl Form {
-    /// Its name in answers: `spec` or `sdk`.
+    /// Returns the name used in responses: `spec` or `sdk`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -39,44 +40,41 @@ impl fmt::Display for Form {
     }
 }
 
-/// What is signed of a card.
+/// The signed part of a card.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signed {
-    /// The JWS payload: JSON as RFC 8785 writes it.
+    /// The JWS payload, as canonical JSON (RFC 8785).
     pub payload: String,
-    /// Members that say something and are not in it, like `skills[0].priority`; at most 32.
-    /// Anybody can add or take them away without being noticed.
+    /// Meaningful fields that the payload omits, such as `skills[0].priority`; at most 32. They can
+    /// be added or removed without breaking the signature.
     pub left_out: Vec<String>,
 }
 
-/// What of `card` a signature in this form covers.
+/// Builds the payload that a signature in this form covers.
 ///
 /// # Errors
-/// The member, when an SDK would take it for another one: then the two forms would be
-/// about different cards.
-pub fn signed(card: &Json, form: Form) -> Result<Signed, String> {
+/// The path of a field that an SDK would read as an alias of another. The two forms would then
+/// describe different cards.
+pub fn signed(card: &Value, form: Form) -> Result<Signed, String> {
     let mut walk = Walk {
         form,
-        at: Vec::new(),
+        path_steps: Vec::new(),
         left_out: Vec::new(),
-        twin: None,
+        alias: None,
     };
-    let members = match card {
-        Json::Object(members) => members.as_slice(),
-        _ => &[],
-    };
-    let members = members.iter().filter(|(name, _)| name != "signatures");
+    let members = card.as_object().into_iter().flatten();
+    let members = members.filter(|(name, _)| *name != "signatures");
     let kept = walk.members(members, &CARD);
-    match walk.twin {
-        Some(twin) => Err(twin),
+    match walk.alias {
+        Some(alias) => Err(alias),
         None => Ok(Signed {
-            payload: Json::Object(kept).canonical(),
+            payload: canonical(&Value::Object(kept)),
             left_out: walk.left_out,
         }),
     }
 }
 
-/// One step on the way to a value.
+/// One segment of a field path.
 #[derive(Clone, Copy)]
 enum Step<'a> {
     Name(&'a str),
@@ -85,34 +83,34 @@ enum Step<'a> {
 
 struct Walk<'a> {
     form: Form,
-    at: Vec<Step<'a>>,
+    path_steps: Vec<Step<'a>>,
     left_out: Vec<String>,
-    twin: Option<String>,
+    alias: Option<String>,
 }
 
 impl<'a> Walk<'a> {
-    /// The members of an object that A2A defines.
+    /// Filters the members of an object whose schema is `message`.
     fn members(
         &mut self,
-        members: impl Iterator<Item = &'a (String, Json)>,
+        members: impl Iterator<Item = (&'a String, &'a Value)>,
         message: &'static Message,
-    ) -> Vec<(String, Json)> {
-        let mut kept = Vec::new();
+    ) -> Map<String, Value> {
+        let mut kept = Map::new();
         for (name, value) in members {
-            self.at.push(Step::Name(name));
+            self.path_steps.push(Step::Name(name));
             let value = match message.field(name) {
                 Some(field) => self.member(value, field),
                 None => self.unknown(name, value, message),
             };
-            self.at.pop();
+            self.path_steps.pop();
             kept.extend(value.map(|value| (name.clone(), value)));
         }
         kept
     }
 
-    fn unknown(&mut self, name: &str, value: &Json, message: &'static Message) -> Option<Json> {
+    fn unknown(&mut self, name: &str, value: &Value, message: &'static Message) -> Option<Value> {
         if message.aliased_field(name).is_some() {
-            self.twin.get_or_insert(path(&self.at));
+            self.alias.get_or_insert(path(&self.path_steps));
         }
         if self.form == Form::Spec {
             return Some(value.clone());
@@ -121,20 +119,20 @@ impl<'a> Walk<'a> {
         None
     }
 
-    fn member(&mut self, value: &'a Json, field: &Field) -> Option<Json> {
+    fn member(&mut self, value: &'a Value, field: &Field) -> Option<Value> {
         // ProtoJSON reads `null` as absent.
-        if *value == Json::Null {
+        if *value == Value::Null {
             return None;
         }
         let is_empty = match value {
-            Json::Bool(truth) => !truth,
-            Json::Text(text) => text.is_empty(),
-            Json::Array(elements) => elements.is_empty(),
-            Json::Object(members) => members.is_empty(),
-            Json::Null | Json::Number(_) => false,
+            Value::Bool(flag) => !flag,
+            Value::String(text) => text.is_empty(),
+            Value::Array(elements) => elements.is_empty(),
+            Value::Object(members) => members.is_empty(),
+            Value::Null | Value::Number(_) => false,
         };
-        let is_there = field.stays || matches!(field.kind, Kind::One(_) | Kind::Free);
-        if is_empty && !is_there {
+        let has_presence = field.keep_empty || matches!(field.kind, Kind::One(_) | Kind::Free);
+        if is_empty && !has_presence {
             return None;
         }
         let before = self.left_out.len();
@@ -145,64 +143,64 @@ impl<'a> Walk<'a> {
         kept
     }
 
-    /// A value as it is signed; none where nothing is left of it.
-    fn value(&mut self, value: &'a Json, kind: Kind) -> Option<Json> {
+    /// Returns the signed form of a value, or `None` if it is omitted entirely.
+    fn value(&mut self, value: &'a Value, kind: Kind) -> Option<Value> {
         let kept = match (value, kind) {
-            (Json::Object(members), Kind::One(message)) => {
-                Json::Object(self.members(members.iter(), message))
+            (Value::Object(members), Kind::One(message)) => {
+                Value::Object(self.members(members.iter(), message))
             }
-            (Json::Array(elements), Kind::Many(message)) => {
+            (Value::Array(elements), Kind::Many(message)) => {
                 self.elements(elements, Kind::One(message))
             }
-            (Json::Object(members), Kind::Map(kind)) => self.entries(members, *kind),
-            (Json::Object(members), Kind::Free) => self.entries(members, Kind::Free),
-            (Json::Array(elements), Kind::Free | Kind::Plain) => self.elements(elements, kind),
-            // Also what A2A has as another kind of value: no SDK signs that.
+            (Value::Object(members), Kind::Map(kind)) => self.entries(members, *kind),
+            (Value::Object(members), Kind::Free) => self.entries(members, Kind::Free),
+            (Value::Array(elements), Kind::Free | Kind::Plain) => self.elements(elements, kind),
+            // Includes values of another type than A2A specifies; no SDK signs those.
             _ => value.clone(),
         };
-        let is_nothing = match &kept {
-            Json::Null => true,
-            Json::Text(text) => text.is_empty(),
-            Json::Array(elements) => elements.is_empty(),
-            Json::Object(members) => members.is_empty(),
-            Json::Bool(_) | Json::Number(_) => false,
+        let is_empty = match &kept {
+            Value::Null => true,
+            Value::String(text) => text.is_empty(),
+            Value::Array(elements) => elements.is_empty(),
+            Value::Object(members) => members.is_empty(),
+            Value::Bool(_) | Value::Number(_) => false,
         };
-        (self.form == Form::Spec || !is_nothing).then_some(kept)
+        (self.form == Form::Spec || !is_empty).then_some(kept)
     }
 
-    fn elements(&mut self, elements: &'a [Json], kind: Kind) -> Json {
+    fn elements(&mut self, elements: &'a [Value], kind: Kind) -> Value {
         let each = |(index, value)| self.entry(Step::Index(index), value, kind);
-        Json::Array(elements.iter().enumerate().filter_map(each).collect())
+        Value::Array(elements.iter().enumerate().filter_map(each).collect())
     }
 
-    fn entries(&mut self, members: &'a [(String, Json)], kind: Kind) -> Json {
-        let each = |(name, value): &'a (String, Json)| {
+    fn entries(&mut self, members: &'a Map<String, Value>, kind: Kind) -> Value {
+        let each = |(name, value): (&'a String, &'a Value)| {
             let value = self.entry(Step::Name(name), value, kind)?;
             Some((name.clone(), value))
         };
-        Json::Object(members.iter().filter_map(each).collect())
+        Value::Object(members.iter().filter_map(each).collect())
     }
 
-    /// A value whose being there says something, whatever it is.
-    fn entry(&mut self, step: Step<'a>, value: &'a Json, kind: Kind) -> Option<Json> {
-        self.at.push(step);
+    /// Filters an array element or map entry. Its presence is meaningful even if it is empty.
+    fn entry(&mut self, step: Step<'a>, value: &'a Value, kind: Kind) -> Option<Value> {
+        self.path_steps.push(step);
         let before = self.left_out.len();
         let kept = self.value(value, kind);
         if kept.is_none() && self.left_out.len() == before {
             self.leave_out();
         }
-        self.at.pop();
+        self.path_steps.pop();
         kept
     }
 
     fn leave_out(&mut self) {
         if self.left_out.len() < NAMED_MAX {
-            self.left_out.push(path(&self.at));
+            self.left_out.push(path(&self.path_steps));
         }
     }
 }
 
-/// `skills[0].tags` for people; long names are cut.
+/// Formats a path such as `skills[0].tags`, truncating long names.
 fn path(steps: &[Step<'_>]) -> String {
     let mut path = String::new();
     for step in steps {
@@ -212,7 +210,7 @@ fn path(steps: &[Step<'_>]) -> String {
                 if !path.is_empty() {
                     path.push('.');
                 }
-                // Or `url.x` would read as a member of `url`.
+                // Without quotes, `url.x` would look like a member of `url`.
                 let quote = name.contains(['.', '[']) || name.is_empty();
                 let quote = quote.then_some('"');
                 let shown = name.chars().take(NAME_CHARS_MAX);
@@ -227,19 +225,20 @@ fn path(steps: &[Step<'_>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::json::read_json;
 
     fn check(card: &str, form: Form, payload: &str, left_out: &[&str]) {
-        let signed = signed(&Json::read(card.as_bytes()).unwrap(), form).unwrap();
+        let signed = signed(&read_json(card.as_bytes()).unwrap(), form).unwrap();
         assert_eq!(signed.payload, payload, "{form}");
         assert_eq!(signed.left_out, left_out, "{form}");
     }
 
     #[test]
-    fn a_name_that_reads_like_a_path_is_told_in_quotes() {
+    fn a_name_that_looks_like_a_path_is_quoted() {
         let card = r#"{"name": "a", "url.x": 1, "skills[0]": 1}"#;
-        let mut told = signed(&Json::read(card.as_bytes()).unwrap(), Form::Sdk).unwrap();
-        told.left_out.sort();
-        assert_eq!(told.left_out, [r#""skills[0]""#, r#""url.x""#]);
+        let mut payload = signed(&read_json(card.as_bytes()).unwrap(), Form::Sdk).unwrap();
+        payload.left_out.sort();
+        assert_eq!(payload.left_out, [r#""skills[0]""#, r#""url.x""#]);
     }
 
     #[test]
@@ -254,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_sdks_do_not_sign_is_named() {
+    fn fields_that_the_sdks_do_not_sign_are_listed() {
         let card = r#"{"name": "a", "x-priority": 1, "signatures": [1], "iconUrl": null,
             "securitySchemes": {"mtls": {"mtlsSecurityScheme": {}}},
             "securityRequirements": [{"schemes": {"bearer": {"list": []}}}],
@@ -288,16 +287,16 @@ mod tests {
 
     #[test]
     fn a_member_that_an_sdk_takes_for_another_is_refused() {
-        for (card, at) in [
+        for (card, path_steps) in [
             (r#"{"supported_interfaces": []}"#, "supported_interfaces"),
             (
                 r#"{"skills": [{"id": "a", "input_modes": []}]}"#,
                 "skills[0].input_modes",
             ),
         ] {
-            let card = Json::read(card.as_bytes()).unwrap();
+            let card = read_json(card.as_bytes()).unwrap();
             for form in [Form::Spec, Form::Sdk] {
-                assert_eq!(signed(&card, form), Err(at.to_owned()));
+                assert_eq!(signed(&card, form), Err(path_steps.to_owned()));
             }
         }
     }

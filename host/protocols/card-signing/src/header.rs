@@ -2,28 +2,29 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::Value;
 
 use crate::algorithm::Algorithm;
 use crate::fault::Fault;
-use crate::json::Json;
+use crate::json::{canonical, read_json};
 
-/// Bytes of a header as it is written, at most.
+/// The size limit of the encoded header.
 const BYTES_MAX: usize = 8 * 1024;
 
-/// What a signature says of itself, under its own protection.
+/// The protected header of a signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protected {
-    /// How it was made.
+    /// `alg`: the signature algorithm.
     pub algorithm: Algorithm,
     /// `kid`: which of the signer's keys made it.
     pub key_id: String,
-    /// `jku`: where the signer says that its keys are. Nobody goes there for that alone.
+    /// `jku`: the URL of the signer's key set. Untrusted, so it alone never triggers a fetch.
     pub key_set: Option<String>,
 }
 
 impl Protected {
-    /// Reads the header of one signature: its `protected` member, and `header` beside it.
-    pub(crate) fn read(text: &str, beside: Option<&Json>) -> Result<Self, Fault> {
+    /// Parses a signature's `protected` member, and checks it against its `unprotected` header.
+    pub(crate) fn read(text: &str, unprotected: Option<&Value>) -> Result<Self, Fault> {
         let malformed = |why: &'static str| Fault::Malformed(why);
         if text.len() > BYTES_MAX {
             return Err(malformed("`protected` is longer than 8 KiB"));
@@ -31,24 +32,24 @@ impl Protected {
         let bytes = URL_SAFE_NO_PAD
             .decode(text)
             .map_err(|_| malformed("`protected` is not base64url"))?;
-        let header = Json::read(&bytes)
+        let header = read_json(&bytes)
             .map_err(|_| malformed("`protected` is invalid JSON or has a duplicate key"))?;
-        let Json::Object(members) = &header else {
+        let Value::Object(members) = &header else {
             return Err(malformed("`protected` is not an object"));
         };
-        // RFC 7515 §4.1.11: who does not understand what is critical refuses, and it stands
-        // in the protected header alone. We understand no extension.
-        let is_critical = |header: &Json| header.get("crit").is_some();
-        if is_critical(&header) || beside.is_some_and(is_critical) {
+        // RFC 7515 §4.1.11: unknown critical extensions must be rejected, and `crit` may only be in
+        // the protected header. No extension is supported.
+        let is_critical = |header: &Value| header.get("crit").is_some();
+        if is_critical(&header) || unprotected.is_some_and(is_critical) {
             return Err(Fault::Critical);
         }
-        // RFC 7515 §7.2.1: names stand in one of the two.
-        let is_beside =
-            |(name, _): &(String, Json)| beside.is_some_and(|it| it.get(name).is_some());
-        if members.iter().any(is_beside) {
+        // RFC 7515 §7.2.1: a parameter may be in only one of the two headers.
+        let is_repeated =
+            |name: &String| unprotected.is_some_and(|other| other.get(name).is_some());
+        if members.keys().any(is_repeated) {
             return Err(malformed("`header` repeats a parameter of `protected`"));
         }
-        let text = |name| header.get(name).and_then(Json::text);
+        let text = |name| header.get(name).and_then(Value::as_str);
         let algorithm = text("alg").ok_or(malformed("`protected` has no `alg`"))?;
         let algorithm = Algorithm::of_name(algorithm)
             .ok_or_else(|| Fault::Algorithm(algorithm.chars().take(32).collect()))?;
@@ -62,7 +63,7 @@ impl Protected {
         })
     }
 
-    /// The header as a signature carries it.
+    /// Encodes the header as a signature's `protected` member.
     pub(crate) fn write(&self) -> String {
         let mut members = vec![
             ("alg", self.algorithm.name()),
@@ -70,9 +71,7 @@ impl Protected {
             ("typ", "JOSE"),
         ];
         members.extend(self.key_set.as_deref().map(|url| ("jku", url)));
-        let member = |(name, value): (&str, &str)| (name.to_owned(), Json::Text(value.to_owned()));
-        let header = Json::Object(members.into_iter().map(member).collect());
-        URL_SAFE_NO_PAD.encode(header.canonical())
+        URL_SAFE_NO_PAD.encode(canonical(&Value::from_iter(members)))
     }
 }
 
@@ -121,12 +120,18 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_beside_the_protected_header_cannot_repeat_it() {
+    fn the_unprotected_header_cannot_repeat_a_protected_parameter() {
         let header = URL_SAFE_NO_PAD.encode(r#"{"alg":"ES256","kid":"a"}"#);
-        let beside =
-            |text: &str| Protected::read(&header, Some(&Json::read(text.as_bytes()).unwrap()));
-        assert!(beside(r#"{"note":"x"}"#).is_ok());
-        assert_eq!(beside(r#"{"kid":"b"}"#).unwrap_err().code(), "malformed");
-        assert_eq!(beside(r#"{"crit":["x"]}"#).unwrap_err().code(), "critical");
+        let unprotected =
+            |text: &str| Protected::read(&header, Some(&read_json(text.as_bytes()).unwrap()));
+        assert!(unprotected(r#"{"note":"x"}"#).is_ok());
+        assert_eq!(
+            unprotected(r#"{"kid":"b"}"#).unwrap_err().code(),
+            "malformed"
+        );
+        assert_eq!(
+            unprotected(r#"{"crit":["x"]}"#).unwrap_err().code(),
+            "critical"
+        );
     }
 }

@@ -1,135 +1,74 @@
-//! A JSON tree that rejects duplicate keys and serialises canonically (RFC 8785, JCS).
+//! Strict JSON parsing and canonical JSON output (RFC 8785, JCS).
+//!
+//! serde_json cannot write the canonical form. RFC 8785 sorts keys by UTF-16 code units and formats
+//! numbers as ECMAScript does (`4` for 4.0), and a signature covers exactly those bytes.
 
-use std::fmt;
+use serde_json::Value;
 
-use serde::de::{Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
-
-/// Bytes of a document, at most. Agents' cards are smaller.
+/// The size limit of a document. Agent cards are smaller.
 pub const BYTES_MAX: usize = 1024 * 1024;
 
-/// A JSON value whose objects have each name once.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Json {
-    /// `null`
-    Null,
-    /// `true` or `false`
-    Bool(bool),
-    /// A number, as the double that it means. Source: RFC 8785 §3.2.2.3.
-    Number(f64),
-    /// Text
-    Text(String),
-    /// An array
-    Array(Vec<Json>),
-    /// An object; names as they came.
-    Object(Vec<(String, Json)>),
-}
-
-/// A document has not one clear meaning.
+/// Why a document could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     /// More than [`BYTES_MAX`].
     #[error("it is larger than {BYTES_MAX} bytes")]
     TooLarge,
-    /// Not JSON, nested deeper than 128, or a name given twice in one object.
+    /// Not JSON, nested deeper than 128, or with a duplicate key.
     #[error("invalid JSON: {0}")]
     Syntax(String),
 }
 
-impl Json {
-    /// Reads a document.
-    ///
-    /// # Errors
-    /// See [`Unreadable`].
-    pub fn read(bytes: &[u8]) -> Result<Self, Unreadable> {
-        if bytes.len() > BYTES_MAX {
-            return Err(Unreadable::TooLarge);
-        }
-        serde_json::from_slice(bytes).map_err(|error| Unreadable::Syntax(error.to_string()))
+/// Parses a card, key or header of at most 1 MiB, rejecting duplicate keys.
+pub fn read_json(bytes: &[u8]) -> Result<Value, Unreadable> {
+    if bytes.len() > BYTES_MAX {
+        return Err(Unreadable::TooLarge);
     }
+    kgents_types::json::parse_value(bytes).map_err(|error| Unreadable::Syntax(error.to_string()))
+}
 
-    /// A member of an object.
-    #[must_use]
-    pub fn get(&self, name: &str) -> Option<&Self> {
-        let Self::Object(members) = self else {
-            return None;
-        };
-        let found = members.iter().find(|(known, _)| known == name);
-        found.map(|(_, value)| value)
-    }
+/// Serializes a value as RFC 8785 specifies.
+pub(crate) fn canonical(value: &Value) -> String {
+    let mut out = String::new();
+    write(value, &mut out);
+    out
+}
 
-    /// The text, if it is one.
-    #[must_use]
-    pub fn text(&self) -> Option<&str> {
-        match self {
-            Self::Text(text) => Some(text),
-            _ => None,
-        }
-    }
-
-    /// The one way in which RFC 8785 writes it.
-    #[must_use]
-    pub fn canonical(&self) -> String {
-        let mut out = String::new();
-        self.write(&mut out);
-        out
-    }
-
-    fn write(&self, out: &mut String) {
-        match self {
-            Self::Null => out.push_str("null"),
-            Self::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
-            Self::Number(number) => write_number(*number, out),
-            Self::Text(text) => write_text(text, out),
-            Self::Array(elements) => {
-                out.push('[');
-                for (index, element) in elements.iter().enumerate() {
-                    if index > 0 {
-                        out.push(',');
-                    }
-                    element.write(out);
+fn write(value: &Value, out: &mut String) {
+    match value {
+        // serde_json escapes strings exactly as §3.2.2.2 requires.
+        Value::Null | Value::Bool(_) | Value::String(_) => out.push_str(&value.to_string()),
+        // §3.2.2.3: every number is a double, so large integers are rounded.
+        Value::Number(number) => write_number(number.as_f64().unwrap_or_default(), out),
+        Value::Array(elements) => {
+            out.push('[');
+            for (index, element) in elements.iter().enumerate() {
+                if index > 0 {
+                    out.push(',');
                 }
-                out.push(']');
+                write(element, out);
             }
-            Self::Object(members) => {
-                // By UTF-16 code units, which is not the order of code points.
-                let mut members: Vec<&(String, Self)> = members.iter().collect();
-                members.sort_by(|(a, _), (b, _)| a.encode_utf16().cmp(b.encode_utf16()));
-                out.push('{');
-                for (index, (name, value)) in members.into_iter().enumerate() {
-                    if index > 0 {
-                        out.push(',');
-                    }
-                    write_text(name, out);
-                    out.push(':');
-                    value.write(out);
+            out.push(']');
+        }
+        Value::Object(members) => {
+            let mut members: Vec<_> = members.iter().collect();
+            members.sort_by(|(a, _), (b, _)| a.encode_utf16().cmp(b.encode_utf16()));
+            out.push('{');
+            for (index, (name, value)) in members.into_iter().enumerate() {
+                if index > 0 {
+                    out.push(',');
                 }
-                out.push('}');
+                write(&name.as_str().into(), out);
+                out.push(':');
+                write(value, out);
             }
+            out.push('}');
         }
     }
 }
 
-/// RFC 8785 §3.2.2.2: the two characters that must be escaped, and controls.
-fn write_text(text: &str, out: &mut String) {
-    out.push('"');
-    for char in text.chars() {
-        match char {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\u{8}' => out.push_str("\\b"),
-            '\t' => out.push_str("\\t"),
-            '\n' => out.push_str("\\n"),
-            '\u{c}' => out.push_str("\\f"),
-            '\r' => out.push_str("\\r"),
-            control if control < ' ' => out.push_str(&format!("\\u{:04x}", u32::from(control))),
-            char => out.push(char),
-        }
-    }
-    out.push('"');
-}
-
-/// ECMA-262 §6.1.6.1.20, `Number::toString`, from the shortest digits that mean the
-/// number, which Rust gives.
+/// Formats a number as ECMA-262 §6.1.6.1.20 (`Number::toString`) does, starting from Rust's
+/// shortest round-trip digits.
 fn write_number(number: f64, out: &mut String) {
     if number == 0.0 {
         out.push('0');
@@ -139,25 +78,25 @@ fn write_number(number: f64, out: &mut String) {
         out.push('-');
     }
     let shortest = format!("{:e}", number.abs());
-    // Of two that are as short and as near, ECMAScript takes the even one.
+    // Of two equally short and equally close candidates, ECMAScript takes the even one.
     let digits = shortest.bytes().take_while(|byte| *byte != b'e');
-    let more = digits.filter(u8::is_ascii_digit).count().saturating_sub(1);
-    let nearest = format!("{:.more$e}", number.abs());
+    let precision = digits.filter(u8::is_ascii_digit).count().saturating_sub(1);
+    let nearest = format!("{:.precision$e}", number.abs());
     let shortest = match nearest.parse::<f64>() {
         Ok(same) if same == number.abs() => nearest,
         _ => shortest,
     };
     let (digits, exponent) = shortest.split_once('e').unwrap_or((&shortest, "0"));
     let digits: String = digits.chars().filter(|char| *char != '.').collect();
-    // Where the point stands, counted from before the first digit.
+    // The position of the decimal point; 0 is before the first digit.
     let point = exponent.parse::<i32>().unwrap_or_default() + 1;
     let zeros = |count: i32| "0".repeat(usize::try_from(count).unwrap_or_default());
     let split = |at: i32| digits.split_at_checked(usize::try_from(at).unwrap_or(usize::MAX));
     match point {
         -5..=0 => out.push_str(&format!("0.{}{digits}", zeros(-point))),
         1..=21 => match split(point) {
-            Some((whole, "")) => out.push_str(whole),
-            Some((whole, fraction)) => out.push_str(&format!("{whole}.{fraction}")),
+            Some((integer, "")) => out.push_str(integer),
+            Some((integer, fraction)) => out.push_str(&format!("{integer}.{fraction}")),
             None => {
                 let count = i32::try_from(digits.len()).unwrap_or(i32::MAX);
                 out.push_str(&format!("{digits}{}", zeros(point - count)));
@@ -176,78 +115,14 @@ fn write_number(number: f64, out: &mut String) {
     }
 }
 
-impl<'de> serde::Deserialize<'de> for Json {
-    fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
-        source.deserialize_any(Reader)
-    }
-}
-
-struct Reader;
-
-impl<'de> Visitor<'de> for Reader {
-    type Value = Json;
-
-    fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.write_str("a JSON value")
-    }
-
-    fn visit_unit<E>(self) -> Result<Json, E> {
-        Ok(Json::Null)
-    }
-
-    fn visit_bool<E>(self, truth: bool) -> Result<Json, E> {
-        Ok(Json::Bool(truth))
-    }
-
-    // Both roundings are to the nearest double, as for any parser of JSON.
-    fn visit_i64<E>(self, number: i64) -> Result<Json, E> {
-        Ok(Json::Number(number as f64))
-    }
-
-    fn visit_u64<E>(self, number: u64) -> Result<Json, E> {
-        Ok(Json::Number(number as f64))
-    }
-
-    fn visit_f64<E>(self, number: f64) -> Result<Json, E> {
-        Ok(Json::Number(number))
-    }
-
-    fn visit_str<E>(self, text: &str) -> Result<Json, E> {
-        Ok(Json::Text(text.to_owned()))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Json, A::Error> {
-        let mut elements = Vec::new();
-        while let Some(element) = seq.next_element()? {
-            elements.push(element);
-        }
-        Ok(Json::Array(elements))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json, A::Error> {
-        let mut members: Vec<(String, Json)> = Vec::new();
-        while let Some(member) = map.next_entry()? {
-            members.push(member);
-        }
-        let mut names: Vec<&str> = members.iter().map(|(name, _)| name.as_str()).collect();
-        names.sort_unstable();
-        let twice = names.iter().zip(names.iter().skip(1)).find(|(a, b)| a == b);
-        if let Some((name, _)) = twice {
-            let name: String = name.chars().take(64).collect();
-            return Err(A::Error::custom(format!("duplicate key `{name}`")));
-        }
-        Ok(Json::Object(members))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
 
-    fn canonical(text: &str) -> String {
-        Json::read(text.as_bytes()).unwrap().canonical()
+    fn canonicalize(text: &str) -> String {
+        canonical(&read_json(text.as_bytes()).unwrap())
     }
 
     #[test]
@@ -279,8 +154,8 @@ mod tests {
             (0xbecb_f647_612f_3696, "-0.0000033333333333333333"),
             (0x4314_3ff3_c1cb_0959, "1424953923781206.2"),
         ] {
-            let number = Json::Number(f64::from_bits(bits));
-            assert_eq!(number.canonical(), text, "{bits:016x}");
+            let number = Value::from(f64::from_bits(bits));
+            assert_eq!(canonical(&number), text, "{bits:016x}");
         }
     }
 
@@ -293,13 +168,13 @@ mod tests {
             "literals": [null, true, false]
         }"#;
         assert_eq!(
-            canonical(values),
+            canonicalize(values),
             "{\"literals\":[null,true,false],\"numbers\":[333333333.3333333,1e+30,4.5,0.002,1e-27],\
              \"string\":\"€$\\u000f\\nA'B\\\"\\\\\\\\\\\"/\"}"
         );
         let names = r#"{"\u20ac": "Euro Sign", "\r": "Carriage Return", "\ufb33": "Hebrew Letter Dalet With Dagesh",
             "1": "One", "\ud83d\ude00": "Emoji: Grinning Face", "\u0080": "Control", "\u00f6": "Latin Small Letter O With Diaeresis"}"#;
-        let Json::Object(members) = Json::read(canonical(names).as_bytes()).unwrap() else {
+        let Value::Object(members) = read_json(canonicalize(names).as_bytes()).unwrap() else {
             panic!("no object");
         };
         let order: Vec<&str> = members.iter().map(|(name, _)| name.as_str()).collect();
@@ -307,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_two_meanings_or_none_is_refused() {
+    fn ambiguous_or_invalid_json_is_refused() {
         for (text, why) in [
             (r#"{"a":{"b":1,"\u0062":2}}"#, "duplicate key `b`"),
             (r#""\ud800""#, "hex escape"),
@@ -315,45 +190,45 @@ mod tests {
             ("1e999", "out of range"),
             (&"[".repeat(200), "recursion"),
         ] {
-            let error = Json::read(text.as_bytes()).unwrap_err().to_string();
+            let error = read_json(text.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(why), "{text:.20}: {error}");
         }
         let long = vec![b' '; BYTES_MAX + 1];
-        assert_eq!(Json::read(&long), Err(Unreadable::TooLarge));
+        assert_eq!(read_json(&long), Err(Unreadable::TooLarge));
     }
 
-    pub(crate) fn any_json() -> impl Strategy<Value = Json> {
+    pub(crate) fn any_json() -> impl Strategy<Value = Value> {
         let leaf = prop_oneof![
-            Just(Json::Null),
-            any::<bool>().prop_map(Json::Bool),
+            Just(Value::Null),
+            any::<bool>().prop_map(Value::Bool),
             any::<f64>()
-                .prop_filter("JSON has it", |number| number.is_finite())
-                .prop_map(|number| Json::Number(number + 0.0)),
-            "\\PC{0,8}|[\\x00-\\x1f\"\\\\]{0,3}".prop_map(Json::Text),
+                .prop_filter("finite", |number| number.is_finite())
+                .prop_map(|number| Value::from(number + 0.0)),
+            "\\PC{0,8}|[\\x00-\\x1f\"\\\\]{0,3}".prop_map(Value::String),
         ];
         leaf.prop_recursive(4, 32, 5, |inner| {
             prop_oneof![
-                prop::collection::vec(inner.clone(), 0..5).prop_map(Json::Array),
+                prop::collection::vec(inner.clone(), 0..5).prop_map(Value::Array),
                 prop::collection::btree_map("\\PC{0,4}", inner, 0..5)
-                    .prop_map(|members| Json::Object(members.into_iter().collect())),
+                    .prop_map(|members| Value::Object(members.into_iter().collect())),
             ]
         })
     }
 
     proptest! {
         #[test]
-        fn what_is_written_means_the_same_and_is_written_so_again(json in any_json()) {
-            let text = json.canonical();
-            let again = Json::read(text.as_bytes()).unwrap();
-            prop_assert_eq!(again.canonical(), text.clone());
+        fn canonical_json_round_trips(json in any_json()) {
+            let text = canonical(&json);
+            let again = read_json(text.as_bytes()).unwrap();
+            prop_assert_eq!(canonical(&again), text.clone());
             let ours: serde_json::Value = serde_json::from_str(&text).unwrap();
-            let theirs: serde_json::Value = serde_json::from_str(&again.canonical()).unwrap();
+            let theirs: serde_json::Value = serde_json::from_str(&canonical(&again)).unwrap();
             prop_assert_eq!(ours, theirs);
         }
 
         #[test]
-        fn a_number_keeps_every_bit(number in any::<f64>().prop_filter("JSON has it", |n| n.is_finite())) {
-            let text = Json::Number(number).canonical();
+        fn a_number_keeps_every_bit(number in any::<f64>().prop_filter("finite", |n| n.is_finite())) {
+            let text = canonical(&Value::from(number));
             prop_assert_eq!(text.parse::<f64>().unwrap(), number, "{}", text);
         }
     }

@@ -12,11 +12,12 @@ use ring::signature::{
     ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents,
     UnparsedPublicKey,
 };
+use serde_json::Value;
 
 use crate::algorithm::Algorithm;
-use crate::json::{Json, Unreadable};
+use crate::json::{Unreadable, read_json};
 
-/// Keys of one set, at most.
+/// The maximum number of keys read from one set.
 const KEYS_MAX: usize = 64;
 /// Bytes of the smallest RSA modulus that is accepted: 2,048 bits.
 const MODULUS_BYTES_MIN: usize = 256;
@@ -28,24 +29,24 @@ pub(crate) const ED25519_KEY: ObjectIdentifier = ObjectIdentifier::new_unwrap("1
 pub(crate) const RSA_ENCRYPTION: ObjectIdentifier =
     ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
 
-/// A file or answer holds no public key that cards can be verified with.
+/// The input has no public key that can verify cards.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// Neither JSON nor PEM.
     #[error("unrecognised key format; expected a JWK, a JWKS or PEM")]
     Unknown,
-    /// JSON with two meanings.
+    /// Invalid or ambiguous JSON.
     #[error(transparent)]
     Json(#[from] Unreadable),
-    /// PEM of something else.
+    /// A PEM document that is not a public key.
     #[error("expected a public key, found `{0}`; extract it with `openssl pkey -in FILE -pubout`")]
     Label(String),
-    /// A key of another kind, or broken.
+    /// A malformed or unsupported key.
     #[error("{0}")]
-    Unfit(&'static str),
-    /// A set without any that fits.
+    Unusable(&'static str),
+    /// A key set without a usable key.
     #[error("the key set has no key for ES256, EdDSA or RS256")]
-    Nothing,
+    NoUsableKey,
 }
 
 /// A public key, for one algorithm.
@@ -78,11 +79,7 @@ pub struct KeySet {
 }
 
 impl KeySet {
-    /// Reads a JWK, a JWKS or a PEM. Of a set those keys are left out that cards cannot be
-    /// signed with (RFC 7517 §5).
-    ///
-    /// # Errors
-    /// See [`KeyError`].
+    /// Parses a JWK, a JWKS or a PEM. Unusable keys in a set are skipped (RFC 7517 §5).
     pub fn read(bytes: &[u8]) -> Result<Self, KeyError> {
         let text = std::str::from_utf8(bytes).map_err(|_| KeyError::Unknown)?;
         let start = text.trim_start();
@@ -93,25 +90,25 @@ impl KeySet {
         if !start.starts_with('{') {
             return Err(KeyError::Unknown);
         }
-        let json = Json::read(bytes)?;
-        let Some(Json::Array(keys)) = json.get("keys") else {
+        let json = read_json(bytes)?;
+        let Some(Value::Array(keys)) = json.get("keys") else {
             let keys = vec![PublicKey::of_jwk(&json)?];
             return Ok(Self { keys });
         };
-        let fitting = keys
+        let usable = keys
             .iter()
             .take(KEYS_MAX)
             .filter_map(|key| PublicKey::of_jwk(key).ok());
-        let keys: Vec<PublicKey> = fitting.collect();
+        let keys: Vec<PublicKey> = usable.collect();
         if keys.is_empty() {
-            return Err(KeyError::Nothing);
+            return Err(KeyError::NoUsableKey);
         }
         Ok(Self { keys })
     }
 }
 
 impl PublicKey {
-    /// The algorithm that it is for, whatever a signature says.
+    /// Returns the key's algorithm, which a signature's header cannot override.
     #[must_use]
     pub const fn algorithm(&self) -> Algorithm {
         match self.material {
@@ -121,13 +118,13 @@ impl PublicKey {
         }
     }
 
-    /// Whether the key of this `kid` can be this one; a key without one can be any.
+    /// Whether this key matches the `kid`. A key without an id matches every `kid`.
     #[must_use]
-    pub fn may_be(&self, id: &str) -> bool {
+    pub fn matches_id(&self, id: &str) -> bool {
         self.id.as_deref().is_none_or(|known| known == id)
     }
 
-    /// Whether `signature` is this key's over `message`.
+    /// Whether `signature` is a valid signature of `message` by this key.
     pub(crate) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         let verified =
             match &self.material {
@@ -147,11 +144,11 @@ impl PublicKey {
         verified.is_ok()
     }
 
-    fn of_jwk(jwk: &Json) -> Result<Self, KeyError> {
-        let text = |name| jwk.get(name).and_then(Json::text);
+    fn of_jwk(jwk: &Value) -> Result<Self, KeyError> {
+        let text = |name| jwk.get(name).and_then(Value::as_str);
         let bytes = |name| {
             let value = text(name).and_then(|value| URL_SAFE_NO_PAD.decode(value).ok());
-            value.ok_or(KeyError::Unfit(
+            value.ok_or(KeyError::Unusable(
                 "a field of the key is missing or not base64url",
             ))
         };
@@ -159,7 +156,7 @@ impl PublicKey {
             (Some("EC"), Some("P-256")) => {
                 let (x, y) = (bytes("x")?, bytes("y")?);
                 if x.len() != 32 || y.len() != 32 {
-                    return Err(KeyError::Unfit(
+                    return Err(KeyError::Unusable(
                         "`x` and `y` of a P-256 key must be 32 bytes each",
                     ));
                 }
@@ -168,15 +165,15 @@ impl PublicKey {
             (Some("OKP"), Some("Ed25519")) => Material::Ed25519(ed25519(bytes("x")?)?),
             (Some("RSA"), _) => Material::Rsa {
                 n: modulus(bytes("n")?)?,
-                e: without_zeros(bytes("e")?),
+                e: without_leading_zeros(bytes("e")?),
             },
             (Some("oct"), _) => {
-                return Err(KeyError::Unfit(
+                return Err(KeyError::Unusable(
                     "expected a public key, found a shared secret",
                 ));
             }
             _ => {
-                return Err(KeyError::Unfit(
+                return Err(KeyError::Unusable(
                     "unsupported key type; expected EC P-256, Ed25519 or RSA",
                 ));
             }
@@ -186,9 +183,8 @@ impl PublicKey {
             material,
         };
         let is_for = |name: &str| Algorithm::of_name(name) == Some(key.algorithm());
-        if !text("alg").is_none_or(is_for) || text("use").is_some_and(|for_what| for_what != "sig")
-        {
-            return Err(KeyError::Unfit(
+        if !text("alg").is_none_or(is_for) || text("use").is_some_and(|purpose| purpose != "sig") {
+            return Err(KeyError::Unusable(
                 "the key's `alg` or `use` is for another algorithm or purpose",
             ));
         }
@@ -196,8 +192,8 @@ impl PublicKey {
     }
 
     fn of_pem(pem: &str) -> Result<Self, KeyError> {
-        const BROKEN: KeyError = KeyError::Unfit("invalid PEM");
-        let (label, document) = Document::from_pem(pem).map_err(|_| BROKEN)?;
+        const INVALID: KeyError = KeyError::Unusable("invalid PEM");
+        let (label, document) = Document::from_pem(pem).map_err(|_| INVALID)?;
         match label {
             "PUBLIC KEY" => Self::of_info(document.as_bytes()),
             "RSA PUBLIC KEY" => Ok(Self::without_id(Material::RsaDer(
@@ -208,8 +204,8 @@ impl PublicKey {
     }
 
     fn of_info(der: &[u8]) -> Result<Self, KeyError> {
-        let broken = |_| KeyError::Unfit("invalid public key encoding");
-        let info = SubjectPublicKeyInfoRef::from_der(der).map_err(broken)?;
+        let invalid = |_| KeyError::Unusable("invalid public key encoding");
+        let info = SubjectPublicKeyInfoRef::from_der(der).map_err(invalid)?;
         let key = info.subject_public_key.raw_bytes().to_vec();
         let curve = info.algorithm.parameters_oid().ok();
         let material = match info.algorithm.oid {
@@ -217,7 +213,7 @@ impl PublicKey {
             ED25519_KEY => Material::Ed25519(ed25519(key)?),
             RSA_ENCRYPTION => Material::RsaDer(key),
             _ => {
-                return Err(KeyError::Unfit(
+                return Err(KeyError::Unusable(
                     "unsupported key type; expected EC P-256, Ed25519 or RSA",
                 ));
             }
@@ -234,19 +230,19 @@ fn ed25519(key: Vec<u8>) -> Result<Vec<u8>, KeyError> {
     if key.len() == 32 {
         Ok(key)
     } else {
-        Err(KeyError::Unfit("an Ed25519 key must be 32 bytes"))
+        Err(KeyError::Unusable("an Ed25519 key must be 32 bytes"))
     }
 }
 
 fn modulus(bytes: Vec<u8>) -> Result<Vec<u8>, KeyError> {
-    let bytes = without_zeros(bytes);
+    let bytes = without_leading_zeros(bytes);
     if bytes.len() < MODULUS_BYTES_MIN {
-        return Err(KeyError::Unfit("an RSA key needs 2,048 bits or more"));
+        return Err(KeyError::Unusable("an RSA key needs 2,048 bits or more"));
     }
     Ok(bytes)
 }
 
-fn without_zeros(bytes: Vec<u8>) -> Vec<u8> {
+fn without_leading_zeros(bytes: Vec<u8>) -> Vec<u8> {
     bytes.into_iter().skip_while(|byte| *byte == 0).collect()
 }
 
@@ -255,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_public_key_is_refused_with_what_it_is() {
+    fn an_unusable_key_is_refused_with_the_reason() {
         let long = "AAAA".repeat(100);
         for (text, why) in [
             ("", "unrecognised key format"),

@@ -11,7 +11,8 @@
 //! Design:
 //! - The SDKs sign less of a card than the specification does. So a card is verified in both
 //!   forms, the uncovered fields are named, and the mesh signs in both.
-//! - Canonical JSON (RFC 8785) is our own, since the reader must refuse duplicate keys anyway.
+//! - Documents are `serde_json::Value`s. Only the canonical writer (RFC 8785) is written here; see
+//!   `json`.
 
 mod algorithm;
 mod fault;
@@ -27,7 +28,7 @@ pub use algorithm::Algorithm;
 pub use fault::Fault;
 pub use form::{Form, NAMED_MAX, Signed, signed};
 pub use header::Protected;
-pub use json::{Json, Unreadable};
+pub use json::{Unreadable, read_json};
 pub use key::{KeyError, KeySet, PublicKey};
 pub use sign::{PrivateKey, SignError, jwks, sign, with_signatures};
 pub use verify::{Signature, Trusted, Unverified, Verified, protected, verify};

@@ -1,173 +1,179 @@
 //! The fields of an A2A AgentCard, and which of them stay in the signed payload when empty.
 //! Source: specification/a2a.proto of A2A 1.0.1, `AgentCard` and its nested messages.
 
-/// The members that one kind of object has.
+/// The fields of one protobuf message.
 pub(crate) struct Message(pub &'static [Field]);
 
-/// One member.
 pub(crate) struct Field {
     /// Its name in JSON.
     pub name: &'static str,
     pub kind: Kind,
-    /// `REQUIRED`, or `optional`: an empty value is said, not left out.
-    pub stays: bool,
+    /// Whether an empty value is signed too. True for `REQUIRED` and `optional` fields.
+    pub keep_empty: bool,
 }
 
-/// What a member's value is.
+/// The type of a field's value.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
-    /// Text, a truth value, or an array of texts.
+    /// A string, a boolean or an array of strings.
     Plain,
-    /// An object with members of its own; that it is there is said, even if it is empty.
+    /// A nested message. Its presence is signed even if it is empty.
     One(&'static Message),
-    /// An array of them.
+    /// An array of messages.
     Many(&'static Message),
-    /// An object whose names are the card's own, with such values.
+    /// A map with arbitrary keys and values of this type.
     Map(&'static Kind),
     /// Any JSON (`google.protobuf.Struct`).
     Free,
 }
 
-const fn field(name: &'static str, kind: Kind, stays: bool) -> Field {
-    Field { name, kind, stays }
+const fn field(name: &'static str, kind: Kind, keep_empty: bool) -> Field {
+    Field {
+        name,
+        kind,
+        keep_empty,
+    }
 }
 
 /// A member that is left out when it is empty.
-const fn may(name: &'static str, kind: Kind) -> Field {
+const fn omit_empty(name: &'static str, kind: Kind) -> Field {
     field(name, kind, false)
 }
 
 /// A member that stays when it is empty.
-const fn stays(name: &'static str, kind: Kind) -> Field {
+const fn keep_empty(name: &'static str, kind: Kind) -> Field {
     field(name, kind, true)
 }
 
 use Kind::{Free, Many, Map, One, Plain};
 
-/// The card. Its `signatures` are no part of what is signed.
+/// The card, without `signatures`, which is never signed.
 pub(crate) static CARD: Message = Message(&[
-    stays("name", Plain),
-    stays("description", Plain),
-    stays("supportedInterfaces", Many(&INTERFACE)),
-    may("provider", One(&PROVIDER)),
-    stays("version", Plain),
-    stays("documentationUrl", Plain),
-    stays("capabilities", One(&CAPABILITIES)),
-    may("securitySchemes", Map(&One(&SCHEME))),
-    may("securityRequirements", Many(&REQUIREMENT)),
-    stays("defaultInputModes", Plain),
-    stays("defaultOutputModes", Plain),
-    stays("skills", Many(&SKILL)),
-    stays("iconUrl", Plain),
+    keep_empty("name", Plain),
+    keep_empty("description", Plain),
+    keep_empty("supportedInterfaces", Many(&INTERFACE)),
+    omit_empty("provider", One(&PROVIDER)),
+    keep_empty("version", Plain),
+    keep_empty("documentationUrl", Plain),
+    keep_empty("capabilities", One(&CAPABILITIES)),
+    omit_empty("securitySchemes", Map(&One(&SCHEME))),
+    omit_empty("securityRequirements", Many(&REQUIREMENT)),
+    keep_empty("defaultInputModes", Plain),
+    keep_empty("defaultOutputModes", Plain),
+    keep_empty("skills", Many(&SKILL)),
+    keep_empty("iconUrl", Plain),
 ]);
 
 static INTERFACE: Message = Message(&[
-    stays("url", Plain),
-    stays("protocolBinding", Plain),
-    may("tenant", Plain),
-    stays("protocolVersion", Plain),
+    keep_empty("url", Plain),
+    keep_empty("protocolBinding", Plain),
+    omit_empty("tenant", Plain),
+    keep_empty("protocolVersion", Plain),
 ]);
 
-static PROVIDER: Message = Message(&[stays("url", Plain), stays("organization", Plain)]);
+static PROVIDER: Message = Message(&[keep_empty("url", Plain), keep_empty("organization", Plain)]);
 
 static CAPABILITIES: Message = Message(&[
-    stays("streaming", Plain),
-    stays("pushNotifications", Plain),
-    may("extensions", Many(&EXTENSION)),
-    stays("extendedAgentCard", Plain),
+    keep_empty("streaming", Plain),
+    keep_empty("pushNotifications", Plain),
+    omit_empty("extensions", Many(&EXTENSION)),
+    keep_empty("extendedAgentCard", Plain),
 ]);
 
 static EXTENSION: Message = Message(&[
-    may("uri", Plain),
-    may("description", Plain),
-    may("required", Plain),
-    may("params", Free),
+    omit_empty("uri", Plain),
+    omit_empty("description", Plain),
+    omit_empty("required", Plain),
+    omit_empty("params", Free),
 ]);
 
 static SKILL: Message = Message(&[
-    stays("id", Plain),
-    stays("name", Plain),
-    stays("description", Plain),
-    stays("tags", Plain),
-    may("examples", Plain),
-    may("inputModes", Plain),
-    may("outputModes", Plain),
-    may("securityRequirements", Many(&REQUIREMENT)),
+    keep_empty("id", Plain),
+    keep_empty("name", Plain),
+    keep_empty("description", Plain),
+    keep_empty("tags", Plain),
+    omit_empty("examples", Plain),
+    omit_empty("inputModes", Plain),
+    omit_empty("outputModes", Plain),
+    omit_empty("securityRequirements", Many(&REQUIREMENT)),
 ]);
 
-static REQUIREMENT: Message = Message(&[may("schemes", Map(&One(&SCOPES)))]);
+static REQUIREMENT: Message = Message(&[omit_empty("schemes", Map(&One(&SCOPES)))]);
 
-static SCOPES: Message = Message(&[may("list", Plain)]);
+static SCOPES: Message = Message(&[omit_empty("list", Plain)]);
 
 static SCHEME: Message = Message(&[
-    may("apiKeySecurityScheme", One(&API_KEY)),
-    may("httpAuthSecurityScheme", One(&HTTP_AUTH)),
-    may("oauth2SecurityScheme", One(&OAUTH2)),
-    may("openIdConnectSecurityScheme", One(&OPEN_ID)),
-    may("mtlsSecurityScheme", One(&MTLS)),
+    omit_empty("apiKeySecurityScheme", One(&API_KEY)),
+    omit_empty("httpAuthSecurityScheme", One(&HTTP_AUTH)),
+    omit_empty("oauth2SecurityScheme", One(&OAUTH2)),
+    omit_empty("openIdConnectSecurityScheme", One(&OPEN_ID)),
+    omit_empty("mtlsSecurityScheme", One(&MTLS)),
 ]);
 
 static API_KEY: Message = Message(&[
-    may("description", Plain),
-    stays("location", Plain),
-    stays("name", Plain),
+    omit_empty("description", Plain),
+    keep_empty("location", Plain),
+    keep_empty("name", Plain),
 ]);
 
 static HTTP_AUTH: Message = Message(&[
-    may("description", Plain),
-    stays("scheme", Plain),
-    may("bearerFormat", Plain),
+    omit_empty("description", Plain),
+    keep_empty("scheme", Plain),
+    omit_empty("bearerFormat", Plain),
 ]);
 
 static OAUTH2: Message = Message(&[
-    may("description", Plain),
-    stays("flows", One(&FLOWS)),
-    may("oauth2MetadataUrl", Plain),
+    omit_empty("description", Plain),
+    keep_empty("flows", One(&FLOWS)),
+    omit_empty("oauth2MetadataUrl", Plain),
 ]);
 
-static OPEN_ID: Message = Message(&[may("description", Plain), stays("openIdConnectUrl", Plain)]);
+static OPEN_ID: Message = Message(&[
+    omit_empty("description", Plain),
+    keep_empty("openIdConnectUrl", Plain),
+]);
 
-static MTLS: Message = Message(&[may("description", Plain)]);
+static MTLS: Message = Message(&[omit_empty("description", Plain)]);
 
 static FLOWS: Message = Message(&[
-    may("authorizationCode", One(&AUTHORIZATION_CODE)),
-    may("clientCredentials", One(&CLIENT_CREDENTIALS)),
-    may("implicit", One(&IMPLICIT)),
-    may("password", One(&PASSWORD)),
-    may("deviceCode", One(&DEVICE_CODE)),
+    omit_empty("authorizationCode", One(&AUTHORIZATION_CODE)),
+    omit_empty("clientCredentials", One(&CLIENT_CREDENTIALS)),
+    omit_empty("implicit", One(&IMPLICIT)),
+    omit_empty("password", One(&PASSWORD)),
+    omit_empty("deviceCode", One(&DEVICE_CODE)),
 ]);
 
 static AUTHORIZATION_CODE: Message = Message(&[
-    stays("authorizationUrl", Plain),
-    stays("tokenUrl", Plain),
-    may("refreshUrl", Plain),
-    stays("scopes", Map(&Plain)),
-    may("pkceRequired", Plain),
+    keep_empty("authorizationUrl", Plain),
+    keep_empty("tokenUrl", Plain),
+    omit_empty("refreshUrl", Plain),
+    keep_empty("scopes", Map(&Plain)),
+    omit_empty("pkceRequired", Plain),
 ]);
 
 static CLIENT_CREDENTIALS: Message = Message(&[
-    stays("tokenUrl", Plain),
-    may("refreshUrl", Plain),
-    stays("scopes", Map(&Plain)),
+    keep_empty("tokenUrl", Plain),
+    omit_empty("refreshUrl", Plain),
+    keep_empty("scopes", Map(&Plain)),
 ]);
 
 static IMPLICIT: Message = Message(&[
-    may("authorizationUrl", Plain),
-    may("refreshUrl", Plain),
-    may("scopes", Map(&Plain)),
+    omit_empty("authorizationUrl", Plain),
+    omit_empty("refreshUrl", Plain),
+    omit_empty("scopes", Map(&Plain)),
 ]);
 
 static PASSWORD: Message = Message(&[
-    may("tokenUrl", Plain),
-    may("refreshUrl", Plain),
-    may("scopes", Map(&Plain)),
+    omit_empty("tokenUrl", Plain),
+    omit_empty("refreshUrl", Plain),
+    omit_empty("scopes", Map(&Plain)),
 ]);
 
 static DEVICE_CODE: Message = Message(&[
-    stays("deviceAuthorizationUrl", Plain),
-    stays("tokenUrl", Plain),
-    may("refreshUrl", Plain),
-    stays("scopes", Map(&Plain)),
+    keep_empty("deviceAuthorizationUrl", Plain),
+    keep_empty("tokenUrl", Plain),
+    omit_empty("refreshUrl", Plain),
+    keep_empty("scopes", Map(&Plain)),
 ]);
 
 impl Message {
@@ -176,8 +182,8 @@ impl Message {
         self.0.iter().find(|field| field.name == name)
     }
 
-    /// The member that an SDK reads from this other name: protobuf takes a member's name
-    /// in the proto too, `supported_interfaces` for `supportedInterfaces`.
+    /// Returns the field for which an SDK accepts `name` as an alias. ProtoJSON also accepts the
+    /// proto name, such as `supported_interfaces` for `supportedInterfaces`.
     pub(crate) fn aliased_field(&self, name: &str) -> Option<&'static Field> {
         let same = |field: &&Field| {
             let plain = name.chars().filter(|char| *char != '_');

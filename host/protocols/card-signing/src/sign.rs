@@ -11,30 +11,31 @@ use ring::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RSA_PKCS1_SHA256,
     RsaKeyPair,
 };
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::algorithm::Algorithm;
 use crate::form::{Form, signed};
 use crate::header::Protected;
-use crate::json::{Json, Unreadable};
+use crate::json::{Unreadable, canonical, read_json};
 use crate::key::{EC_PUBLIC_KEY, ED25519_KEY, RSA_ENCRYPTION};
 
 /// A card cannot be signed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignError {
-    /// The key file is something else.
+    /// The private key is invalid or unsupported.
     #[error("{0}")]
     Key(&'static str),
-    /// The card has not one clear meaning.
+    /// The card is invalid or ambiguous JSON.
     #[error("cannot sign the card: {0}")]
     Unreadable(#[from] Unreadable),
-    /// It has a member that some read as another.
+    /// The card has a field that SDKs read as an alias of another.
     #[error("cannot sign the card: the field name `{0}` is ambiguous")]
     Ambiguous(String),
-    /// It is no object.
+    /// The card has the wrong shape.
     #[error("cannot sign the card: it is not an object, or `signatures` is not an array")]
     NotACard,
-    /// The system gives no random numbers.
+    /// The random number generator failed.
     #[error("the system's random number generator failed")]
     Random,
 }
@@ -53,23 +54,17 @@ enum Pair {
 }
 
 impl PrivateKey {
-    /// Makes a key for ES256, as PKCS #8.
-    ///
-    /// # Errors
-    /// Without random numbers.
+    /// Generates an ES256 key, as PKCS #8.
     pub fn generate() -> Result<Vec<u8>, SignError> {
-        let made =
+        let generated =
             EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new());
-        Ok(made.map_err(|_| SignError::Random)?.as_ref().to_vec())
+        Ok(generated.map_err(|_| SignError::Random)?.as_ref().to_vec())
     }
 
-    /// Reads a PEM of PKCS #8 with a key for ES256, EdDSA or RS256.
-    ///
-    /// # Errors
-    /// When it is something else.
+    /// Parses a PKCS #8 PEM with a key for ES256, EdDSA or RS256.
     pub fn of_pem(pem: &str) -> Result<Self, SignError> {
-        let broken = |_| SignError::Key("invalid PEM");
-        let (label, document) = SecretDocument::from_pem(pem.trim()).map_err(broken)?;
+        let invalid = |_| SignError::Key("invalid PEM");
+        let (label, document) = SecretDocument::from_pem(pem.trim()).map_err(invalid)?;
         match label {
             "PRIVATE KEY" => Self::of_pkcs8(document.as_bytes()),
             "ENCRYPTED PRIVATE KEY" => Err(SignError::Key(
@@ -83,14 +78,11 @@ impl PrivateKey {
         }
     }
 
-    /// Reads PKCS #8. The key is named by the first 64 bits of its public half's digest.
-    ///
-    /// # Errors
-    /// When it is something else, or a key for another algorithm.
+    /// Parses PKCS #8. The key's id is the first 64 bits of the public key's SHA-256 digest.
     pub fn of_pkcs8(der: &[u8]) -> Result<Self, SignError> {
         let info = PrivateKeyInfo::from_der(der)
             .map_err(|_| SignError::Key("the key is not valid PKCS #8"))?;
-        let unfit = |_| {
+        let unsupported = |_| {
             SignError::Key(
                 "unsupported key; expected EC P-256, Ed25519, or RSA of 2,048 bits or more",
             )
@@ -110,13 +102,13 @@ impl PrivateKey {
                 ));
             }
         };
-        let pair = pair.map_err(unfit)?;
+        let pair = pair.map_err(unsupported)?;
         let digest = digest::digest(&digest::SHA256, pair.public());
         let id = hex::encode(digest.as_ref().get(..8).unwrap_or_default());
         Ok(Self { id, pair })
     }
 
-    /// What it signs with.
+    /// Returns the key's algorithm.
     #[must_use]
     pub const fn algorithm(&self) -> Algorithm {
         match self.pair {
@@ -126,21 +118,19 @@ impl PrivateKey {
         }
     }
 
-    /// A JWT with these claims, which are a JSON object. Source: RFC 7519 §7.1.
-    ///
-    /// # Errors
-    /// Without random numbers.
+    /// Signs a JWT with these claims, a JSON object. Source: RFC 7519 §7.1.
     pub fn token(&self, claims: &str) -> Result<String, SignError> {
         let header =
             serde_json::json!({ "alg": self.algorithm().name(), "kid": self.id, "typ": "JWT" });
-        let [header, claims] = [&header.to_string(), claims].map(|it| URL_SAFE_NO_PAD.encode(it));
+        let [header, claims] =
+            [&header.to_string(), claims].map(|part| URL_SAFE_NO_PAD.encode(part));
         let message = format!("{header}.{claims}");
         let signature = URL_SAFE_NO_PAD.encode(self.sign(message.as_bytes())?);
         Ok(format!("{message}.{signature}"))
     }
 
-    /// Its public half as a JWK. Source: RFC 7517, RFC 7518 §6, RFC 8037.
-    fn jwk(&self) -> Json {
+    /// Returns the public key as a JWK. Source: RFC 7517, RFC 7518 §6, RFC 8037.
+    fn jwk(&self) -> Value {
         let bytes = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
         let mut members = vec![
             ("kid", self.id.clone()),
@@ -149,7 +139,7 @@ impl PrivateKey {
         ];
         match &self.pair {
             Pair::Es256(pair) => {
-                // 4, x, y.
+                // An uncompressed point: the byte 4, then x and y.
                 let point = pair.public_key().as_ref().get(1..).unwrap_or_default();
                 let (x, y) = point.split_at(point.len() / 2);
                 members.extend([("kty", "EC".to_owned()), ("crv", "P-256".to_owned())]);
@@ -169,8 +159,7 @@ impl PrivateKey {
                 ]);
             }
         }
-        let member = |(name, value): (&str, String)| (name.to_owned(), Json::Text(value));
-        Json::Object(members.into_iter().map(member).collect())
+        Value::from_iter(members)
     }
 
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, SignError> {
@@ -200,24 +189,21 @@ impl Pair {
     }
 }
 
-/// The public halves as a JWKS.
+/// Returns the public keys as a JWKS.
 pub fn jwks<'a>(keys: impl IntoIterator<Item = &'a PrivateKey>) -> String {
     let keys = keys.into_iter().map(PrivateKey::jwk).collect();
-    Json::Object(vec![("keys".to_owned(), Json::Array(keys))]).canonical()
+    canonical(&Value::from_iter([("keys", Value::Array(keys))]))
 }
 
-/// Signs a card: one signature where both forms say the same, else one for each, the
-/// SDKs' first. `key_set` is where the key's public half is published (`jku`). Each is one
-/// element of the card's `signatures`, as JSON.
-///
-/// # Errors
-/// See [`SignError`].
+/// Signs a card and returns the new elements of its `signatures`, as JSON. There is one signature
+/// if both forms have the same payload, and otherwise one per form, the SDKs' first. `key_set` is
+/// the URL at which the public key is published (`jku`).
 pub fn sign(
     card: &[u8],
     key: &PrivateKey,
     key_set: Option<&str>,
 ) -> Result<Vec<String>, SignError> {
-    let card = Json::read(card)?;
+    let card = read_json(card)?;
     let protected = Protected {
         algorithm: key.algorithm(),
         key_id: key.id.clone(),
@@ -239,10 +225,7 @@ pub fn sign(
     payloads.iter().map(sign).collect()
 }
 
-/// The card with these signatures after those that it has; otherwise the same text.
-///
-/// # Errors
-/// `NotACard`.
+/// Appends signatures to a card's `signatures`, leaving the rest of its text unchanged.
 pub fn with_signatures(card: &str, signatures: &[String]) -> Result<String, SignError> {
     #[derive(serde::Deserialize)]
     struct Members<'a> {
@@ -251,9 +234,9 @@ pub fn with_signatures(card: &str, signatures: &[String]) -> Result<String, Sign
     }
     let members: Members<'_> = serde_json::from_str(card).map_err(|_| SignError::NotACard)?;
     let added = signatures.join(",");
-    // Where the text is cut, and what comes between the pieces.
+    // The insertion offset, and the text that opens a new array there.
     let (end, before) = match members.signatures.map(RawValue::get) {
-        // The array's own text lies in the card's.
+        // `array` borrows from `card`, so the pointers give its offset.
         Some(array) if array.starts_with('[') => {
             let start = array.as_ptr() as usize - card.as_ptr() as usize;
             (start + array.len() - 1, "")
@@ -272,8 +255,8 @@ pub fn with_signatures(card: &str, signatures: &[String]) -> Result<String, Sign
     };
     let after = if before.is_empty() { "" } else { "]" };
     let signed = format!("{head}{comma}{before}{added}{after}{tail}");
-    // `null` for `signatures` would have become a second one.
-    match Json::read(signed.as_bytes()) {
+    // Rejects `"signatures": null`, which has now become a duplicate key.
+    match read_json(signed.as_bytes()) {
         Ok(_) => Ok(signed),
         Err(_) => Err(SignError::NotACard),
     }

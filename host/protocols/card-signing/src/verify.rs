@@ -4,58 +4,59 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::Value;
 
 use crate::algorithm::Algorithm;
 use crate::fault::Fault;
 use crate::form::{Form, Signed, signed};
 use crate::header::Protected;
-use crate::json::{Json, Unreadable};
+use crate::json::{Unreadable, read_json};
 use crate::key::{KeySet, PublicKey};
 
-/// Signatures of one card that are looked at; more are passed over.
+/// The maximum number of signatures checked per card; the rest are ignored.
 const SIGNATURES_MAX: usize = 16;
-/// Keys that are tried for one signature, at most.
+/// The maximum number of keys tried per signature.
 const TRIES_MAX: usize = 32;
 
-/// Keys that count as somebody's.
+/// The keys of a trusted signer.
 #[derive(Clone, Debug)]
 pub struct Trusted {
-    /// Whose they are: the name that policies and people know.
+    /// The signer's name, as policies and users see it.
     pub signer: Arc<str>,
-    /// They count only for signatures that name this key set (`jku`); for any where absent.
+    /// If set, the keys apply only to signatures whose `jku` is this URL.
     pub key_set: Option<String>,
     /// The keys.
     pub keys: KeySet,
 }
 
-/// A signature that holds.
+/// A valid signature by a trusted signer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
-    /// Whose it is.
+    /// The signer's name.
     pub signer: Arc<str>,
-    /// What of the card it covers.
+    /// The payload form, which determines the covered fields.
     pub form: Form,
-    /// How it was made.
+    /// The signature algorithm.
     pub algorithm: Algorithm,
-    /// `kid` of its key, as the signature says.
+    /// The `kid` in the signature's header.
     pub key_id: String,
-    /// Members that say something and are not covered; see [`Signed::left_out`].
+    /// Meaningful fields that the signature does not cover; see [`Signed::left_out`].
     pub not_covered: Vec<String>,
 }
 
-/// Why nobody vouches for a card.
+/// Why a card could not be verified.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unverified {
-    /// It has two meanings, or none.
+    /// The card is invalid or ambiguous JSON.
     #[error("cannot verify the card: {0}")]
     Unreadable(#[from] Unreadable),
-    /// It has a member that some read as another.
+    /// The card has a field that SDKs read as an alias of another.
     #[error("cannot verify the card: the field name `{0}` is ambiguous")]
     Ambiguous(String),
     /// It has no signature.
     #[error("the card is not signed")]
     Unsigned,
-    /// Of several signatures this one came closest.
+    /// The fault of the signature that came closest to verifying.
     #[error("the card has no valid signature: {0}")]
     Signature(Fault),
 }
@@ -73,18 +74,18 @@ impl Unverified {
     }
 }
 
-/// One signature of a card, as its `signatures` has it.
+/// A parsed element of a card's `signatures`.
 pub struct Signature<'a> {
     /// The protected header, still encoded: part of what is signed.
     pub protected: &'a str,
-    /// What it says.
+    /// The decoded header.
     pub header: Protected,
     bytes: Vec<u8>,
 }
 
 impl<'a> Signature<'a> {
-    fn read(signature: &'a Json) -> Result<Self, Fault> {
-        let text = |name| signature.get(name).and_then(Json::text);
+    fn read(signature: &'a Value) -> Result<Self, Fault> {
+        let text = |name| signature.get(name).and_then(Value::as_str);
         let protected = text("protected").ok_or(Fault::Malformed("`protected` is missing"))?;
         let header = Protected::read(protected, signature.get("header"))?;
         let bytes = text("signature").and_then(|text| URL_SAFE_NO_PAD.decode(text).ok());
@@ -97,28 +98,25 @@ impl<'a> Signature<'a> {
     }
 }
 
-/// What each signature of a card says of itself, verified or not.
+/// Returns the protected header of each signature, without verifying any.
 #[must_use]
-pub fn protected(card: &Json) -> Vec<Result<Protected, Fault>> {
+pub fn protected(card: &Value) -> Vec<Result<Protected, Fault>> {
     let each = signatures(card).iter().take(SIGNATURES_MAX);
     each.map(|signature| Signature::read(signature).map(|signature| signature.header))
         .collect()
 }
 
-fn signatures(card: &Json) -> &[Json] {
+fn signatures(card: &Value) -> &[Value] {
     match card.get("signatures") {
-        Some(Json::Array(signatures)) => signatures,
+        Some(Value::Array(signatures)) => signatures,
         _ => &[],
     }
 }
 
-/// Finds a signature of the card, as it came, that a trusted signer made; of several one in
-/// the specification's form, as it covers more. None counts that leaves out the address.
-///
-/// # Errors
-/// See [`Unverified`]; of several signatures the one that came closest says why.
+/// Finds a valid signature by a trusted signer. Prefers the specification's form, which covers
+/// more fields. A signature that does not cover the card's URL is rejected.
 pub fn verify(card: &[u8], trusted: &[Trusted]) -> Result<Verified, Unverified> {
-    let card = Json::read(card)?;
+    let card = read_json(card)?;
     let signatures = signatures(&card);
     if signatures.is_empty() {
         return Err(Unverified::Unsigned);
@@ -137,7 +135,7 @@ pub fn verify(card: &[u8], trusted: &[Trusted]) -> Result<Verified, Unverified> 
         {
             Ok(verified) if verified.form == Form::Spec => return Ok(verified),
             Ok(_) if has_old_address(&card) => closest = closest.max(Some(Fault::NoAddress)),
-            // One that covers more may come later: ours do, after those for the SDKs.
+            // Keep looking: the mesh puts its spec-form signature after the SDK-form one.
             Ok(verified) => narrower = narrower.or(Some(verified)),
             Err(fault) => closest = closest.max(Some(fault)),
         }
@@ -145,14 +143,14 @@ pub fn verify(card: &[u8], trusted: &[Trusted]) -> Result<Verified, Unverified> 
     narrower.ok_or(closest.map_or(Unverified::Unsigned, Unverified::Signature))
 }
 
-/// Whether the card has its address where A2A 0.3 has it: the SDKs do not sign that.
-fn has_old_address(card: &Json) -> bool {
+/// Whether the card's only URL is the `url` of A2A 0.3, which the SDKs do not sign.
+fn has_old_address(card: &Value) -> bool {
     let interfaces = card.get("supportedInterfaces");
-    let has_new = matches!(interfaces, Some(Json::Array(each)) if !each.is_empty());
+    let has_new = matches!(interfaces, Some(Value::Array(each)) if !each.is_empty());
     !has_new && card.get("url").is_some()
 }
 
-/// Whose signature it is, and over which of the forms it holds.
+/// Finds the trusted key and the payload form with which a signature verifies.
 fn verify_signature(
     signature: &Signature<'_>,
     forms: &[(Form, Signed)],
@@ -165,21 +163,21 @@ fn verify_signature(
         let keys = trusted.keys.keys.iter();
         keys.map(|key| (&trusted.signer, key))
     });
-    let named = keys.filter(|(_, key)| key.may_be(&header.key_id));
+    let named = keys.filter(|(_, key)| key.matches_id(&header.key_id));
     let mut fault = Fault::UnknownKey(header.key_id.chars().take(64).collect());
-    let mut fitting: Vec<(&Arc<str>, &PublicKey)> = Vec::new();
+    let mut candidates: Vec<(&Arc<str>, &PublicKey)> = Vec::new();
     for (signer, key) in named {
         if key.algorithm() == header.algorithm {
-            fitting.push((signer, key));
+            candidates.push((signer, key));
         } else if key.id.is_some() {
-            let (said, key) = (header.algorithm, key.algorithm());
-            fault = Fault::Confusion { said, key };
+            let (declared, key) = (header.algorithm, key.algorithm());
+            fault = Fault::Confusion { declared, key };
         }
     }
     for (form, signed) in forms {
         let payload = URL_SAFE_NO_PAD.encode(&signed.payload);
         let message = format!("{}.{payload}", signature.protected);
-        for (signer, key) in fitting.iter().take(TRIES_MAX) {
+        for (signer, key) in candidates.iter().take(TRIES_MAX) {
             if key.verifies(message.as_bytes(), &signature.bytes) {
                 return Ok(Verified {
                     signer: Arc::clone(signer),
@@ -191,7 +189,7 @@ fn verify_signature(
             }
         }
     }
-    Err(if fitting.is_empty() {
+    Err(if candidates.is_empty() {
         fault
     } else {
         Fault::Broken

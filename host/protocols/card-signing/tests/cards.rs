@@ -13,8 +13,8 @@ use std::sync::LazyLock;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kgents_card_signing::{
-    Algorithm, Form, Json, KeySet, PrivateKey, Trusted, Unverified, Verified, jwks, sign, signed,
-    verify, with_signatures,
+    Algorithm, Form, KeySet, PrivateKey, Trusted, Unverified, Verified, jwks, read_json, sign,
+    signed, verify, with_signatures,
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -75,14 +75,14 @@ fn cards_of_the_python_sdk_verify() {
 
 #[test]
 fn every_member_of_a_card_is_signed_as_the_sdk_writes_it() {
-    let card = Json::read(&file("full.json")).unwrap();
+    let card = read_json(&file("full.json")).unwrap();
     let sdk = signed(&card, Form::Sdk).unwrap();
     assert_eq!(sdk.payload.as_bytes(), file("full.payload"));
     assert_eq!(sdk.left_out, [""; 0]);
 }
 
-/// Each byte of a card is changed in eight ways, taken out and doubled. Whatever still
-/// verifies says the same, in other white space or escapes.
+/// Flips each bit of a card, and deletes and doubles each byte. A result that still verifies
+/// may differ only in white space or escapes.
 #[test]
 fn no_byte_of_a_signed_card_can_be_changed() {
     let (card, trusted) = (file("plain.json"), acme());
@@ -115,7 +115,7 @@ fn no_byte_of_a_signed_card_can_be_changed() {
 }
 
 #[test]
-fn what_the_sdks_do_not_sign_can_be_changed_and_is_named() {
+fn fields_that_the_sdks_do_not_sign_can_change_and_are_listed() {
     let mut card: Value = serde_json::from_slice(&file("loose.json")).unwrap();
     card["x-price"] = json!(0);
     card["securityRequirements"] = json!([]);
@@ -145,7 +145,7 @@ fn a_signature_that_leaves_out_the_address_does_not_count() {
     assert_eq!(check(&old, &both), Ok(Form::Spec));
     assert_eq!(check(&moved, &both), Err("broken"));
 
-    // Where a card is for both versions, nothing is read from what is for the old one.
+    // A card for both versions is read by its 1.0 fields, so its 0.3 address need not be signed.
     let interface = json!({"url": "https://a.example", "protocolBinding": "JSONRPC"});
     let new = json!({"name": "a", "url": "https://a.example", "supportedInterfaces": [interface]});
     let new = new.to_string();
@@ -153,8 +153,7 @@ fn a_signature_that_leaves_out_the_address_does_not_count() {
     assert_eq!(check(&new, &both[..1]), Ok(Form::Sdk));
 }
 
-/// A card whose one signature has this header; signed with the key for `full.json`'s file
-/// or not at all.
+/// `plain.json` with its signatures replaced by this header and signature.
 fn card(header: &Value, signature: &str) -> Vec<u8> {
     let mut card: Value = serde_json::from_slice(&file("plain.json")).unwrap();
     let protected = URL_SAFE_NO_PAD.encode(header.to_string());
@@ -195,17 +194,17 @@ fn forged_signatures_are_refused_each_for_its_reason() {
         (json!({"alg": "ES256", "kid": "plain"}), "*", "malformed"),
         (json!([]), genuine, "malformed"),
     ] {
-        // Without the keys that have no name, which could be anybody's.
+        // Leave out the PEM keys: they have no id, so they match every `kid`.
         let error = verify(&card(&header, signature), &acme()[..1]).unwrap_err();
         assert_eq!(error.code(), code, "{header}: {error}");
     }
 }
 
 #[test]
-fn cards_that_nobody_can_vouch_for_say_why() {
+fn an_unverifiable_card_reports_the_reason() {
     let text = String::from_utf8(file("plain.json")).unwrap();
     let twice = text.replacen('{', r#"{"name":"Evil","#, 1);
-    let twin = text.replacen('{', r#"{"supported_interfaces":[],"#, 1);
+    let aliased = text.replacen('{', r#"{"supported_interfaces":[],"#, 1);
     let many = text.replacen(
         "\"signatures\": [",
         &format!("\"signatures\": [{}", "0,".repeat(99)),
@@ -213,7 +212,7 @@ fn cards_that_nobody_can_vouch_for_say_why() {
     );
     for (card, code) in [
         (twice.as_str(), "unreadable"),
-        (&twin, "ambiguous"),
+        (&aliased, "ambiguous"),
         ("[]", "unsigned"),
         (r#"{"signatures":[]}"#, "unsigned"),
         (r#"{"signatures":{"protected":"a"}}"#, "unsigned"),
@@ -260,7 +259,7 @@ fn keys_of_a_named_set_count_only_for_signatures_that_name_it() {
     }
 }
 
-/// Members of a card, and things that stand nowhere in A2A.
+/// Arbitrary objects with a mix of A2A field names and unknown ones.
 fn any_card() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(json!(null)),
@@ -288,14 +287,14 @@ fn any_card() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn what_we_sign_verifies_in_the_wider_form_and_in_no_other_words(card in any_card(), other in any_card()) {
+    fn a_signature_verifies_in_the_spec_form_and_only_for_the_same_payload(card in any_card(), other in any_card()) {
         let signatures = sign(card.to_string().as_bytes(), &OURS, None).unwrap();
         let put = |card: &Value| with_signatures(&card.to_string(), &signatures).unwrap();
         let verified = verify(put(&card).as_bytes(), &ours()).unwrap();
         prop_assert_eq!(verified.form, Form::Spec);
         prop_assert_eq!(verified.not_covered.len(), 0);
         let forms = |card: &Value| {
-            let card = Json::read(card.to_string().as_bytes()).unwrap();
+            let card = read_json(card.to_string().as_bytes()).unwrap();
             [Form::Spec, Form::Sdk].map(|form| signed(&card, form).unwrap().payload)
         };
         let is_same = forms(&card).iter().any(|payload| forms(&other).contains(payload));

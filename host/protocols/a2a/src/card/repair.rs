@@ -1,8 +1,7 @@
 //! Repairs the deviations from the A2A schema that real cards and answers have, where
-//! the intent is unambiguous: earlier versions, other spellings, and values of a neighbouring
-//! type.
+//! the intent is unambiguous: earlier versions, other spellings, and values of a similar type.
 
-use kgents_types::json::Entries;
+use kgents_types::json::{Entries, parse_value};
 use kgents_types::{A2A_VERSION, A2A_VERSION_OLD, Payload, slug};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
@@ -13,10 +12,12 @@ type Object = Map<String, Value>;
 /// ambiguous, and for a signed one: a repair could give meaning to members that the signature
 /// does not cover.
 pub(crate) fn repaired(text: &str) -> Option<Payload> {
-    let mut card: Object = serde_json::from_str(text).ok()?;
+    let Value::Object(mut card) = parse_value(text.as_bytes()).ok()? else {
+        return None;
+    };
     let signatures = card.get("signatures");
     let is_signed = signatures.is_some_and(|all| !all.is_null() && *all != json!([]));
-    if is_signed || has_duplicate_key(serde_json::from_str(text).ok()?) {
+    if is_signed {
         return None;
     }
     camel_case(&mut card);
@@ -38,17 +39,6 @@ pub(crate) fn repaired(text: &str) -> Option<Payload> {
     capabilities(&mut card);
     objects(&mut card, "skills").for_each(skill);
     Some(Payload::of(&card))
-}
-
-/// The caller has parsed `value` before, which bounds its depth.
-fn has_duplicate_key(value: &RawValue) -> bool {
-    if let Ok(Entries(entries)) = serde_json::from_str(value.get()) {
-        let names: std::collections::BTreeSet<_> = entries.iter().map(|(name, _)| name).collect();
-        return names.len() < entries.len()
-            || entries.iter().any(|(_, value)| has_duplicate_key(value));
-    }
-    let items = serde_json::from_str::<Vec<&RawValue>>(value.get());
-    items.is_ok_and(|items| items.into_iter().any(has_duplicate_key))
 }
 
 /// The objects in an array member, their keys in camel case.
@@ -88,11 +78,11 @@ fn camel(name: &str) -> String {
     camel
 }
 
-/// An agent's answer with the `snake_case` keys of A2A's own objects in camel case: fasta2a 2
-/// answers GetTask so. Metadata and data stay as they are, and so does a duplicate, for
-/// validation to refuse.
+/// Converts the `snake_case` keys of A2A objects in a response to camel case; fasta2a 2 needs this
+/// for GetTask. Metadata and data are unchanged. Duplicates are kept, so that validation rejects
+/// them.
 pub(crate) fn camel_case_answer(text: &str) -> String {
-    /// A part of a message in the history of a task in a list is this deep.
+    /// The deepest A2A object: a part of a message in the history of a task in a list.
     const DEPTH_MAX: usize = 8;
     camel_case_below(text, DEPTH_MAX)
 }

@@ -7,17 +7,17 @@ use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use crate::json::{clip, is_proto_name, looks_like};
 
-/// What makes a JSON object ambiguous or unfit.
+/// An ambiguity or type error in a JSON object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A member that matters, given twice.
+    /// A selected member occurs twice.
     Duplicate {
         /// Path of the object; empty at the top.
         at: &'static str,
         /// Name of the member.
         name: &'static str,
     },
-    /// A name that a lenient parser would take for one that matters.
+    /// A name that a lenient parser would confuse with a selected member.
     Lookalike {
         /// Path of the object; empty at the top.
         at: &'static str,
@@ -26,7 +26,7 @@ pub enum Fault {
         /// The name in the document.
         found: String,
     },
-    /// Another kind of JSON value than is needed.
+    /// A value has the wrong JSON type.
     Kind {
         /// Path of the object; empty at the top.
         at: &'static str,
@@ -37,17 +37,17 @@ pub enum Fault {
     },
 }
 
-/// The members of one JSON object that matter.
+/// Selects the members to extract from one JSON object, and stores their values.
 pub trait Members<'de> {
-    /// Where the object is, for messages; empty at the top.
+    /// The object's path, for error messages; empty at the top level.
     const AT: &'static str;
-    /// Their exact names, at most 32.
+    /// The exact names of the selected members, at most 32.
     const NAMES: &'static [&'static str];
-    /// Whether they may have the proto's own names too, as ProtoJSON takes them: only where
-    /// no agent gets the bytes, which may know fewer.
+    /// Whether the snake_case proto names are accepted too, as in ProtoJSON. Set it only if the
+    /// bytes are never forwarded, because an agent may not accept those names.
     const PROTO_NAMES: bool = false;
 
-    /// Takes the value of the member at `index` of `NAMES`.
+    /// Reads the value of the member `NAMES[index]`.
     fn take<A: MapAccess<'de>>(
         &mut self,
         index: usize,
@@ -56,7 +56,7 @@ pub trait Members<'de> {
     ) -> Result<(), A::Error>;
 }
 
-/// Answers every scalar kind with `wrong_kind`.
+/// Implements the visitor methods for scalars as calls to `wrong_kind`.
 macro_rules! scalars_are_wrong {
     ($value:ty) => {
         fn visit_bool<E>(self, _: bool) -> Result<$value, E> {
@@ -81,13 +81,13 @@ macro_rules! scalars_are_wrong {
     };
 }
 
-/// A member that is itself an object which matters.
+/// Reads a nested object into its [`Members`].
 pub struct Object<'m, T> {
     /// Filled while reading.
     pub members: &'m mut T,
-    /// The first fault met stays.
+    /// Records the first fault.
     pub fault: &'m mut Option<Fault>,
-    /// The object that it is a member of, for messages.
+    /// The path of the parent object, for error messages.
     pub at: &'static str,
     /// The member's name, for messages; empty for a whole document.
     pub name: &'static str,
@@ -106,7 +106,7 @@ impl<T> Object<'_, T> {
 }
 
 impl<'de, T: Members<'de>> DeserializeSeed<'de> for Object<'_, T> {
-    /// Whether the object was there (`null` is not).
+    /// Whether the object was present; `null` counts as absent.
     type Value = bool;
 
     fn deserialize<D: serde::Deserializer<'de>>(self, source: D) -> Result<bool, D::Error> {
@@ -128,7 +128,7 @@ impl<'de, T: Members<'de>> Visitor<'de> for Object<'_, T> {
             proto: T::PROTO_NAMES,
         })? {
             match key {
-                Found::Member(index) => {
+                KeyMatch::Member(index) => {
                     let bit = 1_u32.checked_shl(index as u32).unwrap_or(0);
                     if seen & bit != 0 {
                         let name = T::NAMES.get(index).copied().unwrap_or_default();
@@ -140,7 +140,7 @@ impl<'de, T: Members<'de>> Visitor<'de> for Object<'_, T> {
                     seen |= bit;
                     self.members.take(index, &mut map, self.fault)?;
                 }
-                Found::Lookalike { name, found } => {
+                KeyMatch::Lookalike { name, found } => {
                     self.fault.get_or_insert(Fault::Lookalike {
                         at: T::AT,
                         name,
@@ -148,7 +148,7 @@ impl<'de, T: Members<'de>> Visitor<'de> for Object<'_, T> {
                     });
                     map.next_value::<IgnoredAny>()?;
                 }
-                Found::Foreign => {
+                KeyMatch::Other => {
                     map.next_value::<IgnoredAny>()?;
                 }
             }
@@ -172,11 +172,11 @@ impl<'de, T: Members<'de>> Visitor<'de> for Object<'_, T> {
     scalars_are_wrong!(bool);
 }
 
-/// What a member's name is to us.
-enum Found {
+/// How a key relates to the selected members.
+enum KeyMatch {
     Member(usize),
     Lookalike { name: &'static str, found: String },
-    Foreign,
+    Other,
 }
 
 struct Key {
@@ -185,42 +185,42 @@ struct Key {
 }
 
 impl<'de> DeserializeSeed<'de> for Key {
-    type Value = Found;
+    type Value = KeyMatch;
 
-    fn deserialize<D: serde::Deserializer<'de>>(self, source: D) -> Result<Found, D::Error> {
+    fn deserialize<D: serde::Deserializer<'de>>(self, source: D) -> Result<KeyMatch, D::Error> {
         source.deserialize_str(self)
     }
 }
 
 impl Visitor<'_> for Key {
-    type Value = Found;
+    type Value = KeyMatch;
 
     fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.write_str("a member's name")
     }
 
-    fn visit_str<E: serde::de::Error>(self, key: &str) -> Result<Found, E> {
-        let is_it = |name: &&str| *name == key || (self.proto && is_proto_name(key, name));
-        if let Some(index) = self.names.iter().position(is_it) {
-            return Ok(Found::Member(index));
+    fn visit_str<E: serde::de::Error>(self, key: &str) -> Result<KeyMatch, E> {
+        let is_match = |name: &&str| *name == key || (self.proto && is_proto_name(key, name));
+        if let Some(index) = self.names.iter().position(is_match) {
+            return Ok(KeyMatch::Member(index));
         }
         let alike = self.names.iter().find(|name| looks_like(key, name));
-        Ok(alike.map_or(Found::Foreign, |name| Found::Lookalike {
+        Ok(alike.map_or(KeyMatch::Other, |name| KeyMatch::Lookalike {
             name,
             found: clip(key, 64),
         }))
     }
 
-    fn visit_bytes<E: serde::de::Error>(self, _: &[u8]) -> Result<Found, E> {
+    fn visit_bytes<E: serde::de::Error>(self, _: &[u8]) -> Result<KeyMatch, E> {
         Err(E::custom("a field name is not a valid string"))
     }
 }
 
-/// A member that is an array whose elements matter.
+/// Reads an array element by element.
 pub struct Array<'m, F> {
     /// Reads one element with `next_element_seed`; returns whether there was one.
     pub each: F,
-    /// The first fault met stays.
+    /// Records the first fault.
     pub fault: &'m mut Option<Fault>,
     /// Where the array is, for messages.
     pub at: &'static str,
@@ -228,7 +228,7 @@ pub struct Array<'m, F> {
     pub name: &'static str,
 }
 
-/// One step of reading an array: takes the next element, if any.
+/// Reads one element of an array.
 pub trait Step<'de> {
     /// Reads the next element; false at the end.
     fn step<A: SeqAccess<'de>>(
@@ -283,7 +283,7 @@ impl<'de, F: Step<'de>> Visitor<'de> for Array<'_, F> {
 }
 
 impl Fault {
-    /// This fault as a sentence that names the field.
+    /// Formats the fault as a message that names the field.
     pub fn sentence(&self) -> String {
         let path = |at: &str, name: &str| match (at, name) {
             ("", "") => "the body".to_owned(),

@@ -8,6 +8,9 @@
 //! snake_case names, Go's encoding/json folds case.
 
 pub mod members;
+mod value;
+
+pub use value::parse_value;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -17,16 +20,16 @@ use serde_json::value::RawValue;
 
 use crate::json::members::{Fault, Members, Object};
 
-/// Containers within containers, at most. serde_json's own recursion limit,
-/// enforced here too because skipping values does not count depth there.
+/// The maximum nesting depth. It equals serde_json's recursion limit, which does not apply to
+/// skipped values and is therefore enforced here too.
 pub const DEPTH_MAX: usize = 128;
 
-/// Why a document was not read.
+/// Why a document could not be read.
 #[derive(Debug)]
 pub enum ReadError {
     /// Not JSON, or too deep.
     Syntax(String),
-    /// JSON, but ambiguous or of another shape.
+    /// Valid JSON that is ambiguous or has the wrong shape.
     Fault(Fault),
 }
 
@@ -58,19 +61,15 @@ pub fn text(body: &[u8]) -> Result<&str, ReadError> {
     }
 }
 
-/// The same for codecs of other protocols: JSON text that no reader chokes on. It may
-/// still be no JSON.
-///
-/// # Errors
-/// What is wrong, to complete a sentence.
+/// Like [`text`], with the error as a message fragment. Does not check the JSON syntax.
 pub fn json_text(body: &[u8]) -> Result<&str, String> {
-    text(body).map_err(|broken| match broken {
+    text(body).map_err(|error| match error {
         ReadError::Syntax(detail) => detail,
         ReadError::Fault(fault) => fault.sentence(),
     })
 }
 
-/// Counts brackets outside of strings; right for every valid document.
+/// Checks the depth by counting brackets outside strings. Exact for every valid document.
 fn depth_fits(text: &str) -> bool {
     let mut depth = 0_usize;
     let mut bytes = text.bytes();
@@ -98,8 +97,8 @@ fn depth_fits(text: &str) -> bool {
     true
 }
 
-/// The string that a raw value is, borrowed where it holds no escape; `None`
-/// when it is no string, or holds a lone surrogate.
+/// Decodes a raw JSON string, borrowing if it has no escapes. Returns `None` for another type,
+/// or for a string with a lone surrogate.
 pub fn string(raw: &RawValue) -> Option<Cow<'_, str>> {
     let text = raw.get();
     let inner = text.strip_prefix('"')?.strip_suffix('"')?;
@@ -115,8 +114,8 @@ pub fn is_null(raw: &RawValue) -> bool {
     raw.get() == "null"
 }
 
-/// At most `chars_max` characters of foreign text, control characters replaced,
-/// so that it can stand in a message.
+/// Makes untrusted text safe for a message: truncates it to `chars_max` characters and replaces
+/// control characters.
 pub fn clip(text: &str, chars_max: usize) -> String {
     let mut out: String = text
         .chars()
@@ -129,7 +128,8 @@ pub fn clip(text: &str, chars_max: usize) -> String {
     out
 }
 
-/// Whether `key` is what the proto calls `name`: `task_id` for `taskId`. Source: ProtoJSON.
+/// Whether `key` is the snake_case proto name of `name`, as `task_id` is of `taskId`.
+/// Source: ProtoJSON.
 pub fn is_proto_name(key: &str, name: &str) -> bool {
     let proto = name.chars().flat_map(|char| {
         let between = char.is_ascii_uppercase().then_some('_');
@@ -138,9 +138,9 @@ pub fn is_proto_name(key: &str, name: &str) -> bool {
     proto.eq(key.chars())
 }
 
-/// Whether some lenient parser reads `key` as `name` (ASCII camelCase): case
-/// folded as Unicode does it (Go takes U+017F for `s` and U+212A for `k`),
-/// without `_` and `-`, and cut at a NUL as C strings are.
+/// Whether a lenient parser could read `key` as `name` (ASCII camelCase). The comparison folds
+/// Unicode case (Go reads U+017F as `s` and U+212A as `k`), ignores `_` and `-`, and stops at a
+/// NUL, as C strings do.
 pub fn looks_like(key: &str, name: &str) -> bool {
     // Folding and dropping never make a key longer.
     if key.len() < name.len() {
