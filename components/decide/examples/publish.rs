@@ -1,6 +1,5 @@
-//! Writes what is made of the records: the schemas that the component publishes,
-//! and the answers of the deciders in the table of requests, which
-//! are then to be read through as any other change.
+//! Regenerates the schemas that the component publishes, and the expected responses in
+//! `tests/requests`. Review the resulting diff like any other change.
 //!
 //! `cargo run -p kgents-decide --example publish`
 
@@ -35,11 +34,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut bad: Vec<Bad> = read("bad")?;
     for bad in &mut bad {
         let answer = handle(&bad.method, &bad.path, Body::Whole(&bad.body()), &Native);
-        let told: Value = serde_json::from_slice(&answer.body)?;
+        let response: Value = serde_json::from_slice(&answer.body)?;
         if answer.status != bad.status {
-            println!("bad: {}: {told}", bad.name);
+            println!("bad: {}: {response}", bad.name);
         }
-        let message = told.pointer("/error/message").and_then(Value::as_str);
+        let message = response.pointer("/error/message").and_then(Value::as_str);
         bad.message = message.map(str::to_owned);
     }
     write(&file("bad"), &bad)

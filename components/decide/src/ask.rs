@@ -5,42 +5,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::records::{health, pheromone, policy, router};
 
-/// A question to the router.
+/// A request to the router.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[cfg_attr(not(target_family = "wasm"), derive(schemars::JsonSchema))]
 pub enum RouterAsk {
-    /// Where does this request go? Answered with the decision, or with the rung of
-    /// evidence still needed: ask again with it filled in.
+    /// Routes a question. Returns the decision, or the routing stage whose result is still needed;
+    /// repeat the request with that result added to `evidence`.
     Decide {
-        /// What is to be routed.
+        /// The question to route.
         question: router::Question,
-        /// Everything gathered so far.
+        /// The results of the routing stages so far.
         evidence: router::Evidence,
     },
 }
 
-/// What the router says.
+/// The router's response.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[cfg_attr(not(target_family = "wasm"), derive(schemars::JsonSchema))]
 pub enum RouterAnswer {
-    /// Where it goes, or what is missing.
+    /// The decision, or the next stage to run.
     Decide(router::Step),
 }
 
-/// A question to the policy decider.
+/// A request to the policy decider.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[cfg_attr(not(target_family = "wasm"), derive(schemars::JsonSchema))]
 pub enum PolicyAsk {
-    /// May this caller do that? One verdict per query, in order.
+    /// Authorizes a caller. Returns one verdict per query, in order.
     Evaluate {
-        /// The policies to judge by; all of them or none are loaded.
+        /// The policy files; if one is invalid, none is loaded.
         sources: Vec<policy::Source>,
-        /// Who asks.
+        /// The caller.
         subject: policy::Subject,
-        /// What is asked.
+        /// The actions to authorize.
         queries: Vec<policy::Query>,
     },
-    /// Are these policies valid?
+    /// Validates policies.
     Load {
         /// The policy files.
         sources: Vec<policy::Source>,
@@ -49,19 +49,19 @@ pub enum PolicyAsk {
     Schema {},
 }
 
-/// What the policy decider says.
+/// The policy decider's response.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[cfg_attr(not(target_family = "wasm"), derive(schemars::JsonSchema))]
 pub enum PolicyAnswer {
-    /// The verdicts, or everything that is wrong with the policies.
+    /// The verdicts, or all errors in the policies.
     Evaluate(Result<Judged, Vec<policy::Problem>>),
-    /// The policies, or everything that is wrong with them.
+    /// The policy ids, or all errors in the policies.
     Load(Result<Loaded, Vec<policy::Problem>>),
     /// The Cedar schema as text.
     Schema(String),
 }
 
-/// Policies that are valid.
+/// The result of loading valid policies.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[cfg_attr(not(target_family = "wasm"), derive(schemars::JsonSchema))]
 pub struct Loaded {
@@ -69,75 +69,75 @@ pub struct Loaded {
     pub ids: Vec<String>,
 }
 
-/// What valid policies say.
+/// The result of evaluating valid policies.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[cfg_attr(not(target_family = "wasm"), derive(schemars::JsonSchema))]
 pub struct Judged {
-    /// Ids of all policies, sorted; the verdicts' `checked` counts into them.
+    /// Ids of all policies, sorted. A verdict's `checked` holds indexes into this list.
     pub ids: Vec<String>,
     /// One per query, in order.
     pub verdicts: Vec<policy::Verdict>,
 }
 
-/// A question to the pheromone decider.
+/// A request to the pheromone decider.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[cfg_attr(not(target_family = "wasm"), derive(schemars::JsonSchema))]
 pub enum PheromoneAsk {
-    /// Turn a draft into a pheromone, or say which fields are wrong.
+    /// Validates a draft and fills in its defaults.
     Accept {
-        /// What someone wants to emit.
+        /// The pheromone to emit.
         draft: pheromone::Draft,
         /// Registered types besides the built-in twelve.
         own_kinds: Vec<String>,
         /// Milliseconds since the Unix epoch.
         now_ms: u64,
     },
-    /// How strong is this signal now? 0.01 to 1.0, or 0.0 when it is gone.
+    /// Computes the current intensity: 0.01 to 1.0, or 0.0 once it has expired.
     Intensity {
-        /// The signal as it is stored.
+        /// The pheromone as stored.
         pheromone: pheromone::Pheromone,
         /// Milliseconds since the Unix epoch.
         now_ms: u64,
     },
-    /// What passes the filter now? Strongest first, ties by index.
+    /// Lists the pheromones that match the filter now, strongest first, ties by index.
     Sense {
-        /// The signals as they are stored.
+        /// The pheromones as stored.
         pheromones: Vec<pheromone::Pheromone>,
-        /// What is asked for.
+        /// The filter to apply.
         filter: pheromone::Filter,
         /// Milliseconds since the Unix epoch.
         now_ms: u64,
     },
 }
 
-/// What the pheromone decider says.
+/// The pheromone decider's response.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[cfg_attr(not(target_family = "wasm"), derive(schemars::JsonSchema))]
 pub enum PheromoneAnswer {
-    /// The pheromone, or every field of the draft that is wrong.
+    /// The pheromone, or all invalid fields of the draft.
     Accept(Result<pheromone::Pheromone, Vec<pheromone::Problem>>),
-    /// The strength.
+    /// The current intensity.
     Intensity(f64),
-    /// What is sensed.
+    /// The matching pheromones.
     Sense(Vec<pheromone::Sensed>),
 }
 
-/// A question to the health decider.
+/// A request to the health decider.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[cfg_attr(not(target_family = "wasm"), derive(schemars::JsonSchema))]
 pub enum HealthAsk {
-    /// Is this agent healthy?
+    /// Computes an agent's health.
     Judge {
-        /// How it answered lately, oldest first.
+        /// The agent's recent probes, oldest first.
         probes: Vec<health::Probe>,
-        /// When is what what.
+        /// The thresholds for each status.
         limits: health::Limits,
         /// Milliseconds since the Unix epoch.
         now_ms: u64,
     },
 }
 
-/// What the health decider says.
+/// The health decider's response.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[cfg_attr(not(target_family = "wasm"), derive(schemars::JsonSchema))]
 pub enum HealthAnswer {

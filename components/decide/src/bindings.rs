@@ -1,11 +1,11 @@
-//! Generated from `wit/`: the deciders' records, and the imports that Spin's
-//! composer fills with them. Natively only the records are of use.
+//! Bindings generated from `wit/`: the deciders' records, and the imports that Spin links to the
+//! decider components. Native builds use only the records.
 #![allow(
     missing_docs,
     reason = "generated from the WIT, which documents every item"
 )]
 
-/// Once for both targets; only natively can schemas be made of the records.
+/// Generates the bindings with the given derives. Only native builds derive `JsonSchema`.
 macro_rules! bindings {
     ($($derive:tt)*) => {
         wit_bindgen::generate!({

@@ -50,11 +50,11 @@ fn name(method: &Method) -> &str {
     }
 }
 
-/// Reads a body as far as it is taken.
+/// Reads the request body, up to the size limit.
 async fn read(request: IncomingRequest, bytes: &mut Vec<u8>) -> Result<(), Body<'static>> {
-    let mut pieces = pin!(request.into_body_stream());
-    while let Some(piece) = pieces.next().await {
-        bytes.extend(piece.map_err(|_| Body::Broken)?);
+    let mut chunks = pin!(request.into_body_stream());
+    while let Some(chunk) = chunks.next().await {
+        bytes.extend(chunk.map_err(|_| Body::Broken)?);
         if bytes.len() > BODY_BYTES_MAX {
             return Err(Body::TooLarge);
         }
@@ -62,9 +62,9 @@ async fn read(request: IncomingRequest, bytes: &mut Vec<u8>) -> Result<(), Body<
     Ok(())
 }
 
-/// Sends an answer. Spin writes a head at once and never sets TCP_NODELAY, so a
-/// body that comes after it waits 40 ms for the caller's acknowledgement: the body
-/// is written and finished first wherever it fits into what the host takes.
+/// Sends a response. Spin writes the head at once and never sets TCP_NODELAY, so a body written
+/// later waits 40 ms for the caller's delayed ACK. To avoid that, a body that fits into the host's
+/// buffer is written and finished before the head is released.
 fn send(answer: &Answer, out: ResponseOutparam) {
     let mut headers = vec![
         ("content-type".to_owned(), b"application/json".to_vec()),
@@ -78,7 +78,7 @@ fn send(answer: &Answer, out: ResponseOutparam) {
     }
     let headers = Headers::from_list(&headers).unwrap_or_else(|_| Headers::new());
     let response = OutgoingResponse::new(headers);
-    // Every status of ours is one.
+    // Cannot fail: all our status codes are valid.
     let _ = response.set_status_code(answer.status);
     let Ok(body) = response.body() else {
         return;
@@ -86,8 +86,8 @@ fn send(answer: &Answer, out: ResponseOutparam) {
     let Ok(stream) = body.write() else {
         return;
     };
-    let room = stream.check_write().unwrap_or(0);
-    if answer.body.len() as u64 <= room {
+    let capacity = stream.check_write().unwrap_or(0);
+    if answer.body.len() as u64 <= capacity {
         let written = stream.write(&answer.body);
         drop(stream);
         if written.is_ok() {
@@ -99,10 +99,10 @@ fn send(answer: &Answer, out: ResponseOutparam) {
     out.set(response);
     let mut rest = answer.body.as_slice();
     while !rest.is_empty() {
-        let Ok(room) = stream.check_write() else {
-            return; // the caller has gone
+        let Ok(capacity) = stream.check_write() else {
+            return; // The caller disconnected.
         };
-        let (now, later) = rest.split_at(rest.len().min(usize::try_from(room).unwrap_or(0)));
+        let (now, later) = rest.split_at(rest.len().min(usize::try_from(capacity).unwrap_or(0)));
         if now.is_empty() {
             stream.subscribe().block();
         } else if stream.write(now).is_err() {
@@ -114,7 +114,7 @@ fn send(answer: &Answer, out: ResponseOutparam) {
     let _ = OutgoingBody::finish(body, None);
 }
 
-/// The deciders that Spin's composer put behind the imports.
+/// The decider components that Spin links to the imports.
 struct Composed;
 
 impl Deciders for Composed {

@@ -1,28 +1,22 @@
 //! The four deciders behind one trait: composed into the component, or the pure
 //! crates in tests.
 
-use crate::ask::{
+use crate::records::{health, pheromone, policy, router};
+use crate::request::{
     HealthAnswer, HealthAsk, Judged, Loaded, PheromoneAnswer, PheromoneAsk, PolicyAnswer,
     PolicyAsk, RouterAnswer, RouterAsk,
 };
-use crate::records::{health, pheromone, policy, router};
 
-/// Every function of the deciders' WIT, one to one; those of a set of policies
-/// begin with loading it, since nothing is kept between two requests.
+/// The functions of the deciders' WIT interfaces. The policy functions load their policies on
+/// every call, because the component is stateless.
 pub trait Deciders {
-    /// Where does this request go?
+    /// Returns the routing decision, or the next stage to run.
     fn decide(&self, question: &router::Question, evidence: &router::Evidence) -> router::Step;
 
-    /// The ids of valid policies.
-    ///
-    /// # Errors
-    /// Everything that is wrong with them.
+    /// Validates policies. Returns their ids, or all errors.
     fn load(&self, sources: &[policy::Source]) -> Result<Loaded, Vec<policy::Problem>>;
 
-    /// One verdict per query, in order.
-    ///
-    /// # Errors
-    /// Everything that is wrong with the policies.
+    /// Returns one verdict per query, in order, or all errors in the policies.
     fn evaluate(
         &self,
         sources: &[policy::Source],
@@ -33,10 +27,7 @@ pub trait Deciders {
     /// The Cedar schema that policies are validated against.
     fn schema(&self) -> String;
 
-    /// A draft as a pheromone.
-    ///
-    /// # Errors
-    /// Every field that is wrong.
+    /// Validates a draft. Returns the pheromone, or all invalid fields.
     fn accept(
         &self,
         draft: &pheromone::Draft,
@@ -47,7 +38,7 @@ pub trait Deciders {
     /// The strength of a pheromone at `now_ms` since the Unix epoch.
     fn intensity(&self, pheromone: &pheromone::Pheromone, now_ms: u64) -> f64;
 
-    /// What passes the filter at `now_ms`.
+    /// Returns the pheromones that match the filter at `now_ms`.
     fn sense(
         &self,
         pheromones: &[pheromone::Pheromone],
@@ -55,7 +46,7 @@ pub trait Deciders {
         now_ms: u64,
     ) -> Vec<pheromone::Sensed>;
 
-    /// Is the agent behind these probes healthy?
+    /// Computes an agent's health from its probes.
     fn judge(
         &self,
         probes: &[health::Probe],
@@ -64,18 +55,18 @@ pub trait Deciders {
     ) -> health::Verdict;
 }
 
-/// Asks the router.
-pub fn router(deciders: &impl Deciders, ask: &RouterAsk) -> RouterAnswer {
-    match ask {
+/// Dispatches a request to the router.
+pub fn router(deciders: &impl Deciders, request: &RouterAsk) -> RouterAnswer {
+    match request {
         RouterAsk::Decide { question, evidence } => {
             RouterAnswer::Decide(deciders.decide(question, evidence))
         }
     }
 }
 
-/// Asks the policy decider.
-pub fn policy(deciders: &impl Deciders, ask: &PolicyAsk) -> PolicyAnswer {
-    match ask {
+/// Dispatches a request to the policy decider.
+pub fn policy(deciders: &impl Deciders, request: &PolicyAsk) -> PolicyAnswer {
+    match request {
         PolicyAsk::Evaluate {
             sources,
             subject,
@@ -86,9 +77,9 @@ pub fn policy(deciders: &impl Deciders, ask: &PolicyAsk) -> PolicyAnswer {
     }
 }
 
-/// Asks the pheromone decider.
-pub fn pheromone(deciders: &impl Deciders, ask: &PheromoneAsk) -> PheromoneAnswer {
-    match ask {
+/// Dispatches a request to the pheromone decider.
+pub fn pheromone(deciders: &impl Deciders, request: &PheromoneAsk) -> PheromoneAnswer {
+    match request {
         PheromoneAsk::Accept {
             draft,
             own_kinds,
@@ -105,9 +96,9 @@ pub fn pheromone(deciders: &impl Deciders, ask: &PheromoneAsk) -> PheromoneAnswe
     }
 }
 
-/// Asks the health decider.
-pub fn health(deciders: &impl Deciders, ask: &HealthAsk) -> HealthAnswer {
-    match ask {
+/// Dispatches a request to the health decider.
+pub fn health(deciders: &impl Deciders, request: &HealthAsk) -> HealthAnswer {
+    match request {
         HealthAsk::Judge {
             probes,
             limits,

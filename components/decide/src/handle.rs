@@ -7,10 +7,9 @@ use serde::de::DeserializeOwned;
 use crate::deciders::{self, Deciders};
 use crate::schemas;
 
-/// What a path is told that leads to nothing.
-const NOWHERE: Refusal = Refusal::Path { list: PATH };
+/// The error for an unknown path.
+const NOT_FOUND: Refusal = Refusal::Path { list: PATH };
 
-/// A decider that is asked here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Decider {
     Router,
@@ -19,17 +18,17 @@ enum Decider {
     Health,
 }
 
-/// Where a path leads.
+/// The resource that a path addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Route {
     List,
     Decider(Decider),
     Schema(Decider),
 }
 
-/// One line of the list.
+/// One entry of the list of deciders.
 #[derive(Serialize)]
-struct Listed {
+struct ListEntry {
     name: &'static str,
     functions: &'static [&'static str],
     url: String,
@@ -38,13 +37,13 @@ struct Listed {
 
 #[derive(Serialize)]
 struct List {
-    deciders: Vec<Listed>,
+    deciders: Vec<ListEntry>,
 }
 
-/// Whether the answer depends on the body; else it need not be read.
+/// Whether the request's body needs to be read.
 #[must_use]
 pub fn has_body(method: &str, target: &str) -> bool {
-    method == "POST" && matches!(place(target), Ok(Place::Decider(_)))
+    method == "POST" && matches!(route(target), Ok(Route::Decider(_)))
 }
 
 /// Answers one request. `target` is the path with its query, as received.
@@ -62,51 +61,51 @@ fn answer(
     body: Body<'_>,
     deciders: &impl Deciders,
 ) -> Result<Vec<u8>, Refusal> {
-    let place = place(target)?;
-    let allowed = match place {
-        Place::Decider(_) => "POST",
-        Place::List | Place::Schema(_) => "GET",
+    let route = route(target)?;
+    let allowed = match route {
+        Route::Decider(_) => "POST",
+        Route::List | Route::Schema(_) => "GET",
     };
     // HEAD is GET without its body, which the server leaves out.
     if method != allowed && (method, allowed) != ("HEAD", "GET") {
         return Err(Refusal::Method { allowed });
     }
-    match place {
-        Place::List => list(),
-        Place::Schema(decider) => Ok(decider.schema().as_bytes().to_vec()),
-        Place::Decider(decider) => decider.ask(body.whole()?, deciders),
+    match route {
+        Route::List => list(),
+        Route::Schema(decider) => Ok(decider.schema().as_bytes().to_vec()),
+        Route::Decider(decider) => decider.call(body.whole()?, deciders),
     }
 }
 
-fn place(target: &str) -> Result<Place, Refusal> {
+fn route(target: &str) -> Result<Route, Refusal> {
     let (path, query) = match target.split_once('?') {
         Some((path, query)) => (path, Some(query)),
         None => (target, None),
     };
-    let below = path.strip_prefix(PATH).ok_or(NOWHERE)?;
-    let below = below.strip_suffix('/').unwrap_or(below);
-    let place = match below.strip_prefix('/') {
-        None if below.is_empty() => Place::List,
-        None => return Err(NOWHERE),
+    let suffix = path.strip_prefix(PATH).ok_or(NOT_FOUND)?;
+    let suffix = suffix.strip_suffix('/').unwrap_or(suffix);
+    let route = match suffix.strip_prefix('/') {
+        None if suffix.is_empty() => Route::List,
+        None => return Err(NOT_FOUND),
         Some(name) => match name.strip_suffix("/schema") {
-            Some(name) => Place::Schema(Decider::named(name)?),
-            None => Place::Decider(Decider::named(name)?),
+            Some(name) => Route::Schema(Decider::named(name)?),
+            None => Route::Decider(Decider::named(name)?),
         },
     };
     match query {
-        None | Some("") => Ok(place),
+        None | Some("") => Ok(route),
         Some(_) => Err(Refusal::Query),
     }
 }
 
 fn list() -> Result<Vec<u8>, Refusal> {
-    let listed = |decider: &Decider| Listed {
+    let entry = |decider: &Decider| ListEntry {
         name: decider.name(),
         functions: decider.functions(),
         url: kgents_decide_wire::path(decider.name()),
         schema: format!("{}/schema", kgents_decide_wire::path(decider.name())),
     };
-    let deciders = Decider::ALL.iter().map(listed).collect();
+    let deciders = Decider::ALL.iter().map(entry).collect();
     to_json(&List { deciders }).map_err(Refusal::Unwritable)
 }
 
@@ -115,7 +114,7 @@ impl Decider {
 
     fn named(name: &str) -> Result<Self, Refusal> {
         let mut all = Self::ALL.into_iter();
-        all.find(|decider| decider.name() == name).ok_or(NOWHERE)
+        all.find(|decider| decider.name() == name).ok_or(NOT_FOUND)
     }
 
     const fn name(self) -> &'static str {
@@ -145,27 +144,27 @@ impl Decider {
         }
     }
 
-    fn ask(self, body: &[u8], four: &impl Deciders) -> Result<Vec<u8>, Refusal> {
+    fn call(self, body: &[u8], all: &impl Deciders) -> Result<Vec<u8>, Refusal> {
         match self {
-            Self::Router => self.asked(body, |ask| deciders::router(four, &ask)),
-            Self::Policy => self.asked(body, |ask| deciders::policy(four, &ask)),
-            Self::Pheromone => self.asked(body, |ask| deciders::pheromone(four, &ask)),
-            Self::Health => self.asked(body, |ask| deciders::health(four, &ask)),
+            Self::Router => self.call_with(body, |request| deciders::router(all, &request)),
+            Self::Policy => self.call_with(body, |request| deciders::policy(all, &request)),
+            Self::Pheromone => self.call_with(body, |request| deciders::pheromone(all, &request)),
+            Self::Health => self.call_with(body, |request| deciders::health(all, &request)),
         }
     }
 
-    fn asked<Ask: DeserializeOwned, Said: Serialize>(
+    fn call_with<Request: DeserializeOwned, Response: Serialize>(
         self,
         body: &[u8],
-        say: impl FnOnce(Ask) -> Said,
+        function: impl FnOnce(Request) -> Response,
     ) -> Result<Vec<u8>, Refusal> {
-        let ask = from_json(body).map_err(|wrong| Refusal::Body {
+        let request = from_json(body).map_err(|wrong| Refusal::Body {
             wrong,
             hint: format!(
                 "GET {}/schema describes the request body",
                 kgents_decide_wire::path(self.name())
             ),
         })?;
-        to_json(&say(ask)).map_err(Refusal::Unwritable)
+        to_json(&function(request)).map_err(Refusal::Unwritable)
     }
 }

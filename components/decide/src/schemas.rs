@@ -1,6 +1,6 @@
-//! The JSON schemas of the four bodies, with examples and with the answers under
-//! `$defs/answer`. Made by `cargo run -p kgents-decide --example publish` from the
-//! records and from `tests/requests`; a test compares.
+//! The JSON schemas of the four request bodies, with examples, and with the response under
+//! `$defs/answer`. `cargo run -p kgents-decide --example publish` generates them from the records
+//! and `tests/requests`; a test checks that they are current.
 
 /// Body of `POST /v1/decide/router`.
 pub const ROUTER: &str = include_str!("../schemas/router.json");

@@ -1,5 +1,4 @@
-//! The table of requests, answered by the deciders natively; and what is published
-//! about them.
+//! Runs the table of requests against the native deciders, and checks the published schemas.
 
 #![expect(clippy::unwrap_used, reason = "a test's own functions may fail it")]
 
@@ -15,7 +14,7 @@ use native::table::{Bad, DECIDERS, Good, read};
 use native::{Native, schema};
 use serde_json::Value;
 
-fn ask(method: &str, target: &str, body: &[u8]) -> Answer {
+fn send(method: &str, target: &str, body: &[u8]) -> Answer {
     handle(method, target, Body::Whole(body), &Native)
 }
 
@@ -32,7 +31,7 @@ fn every_good_request_has_the_answer_of_the_table() {
     for decider in DECIDERS {
         for good in good(decider) {
             let body = serde_json::to_vec(&good.request).unwrap();
-            let answer = ask("POST", &kgents_decide_wire::path(decider), &body);
+            let answer = send("POST", &kgents_decide_wire::path(decider), &body);
             assert_eq!(
                 (answer.status, json(&answer)),
                 (200, good.answer),
@@ -46,10 +45,10 @@ fn every_good_request_has_the_answer_of_the_table() {
 #[test]
 fn every_bad_request_has_the_error_of_the_table() {
     for bad in read::<Bad>("bad").unwrap() {
-        let answer = ask(&bad.method, &bad.path, &bad.body());
-        let told = json(&answer);
-        assert_eq!(answer.status, bad.status, "{}: {told}", bad.name);
-        let text = |at: &str| told.pointer(at).and_then(Value::as_str).map(str::to_owned);
+        let answer = send(&bad.method, &bad.path, &bad.body());
+        let body = json(&answer);
+        assert_eq!(answer.status, bad.status, "{}: {body}", bad.name);
+        let text = |at: &str| body.pointer(at).and_then(Value::as_str).map(str::to_owned);
         assert_eq!(
             text("/error/details/0/reason"),
             Some(bad.reason),
@@ -64,14 +63,14 @@ fn every_bad_request_has_the_error_of_the_table() {
 #[test]
 fn head_is_answered_as_get_is() {
     for path in ["/v1/decide", "/v1/decide/health/schema"] {
-        assert_eq!(ask("HEAD", path, b""), ask("GET", path, b""), "{path}");
+        assert_eq!(send("HEAD", path, b""), send("GET", path, b""), "{path}");
     }
-    assert_eq!(ask("HEAD", "/v1/decide/health", b"").status, 405);
+    assert_eq!(send("HEAD", "/v1/decide/health", b"").status, 405);
 }
 
 #[test]
 fn every_function_is_in_the_table_and_in_the_list() {
-    let list = json(&ask("GET", "/v1/decide", b""));
+    let list = json(&send("GET", "/v1/decide", b""));
     let listed = list.get("deciders").and_then(Value::as_array).unwrap();
     let names: Vec<_> = listed
         .iter()
@@ -89,12 +88,12 @@ fn every_function_is_in_the_table_and_in_the_list() {
                 .any(|good| good.example && good.request.get(function).is_some());
             assert!(asked && shown, "{name}: {function}");
         }
-        let schema = ask("GET", decider["schema"].as_str().unwrap(), b"");
+        let schema = send("GET", decider["schema"].as_str().unwrap(), b"");
         assert_eq!(schema.status, 200);
         assert_eq!(decider["url"], format!("/v1/decide/{name}"));
         assert!(json(&schema)["title"].as_str().unwrap().ends_with(name));
     }
-    assert_eq!(ask("GET", "/v1/decide/", b"").status, 200);
+    assert_eq!(send("GET", "/v1/decide/", b"").status, 200);
 }
 
 #[test]
@@ -106,7 +105,7 @@ fn the_published_schemas_are_those_of_the_records() {
         schemas::HEALTH,
     ];
     for (decider, text) in DECIDERS.into_iter().zip(published) {
-        // As values: the order of keys depends on what else is built along.
+        // Compare as values: key order depends on whether the build enables `preserve_order`.
         let published: Value = serde_json::from_str(text).unwrap();
         assert!(
             published == schema::published(decider, &good(decider)),
@@ -129,9 +128,9 @@ fn the_schema_says_what_the_wit_says() {
 fn a_body_of_the_largest_size_is_read_and_one_byte_more_is_not() {
     let mut body = serde_json::to_vec(&good("health").remove(0).request).unwrap();
     body.resize(BODY_BYTES_MAX, b' ');
-    assert_eq!(ask("POST", "/v1/decide/health", &body).status, 200);
+    assert_eq!(send("POST", "/v1/decide/health", &body).status, 200);
     body.push(b' ');
-    let answer = ask("POST", "/v1/decide/health", &body);
+    let answer = send("POST", "/v1/decide/health", &body);
     assert_eq!(answer.status, 413);
     let cut = handle("POST", "/v1/decide/health", Body::TooLarge, &Native);
     assert_eq!(cut, answer);
@@ -140,7 +139,7 @@ fn a_body_of_the_largest_size_is_read_and_one_byte_more_is_not() {
 }
 
 #[test]
-fn a_body_is_read_only_where_it_is_judged() {
+fn a_body_is_read_only_for_a_call_to_a_decider() {
     assert!(has_body("POST", "/v1/decide/router"));
     for (method, target) in [
         ("GET", "/v1/decide/router"),
@@ -153,9 +152,9 @@ fn a_body_is_read_only_where_it_is_judged() {
     }
 }
 
-/// The mesh's own encoder of the same error.
-fn by_the_mesh(kind: FailureKind, told: &Value) -> (u16, Value) {
-    let text = |at: &str| told.pointer(at).and_then(Value::as_str);
+/// Encodes the same error with the mesh's REST codec.
+fn encode_as_mesh(kind: FailureKind, body: &Value) -> (u16, Value) {
+    let text = |at: &str| body.pointer(at).and_then(Value::as_str);
     let mut failure = Failure::new(kind, text("/error/message").unwrap());
     let fact = |name: &str| text(&format!("/error/details/0/metadata/{name}"));
     if let Some(allow) = fact("allow") {
@@ -177,13 +176,13 @@ fn by_the_mesh(kind: FailureKind, told: &Value) -> (u16, Value) {
 fn errors_have_the_form_and_the_words_of_the_meshs_rest() {
     let mut kinds = Vec::new();
     for bad in read::<Bad>("bad").unwrap() {
-        let answer = ask(&bad.method, &bad.path, &bad.body());
-        let told = json(&answer);
+        let answer = send(&bad.method, &bad.path, &bad.body());
+        let body = json(&answer);
         let mut all = FailureKind::ALL.into_iter();
         let kind = all.find(|kind| kind.code() == bad.reason).unwrap();
         assert_eq!(
-            (answer.status, told.clone()),
-            by_the_mesh(kind, &told),
+            (answer.status, body.clone()),
+            encode_as_mesh(kind, &body),
             "{}",
             bad.name
         );
@@ -211,7 +210,7 @@ mod hostile {
             target in "(/v1/decide)?(/(router|policy|pheromone|health|schema))?[/a-z?%.]{0,12}",
             body in proptest::collection::vec(any::<u8>(), 0..64),
         ) {
-            let answer = ask(&method, &target, &body);
+            let answer = send(&method, &target, &body);
             prop_assert!(matches!(answer.status, 200 | 400 | 404 | 405), "{}", answer.status);
             prop_assert!(json(&answer).is_object());
         }
@@ -228,7 +227,7 @@ mod hostile {
             let mut body = serde_json::to_vec(request).unwrap();
             let at = at.index(body.len());
             body[at] = byte;
-            let answer = ask("POST", &kgents_decide_wire::path(decider), &body);
+            let answer = send("POST", &kgents_decide_wire::path(decider), &body);
             prop_assert!(matches!(answer.status, 200 | 400), "{}", answer.status);
         }
     }
@@ -240,8 +239,8 @@ fn the_same_question_has_the_same_bytes_as_its_answer() {
         for good in good(decider) {
             let body = serde_json::to_vec(&good.request).unwrap();
             let path = kgents_decide_wire::path(decider);
-            let answer = ask("POST", &path, &body);
-            assert_eq!(ask("POST", &path, &body), answer, "{}", good.name);
+            let answer = send("POST", &path, &body);
+            assert_eq!(send("POST", &path, &body), answer, "{}", good.name);
         }
     }
 }

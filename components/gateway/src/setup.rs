@@ -4,18 +4,17 @@ use http::uri::{Authority, Scheme, Uri};
 use http::{HeaderValue, header};
 use kgents_a2a::ingress::NucleusError;
 
-/// Where the nucleus is: `http://host:port`.
+/// The URL of the nucleus: `http://host:port`.
 pub const NUCLEUS_URL: &str = "nucleus_url";
 /// The gateway's own token.
 pub const GATEWAY_TOKEN: &str = "gateway_token";
-/// Largest body, in bytes, that a caller may send; as `limits.body` in mesh.yaml,
-/// and when it is not given what that is then.
+/// The size limit of a caller's body, in bytes. Corresponds to `limits.body` in mesh.yaml.
 pub const BODY_MAX: &str = "body_max";
-/// How callers reach the gateway; empty where their `Host` says it.
+/// The gateway's public URL; if empty, it is derived from the caller's `Host`.
 pub const PUBLIC_URL: &str = "public_url";
-/// What `body_max` is when nothing is said. The same as for `limits.body`.
+/// The default of `body_max`, the same as for `limits.body`.
 const BODY_BYTES_DEFAULT: usize = 4 * 1024 * 1024;
-/// What `body_max` may be. The same as for `limits.body`.
+/// The allowed range of `body_max`, the same as for `limits.body`.
 const BODY_BYTES: std::ops::RangeInclusive<usize> = 1024..=64 * 1024 * 1024;
 
 /// A gateway's variables, read and checked. Holds its token, so it has no
@@ -30,17 +29,15 @@ pub struct Setup {
     pub authorization: HeaderValue,
     /// Largest body, in bytes.
     pub body_max: usize,
-    /// How callers reach the gateway, when the operator says.
+    /// The gateway's public URL, if configured.
     pub public_url: Option<String>,
 }
 
 impl Setup {
-    /// Reads the variables with `get`, which gives nothing for one that has no
-    /// value, or tells why it cannot be read.
+    /// Reads the variables with `get`, which returns `None` for an unset one.
     ///
     /// # Errors
-    /// `Fault::Variable` for the first that is missing or no good. It does not
-    /// repeat the value.
+    /// [`NucleusError::Variable`] for the first missing or invalid one. The error omits the value.
     pub fn read(
         get: impl Fn(&'static str) -> Result<Option<String>, String>,
     ) -> Result<Self, NucleusError> {
@@ -65,38 +62,38 @@ fn fault(variable: &'static str, why: impl Into<std::borrow::Cow<'static, str>>)
 }
 
 fn nucleus(text: &str) -> Result<(Scheme, Authority), NucleusError> {
-    let wrong = || {
+    let invalid = || {
         fault(
             NUCLEUS_URL,
             "must be a URL such as `http://host:port`, without a path",
         )
     };
-    let uri: Uri = text.parse().map_err(|_| wrong())?;
+    let uri: Uri = text.parse().map_err(|_| invalid())?;
     let parts = uri.into_parts();
-    let bare = parts.path_and_query.is_none_or(|path| path == "/");
+    let has_no_path = parts.path_and_query.is_none_or(|path| path == "/");
     match (parts.scheme, parts.authority) {
         (Some(scheme), Some(authority))
-            if bare
+            if has_no_path
                 && (scheme == Scheme::HTTP || scheme == Scheme::HTTPS)
                 && !authority.as_str().contains('@') =>
         {
             Ok((scheme, authority))
         }
-        _ => Err(wrong()),
+        _ => Err(invalid()),
     }
 }
 
 fn authorization(token: &str) -> Result<HeaderValue, NucleusError> {
-    let wrong = || {
+    let invalid = || {
         fault(
             GATEWAY_TOKEN,
             "must be a token from `kgents token --gateway NAME`",
         )
     };
     if token.is_empty() || token.contains(char::is_whitespace) {
-        return Err(wrong());
+        return Err(invalid());
     }
-    let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| wrong())?;
+    let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| invalid())?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -116,10 +113,10 @@ fn public_url(text: &str) -> Result<Option<String>, NucleusError> {
         return Ok(None);
     }
     let uri: Option<Uri> = text.parse().ok();
-    let fits = uri.is_some_and(|uri| {
+    let is_valid = uri.is_some_and(|uri| {
         matches!(uri.scheme_str(), Some("http" | "https")) && uri.query().is_none()
     });
-    if !fits {
+    if !is_valid {
         let why = "must be empty or a URL such as `https://host`";
         return Err(fault(PUBLIC_URL, why));
     }

@@ -1,9 +1,9 @@
-//! The router's records as the pure crate has them, and its answers back.
+//! Converts between the router's WIT records and the types of `kgents-router`.
 
 use kgents_decide::records::router;
 use kgents_router::{classify, question};
 
-/// All that was gathered.
+/// Converts the results of the routing stages.
 pub fn evidence(evidence: &router::Evidence) -> question::Evidence {
     let named = |named: &router::Named| question::Named {
         agent: named.agent.clone(),
@@ -111,7 +111,7 @@ fn alternative(one: &router::Alternative) -> question::Alternative {
     }
 }
 
-/// What the pure crate says.
+/// Converts the router's result to its WIT record.
 pub fn step(step: question::Step) -> router::Step {
     use question::{Rung, Step};
     match step {

@@ -1,5 +1,5 @@
-//! The four deciders as the pure crates they are made of: no component, no
-//! composer, the same decisions. And the table of requests to ask them.
+//! Implements `Deciders` with the deciders' native crates, so that tests need no Wasm components.
+//! Also holds the table of test requests.
 
 pub mod ladder;
 pub mod schema;

@@ -1,5 +1,5 @@
-//! The published schemas, made of the records: schemars names members as Rust
-//! does, and knows nothing of the rules of the JSON, so both are put right here.
+//! Generates the published schemas from the records. schemars uses Rust's field names and does not
+//! know the wire format's rules, so its output is corrected here.
 
 use kgents_decide::ask::{
     HealthAnswer, HealthAsk, PheromoneAnswer, PheromoneAsk, PolicyAnswer, PolicyAsk, RouterAnswer,
@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::table::Good;
 
-/// Members that are options of options: only there `null` means something.
+/// The fields of type `Option<Option<_>>`, the only ones that allow `null`.
 const DOUBLE_OPTIONS: [&str; 6] = [
     "rule",
     "conversation",
@@ -21,7 +21,7 @@ const DOUBLE_OPTIONS: [&str; 6] = [
     "classifier",
     "fallback",
 ];
-/// The record whose members those are.
+/// The record that has those fields.
 const EVIDENCE: &str = "Evidence";
 
 /// The schema of one decider's body.
@@ -67,7 +67,7 @@ fn schema_of<T: JsonSchema>() -> Value {
     schema
 }
 
-/// Names as in JSON; nothing unknown; `null` only where it means something.
+/// Renames fields to their JSON names, forbids unknown fields and removes `null` where invalid.
 fn rename(schema: &mut Value, within: &str) {
     let Value::Object(object) = schema else {
         if let Value::Array(all) = schema {
@@ -115,7 +115,7 @@ fn rename_text(text: &mut Value) {
     }
 }
 
-/// An option that is none is left out, so `null` is no value of it.
+/// Removes `null` from a property's types, because an absent option is omitted instead.
 fn without_null(property: &mut Value) {
     let Value::Object(property) = property else {
         return;

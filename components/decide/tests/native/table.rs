@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The deciders that are asked.
+/// The names of the deciders.
 pub const DECIDERS: [&str; 4] = ["router", "policy", "pheromone", "health"];
 
 /// A request that is answered with a decision.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Good {
-    /// A sentence: what it shows.
+    /// What the case demonstrates.
     pub name: String,
     /// Whether the published schema shows it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -27,24 +27,24 @@ pub struct Good {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bad {
-    /// A sentence: what it shows.
+    /// What the case demonstrates.
     pub name: String,
     pub method: String,
     /// With its query.
     pub path: String,
-    /// The body as JSON,
+    /// The body as JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<Value>,
-    /// or as text
+    /// The body as raw text, instead of `request`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub raw: Option<String>,
-    /// that is repeated so often.
+    /// How many times `raw` is repeated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub times: Option<usize>,
     pub status: u16,
     /// The stable code.
     pub reason: String,
-    /// For a person, naming the member.
+    /// The expected error message.
     pub message: Option<String>,
 }
 

@@ -24,7 +24,7 @@ impl Head {
     pub fn of(request: &IncomingRequest) -> Self {
         let method = request.method().to_string();
         Self {
-            // What is no method is one that no path takes.
+            // An invalid method becomes TRACE, which no route allows.
             method: method.parse().unwrap_or(Method::TRACE),
             headers: headers(&request.headers()),
             target: request.path_with_query().unwrap_or_default(),
@@ -37,8 +37,8 @@ impl Head {
         if path.is_empty() { "/" } else { path }
     }
 
-    /// Whether it is for the nucleus alone to read. An answer to HEAD tells the length of a
-    /// body that is not there, and no runtime takes that from a component.
+    /// Whether the request is proxied without decoding. HEAD never is: its response declares the
+    /// length of an absent body, which no runtime accepts from a component.
     pub fn is_passed(&self) -> bool {
         self.method != Method::HEAD && passthrough::is_passed(self.path())
     }
@@ -52,18 +52,18 @@ impl Head {
         }
     }
 
-    pub fn base_url(&self, setup: &Setup, otherwise: &str) -> String {
-        ingress::base_url(setup.public_url.as_deref(), self.host.as_deref(), otherwise)
+    pub fn base_url(&self, setup: &Setup, fallback: &str) -> String {
+        ingress::base_url(setup.public_url.as_deref(), self.host.as_deref(), fallback)
     }
 }
 
-/// Headers as the codecs take them.
+/// Converts WASI fields to a header map.
 pub fn headers(fields: &Fields) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in fields.entries() {
         let name = HeaderName::from_bytes(name.as_bytes());
         let value = HeaderValue::from_bytes(&value);
-        // The runtime has parsed them once; what is no header is none.
+        // The runtime has already parsed the headers; an invalid one is skipped.
         if let (Ok(name), Ok(value)) = (name, value) {
             headers.append(name, value);
         }
@@ -71,20 +71,20 @@ pub fn headers(fields: &Fields) -> HeaderMap {
     headers
 }
 
-/// Reads a whole body of at most `max` bytes. What is beyond is read too and
-/// thrown away, within bounds, before that is said.
+/// Reads a body of at most `max` bytes. A larger one is drained, within limits, before the error
+/// is returned.
 pub async fn body(request: IncomingRequest, max: usize) -> Result<Bytes, Failure> {
     let reader = request.consume().ok().and_then(Reader::new);
     let Some(mut reader) = reader else {
         return Err(ingress::body_truncated());
     };
-    match within(ingress::BODY_TIMEOUT, whole(&mut reader, max)).await {
+    match within(ingress::BODY_TIMEOUT, read_to_end(&mut reader, max)).await {
         Some(Ok(body)) => Ok(Bytes::from(body)),
         Some(Err(BodyError::TooLong)) => {
             within(ingress::DRAIN_TIMEOUT, drain(&mut reader)).await;
             Err(ingress::too_large(max))
         }
-        Some(Err(BodyError::Broken)) => Err(ingress::body_truncated()),
+        Some(Err(BodyError::Truncated)) => Err(ingress::body_truncated()),
         None => Err(ingress::body_timed_out()),
     }
 }
@@ -92,12 +92,16 @@ pub async fn body(request: IncomingRequest, max: usize) -> Result<Bytes, Failure
 /// Why a body was not read.
 enum BodyError {
     TooLong,
-    Broken,
+    Truncated,
 }
 
-async fn whole(reader: &mut Reader, max: usize) -> Result<Vec<u8>, BodyError> {
+async fn read_to_end(reader: &mut Reader, max: usize) -> Result<Vec<u8>, BodyError> {
     let mut body = Vec::new();
-    while let Some(bytes) = reader.next().await.map_err(|ReadError| BodyError::Broken)? {
+    while let Some(bytes) = reader
+        .next()
+        .await
+        .map_err(|ReadError| BodyError::Truncated)?
+    {
         if body.len() + bytes.len() > max {
             return Err(BodyError::TooLong);
         }
@@ -110,7 +114,7 @@ async fn whole(reader: &mut Reader, max: usize) -> Result<Vec<u8>, BodyError> {
     Ok(body)
 }
 
-/// Reads on and throws away.
+/// Reads and discards the rest of a body.
 async fn drain(reader: &mut Reader) {
     let mut left = ingress::DRAIN_BYTES_MAX;
     while let Ok(Some(bytes)) = reader.next().await {

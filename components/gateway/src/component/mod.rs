@@ -29,8 +29,8 @@ use kgents_a2a::path::accepts;
 use kgents_a2a::reply::ReplyShape;
 use kgents_types::{Call, Failure, Operation, Payload, ReplyHead, Target};
 
-/// How callers reach a gateway that is told no host; only cards tell it on.
-const NOWHERE: &str = "http://localhost";
+/// The base URL in cards if the request has no host.
+const DEFAULT_BASE_URL: &str = "http://localhost";
 
 #[spin_sdk::http_component]
 async fn handle(request: IncomingRequest, out: ResponseOutparam) {
@@ -63,7 +63,7 @@ fn variable(name: &'static str) -> Result<Option<String>, String> {
     }
 }
 
-/// Tells whether the nucleus takes what this gateway sends.
+/// Serves the readiness probe by fetching the mesh's card from the nucleus.
 async fn ready(setup: &Setup, head: &Head, out: ResponseOutparam) {
     let call = Call {
         target: Target::Mesh,
@@ -74,19 +74,19 @@ async fn ready(setup: &Setup, head: &Head, out: ResponseOutparam) {
         extensions: None,
         headers: Vec::new(),
     };
-    let asked = ExchangeRequest::new(None, head.base_url(setup, NOWHERE), call);
-    match card(setup, asked).await {
+    let request = ExchangeRequest::new(None, head.base_url(setup, DEFAULT_BASE_URL), call);
+    match card(setup, request).await {
         Ok(_) => outgoing::plain(out, StatusCode::OK, "ready\n").await,
         Err(failure) => {
             let hint = failure.hint.unwrap_or_default();
-            let words = format!("{}\n{hint}\n", failure.message);
-            outgoing::plain(out, StatusCode::SERVICE_UNAVAILABLE, &words).await;
+            let text = format!("{}\n{hint}\n", failure.message);
+            outgoing::plain(out, StatusCode::SERVICE_UNAVAILABLE, &text).await;
         }
     }
 }
 
-async fn card(setup: &Setup, asked: ExchangeRequest) -> Result<Payload, Failure> {
-    match nucleus::ask(setup, asked).await {
+async fn card(setup: &Setup, request: ExchangeRequest) -> Result<Payload, Failure> {
+    match nucleus::ask(setup, request).await {
         Ok((_, Step::Answer(_, result))) => result,
         Ok(_) => Err(log_failure(
             setup,
@@ -100,12 +100,12 @@ async fn card(setup: &Setup, asked: ExchangeRequest) -> Result<Payload, Failure>
 async fn serve(setup: &Setup, head: &Head, request: IncomingRequest, out: ResponseOutparam) {
     let token = ingress::bearer(&head.headers);
     let max = ingress::body_bytes(setup.body_max, token.is_some());
-    let arriving = ingress::read_request(head.borrow(), || incoming::body(request, max));
-    let (call, shape) = arriving.await;
+    let decoding = ingress::read_request(head.borrow(), || incoming::body(request, max));
+    let (call, shape) = decoding.await;
     let call = match call {
         Ok(call) => call,
         Err(failure) => {
-            // Who is nobody here learns nothing of what was wrong.
+            // An unauthenticated caller learns nothing about why its request was invalid.
             let failure = match token {
                 Some(_) => failure,
                 None => ingress::no_identity(),
@@ -113,10 +113,10 @@ async fn serve(setup: &Setup, head: &Head, request: IncomingRequest, out: Respon
             return once(out, &ReplyHead::default(), &shape, Err(failure)).await;
         }
     };
-    let carried = ExchangeRequest::new(token, head.base_url(setup, NOWHERE), call);
-    match nucleus::ask(setup, carried).await {
+    let exchange = ExchangeRequest::new(token, head.base_url(setup, DEFAULT_BASE_URL), call);
+    match nucleus::ask(setup, exchange).await {
         Ok((_, Step::Answer(head, result))) => once(out, &head, &shape, result).await,
-        Ok((answer, Step::Begin(head))) => pass(setup, out, &head, &shape, answer).await,
+        Ok((answer, Step::Begin(head))) => forward_events(setup, out, &head, &shape, answer).await,
         Ok(_) => {
             let failure = log_failure(setup, &NucleusError::BadResponse(WireError::OutOfOrder));
             once(out, &ReplyHead::default(), &shape, Err(failure)).await;
@@ -140,8 +140,8 @@ async fn once(
     }
 }
 
-/// Passes events on as they come, until the last or until the caller has gone.
-async fn pass(
+/// Forwards events until the stream ends or the caller disconnects.
+async fn forward_events(
     setup: &Setup,
     out: ResponseOutparam,
     head: &ReplyHead,
@@ -165,20 +165,20 @@ async fn pass(
                 return events.fail(&shape.event(Err(&failure))).await;
             }
         };
-        // Dropping the nucleus's answer tells it that nobody listens any more.
+        // Dropping the response tells the nucleus that the caller is gone.
         if sent.is_err() {
             return;
         }
     }
 }
 
-/// Logs a fault, and gives what the caller is told of it.
+/// Logs an error, and returns the failure for the caller.
 fn log_failure(setup: &Setup, fault: &NucleusError) -> Failure {
     log(fault);
     fault.failure(setup.body_max)
 }
 
-/// One line for the operator. Unlike `eprintln!` it cannot panic.
+/// Writes one log line. Unlike `eprintln!`, it cannot panic.
 fn log(fault: &NucleusError) {
     let _ = writeln!(std::io::stderr(), "gateway: {fault}");
 }

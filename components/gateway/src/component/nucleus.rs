@@ -16,47 +16,46 @@ use super::outgoing::fields;
 use super::wait::{ReadError, Reader, Writer, wake};
 use crate::setup::{AUTHORIZATION, Setup};
 
-/// How long a connection to the nucleus may take, in nanoseconds; it is near.
+/// The connect timeout, in nanoseconds. The nucleus is on the local network.
 const CONNECT_NS: u64 = 5_000_000_000;
-/// How long the nucleus may be silent, in nanoseconds: so long that two
-/// heartbeats were missed.
-const SILENT_NS: u64 = 3 * HEARTBEAT_AFTER.as_secs() * 1_000_000_000;
+/// The idle timeout, in nanoseconds: long enough to miss two heartbeats.
+const IDLE_NS: u64 = 3 * HEARTBEAT_AFTER.as_secs() * 1_000_000_000;
 
-/// A nucleus's answer. Fields go in this order: a body before its response.
+/// A response from the nucleus. Field order matters: the body must be dropped before the response.
 pub struct Answer {
     reader: Reader,
     _response: IncomingResponse,
-    reading: ExchangeReader,
+    lines: ExchangeReader,
 }
 
 impl Answer {
-    /// The next step; after `Answer`, `End` or a fault there is none.
+    /// Returns the next step. None follows `Answer`, `End` or an error.
     pub async fn step(&mut self) -> Result<Step, NucleusError> {
         loop {
-            if let Some(step) = self.reading.step().map_err(NucleusError::BadResponse)? {
+            if let Some(step) = self.lines.step().map_err(NucleusError::BadResponse)? {
                 return Ok(step);
             }
-            if self.reading.is_over() {
+            if self.lines.is_over() {
                 return Err(NucleusError::BadResponse(WireError::OutOfOrder));
             }
             match self.reader.next().await {
-                Ok(Some(bytes)) => self.reading.feed(&bytes),
-                Ok(None) | Err(ReadError) => self.reading.close(),
+                Ok(Some(bytes)) => self.lines.feed(&bytes),
+                Ok(None) | Err(ReadError) => self.lines.close(),
             }
         }
     }
 }
 
-/// Asks the nucleus, and waits for the first step of its answer.
-pub async fn ask(setup: &Setup, carried: ExchangeRequest) -> Result<(Answer, Step), NucleusError> {
-    let mut answer = call(setup, &carried).await?;
-    drop(carried);
+/// Calls the nucleus, and waits for the first step of its response.
+pub async fn ask(setup: &Setup, exchange: ExchangeRequest) -> Result<(Answer, Step), NucleusError> {
+    let mut answer = call(setup, &exchange).await?;
+    drop(exchange);
     let step = answer.step().await?;
     Ok((answer, step))
 }
 
-async fn call(setup: &Setup, carried: &ExchangeRequest) -> Result<Answer, NucleusError> {
-    let body = carried.to_bytes();
+async fn call(setup: &Setup, exchange: &ExchangeRequest) -> Result<Answer, NucleusError> {
+    let body = exchange.to_bytes();
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(body.len()));
@@ -65,7 +64,7 @@ async fn call(setup: &Setup, carried: &ExchangeRequest) -> Result<Answer, Nucleu
     let writer = request.body().ok().and_then(Writer::new);
     let mut writer =
         writer.ok_or_else(|| unreachable("the runtime did not provide a request body"))?;
-    // What fits is there before the call goes out, and leaves in one piece.
+    // Buffer as much as fits before sending, so that head and body leave together.
     let written = writer.begin(&body).unwrap_or_default();
     let rest = body.get(written..).unwrap_or_default();
     let pending = if rest.is_empty() {
@@ -73,13 +72,13 @@ async fn call(setup: &Setup, carried: &ExchangeRequest) -> Result<Answer, Nucleu
         send(request)?
     } else {
         let pending = send(request)?;
-        // A nucleus that refuses need not have read it all.
+        // A write error is not fatal: the nucleus may refuse before reading the whole body.
         if writer.write(rest).await.is_ok() {
             writer.finish();
         }
         pending
     };
-    let response = answered(pending).await?;
+    let response = response_head(pending).await?;
     let status = response.status();
     if status != StatusCode::OK.as_u16() {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
@@ -89,11 +88,11 @@ async fn call(setup: &Setup, carried: &ExchangeRequest) -> Result<Answer, Nucleu
     Ok(Answer {
         reader: reader.ok_or_else(|| unreachable("the response has no body"))?,
         _response: response,
-        reading: ExchangeReader::new(exchange_wire::LINE_BYTES_MAX),
+        lines: ExchangeReader::new(exchange_wire::LINE_BYTES_MAX),
     })
 }
 
-/// A request to the nucleus, its body still to come.
+/// Builds a request to the nucleus, without its body.
 pub fn request(
     setup: &Setup,
     method: &Method,
@@ -119,22 +118,24 @@ pub fn request(
     }
 }
 
-/// Sends it off; what is written to its body from now on follows.
+/// Sends a request. Its body can still be written afterwards.
 pub fn send(request: OutgoingRequest) -> Result<FutureIncomingResponse, NucleusError> {
     let options = RequestOptions::new();
-    // A runtime that does not know them has limits of its own.
+    // A runtime that does not support these timeouts applies its own.
     let _ = options.set_connect_timeout(Some(CONNECT_NS));
-    let _ = options.set_first_byte_timeout(Some(SILENT_NS));
-    let _ = options.set_between_bytes_timeout(Some(SILENT_NS));
+    let _ = options.set_first_byte_timeout(Some(IDLE_NS));
+    let _ = options.set_between_bytes_timeout(Some(IDLE_NS));
     outgoing_handler::handle(request, Some(options))
         .map_err(|code| unreachable(&format!("{code:?}")))
 }
 
-/// Waits for the head of the answer.
-pub async fn answered(pending: FutureIncomingResponse) -> Result<IncomingResponse, NucleusError> {
+/// Waits for the response head.
+pub async fn response_head(
+    pending: FutureIncomingResponse,
+) -> Result<IncomingResponse, NucleusError> {
     let mut _token = None;
     poll_fn(|context| match pending.get() {
-        Some(Ok(answered)) => Poll::Ready(answered.map_err(|code| failed(&code))),
+        Some(Ok(response_head)) => Poll::Ready(response_head.map_err(|code| classify(&code))),
         Some(Err(())) => Poll::Ready(Err(unreachable("the response was already consumed"))),
         None => {
             _token = Some(wake(pending.subscribe(), context));
@@ -144,9 +145,9 @@ pub async fn answered(pending: FutureIncomingResponse) -> Result<IncomingRespons
     .await
 }
 
-/// Which errors tell that nothing was asked; after any other it may have been.
-fn failed(code: &ErrorCode) -> NucleusError {
-    let why = format!("{code:?}");
+/// Classifies an error by whether the request may have reached the nucleus.
+fn classify(code: &ErrorCode) -> NucleusError {
+    let reason = format!("{code:?}");
     match code {
         ErrorCode::ConnectionRefused
         | ErrorCode::ConnectionTimeout
@@ -157,11 +158,11 @@ fn failed(code: &ErrorCode) -> NucleusError {
         | ErrorCode::DestinationIpProhibited
         | ErrorCode::DestinationIpUnroutable
         | ErrorCode::HttpRequestDenied
-        | ErrorCode::HttpRequestUriInvalid => NucleusError::Unreachable(why),
-        _ => NucleusError::Lost(why),
+        | ErrorCode::HttpRequestUriInvalid => NucleusError::Unreachable(reason),
+        _ => NucleusError::Lost(reason),
     }
 }
 
-pub fn unreachable(why: &str) -> NucleusError {
-    NucleusError::Unreachable(why.to_owned())
+pub fn unreachable(reason: &str) -> NucleusError {
+    NucleusError::Unreachable(reason.to_owned())
 }

@@ -1,9 +1,8 @@
 //! Writes the response to the caller.
 //!
-//! What is whole is written and finished *before* the runtime is handed the
-//! response, as far as the runtime has room (1 MiB): head and body then leave in
-//! one piece. Spin does not set TCP_NODELAY, so a body that follows its head can
-//! wait 40 ms for an acknowledgement.
+//! A complete body is written and finished *before* the response is handed to the runtime, if it
+//! fits the runtime's buffer (1 MiB). Head and body then leave together. Spin does not set
+//! TCP_NODELAY, so a body sent after its head can wait 40 ms for a delayed ACK.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -14,7 +13,7 @@ use spin_sdk::http::{Fields, OutgoingResponse, ResponseOutparam};
 
 use super::wait::{Closed, Writer};
 
-/// Headers as the runtime takes them.
+/// Converts a header map to WASI fields.
 pub fn fields(headers: &HeaderMap) -> Fields {
     let entries: Vec<(String, Vec<u8>)> = headers
         .iter()
@@ -23,12 +22,12 @@ pub fn fields(headers: &HeaderMap) -> Fields {
     Fields::from_list(&entries).unwrap_or_else(|_| Fields::new())
 }
 
-/// A short answer in words.
-pub async fn plain(out: ResponseOutparam, status: StatusCode, words: &str) {
-    whole(out, &ReplyHead::default(), ingress::plain(status, words)).await;
+/// Sends a plain-text response.
+pub async fn plain(out: ResponseOutparam, status: StatusCode, text: &str) {
+    whole(out, &ReplyHead::default(), ingress::plain(status, text)).await;
 }
 
-/// An answer that is there.
+/// Sends an encoded unary response.
 pub async fn whole(out: ResponseOutparam, head: &ReplyHead, encoded: Encoded) {
     let mut headers = ingress::whole_headers(head, &encoded);
     let length = HeaderValue::from(encoded.body.len());
@@ -36,13 +35,13 @@ pub async fn whole(out: ResponseOutparam, head: &ReplyHead, encoded: Encoded) {
     write(out, encoded.status, &headers, &encoded.body).await;
 }
 
-/// A stream of one event.
+/// Sends a stream with a single event.
 pub async fn one_event(out: ResponseOutparam, head: &ReplyHead, event: &Bytes) {
     let headers = ingress::stream_headers(head, EVENT_STREAM);
     write(out, StatusCode::OK, &headers, event).await;
 }
 
-/// An answer that is there, with these headers.
+/// Sends a complete response with these headers.
 pub async fn write(out: ResponseOutparam, status: StatusCode, headers: &HeaderMap, body: &Bytes) {
     let response = response(status, headers);
     let Some(mut writer) = response.body().ok().and_then(Writer::new) else {
@@ -55,7 +54,7 @@ pub async fn write(out: ResponseOutparam, status: StatusCode, headers: &HeaderMa
         return out.set(response);
     }
     out.set(response);
-    // A caller that has gone is told nothing.
+    // A write error means that the caller has disconnected.
     if writer.write(rest).await.is_ok() {
         writer.finish();
     }
@@ -63,22 +62,22 @@ pub async fn write(out: ResponseOutparam, status: StatusCode, headers: &HeaderMa
 
 fn response(status: StatusCode, headers: &HeaderMap) -> OutgoingResponse {
     let response = OutgoingResponse::new(fields(headers));
-    // Every status that is three digits is taken.
+    // Cannot fail for a three-digit status.
     let _ = response.set_status_code(status.as_u16());
     response
 }
 
-/// A stream of events on its way.
+/// An open event stream to the caller.
 pub struct Events(Writer);
 
 impl Events {
-    /// Sends the head; `None` when the runtime takes no body.
+    /// Sends the response head. Returns `None` if the runtime provides no body.
     pub fn begin(out: ResponseOutparam, head: &ReplyHead) -> Option<Self> {
         let headers = ingress::stream_headers(head, EVENT_STREAM);
         Self::with(out, StatusCode::OK, &headers)
     }
 
-    /// The same with these headers, for what is no event of ours.
+    /// Like [`Self::begin`], with the status and headers of a proxied response.
     pub fn with(out: ResponseOutparam, status: StatusCode, headers: &HeaderMap) -> Option<Self> {
         let response = response(status, headers);
         let writer = response.body().ok().and_then(Writer::new);
@@ -91,14 +90,14 @@ impl Events {
         self.0.write(event).await
     }
 
-    /// Sends a last event, and ends.
+    /// Sends a final error event, and ends the stream.
     pub async fn fail(mut self, event: &[u8]) {
         if self.send(event).await.is_ok() {
             self.finish();
         }
     }
 
-    /// Ends.
+    /// Ends the stream.
     pub fn finish(self) {
         self.0.finish();
     }

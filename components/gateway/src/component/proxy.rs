@@ -16,21 +16,23 @@ use super::wait::{ReadError, Reader, Writer, within};
 use super::{log_failure, nucleus, once};
 use crate::setup::Setup;
 
-/// Passes one request on, and its answer back.
+/// Proxies one request and its response.
 pub async fn pass(setup: &Setup, head: &Head, request: IncomingRequest, out: ResponseOutparam) {
-    let failure = match ask(setup, head, &request).await {
-        Ok(response) => match headed(setup, &response) {
-            Ok((status, headers)) => return answer(out, status, &headers, &response).await,
+    let failure = match forward_request(setup, head, &request).await {
+        Ok(response) => match checked_head(setup, &response) {
+            Ok((status, headers)) => {
+                return forward_response(out, status, &headers, &response).await;
+            }
             Err(failure) => failure,
         },
         Err(failure) => failure,
     };
-    // What the request asked for was never read, so that is no answer in its words.
+    // The request was not decoded, so its binding is unknown; use the REST error format.
     let shape = ReplyShape::new(ReplyBinding::Rest);
     once(out, &ReplyHead::default(), &shape, Err(failure)).await;
 }
 
-async fn ask(
+async fn forward_request(
     setup: &Setup,
     head: &Head,
     request: &IncomingRequest,
@@ -49,10 +51,10 @@ async fn ask(
     } else {
         nucleus::send(outgoing).map_err(log_failure)?
     };
-    nucleus::answered(pending).await.map_err(log_failure)
+    nucleus::response_head(pending).await.map_err(log_failure)
 }
 
-/// Sends a request with the body of another. Its first piece, mostly all there is, leaves
+/// Sends `outgoing` with the body of `request`. The first chunk, usually the whole body, leaves
 /// together with the head.
 async fn send_with_body(
     setup: &Setup,
@@ -74,30 +76,33 @@ async fn send_with_body(
     let written = writer.begin(&first).unwrap_or_default();
     let pending = nucleus::send(outgoing).map_err(log_failure)?;
     let rest = first.get(written..).unwrap_or_default();
-    let carrying = carry(&mut reader, &mut writer, rest);
-    // Else the nucleus did not want it all, or sees that it was cut off.
-    if within(ingress::BODY_TIMEOUT, carrying).await == Some(true) {
+    let copying = copy_body(&mut reader, &mut writer, rest);
+    // Otherwise leave the body unfinished: the nucleus has stopped reading, or sees it truncated.
+    if within(ingress::BODY_TIMEOUT, copying).await == Some(true) {
         writer.finish();
     }
     Ok(pending)
 }
 
-/// Passes a body on, beginning with `first`; true when that was all of it.
-async fn carry(reader: &mut Reader, writer: &mut Writer, first: &[u8]) -> bool {
+/// Copies a body, starting with `first`. Returns whether all of it was copied.
+async fn copy_body(reader: &mut Reader, writer: &mut Writer, first: &[u8]) -> bool {
     if !first.is_empty() && writer.write(first).await.is_err() {
         return false;
     }
     while let Ok(next) = reader.next().await {
-        let Some(piece) = next else { return true };
-        if writer.write(&piece).await.is_err() {
+        let Some(chunk) = next else { return true };
+        if writer.write(&chunk).await.is_err() {
             return false;
         }
     }
     false
 }
 
-/// Status and headers of an answer, unless it says that this gateway is none.
-fn headed(setup: &Setup, response: &IncomingResponse) -> Result<(StatusCode, HeaderMap), Failure> {
+/// Returns the response's status and headers, or a failure if the nucleus rejected the gateway.
+fn checked_head(
+    setup: &Setup,
+    response: &IncomingResponse,
+) -> Result<(StatusCode, HeaderMap), Failure> {
     let status = StatusCode::from_u16(response.status()).unwrap_or(StatusCode::BAD_GATEWAY);
     let mut headers = headers(&response.headers());
     if headers.contains_key(passthrough::GATEWAY) {
@@ -107,7 +112,7 @@ fn headed(setup: &Setup, response: &IncomingResponse) -> Result<(StatusCode, Hea
     Ok((status, headers))
 }
 
-async fn answer(
+async fn forward_response(
     out: ResponseOutparam,
     status: StatusCode,
     headers: &HeaderMap,
@@ -118,9 +123,9 @@ async fn answer(
     };
     if headers.contains_key(header::CONTENT_LENGTH) {
         let mut body = Vec::new();
-        // One that breaks off is shorter than its length, so that the caller sees it.
-        while let Ok(Some(piece)) = reader.next().await {
-            body.extend_from_slice(&piece);
+        // A truncated body stays shorter than its `Content-Length`, so the caller notices.
+        while let Ok(Some(chunk)) = reader.next().await {
+            body.extend_from_slice(&chunk);
         }
         return outgoing::write(out, status, headers, &Bytes::from(body)).await;
     }
@@ -128,11 +133,11 @@ async fn answer(
         return;
     };
     while let Ok(next) = reader.next().await {
-        let Some(piece) = next else {
+        let Some(chunk) = next else {
             return stream.finish();
         };
-        // Dropping the nucleus's answer tells it that nobody listens any more.
-        if stream.send(&piece).await.is_err() {
+        // Dropping the response tells the nucleus that the caller is gone.
+        if stream.send(&chunk).await.is_err() {
             return;
         }
     }

@@ -12,11 +12,10 @@ use wasi::clocks::monotonic_clock;
 use wasi::io::poll::Pollable;
 use wasi::io::streams::{InputStream, OutputStream, StreamError};
 
-/// Bytes asked for at once.
+/// The size of one read.
 const READ_BYTES: u64 = 64 * 1024;
 
-/// Has the executor wake this task when `pollable` is ready. What is waited for
-/// may be closed only when the token is gone.
+/// Wakes this task when `pollable` is ready. Drop the token before closing the polled resource.
 pub fn wake(pollable: Pollable, context: &Context<'_>) -> CancelOnDropToken {
     push_waker_and_get_token(pollable, context.waker().clone()).into()
 }
@@ -42,17 +41,17 @@ pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option
     .await
 }
 
-/// A body that comes. Fields go in this order: a stream before its body.
+/// Reads an incoming body. Field order matters: the stream must be dropped before its body.
 pub struct Reader {
     stream: InputStream,
     _body: IncomingBody,
 }
 
-/// The body broke off.
+/// The body was truncated.
 pub struct ReadError;
 
 impl Reader {
-    /// The bytes of a body; `None` when it is being read already.
+    /// Returns `None` if the body is already being read.
     pub fn new(body: IncomingBody) -> Option<Self> {
         let stream = body.stream().ok()?;
         Some(Self {
@@ -61,7 +60,7 @@ impl Reader {
         })
     }
 
-    /// The next bytes, never none; `None` at the end.
+    /// Returns the next non-empty chunk, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, ReadError> {
         let mut _token = None;
         poll_fn(|context| match self.stream.read(READ_BYTES) {
@@ -77,35 +76,35 @@ impl Reader {
     }
 }
 
-/// A body that goes. Fields go in this order: a stream before its body. One
-/// that is dropped unfinished is told to be cut off.
+/// Writes an outgoing body. Field order matters: the stream must be dropped before its body. If it
+/// is dropped unfinished, the receiver sees a truncated body.
 pub struct Writer {
     stream: OutputStream,
     body: OutgoingBody,
 }
 
-/// Nobody takes the bytes any more.
+/// The receiver has closed the stream.
 pub struct Closed;
 
 impl Writer {
-    /// A body to be written; `None` when it is being written already.
+    /// Returns `None` if the body is already being written.
     pub fn new(body: OutgoingBody) -> Option<Self> {
         let stream = body.write().ok()?;
         Some(Self { stream, body })
     }
 
-    /// Writes what there is room for at once, and tells how much that was.
+    /// Writes as much as fits without waiting, and returns the number of bytes written.
     pub fn begin(&mut self, bytes: &[u8]) -> Result<usize, Closed> {
-        let room = self.stream.check_write().map_err(|_| Closed)?;
-        let room = usize::try_from(room).unwrap_or(usize::MAX);
-        let first = bytes.get(..room).unwrap_or(bytes);
+        let capacity = self.stream.check_write().map_err(|_| Closed)?;
+        let capacity = usize::try_from(capacity).unwrap_or(usize::MAX);
+        let first = bytes.get(..capacity).unwrap_or(bytes);
         if !first.is_empty() {
             self.stream.write(first).map_err(|_| Closed)?;
         }
         Ok(first.len())
     }
 
-    /// Writes it all, waiting for room.
+    /// Writes all bytes, waiting for capacity.
     pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Closed> {
         let mut _token = None;
         poll_fn(|context| {
@@ -124,12 +123,12 @@ impl Writer {
         .await
     }
 
-    /// Says that this was all.
+    /// Marks the body as complete.
     pub fn finish(self) {
         let Self { stream, body } = self;
         drop(stream);
-        // An error tells that the declared length was another, or that the other
-        // side is gone: then there is nobody to tell.
+        // An error means that the declared length was wrong or the receiver is gone. Neither can be
+        // reported any more.
         let _ = OutgoingBody::finish(body, None);
     }
 }

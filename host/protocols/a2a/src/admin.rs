@@ -10,7 +10,7 @@ use kgents_types::{AdminCall, AdminOperation, Failure, Operation, Payload};
 use crate::head::RequestHead;
 use crate::query;
 
-/// The operations of a path below `/v1/`, each with its `{id}`.
+/// Returns the operations that match a path below `/v1/`, each with its `{id}`.
 pub(crate) fn at(rest: &str) -> impl Iterator<Item = (AdminOperation, Cow<'_, str>)> {
     AdminOperation::ALL.iter().filter_map(move |operation| {
         let pattern = operation.route().path.strip_prefix("/v1/")?;

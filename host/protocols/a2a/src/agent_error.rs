@@ -10,15 +10,15 @@ use serde_json::value::RawValue;
 
 use crate::error_body::ERROR_INFO;
 
-/// Characters of an agent's error message passed on, at most.
+/// The length limit of an agent's error message.
 const MESSAGE_CHARS_MAX: usize = 2000;
 
-/// An answer that is none.
+/// Returns an `InvalidAgentResponse` failure.
 pub(crate) fn invalid(message: impl Into<String>) -> Failure {
     Failure::new(FailureKind::InvalidAgentResponse, message)
 }
 
-/// An HTTP status without an A2A error behind it.
+/// Converts an HTTP status that came without an A2A error body.
 pub(crate) fn by_status(status: StatusCode) -> Failure {
     let code = status.as_u16();
     let (kind, message, hint) = match code {
@@ -63,7 +63,7 @@ pub(crate) fn by_status(status: StatusCode) -> Failure {
         .fact("agentStatus", code.to_string())
 }
 
-/// A JSON-RPC error object.
+/// Converts a JSON-RPC error object.
 pub(crate) fn rpc_failure(body: &Bytes, error: &RawValue) -> Failure {
     #[derive(Deserialize)]
     struct RpcError<'a> {
@@ -80,11 +80,11 @@ pub(crate) fn rpc_failure(body: &Bytes, error: &RawValue) -> Failure {
         .data
         .filter(|raw| !is_null(raw))
         .map(|raw| details(body, raw));
-    own(error.code, &error.message, data)
+    agent_failure(error.code, &error.message, data)
 }
 
-/// A google.rpc.Status object, or RFC 9457 problem details as the official Rust
-/// server sends.
+/// Converts a google.rpc.Status, or the RFC 9457 problem details that the official Rust server
+/// sends.
 pub(crate) fn status_failure(body: &Bytes, text: &str, status: StatusCode) -> Failure {
     #[derive(Deserialize)]
     struct Answer<'a> {
@@ -107,15 +107,15 @@ pub(crate) fn status_failure(body: &Bytes, text: &str, status: StatusCode) -> Fa
     let code = details_raw
         .and_then(code_of_details)
         .unwrap_or_else(|| code_of_rpc_name(&error.status));
-    own(
+    agent_failure(
         code,
         &error.message,
         details_raw.map(|raw| details(body, raw)),
     )
 }
 
-/// What a server of A2A 0.3 answers over HTTP+JSON: a JSON-RPC error by itself, or only
-/// its message. Source: a2a-sdk 0.3.26 for Python, `utils/error_handlers.py`, and
+/// Converts an HTTP+JSON error of A2A 0.3: a bare JSON-RPC error object, or only its
+/// message. Source: a2a-sdk 0.3.26 for Python, `utils/error_handlers.py`, and
 /// @a2a-js/sdk 0.3.13, `server/express`.
 pub(crate) fn old_failure(body: &Bytes, text: &str, status: StatusCode) -> Failure {
     #[derive(Deserialize)]
@@ -140,11 +140,11 @@ pub(crate) fn old_failure(body: &Bytes, text: &str, status: StatusCode) -> Failu
     };
     let code = error.code.unwrap_or(kind.codes().rpc_code);
     let data = error.data.filter(|raw| !is_null(raw));
-    own(code, &error.message, data.map(|raw| details(body, raw)))
+    agent_failure(code, &error.message, data.map(|raw| details(body, raw)))
 }
 
-/// A google.rpc.Status of gRPC. Codes that gRPC itself gives, where the agent named
-/// no reason, tell of the way to it.
+/// Converts a gRPC status. A transport-level code without an A2A reason is treated like the
+/// corresponding HTTP status.
 #[cfg(not(target_family = "wasm"))]
 pub(crate) fn rpc_status_failure(status: &crate::protobuf::Status) -> Failure {
     let name = crate::protobuf::name_of_code(status.code);
@@ -159,7 +159,7 @@ pub(crate) fn rpc_status_failure(status: &crate::protobuf::Status) -> Failure {
         "RESOURCE_EXHAUSTED" | "UNAVAILABLE" if code.is_none() => 503,
         _ => {
             let code = code.unwrap_or_else(|| code_of_rpc_name(name));
-            return own(code, &status.message, Some(status.details.clone()));
+            return agent_failure(code, &status.message, Some(status.details.clone()));
         }
     };
     let status = StatusCode::from_u16(http).unwrap_or(StatusCode::BAD_GATEWAY);
@@ -183,10 +183,10 @@ fn problem(text: &str) -> Option<Failure> {
         .to_ascii_uppercase();
     let kind = kind_of_reason(&name)?;
     let message = problem.detail.or(problem.title).unwrap_or_default();
-    Some(own(kind.codes().rpc_code, &message, None))
+    Some(agent_failure(kind.codes().rpc_code, &message, None))
 }
 
-fn own(code: i64, message: &str, data: Option<Payload>) -> Failure {
+fn agent_failure(code: i64, message: &str, data: Option<Payload>) -> Failure {
     let message = if message.is_empty() {
         format!("the agent returned error {code} without a message")
     } else {
@@ -197,8 +197,8 @@ fn own(code: i64, message: &str, data: Option<Payload>) -> Failure {
     failure
 }
 
-/// Details as A2A wants them, an array of typed objects. Source: ProtoJSON, `Any`
-/// of a well-known type.
+/// Normalizes error data to A2A's array of typed details. Any other value is wrapped in an `Any` of
+/// google.protobuf.Value. Source: ProtoJSON.
 fn details(body: &Bytes, raw: &RawValue) -> Payload {
     if raw.get().starts_with('[') {
         return Payload::trusted(body.slice_ref(raw.get().as_bytes()));
@@ -222,8 +222,9 @@ fn code_of_details(raw: &RawValue) -> Option<i64> {
     let infos = details
         .iter()
         .filter_map(|raw| serde_json::from_str::<Info>(raw.get()).ok());
-    let ours = infos.filter(|info| info.kind == ERROR_INFO && info.domain == DOMAIN_A2A);
-    ours.filter_map(|info| kind_of_reason(&info.reason))
+    let a2a_infos = infos.filter(|info| info.kind == ERROR_INFO && info.domain == DOMAIN_A2A);
+    a2a_infos
+        .filter_map(|info| kind_of_reason(&info.reason))
         .map(|kind| kind.codes().rpc_code)
         .next()
 }

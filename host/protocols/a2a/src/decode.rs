@@ -14,39 +14,38 @@ use crate::reply::{ReplyBinding, ReplyShape};
 use crate::translate::{self, Object};
 use crate::{jsonrpc, message, push, query, rest, task};
 
-/// A request that was understood.
+/// A decoded request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decoded {
-    /// What it wants.
+    /// The call for the exchange.
     pub call: Call,
-    /// How to answer it.
+    /// How to encode the response.
     pub reply: ReplyShape,
 }
 
-/// Reads a whole request.
+/// Decodes a complete request.
 ///
-/// A refusal says nothing about whether the caller may ask; the listener
-/// verifies identity before it sends one.
+/// Decoding does not authenticate. The listener verifies the caller's identity before it sends
+/// a refusal.
 ///
 /// # Errors
-/// Any kind from `Malformed` to `VersionNotSupported`, and `UnknownAgent` for a
-/// name no agent can have, in the words of the binding.
+/// Any kind from `Malformed` to `VersionNotSupported`, or `UnknownAgent` for an invalid agent name.
 pub fn decode(head: &RequestHead<'_>, body: Bytes) -> Result<Decoded, Refusal> {
     let route = accepts(head.method, head.path)?;
-    if matches!(route.what, Endpoint::JsonRpc) {
+    if matches!(route.endpoint, Endpoint::JsonRpc) {
         let (operation, reply) = jsonrpc::decode(head, &body)?;
-        return arrived(head, route.target, operation, reply);
+        return with_headers(head, route.target, operation, reply);
     }
     let mut reply = route.reply();
     if let ReplyBinding::Card { known } = &mut reply.binding {
         let header = head.headers.get(http::header::IF_NONE_MATCH);
         *known = header.and_then(|value| value.to_str().ok().map(str::to_owned));
     }
-    let understood = match route.version {
+    let decoded = match route.version {
         Version::Current => operation(head, &route, &body),
-        Version::Old => old(head, &route, &body),
+        Version::Old => operation_03(head, &route, &body),
     };
-    match understood {
+    match decoded {
         Ok(operation) => {
             if let ReplyBinding::HttpJson03 { object } = &mut reply.binding {
                 *object = translate::objects(&operation).1;
@@ -55,13 +54,13 @@ pub fn decode(head: &RequestHead<'_>, body: Bytes) -> Result<Decoded, Refusal> {
             if let Operation::Infer(call) = &operation {
                 reply.stream = call.stream;
             }
-            arrived(head, route.target, operation, reply)
+            with_headers(head, route.target, operation, reply)
         }
         Err(failure) => Err(Refusal::new(failure, reply)),
     }
 }
 
-fn arrived(
+fn with_headers(
     head: &RequestHead<'_>,
     target: Target,
     operation: Operation,
@@ -86,23 +85,27 @@ fn arrived(
     })
 }
 
-/// A request by a path of A2A 0.3: what its body is in 1.0, and the bytes that it came in.
-fn old(head: &RequestHead<'_>, route: &Route<'_>, body: &Bytes) -> Result<Operation, Failure> {
+/// Decodes an HTTP+JSON request of A2A 0.3. The operation keeps the original bytes.
+fn operation_03(
+    head: &RequestHead<'_>,
+    route: &Route<'_>,
+    body: &Bytes,
+) -> Result<Operation, Failure> {
     if head.version()? != Version::Old {
         let message = "this path belongs to A2A 0.3, but version 1.0 was requested";
         return Err(Failure::new(FailureKind::VersionNotSupported, message)
             .hint("remove `/v1` from the path, or send the header A2A-Version: 0.3"));
     }
-    let object = match &route.what {
+    let object = match &route.endpoint {
         Endpoint::Send | Endpoint::Stream => Object::Send,
         Endpoint::Push {
             verb: PushVerb::Create,
             ..
         } => Object::PushCreate,
-        // What else there is to say stands in path and query.
+        // The other operations have all their parameters in the path and query.
         _ => {
             let mut operation = operation(head, route, &Bytes::new())?;
-            // In 0.3 that is all of it, which in 1.0 is to name no length.
+            // In 0.3 a length of 0 means the whole history; 1.0 expresses that by omitting it.
             if let Operation::GetTask(task) = &mut operation
                 && translate::wants_no_history(Object::TaskQuery, &task.params)
             {
@@ -113,22 +116,23 @@ fn old(head: &RequestHead<'_>, route: &Route<'_>, body: &Bytes) -> Result<Operat
     };
     head.check_content_type()?;
     let text = json::text(body).map_err(message::failure)?.trim_ascii();
-    let whole = translate::read(Dialect::Rest03, object, body, text).map_err(jsonrpc::ambiguous)?;
-    let mut operation = operation(head, route, whole.as_bytes())?;
-    operation.came_as(whole);
+    let translated =
+        translate::read(Dialect::Rest03, object, body, text).map_err(jsonrpc::ambiguous)?;
+    let mut operation = operation(head, route, translated.as_bytes())?;
+    operation.came_as(translated);
     Ok(operation)
 }
 
-/// A request by its path, its body as in A2A 1.0.
+/// Decodes a request whose body is in A2A 1.0 form.
 fn operation(
     head: &RequestHead<'_>,
     route: &Route<'_>,
     body: &Bytes,
 ) -> Result<Operation, Failure> {
-    if route.version == Version::Current && is_a2a(&route.what) {
+    if route.version == Version::Current && is_a2a(&route.endpoint) {
         head.check_version(head.path)?;
     }
-    match &route.what {
+    match &route.endpoint {
         Endpoint::Card => Ok(Operation::Card),
         Endpoint::CardKeys => Ok(Operation::CardKeys),
         Endpoint::NotificationKeys => Ok(Operation::NotificationKeys),
@@ -143,14 +147,14 @@ fn operation(
             let task_id = id.clone().into_owned();
             Ok(Operation::GetTask(TaskCall { task_id, params }))
         }
-        Endpoint::CancelTask(id) => named(head, id, body).map(Operation::CancelTask),
-        Endpoint::Subscribe(id) => named(head, id, body).map(Operation::SubscribeToTask),
+        Endpoint::CancelTask(id) => task_call(head, id, body).map(Operation::CancelTask),
+        Endpoint::Subscribe(id) => task_call(head, id, body).map(Operation::SubscribeToTask),
         Endpoint::ListTasks => {
             let params = params_of_query(&[], head.query.unwrap_or_default())?;
             task::task_list(params).map(Operation::ListTasks)
         }
         Endpoint::Push { verb, task, id } => {
-            push(head, (*verb, task, id.as_deref()), body).map(Operation::PushConfig)
+            push(head, *verb, task, id.as_deref(), body).map(Operation::PushConfig)
         }
         Endpoint::ExtendedCard => Ok(Operation::ExtendedCard),
         Endpoint::Notify(secret) => {
@@ -167,10 +171,10 @@ fn operation(
     }
 }
 
-/// Whether a path is one of A2A's that has a version.
-const fn is_a2a(what: &Endpoint<'_>) -> bool {
+/// Whether the endpoint is a versioned A2A operation.
+const fn is_a2a(endpoint: &Endpoint<'_>) -> bool {
     matches!(
-        what,
+        endpoint,
         Endpoint::Send
             | Endpoint::Stream
             | Endpoint::GetTask(_)
@@ -191,22 +195,22 @@ fn http_json_message(
     message::message(body, text)
 }
 
-/// A task that the path names. The body may be empty, or repeat the id, but not name
-/// another.
-fn named(head: &RequestHead<'_>, id: &str, body: &Bytes) -> Result<TaskCall, Failure> {
+/// Decodes a call about the task in the path. The body may be empty or repeat the id, but must
+/// not name another task.
+fn task_call(head: &RequestHead<'_>, id: &str, body: &Bytes) -> Result<TaskCall, Failure> {
     kgents_types::validate::check_id("id", id)?;
     let text = json::text(body).map_err(message::failure)?.trim_ascii();
     if text.is_empty() {
         return Ok(TaskCall {
             task_id: id.to_owned(),
-            params: with("id", id, "{}"),
+            params: with_param("id", id, "{}"),
         });
     }
     head.check_content_type()?;
     match task::task_id(text)? {
         None => Ok(TaskCall {
             task_id: id.to_owned(),
-            params: with("id", id, text),
+            params: with_param("id", id, text),
         }),
         Some(other) if other == id => {
             let params = Payload::trusted(body.slice_ref(text.as_bytes()));
@@ -222,10 +226,12 @@ fn named(head: &RequestHead<'_>, id: &str, body: &Bytes) -> Result<TaskCall, Fai
     }
 }
 
-/// A call about push configurations: all is in path and query, but for a new one.
+/// Decodes a call about push configurations. Only `Create` has a body.
 fn push(
     head: &RequestHead<'_>,
-    (verb, task, id): (PushVerb, &str, Option<&str>),
+    verb: PushVerb,
+    task: &str,
+    id: Option<&str>,
     body: &Bytes,
 ) -> Result<PushCall, Failure> {
     kgents_types::validate::check_id("taskId", task)?;
@@ -238,7 +244,7 @@ fn push(
     head.check_content_type()?;
     let text = json::text(body).map_err(message::failure)?.trim_ascii();
     let params = match task::push_task(text)? {
-        None => with("taskId", task, text),
+        None => with_param("taskId", task, text),
         Some(same) if same == task => Payload::trusted(body.slice_ref(text.as_bytes())),
         Some(_) => {
             let message = "`taskId` in the body does not match the path";
@@ -250,18 +256,18 @@ fn push(
     task::push_call(verb, params)
 }
 
-/// A request object with a member of the path in front of those it has.
-fn with(name: &str, value: &str, object: &str) -> Payload {
+/// Prepends a path parameter to a request object.
+fn with_param(name: &str, value: &str, object: &str) -> Payload {
     let object = Payload::trusted(Bytes::copy_from_slice(object.as_bytes()));
     object.amended(&[(name, Some(Payload::of(&value)))])
 }
 
-/// Parameters of A2A's requests that are whole numbers, and what says yes or no.
+/// The query parameters that are integers, and those that are booleans.
 const NUMBERS: [&str; 2] = ["historyLength", "pageSize"];
 const FLAGS: [&str; 1] = ["includeArtifacts"];
 
-/// A request object from path and query. Everything but the numbers and flags that A2A
-/// names is a string, as ProtoJSON allows.
+/// Builds a request object from path and query parameters. All values except A2A's integers and
+/// booleans become strings, as ProtoJSON allows.
 fn params_of_query(path: &[(&str, &str)], query: &str) -> Result<Payload, Failure> {
     let known: Vec<&str> = path
         .iter()
@@ -289,9 +295,11 @@ fn params_of_query(path: &[(&str, &str)], query: &str) -> Result<Payload, Failur
         if name.eq_ignore_ascii_case(crate::head::VERSION_HEADER) {
             continue;
         }
-        let twice = seen.contains(&name);
+        let is_duplicate = seen.contains(&name);
         for known in &known {
-            if (*known != name && json::looks_like(&name, known)) || (*known == name && twice) {
+            if (*known != name && json::looks_like(&name, known))
+                || (*known == name && is_duplicate)
+            {
                 let found = json::clip(&name, 64);
                 return Err(kgents_types::validate::invalid(format!(
                     "`{found}` in the query is ambiguous"
@@ -311,16 +319,16 @@ fn params_of_query(path: &[(&str, &str)], query: &str) -> Result<Payload, Failur
                 ));
             }
             number if NUMBERS.contains(&number) => {
-                let whole: i32 = value.parse().map_err(|_| {
+                let integer: i32 = value.parse().map_err(|_| {
                     kgents_types::validate::invalid(format!("`{number}` must be a 32-bit integer"))
                 })?;
-                members.push(member(&name, &whole.to_string()));
+                members.push(member(&name, &integer.to_string()));
             }
             flag if FLAGS.contains(&flag) => {
-                let yes: bool = value.parse().map_err(|_| {
+                let enabled: bool = value.parse().map_err(|_| {
                     kgents_types::validate::invalid(format!("`{flag}` must be `true` or `false`"))
                 })?;
-                members.push(member(&name, &yes.to_string()));
+                members.push(member(&name, &enabled.to_string()));
             }
             _ => members.push(member(&name, &quoted(&value))),
         }

@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize, Serializer};
 /// Type URL of google.rpc.ErrorInfo.
 pub(crate) const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";
 
-/// The answer of JSON-RPC to the request of that id.
+/// Encodes a JSON-RPC error response.
 pub(crate) fn rpc_error(id: &Payload, failure: &Failure) -> Vec<u8> {
-    to_vec(&RpcAnswer {
+    to_vec(&RpcResponse {
         jsonrpc: "2.0",
         id,
         error: rpc_error_of(failure),
     })
 }
 
-/// The error by itself, as the official servers of A2A 0.3 answer HTTP+JSON.
+/// Encodes the bare error object, as the official A2A 0.3 servers do for HTTP+JSON.
 pub(crate) fn rpc_error_alone(failure: &Failure) -> Vec<u8> {
     to_vec(&rpc_error_of(failure))
 }
@@ -32,7 +32,7 @@ fn rpc_error_of(failure: &Failure) -> RpcError<'_> {
     }
 }
 
-/// The answer of HTTP+JSON and REST.
+/// Encodes the error body of HTTP+JSON and REST.
 pub(crate) fn status_error(failure: &Failure) -> Vec<u8> {
     let codes = failure.codes();
     to_vec(&ErrorBody {
@@ -45,7 +45,7 @@ pub(crate) fn status_error(failure: &Failure) -> Vec<u8> {
     })
 }
 
-/// The details alone, for bindings that tell them elsewhere than in a body.
+/// Encodes only the details, for gRPC trailers.
 #[cfg(not(target_family = "wasm"))]
 pub(crate) fn details(failure: &Failure) -> Payload {
     let codes = failure.codes();
@@ -57,7 +57,7 @@ fn to_vec<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 #[derive(Serialize)]
-struct RpcAnswer<'a> {
+struct RpcResponse<'a> {
     jsonrpc: &'static str,
     id: &'a Payload,
     error: RpcError<'a>,
@@ -92,9 +92,9 @@ struct Status<'a> {
     details: Details<'a>,
 }
 
-/// The array of typed details: the agent's own, and our ErrorInfo unless the
-/// agent gave one. Of A2A's errors the reason is A2A's, whatever else the agent says; of
-/// its own errors it is neither A2A's nor the mesh's.
+/// The array of typed details: the agent's details, preceded by the mesh's ErrorInfo unless the
+/// agent sent a suitable one. For an A2A error that must be in A2A's domain. For an agent's custom
+/// error it must be in neither A2A's domain nor the mesh's.
 struct Details<'a> {
     codes: ErrorCodes,
     failure: &'a Failure,
@@ -107,13 +107,14 @@ impl Serialize for Details<'_> {
             .agent_error
             .as_ref()
             .and_then(|error| error.data.as_ref());
-        let theirs: Vec<&serde_json::value::RawValue> = agent
+        let agent_details: Vec<&serde_json::value::RawValue> = agent
             .and_then(|data| serde_json::from_slice(data.as_bytes()).ok())
             .unwrap_or_default();
-        let has_info = theirs.iter().any(|detail| {
+        let has_info = agent_details.iter().any(|detail| {
             serde_json::from_str::<AgentErrorInfo>(detail.get()).is_ok_and(|info| {
-                let fits = (info.domain == DOMAIN_A2A) == (self.codes.domain == DOMAIN_A2A);
-                info.kind == ERROR_INFO && fits && info.domain != DOMAIN_MESH
+                let domain_matches =
+                    (info.domain == DOMAIN_A2A) == (self.codes.domain == DOMAIN_A2A);
+                info.kind == ERROR_INFO && domain_matches && info.domain != DOMAIN_MESH
             })
         });
         let info = (!has_info).then_some(ErrorInfo {
@@ -124,8 +125,8 @@ impl Serialize for Details<'_> {
         });
         serializer.collect_seq(
             info.iter()
-                .map(Detail::Ours)
-                .chain(theirs.iter().copied().map(Detail::Theirs)),
+                .map(Detail::Mesh)
+                .chain(agent_details.iter().copied().map(Detail::Agent)),
         )
     }
 }
@@ -141,8 +142,8 @@ struct AgentErrorInfo {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Detail<'a> {
-    Ours(&'a ErrorInfo<'a>),
-    Theirs(&'a serde_json::value::RawValue),
+    Mesh(&'a ErrorInfo<'a>),
+    Agent(&'a serde_json::value::RawValue),
 }
 
 /// A google.rpc.ErrorInfo.
@@ -160,15 +161,15 @@ struct ErrorInfo<'a> {
     metadata: MetadataMap<'a>,
 }
 
-/// Facts and hint as the ErrorInfo's map of strings; the last of one name wins.
+/// The failure's metadata and hint, as the ErrorInfo's string map. The last duplicate wins.
 struct MetadataMap<'a>(&'a Failure);
 
 impl Serialize for MetadataMap<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let facts = &self.0.metadata;
+        let entries = &self.0.metadata;
         let hint = self.0.hint.as_deref().or_else(|| self.0.kind.hint());
         let hint = hint.map(|hint| ("hint", hint));
-        let pairs = facts
+        let pairs = entries
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()))
             .chain(hint);

@@ -7,35 +7,35 @@ use kgents_types::{Failure, Payload, ReplyHead};
 
 use crate::exchange_wire::{Line, Lines, WireError};
 
-/// What to do next.
+/// The gateway's next action.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Answer at once, with this; there is nothing more.
+    /// Send this unary response and finish.
     Answer(ReplyHead, Result<Payload, Failure>),
     /// Begin a stream of events.
     Begin(ReplyHead),
     /// Send an event; a failure is the last.
     Event(Result<Payload, Failure>),
-    /// Nothing was said for a while: tell the caller that the stream still is.
+    /// Send a keep-alive to the caller.
     Heartbeat,
     /// End the stream.
     End,
 }
 
-/// Reads one answer. Take steps with [`ExchangeReader::step`] until it gives none, then
-/// feed it the next chunk.
+/// Reads one response. Call [`ExchangeReader::step`] until it returns `None`, then feed the next
+/// chunk.
 #[derive(Debug)]
 pub struct ExchangeReader {
     lines: Lines,
-    order: State,
+    state: State,
     steps: VecDeque<Step>,
-    broken: Option<WireError>,
+    error: Option<WireError>,
 }
 
-/// What came so far.
+/// The last significant line that was read.
 #[derive(Debug)]
 enum State {
-    Nothing,
+    Start,
     Head(ReplyHead),
     Answer(ReplyHead, Result<Payload, Failure>),
     Events,
@@ -44,72 +44,72 @@ enum State {
 }
 
 impl ExchangeReader {
-    /// A reader of an answer whose lines have at most so many bytes.
+    /// Creates a reader with a size limit per line.
     #[must_use]
     pub fn new(line_bytes_max: usize) -> Self {
         Self {
             lines: Lines::new(line_bytes_max),
-            order: State::Nothing,
+            state: State::Start,
             steps: VecDeque::new(),
-            broken: None,
+            error: None,
         }
     }
 
-    /// The next step, in order; `None` when more has to be read first.
+    /// Returns the next step, or `None` if more input is needed.
     ///
     /// # Errors
-    /// Why the answer is none; there are no steps after that. What is broken
-    /// after the last event of a stream is passed over: all is said.
+    /// The response is invalid; no steps follow. An error after a stream's last event is ignored,
+    /// because the response is already complete.
     pub fn step(&mut self) -> Result<Option<Step>, WireError> {
         if let Some(step) = self.steps.pop_front() {
             return Ok(Some(step));
         }
-        self.broken.map_or(Ok(None), Err)
+        self.error.map_or(Ok(None), Err)
     }
 
-    /// Whether nothing more is to be read.
+    /// Whether the response has ended or failed.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        self.broken.is_some() || matches!(self.order, State::End)
+        self.error.is_some() || matches!(self.state, State::End)
     }
 
-    /// Takes a chunk of the answer's body.
+    /// Processes a chunk of the response body.
     pub fn feed(&mut self, chunk: &[u8]) {
         if self.is_over() {
             return;
         }
         let Self {
             lines,
-            order,
+            state,
             steps,
             ..
         } = self;
-        let mut disorder = None;
+        let mut out_of_order = None;
         let read = lines.feed(chunk, |line| {
-            if disorder.is_none() {
-                disorder = order.take(line, steps).err();
+            if out_of_order.is_none() {
+                out_of_order = state.take(line, steps).err();
             }
         });
-        if let Some(broken) = disorder.or(read.err()) {
-            self.fail(broken);
+        if let Some(error) = out_of_order.or(read.err()) {
+            self.fail(error);
         }
     }
 
-    /// Says that the body has ended, or broke off.
+    /// Signals the end of the body, whether complete or not.
     pub fn close(&mut self) {
         if !self.is_over() {
             self.fail(WireError::CutOff);
         }
     }
 
-    fn fail(&mut self, broken: WireError) {
-        match self.order {
+    fn fail(&mut self, error: WireError) {
+        match self.state {
             State::End => {}
             State::LastEvent => {
-                self.order = State::End;
+                self.state = State::End;
                 self.steps.push_back(Step::End);
             }
-            _ => self.broken = Some(broken),
+            _ => self.error = Some(error),
         }
     }
 }
@@ -118,11 +118,11 @@ impl State {
     fn take(&mut self, line: Line, steps: &mut VecDeque<Step>) -> Result<(), WireError> {
         let before = std::mem::replace(self, Self::End);
         *self = match (before, line) {
-            (Self::Nothing, Line::Head { head, stream: true }) => {
+            (Self::Start, Line::Head { head, stream: true }) => {
                 steps.push_back(Step::Begin(head));
                 Self::Events
             }
-            (Self::Nothing, Line::Head { head, .. }) => Self::Head(head),
+            (Self::Start, Line::Head { head, .. }) => Self::Head(head),
             (Self::Head(head), Line::Answer(payload)) => Self::Answer(head, Ok(payload)),
             (Self::Head(head), Line::Failure(failure)) => Self::Answer(head, Err(failure)),
             (Self::Answer(head, result), Line::End) => {
@@ -145,8 +145,8 @@ impl State {
                 steps.push_back(Step::Heartbeat);
                 Self::Events
             }
-            // Before an answer there is nobody who could be told.
-            (before @ (Self::Nothing | Self::Head(_)), Line::Heartbeat) => before,
+            // A unary response has no stream on which to forward a heartbeat.
+            (before @ (Self::Start | Self::Head(_)), Line::Heartbeat) => before,
             (before, _) => {
                 *self = before;
                 return Err(WireError::OutOfOrder);
@@ -180,17 +180,17 @@ mod tests {
     }
 
     fn steps(chunks: &[&[u8]]) -> (Vec<Step>, Option<WireError>) {
-        let mut reading = ExchangeReader::new(1000);
+        let mut reader = ExchangeReader::new(1000);
         let mut steps = Vec::new();
         let mut chunks = chunks.iter();
         loop {
-            match reading.step() {
+            match reader.step() {
                 Ok(Some(step)) => steps.push(step),
-                Err(broken) => return (steps, Some(broken)),
-                Ok(None) if reading.is_over() => return (steps, None),
+                Err(error) => return (steps, Some(error)),
+                Ok(None) if reader.is_over() => return (steps, None),
                 Ok(None) => match chunks.next() {
-                    Some(chunk) => reading.feed(chunk),
-                    None => reading.close(),
+                    Some(chunk) => reader.feed(chunk),
+                    None => reader.close(),
                 },
             }
         }
@@ -201,18 +201,18 @@ mod tests {
             .iter()
             .flat_map(|line| line.encode().to_vec())
             .collect();
-        let (got, broken) = steps(&[&bytes]);
-        assert_eq!((got.as_slice(), broken), expected, "{lines:?}");
+        let (got, error) = steps(&[&bytes]);
+        assert_eq!((got.as_slice(), error), expected, "{lines:?}");
         let single: Vec<&[u8]> = bytes.chunks(1).collect();
-        assert_eq!(steps(&single), (got, broken), "{lines:?}");
+        assert_eq!(steps(&single), (got, error), "{lines:?}");
     }
 
     #[test]
     fn an_answer_is_one_step_once_it_is_whole() {
         let none = || ReplyHead::default();
         let answer = || Line::Answer(payload("1"));
-        let whole = [Step::Answer(none(), Ok(payload("1")))];
-        check(&[head(false), answer(), Line::End], (&whole, None));
+        let complete = [Step::Answer(none(), Ok(payload("1")))];
+        check(&[head(false), answer(), Line::End], (&complete, None));
         let beats = [
             Line::Heartbeat,
             head(false),
@@ -220,7 +220,7 @@ mod tests {
             answer(),
             Line::End,
         ];
-        check(&beats, (&whole, None));
+        check(&beats, (&complete, None));
         let failed = [Step::Answer(none(), Err(failure()))];
         check(
             &[head(false), Line::Failure(failure()), Line::End],
@@ -232,7 +232,7 @@ mod tests {
         // After the end nothing is read.
         check(
             &[head(false), answer(), Line::End, answer()],
-            (&whole, None),
+            (&complete, None),
         );
     }
 
@@ -250,7 +250,7 @@ mod tests {
             &[head(true), Line::Failure(failure()), Line::End],
             (&[begin(), last.clone(), Step::End], None),
         );
-        // All was said, however it ended.
+        // A failure is the last event, so whatever follows it does not matter.
         check(
             &[head(true), Line::Failure(failure())],
             (&[begin(), last.clone(), Step::End], None),
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_may_not_come_now_breaks_the_answer() {
+    fn a_line_out_of_order_is_an_error() {
         let answer = || Line::Answer(payload("1"));
         let event = || Line::Event(payload("1"));
         let begin = Step::Begin(ReplyHead::default());
@@ -301,10 +301,10 @@ mod tests {
         ) {
             let text = lines.concat();
             let chunks: Vec<&[u8]> = text.as_bytes().chunks(size).collect();
-            let (got, broken) = steps(&chunks);
-            prop_assert_eq!(&steps(&[text.as_bytes()]), &(got.clone(), broken));
+            let (got, error) = steps(&chunks);
+            prop_assert_eq!(&steps(&[text.as_bytes()]), &(got.clone(), error));
             let ends = got.iter().filter(|step| matches!(step, Step::End | Step::Answer(..))).count();
-            prop_assert_eq!(ends, usize::from(broken.is_none()));
+            prop_assert_eq!(ends, usize::from(error.is_none()));
         }
     }
 }

@@ -1,9 +1,8 @@
 //! Wire format of `POST /v1/exchange`, version 1: a gateway's request, and the nucleus's
 //! response in JSON lines. See docs/api.md.
 //!
-//! A line holds exactly the bytes of the answer that is on it. An agent may
-//! format its JSON with line ends; such a line travels inside another,
-//! `{"line": "…"}`, as a string.
+//! A line carries the exact bytes of the agent's response. If those contain line feeds, the line
+//! is wrapped as a string in another one: `{"line": "…"}`.
 
 use std::borrow::Cow;
 
@@ -12,43 +11,41 @@ use kgents_types::{Call, Failure, FailureKind, Payload, ReplyHead};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-/// Where a nucleus takes it.
+/// The endpoint's path on the nucleus.
 pub const PATH: &str = "/v1/exchange";
-/// The version spoken here.
+/// The version of this format.
 pub const VERSION: u32 = 1;
-/// Content type of the answer.
+/// The content type of the response.
 pub const LINES: &str = "application/x-ndjson";
-/// Bytes of one line, at most: the largest answer of an agent that the mesh
-/// reads is 16 MiB, and as a string it may take twice that.
+/// The size limit of a line. An agent's response is at most 16 MiB, and escaping it as a string
+/// may double that.
 pub const LINE_BYTES_MAX: usize = 33 * 1024 * 1024;
-/// What the head of a request may add to what is carried of its body: path,
-/// query, token and extensions, escaped.
+/// The allowance for a request's escaped path, query, token and extensions.
 const HEAD_BYTES_MAX: usize = 512 * 1024;
 
-/// A decoded call, carried by a gateway. Holds the caller's token, so it has no
-/// `Debug`.
+/// A decoded call that a gateway forwards. Holds the caller's token, so it has no `Debug`.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExchangeRequest {
     /// Version of this format: 1.
     pub version: u32,
-    /// The caller's own bearer token, if one came.
+    /// The caller's bearer token, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
     /// How the caller reaches the gateway, for the URLs in cards.
     pub base_url: String,
-    /// What the codec made of the request.
+    /// The decoded request.
     pub call: Call,
 }
 
-/// A request of any version, as far as every version is alike.
+/// The field that requests of all versions share.
 #[derive(Deserialize)]
 struct Versioned {
     version: u32,
 }
 
 impl ExchangeRequest {
-    /// A call in the version spoken here.
+    /// Creates a request in the current version.
     #[must_use]
     pub fn new(token: Option<String>, base_url: String, call: Call) -> Self {
         Self {
@@ -65,13 +62,13 @@ impl ExchangeRequest {
         Payload::of(self).as_bytes().clone()
     }
 
-    /// Reads the body of a request. Another version may have other members, so
-    /// what does not fit is first looked through for the version it claims.
+    /// Parses a request body. If parsing fails and the body declares another version, the error
+    /// reports the version rather than a field.
     ///
     /// # Errors
     /// `InvalidParams`, naming the member.
     pub fn read(body: &[u8]) -> Result<Self, Failure> {
-        let other = |version: u32| {
+        let unsupported = |version: u32| {
             let message = format!("unsupported `version` {version}");
             Failure::new(FailureKind::InvalidParams, message).hint("use version 1")
         };
@@ -80,61 +77,61 @@ impl ExchangeRequest {
             return Err(Failure::new(FailureKind::InvalidParams, message));
         }
         match serde_json::from_slice::<Self>(body) {
-            Ok(carried) if carried.version == VERSION => Ok(carried),
-            Ok(carried) => Err(other(carried.version)),
+            Ok(request) if request.version == VERSION => Ok(request),
+            Ok(request) => Err(unsupported(request.version)),
             Err(error) => match serde_json::from_slice::<Versioned>(body) {
-                Ok(claim) if claim.version != VERSION => Err(other(claim.version)),
+                Ok(claim) if claim.version != VERSION => Err(unsupported(claim.version)),
                 _ => Err(Failure::new(FailureKind::InvalidParams, error.to_string())),
             },
         }
     }
 
-    /// How many bytes a carried call may have where callers' bodies may have
-    /// `body_max`: the body is in it raw, and its text and data once more.
+    /// Returns the size limit of a forwarded call, given the limit of callers' bodies. The call holds
+    /// the raw body, plus a copy of its text and data.
     #[must_use]
     pub const fn bytes_max(body_max: usize) -> usize {
         body_max.saturating_mul(2).saturating_add(HEAD_BYTES_MAX)
     }
 }
 
-/// One line of an answer.
+/// One line of a response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Line {
-    /// First, always.
+    /// Always the first line.
     Head {
-        /// For the `kgents-*` headers; without an event when there are none.
+        /// The values of the `kgents-*` headers. An empty `event` means that none are sent.
         head: ReplyHead,
-        /// Whether events follow, and not one answer.
+        /// Whether a stream follows instead of a unary response.
         stream: bool,
     },
-    /// The one answer.
+    /// The unary response.
     Answer(Payload),
     /// An event of a stream.
     Event(Payload),
     /// Instead of the answer, or the last event of a stream.
     Failure(Failure),
-    /// Nothing to say yet, and still here.
+    /// A keep-alive.
     Heartbeat,
-    /// Last, always.
+    /// Always the last line.
     End,
 }
 
-/// An answer that is not one.
+/// An invalid response from the nucleus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// A line has more bytes than are taken.
+    /// A line exceeds the size limit.
     #[error("a line exceeds {bytes_max} bytes")]
     TooLarge {
-        /// How many are taken.
+        /// The limit.
         bytes_max: usize,
     },
     /// A line is not a JSON object of this format.
     #[error("a line is malformed")]
     NotALine,
-    /// A line came where it may not.
+    /// A line is not allowed at this point.
     #[error("a line is out of order")]
     OutOfOrder,
-    /// The answer ended before it was said to end.
+    /// The response ended without an `End` line.
     #[error("the response was truncated")]
     CutOff,
 }
@@ -151,7 +148,7 @@ struct FailureLine<'a> {
     failure: &'a Failure,
 }
 
-/// What a line may hold; what is not known is passed over.
+/// The fields of any line. Unknown fields are ignored.
 #[derive(Deserialize)]
 struct Members<'a> {
     #[serde(default)]
@@ -172,7 +169,7 @@ struct Members<'a> {
     line: Option<Cow<'a, str>>,
 }
 
-/// A member that is there is there, `null` too.
+/// Deserializes `null` as a present value instead of `None`.
 fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(deserializer).map(Some)
 }
@@ -200,10 +197,7 @@ impl Line {
         Bytes::from(line)
     }
 
-    /// Reads a line; `None` for one that this version does not know.
-    ///
-    /// # Errors
-    /// `NotALine`.
+    /// Parses a line. Returns `None` for a kind of line that this version does not know.
     pub fn decode(line: &Bytes) -> Result<Option<Self>, WireError> {
         let members = members(line)?;
         let Some(inner) = members.line else {
@@ -243,7 +237,7 @@ fn members(line: &Bytes) -> Result<Members<'_>, WireError> {
     serde_json::from_slice(line).map_err(|_| WireError::NotALine)
 }
 
-/// Whether JSON, if it is some, is an object; serde reads arrays as structs too.
+/// Whether the JSON starts as an object. serde would also read an array as a struct.
 fn is_object(json: &[u8]) -> bool {
     json.trim_ascii_start().starts_with(b"{")
 }
@@ -252,44 +246,44 @@ fn member(name: &str, value: &Payload) -> Vec<u8> {
     [b"{\"", name.as_bytes(), b"\":", value.as_bytes(), b"}"].concat()
 }
 
-/// Lines out of chunks; any chunking of one answer gives the same lines.
+/// Splits a body into lines, regardless of chunk boundaries.
 #[derive(Debug)]
 pub struct Lines {
     bytes_max: usize,
     /// INVARIANT: holds no line feed.
-    begun: BytesMut,
+    partial: BytesMut,
 }
 
 impl Lines {
-    /// A reader of lines of at most so many bytes.
+    /// Creates a reader with a size limit per line.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
         Self {
             bytes_max,
-            begun: BytesMut::new(),
+            partial: BytesMut::new(),
         }
     }
 
-    /// Takes a chunk, handing out each line that it completes. Empty lines, and
-    /// those that this version does not know, are passed over.
+    /// Processes a chunk, and calls `each` for every line that it completes. Empty and unknown lines
+    /// are skipped.
     ///
     /// # Errors
-    /// `TooLarge` or `NotALine`; there is nothing to be read after that.
+    /// `TooLarge` or `NotALine`; reading cannot continue after either.
     pub fn feed(&mut self, mut chunk: &[u8], mut each: impl FnMut(Line)) -> Result<(), WireError> {
         loop {
             let end = chunk.iter().position(|byte| *byte == b'\n');
             let (line, rest) = chunk.split_at(end.unwrap_or(chunk.len()));
-            if self.begun.len() + line.len() > self.bytes_max {
+            if self.partial.len() + line.len() > self.bytes_max {
                 let bytes_max = self.bytes_max;
                 return Err(WireError::TooLarge { bytes_max });
             }
-            self.begun.extend_from_slice(line);
+            self.partial.extend_from_slice(line);
             let Some((_, rest)) = rest.split_first() else {
                 return Ok(());
             };
-            let whole = self.begun.split().freeze();
-            if !whole.trim_ascii().is_empty()
-                && let Some(line) = Line::decode(&whole)?
+            let complete = self.partial.split().freeze();
+            if !complete.trim_ascii().is_empty()
+                && let Some(line) = Line::decode(&complete)?
             {
                 each(line);
             }
@@ -328,8 +322,8 @@ mod tests {
         let mut reader = Lines::new(200);
         let mut lines = Vec::new();
         for chunk in chunks {
-            if let Err(broken) = reader.feed(chunk, |line| lines.push(line)) {
-                return (lines, Err(broken));
+            if let Err(error) = reader.feed(chunk, |line| lines.push(line)) {
+                return (lines, Err(error));
             }
         }
         (lines, Ok(()))
@@ -337,10 +331,10 @@ mod tests {
 
     #[test]
     fn the_documented_request_is_read() {
-        let carried =
+        let request =
             ExchangeRequest::read(DOCUMENTED.as_bytes()).unwrap_or_else(|e| panic!("{e}"));
-        assert_eq!(carried.version, VERSION);
-        assert_eq!(carried.call.operation.name(), "SendMessage");
+        assert_eq!(request.version, VERSION);
+        assert_eq!(request.call.operation.name(), "SendMessage");
     }
 
     #[test]
@@ -361,14 +355,14 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_nobody_knows_is_refused() {
+    fn an_unknown_field_is_refused() {
         let more = DOCUMENTED.replacen("\"version\"", "\"sudo\":true,\"version\"", 1);
         let failure = ExchangeRequest::read(more.as_bytes()).err().unwrap();
         assert!(failure.message.contains("`sudo`"), "{}", failure.message);
     }
 
     #[test]
-    fn another_version_is_told_to_be_that_whatever_else_it_holds() {
+    fn another_version_is_reported_before_any_field_error() {
         let later = DOCUMENTED.replacen("\"version\":1", "\"version\":2", 1);
         for body in [r#"{"version":2}"#, r#"{"version":2,"calls":[]}"#, &later] {
             let failure = ExchangeRequest::read(body.as_bytes()).err().unwrap();
@@ -446,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_version_adds_is_passed_over_and_nonsense_is_not() {
+    fn unknown_lines_are_skipped_and_malformed_ones_are_errors() {
         let check = |text: &str, expected: Result<&[Line], WireError>| {
             let (got, ended) = lines(&[text.as_bytes()]);
             let got = ended.map(|()| got);
@@ -514,12 +508,12 @@ mod tests {
                 from = cut;
             }
             let single: Vec<&[u8]> = bytes.chunks(1).collect();
-            let whole = lines(&[bytes]);
-            prop_assert_eq!(&lines(&chunks), &whole);
-            prop_assert_eq!(&lines(&single), &whole);
+            let complete = lines(&[bytes]);
+            prop_assert_eq!(&lines(&chunks), &complete);
+            prop_assert_eq!(&lines(&single), &complete);
         }
 
-        /// Whatever an agent answers comes out byte by byte as it went in.
+        /// Any response of an agent is forwarded byte for byte.
         #[test]
         fn an_answer_is_carried_as_it_is(
             text in "[ \n\r\t]{0,3}(\"[a-zé\\\\n ]{0,9}\"|[0-9]{1,5}|\\[[ \n]{0,3}(1|null|\\{[\n ]{0,2}\\})?\\])[ \n]{0,3}",

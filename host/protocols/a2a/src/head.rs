@@ -12,28 +12,28 @@ use crate::query;
 
 /// The header, and query parameter, that names the version. Source: A2A 1.0.1 §3.6.
 pub const VERSION_HEADER: &str = "a2a-version";
-/// The header that lists wanted extensions. Source: A2A 1.0.1 §3.2.6.
+/// The header that lists the requested extensions. Source: A2A 1.0.1 §3.2.6.
 pub const EXTENSIONS_HEADER: &str = "a2a-extensions";
-/// What A2A 0.3 calls it.
+/// The same header in A2A 0.3.
 pub const EXTENSIONS_HEADER_OLD: &str = "x-a2a-extensions";
 
 /// Headers that are passed on to the agent beside `traceparent`.
 pub const PROPAGATED: [&str; 2] = ["tracestate", "baggage"];
-/// Bytes of one of them, at most; a longer one is dropped. Source: W3C Baggage §3.3.2.
+/// The size limit of each propagated header; a longer one is dropped. Source: W3C Baggage §3.3.2.
 pub const PROPAGATED_BYTES_MAX: usize = 8192;
-/// Bytes of `traceparent` kept, at most; version 00 has 55.
+/// The size limit of `traceparent`; version 00 has 55 bytes.
 pub const TRACEPARENT_BYTES_MAX: usize = 128;
-/// Bytes of `A2A-Extensions` kept, at most: some twenty URIs.
+/// The size limit of `A2A-Extensions`: about twenty URIs.
 const EXTENSIONS_BYTES_MAX: usize = 2048;
 
-/// Bytes of the headers that rules may go by, at most: as many as a whole head has over
-/// HTTP/2, so that proxies have room for what they add.
+/// The total size limit of the headers exposed to reflexes. It equals the limit of a whole HTTP/2
+/// head, which leaves room for headers that proxies add.
 const KEPT_BYTES_MAX: usize = 16 * 1024;
-/// What each of them counts beside its name and value. Source: RFC 9113 §6.5.2.
+/// The overhead counted per header. Source: RFC 9113 §6.5.2.
 const HEADER_BYTES: usize = 32;
-/// What the name of a header has in it that may hold a secret, or what a proxy has proved a
-/// caller by: `x-goog-iap-jwt-assertion`, `x-amzn-oidc-data`, `x-forwarded-client-cert`.
-const SECRETIVE: [&str; 16] = [
+/// Substrings that mark a header as a possible secret, or as a proxy's proof of identity:
+/// `x-goog-iap-jwt-assertion`, `x-amzn-oidc-data`, `x-forwarded-client-cert`.
+const SENSITIVE_PARTS: [&str; 16] = [
     "-otp",
     "assertion",
     "auth",
@@ -51,11 +51,11 @@ const SECRETIVE: [&str; 16] = [
     "signature",
     "token",
 ];
-/// How the name of a header ends that may hold a session's ID: `x-sid`, `x-connect-sid`.
-/// Elsewhere in a name it says nothing: `x-sidecar`.
+/// The suffix of a header that may hold a session id: `x-sid`, `x-connect-sid`. It counts only at
+/// the end, so `x-sidecar` is not affected.
 const SESSION_ID: &str = "-sid";
 
-/// The versions of A2A that are spoken here.
+/// A supported version of A2A.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Version {
     /// 0.3.
@@ -74,11 +74,10 @@ impl Version {
         }
     }
 
-    /// The version of that name, with or without a patch number, which A2A tells us to
-    /// ignore.
+    /// Parses a version. A patch number is ignored, as A2A requires.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
-        let fits = |version: &Self| {
+        let matches_name = |version: &Self| {
             name.strip_prefix(version.name()).is_some_and(|rest| {
                 let patch = rest.strip_prefix('.');
                 let is_number = |patch: &str| {
@@ -87,7 +86,7 @@ impl Version {
                 rest.is_empty() || patch.is_some_and(is_number)
             })
         };
-        [Self::Current, Self::Old].into_iter().find(fits)
+        [Self::Current, Self::Old].into_iter().find(matches_name)
     }
 }
 
@@ -105,35 +104,35 @@ pub struct RequestHead<'a> {
 }
 
 impl RequestHead<'_> {
-    /// The version of A2A that is asked for, by header or query parameter; 0.3 where none
-    /// is named. Source: A2A 1.0.1 §3.6.
+    /// Returns the A2A version requested by header or query parameter; 0.3 by default.
+    /// Source: A2A 1.0.1 §3.6.
     ///
     /// # Errors
-    /// `VersionNotSupported` for another one, and for two at once.
+    /// `VersionNotSupported` for an unknown version, or for two different ones.
     pub(crate) fn version(&self) -> Result<Version, Failure> {
-        let mut named = None;
+        let mut requested = None;
         for value in self.headers.get_all(VERSION_HEADER) {
-            // Whoever stands between may have joined two headers. Source: RFC 9110 §5.2.
+            // A proxy may have joined two headers. Source: RFC 9110 §5.2.
             for text in String::from_utf8_lossy(value.as_bytes()).split(',') {
-                also(&mut named, text)?;
+                merge_version(&mut requested, text)?;
             }
         }
         for (name, value) in query::pairs(self.query.unwrap_or_default()).flatten() {
             if name.eq_ignore_ascii_case(VERSION_HEADER) {
-                also(&mut named, &value)?;
+                merge_version(&mut requested, &value)?;
             }
         }
-        Ok(named.unwrap_or(Version::Old))
+        Ok(requested.unwrap_or(Version::Old))
     }
 
-    /// Checks that `what`, which is of A2A 1.0, is asked for in 1.0.
-    pub(crate) fn check_version(&self, what: &str) -> Result<(), Failure> {
+    /// Checks that the request uses A2A 1.0. `method` names the 1.0 method or path in the error.
+    pub(crate) fn check_version(&self, method: &str) -> Result<(), Failure> {
         if self.version()? == Version::Current {
             return Ok(());
         }
-        let what = clip(what, 64);
+        let method = clip(method, 64);
         let message = format!(
-            "`{what}` belongs to A2A 1.0, but the request uses 0.3 (the default without a \
+            "`{method}` belongs to A2A 1.0, but the request uses 0.3 (the default without a \
                  version)"
         );
         Err(unsupported_version(
@@ -142,15 +141,14 @@ impl RequestHead<'_> {
         ))
     }
 
-    /// Checks that the body is said to be JSON. A browser sends other types to
-    /// foreign origins without asking, JSON only after a preflight that we do
-    /// not grant; so this also keeps web pages from driving a local mesh.
+    /// Checks that the content type is JSON. This also prevents CSRF against a local mesh: browsers
+    /// send JSON cross-origin only after a CORS preflight, which the mesh does not grant.
     pub(crate) fn check_content_type(&self) -> Result<(), Failure> {
-        let given = self
+        let content_type = self
             .headers
             .get(CONTENT_TYPE)
             .map(|value| value.to_str().unwrap_or("?"));
-        let essence = given
+        let essence = content_type
             .unwrap_or_default()
             .split(';')
             .next()
@@ -164,9 +162,9 @@ impl RequestHead<'_> {
         if kind.eq_ignore_ascii_case("application") && json {
             return Ok(());
         }
-        let message = match given {
+        let message = match content_type {
             None => "the Content-Type header is missing".to_owned(),
-            Some(given) => format!("content type `{}` is not JSON", clip(given, 64)),
+            Some(content_type) => format!("content type `{}` is not JSON", clip(content_type, 64)),
         };
         Err(Failure::new(FailureKind::MediaType, message)
             .hint("send the header Content-Type: application/json"))
@@ -196,14 +194,13 @@ impl RequestHead<'_> {
         extensions(self.headers)
     }
 
-    /// The headers that rules may go by: `user-agent` and those that begin with `x-`,
-    /// but for what may be a credential. Those of one name are joined as RFC 9110 §5.2
-    /// allows; sorted by name. What is no UTF-8 in a value is replaced: a header that is
-    /// left out for a stray byte would pass the rules that look for it.
+    /// Returns the headers that reflexes can match on, sorted by name: `user-agent` and `x-*`, except
+    /// possible credentials. Repeated headers are joined (RFC 9110 §5.2). Invalid UTF-8 is replaced,
+    /// because dropping the header would let a stray byte evade the rules that match it.
     ///
     /// # Errors
-    /// `TooLarge` for more than there is room for: with some left out a caller could hide
-    /// what a proxy says of it.
+    /// `TooLarge` above the size limit. Dropping headers instead would let a caller hide those that a
+    /// proxy added.
     pub fn kept(&self) -> Result<Vec<(String, String)>, Failure> {
         let mut kept: Vec<(&str, Cow<'_, str>)> = self
             .headers
@@ -241,8 +238,8 @@ impl RequestHead<'_> {
     }
 }
 
-/// The extensions that a request wants, or that an answer says were used: URIs with commas
-/// between them. Several headers of one name are joined as RFC 9110 §5.2 allows.
+/// Returns the extensions that a request asks for or a response activated, as comma-separated
+/// URIs. Repeated headers are joined (RFC 9110 §5.2).
 #[must_use]
 pub fn extensions(headers: &HeaderMap) -> Option<String> {
     let name = match headers.contains_key(EXTENSIONS_HEADER) {
@@ -264,19 +261,19 @@ pub fn extensions(headers: &HeaderMap) -> Option<String> {
     (joined.len() <= EXTENSIONS_BYTES_MAX).then_some(joined)
 }
 
-/// Whether rules may go by the headers of this name, which is in lower case: `user-agent` and
-/// those that begin with `x-`, but for what may hold a secret.
+/// Whether reflexes may see the header with this lower-case name: `user-agent` and `x-*`, except
+/// those that may hold a secret.
 #[must_use]
 pub fn may_be_kept(name: &str) -> bool {
-    name == "user-agent" || (name.starts_with("x-") && !is_secretive(name))
+    name == "user-agent" || (name.starts_with("x-") && !is_sensitive(name))
 }
 
-fn is_secretive(name: &str) -> bool {
-    name.ends_with(SESSION_ID) || SECRETIVE.iter().any(|secret| name.contains(secret))
+fn is_sensitive(name: &str) -> bool {
+    name.ends_with(SESSION_ID) || SENSITIVE_PARTS.iter().any(|secret| name.contains(secret))
 }
 
-/// Notes one more version that is named.
-fn also(named: &mut Option<Version>, text: &str) -> Result<(), Failure> {
+/// Records one requested version, and fails if it conflicts with an earlier one.
+fn merge_version(requested: &mut Option<Version>, text: &str) -> Result<(), Failure> {
     let text = text.trim();
     if text.is_empty() {
         return Ok(());
@@ -286,7 +283,7 @@ fn also(named: &mut Option<Version>, text: &str) -> Result<(), Failure> {
         let message = format!("unsupported A2A version `{}`", clip(text, 16));
         return Err(unsupported_version(message, hint));
     };
-    match named.replace(version) {
+    match requested.replace(version) {
         Some(other) if other != version => {
             let message = "the request specifies two different A2A versions".to_owned();
             Err(unsupported_version(
@@ -299,8 +296,8 @@ fn also(named: &mut Option<Version>, text: &str) -> Result<(), Failure> {
 }
 
 fn unsupported_version(message: String, hint: &str) -> Failure {
-    let spoken = format!("{A2A_VERSION}, {A2A_VERSION_OLD}");
+    let supported = format!("{A2A_VERSION}, {A2A_VERSION_OLD}");
     Failure::new(FailureKind::VersionNotSupported, message)
         .hint(hint)
-        .fact("supportedVersions", spoken)
+        .fact("supportedVersions", supported)
 }

@@ -8,11 +8,10 @@ use kgents_types::ReplyHead;
 
 use crate::head::{EXTENSIONS_HEADER, EXTENSIONS_HEADER_OLD};
 
-/// Beginning of the header names that only the mesh sets.
+/// The prefix of the headers that only the mesh may set.
 pub const PREFIX: &str = "kgents-";
 
-/// The headers that tell about an answer. What cannot stand in a header is
-/// left out.
+/// Builds the `kgents-*` and extension headers of a response. Invalid header values are skipped.
 #[must_use]
 pub fn of_reply(head: &ReplyHead) -> Vec<(HeaderName, HeaderValue)> {
     let confidence = head.confidence.filter(|value| value.is_finite());
@@ -36,7 +35,7 @@ pub fn of_reply(head: &ReplyHead) -> Vec<(HeaderName, HeaderValue)> {
         ("kgents-deprecated", head.deprecated.as_deref()),
         ("kgents-missing", missing.as_deref()),
         (EXTENSIONS_HEADER, head.extensions.as_deref()),
-        // Callers of either version look for their own.
+        // Callers of each A2A version look for that version's header.
         (EXTENSIONS_HEADER_OLD, head.extensions.as_deref()),
     ];
     texts
@@ -48,7 +47,7 @@ pub fn of_reply(head: &ReplyHead) -> Vec<(HeaderName, HeaderValue)> {
         .collect()
 }
 
-/// Takes out what belongs to one hop. Source: RFC 9110 §7.6.1.
+/// Removes hop-by-hop headers. Source: RFC 9110 §7.6.1.
 pub fn strip_hop(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> = headers
         .get_all(CONNECTION)
@@ -74,13 +73,13 @@ pub fn strip_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Takes out what only the mesh may say.
+/// Removes the reserved `kgents-*` headers.
 pub fn strip_ours(headers: &mut HeaderMap) {
-    let ours = headers
+    let reserved = headers
         .keys()
         .filter(|name| name.as_str().starts_with(PREFIX));
-    let ours: Vec<HeaderName> = ours.cloned().collect();
-    for name in ours {
+    let reserved: Vec<HeaderName> = reserved.cloned().collect();
+    for name in reserved {
         headers.remove(name);
     }
 }
@@ -90,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_tells_what_it_knows() {
+    fn a_reply_head_becomes_headers() {
         let head = ReplyHead {
             event: "evt-1".into(),
             agent: Some("b-gent".into()),
@@ -104,12 +103,12 @@ mod tests {
             missing: vec!["planner".into(), "other".into()],
             extensions: Some("https://e.example/1".into()),
         };
-        let told: Vec<_> = of_reply(&head)
+        let lines: Vec<_> = of_reply(&head)
             .into_iter()
             .map(|(n, v)| format!("{n}: {}", v.to_str().unwrap()))
             .collect();
         assert_eq!(
-            told,
+            lines,
             [
                 "kgents-event: evt-1",
                 "kgents-agent: b-gent",
@@ -132,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_to_a_hop_and_what_is_ours_stays_behind() {
+    fn hop_by_hop_and_reserved_headers_are_stripped() {
         let mut headers: HeaderMap = [
             ("kgents-agent", "x"),
             ("connection", "close, X-Hop"),

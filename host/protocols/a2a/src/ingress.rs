@@ -16,42 +16,40 @@ use crate::head::RequestHead;
 use crate::path::{Refusal, accepts};
 use crate::reply::{Encoded, ReplyShape};
 
-/// Whether the process answers at all; public.
+/// The liveness probe; needs no authentication.
 pub const HEALTH_PATH: &str = "/healthz";
-/// Whether it can serve; public.
+/// The readiness probe; needs no authentication.
 pub const READY_PATH: &str = "/readyz";
-/// Below it agents tell of tasks of which somebody is notified.
+/// The path prefix to which agents post push notifications.
 pub const NOTIFICATIONS_PATH: &str = "/v1/notifications/";
-/// Content type of an answer in words.
 const PLAIN: &str = "text/plain; charset=utf-8";
-/// After so long without a word a stream gets a heartbeat, so that nothing in
-/// between takes it for dead: proxies commonly wait for 30 to 60 seconds.
+/// The idle time after which a stream gets a heartbeat. Proxies commonly close a connection that
+/// is idle for 30 to 60 seconds.
 pub const HEARTBEAT_AFTER: Duration = Duration::from_secs(15);
 /// How long a caller may take to send a body.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Largest body, in bytes, that is read for a caller nobody knows: room for the
-/// question it is refused, and not for filling the memory.
+/// The body size limit for unauthenticated callers: enough to decode the request for the refusal,
+/// but too little to exhaust memory.
 pub const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
-/// Of a body that is too large so many bytes are thrown away at most,
+/// How much of an oversized body is read and discarded before the connection is closed. Closing
+/// with unread bytes resets the connection, and the caller would lose the response.
 pub const DRAIN_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// and for so long, before the connection is closed on the rest: one that is
-/// closed on unread bytes is reset, and the answer with it.
+/// How long an oversized body is drained.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The bearer token of a request; an Authorization of another kind is a token
-/// that does not verify.
+/// Returns the request's bearer token. Another scheme yields an empty token, which never verifies.
 #[must_use]
 pub fn bearer(headers: &HeaderMap) -> Option<String> {
     bearer_in(headers, AUTHORIZATION)
 }
 
-/// The bearer token in a header that is written like `Authorization`.
+/// Like [`bearer`], for another header with the syntax of `Authorization`.
 #[must_use]
 pub fn bearer_in(headers: &HeaderMap, name: HeaderName) -> Option<String> {
     let mut values = headers.get_all(name).iter();
     let value = values.next()?.to_str().unwrap_or_default();
     if values.next().is_some() {
-        // Something on the way may have looked at the other one.
+        // Reject duplicates: a proxy may have checked the other one.
         return Some(String::new());
     }
     let (scheme, token) = value.split_once(' ').unwrap_or_default();
@@ -63,37 +61,37 @@ pub fn bearer_in(headers: &HeaderMap, name: HeaderName) -> Option<String> {
     })
 }
 
-/// How a caller reaches us, for the URLs in cards: as the operator says, else as
-/// the caller's `Host` says, else `otherwise`.
+/// Returns the base URL for cards: the configured public URL, or else one built from the caller's
+/// `Host`, or else `fallback`.
 #[must_use]
-pub fn base_url(public_url: Option<&str>, host: Option<&str>, otherwise: &str) -> String {
+pub fn base_url(public_url: Option<&str>, host: Option<&str>, fallback: &str) -> String {
     if let Some(url) = public_url {
         return url.trim_end_matches('/').to_owned();
     }
     match host.map(str::parse::<Authority>) {
         Some(Ok(authority)) if !authority.as_str().contains('@') => format!("http://{authority}"),
-        _ => otherwise.to_owned(),
+        _ => fallback.to_owned(),
     }
 }
 
-/// How large a body may be where `body_max` is what a known caller may send.
+/// Returns the body size limit for a caller. `body_max` applies to authenticated callers.
 #[must_use]
-pub fn body_bytes(body_max: usize, known: bool) -> usize {
-    if known {
+pub fn body_bytes(body_max: usize, is_authenticated: bool) -> usize {
+    if is_authenticated {
         body_max
     } else {
         body_max.min(UNAUTHENTICATED_BYTES_MAX)
     }
 }
 
-/// The caller showed nothing.
+/// The failure for a request without a token.
 #[must_use]
 pub fn no_identity() -> Failure {
     Failure::new(FailureKind::Unauthenticated, "missing bearer token")
         .hint("send `Authorization: Bearer $(kgents token)`")
 }
 
-/// The body has more than `max` bytes.
+/// The failure for a body of more than `max` bytes.
 #[must_use]
 pub fn too_large(max: usize) -> Failure {
     Failure::new(
@@ -103,20 +101,20 @@ pub fn too_large(max: usize) -> Failure {
     .hint("send a smaller body, or raise `limits.body` in mesh.yaml")
 }
 
-/// The body ended before its end.
+/// The failure for a truncated body.
 #[must_use]
 pub fn body_truncated() -> Failure {
     Failure::new(FailureKind::Malformed, "the body was truncated")
 }
 
-/// The body took longer than [`BODY_TIMEOUT`].
+/// The failure for a body that took longer than [`BODY_TIMEOUT`].
 #[must_use]
 pub fn body_timed_out() -> Failure {
     Failure::new(FailureKind::Malformed, "timed out reading the body")
 }
 
-/// A request as a door takes it, and how to answer it: what the codec made of it,
-/// or why it refused. `read` is called where the body matters, once.
+/// Decodes a request, and returns the call or failure with the shape of its response. `read` reads
+/// the body, and is called only if the endpoint has one.
 pub async fn read_request<F>(
     head: RequestHead<'_>,
     read: impl FnOnce() -> F,
@@ -133,23 +131,23 @@ where
         Ok(_) => Ok(Bytes::new()),
     };
     let (call, reply) = match body.and_then(|body| decode(&head, body)) {
-        Ok(arrived) => (Ok(arrived.call), arrived.reply),
+        Ok(decoded) => (Ok(decoded.call), decoded.reply),
         Err(refusal) => (Err(*refusal.failure), refusal.reply),
     };
     (call, reply.negotiated(head.headers))
 }
 
-/// How an answer at once leaves.
+/// An encoded unary result.
 #[derive(Clone, Debug, PartialEq)]
 pub enum UnaryReply {
-    /// As a whole.
+    /// An ordinary response.
     Whole(Encoded),
-    /// As a stream of this one event: the caller asked for a stream.
+    /// The single event of a stream, because the caller asked for a stream.
     Event(Bytes),
 }
 
 impl ReplyShape {
-    /// Puts an answer at once into the words of the binding that asked.
+    /// Encodes a unary result in the caller's binding.
     #[must_use]
     pub fn once(&self, result: Result<&Payload, &Failure>) -> UnaryReply {
         if self.stream && result.is_ok() {
@@ -160,18 +158,18 @@ impl ReplyShape {
     }
 }
 
-/// A short answer in words, for probes.
+/// Builds a plain-text response, for probes.
 #[must_use]
-pub fn plain(status: StatusCode, words: &str) -> Encoded {
+pub fn plain(status: StatusCode, text: &str) -> Encoded {
     Encoded {
         status,
         content_type: PLAIN,
         headers: Vec::new(),
-        body: Bytes::from(words.to_owned()),
+        body: Bytes::from(text.to_owned()),
     }
 }
 
-/// The headers of an answer that leaves as a whole.
+/// Builds the headers of a unary response.
 #[must_use]
 pub fn whole_headers(head: &ReplyHead, encoded: &Encoded) -> HeaderMap {
     let mut headers = headers(head, encoded.content_type);
@@ -179,8 +177,7 @@ pub fn whole_headers(head: &ReplyHead, encoded: &Encoded) -> HeaderMap {
     headers
 }
 
-/// The headers of an answer that leaves piece by piece: nobody in between may
-/// keep it, or hold it back.
+/// Builds the headers of a streamed response. They forbid caching and buffering by proxies.
 #[must_use]
 pub fn stream_headers(head: &ReplyHead, content_type: &'static str) -> HeaderMap {
     let mut headers = headers(head, content_type);
@@ -199,11 +196,11 @@ fn headers(head: &ReplyHead, content_type: &'static str) -> HeaderMap {
     headers
 }
 
-/// Why a gateway got no answer from its nucleus. `Display` is for the log of the
-/// gateway's operator; it holds no token.
+/// Why a gateway got no response from its nucleus. `Display` is for the gateway's log, and never
+/// includes a token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NucleusError {
-    /// A variable of the gateway is missing or no good.
+    /// A variable of the gateway is missing or invalid.
     #[error("the variable `{variable}` {why}")]
     Variable {
         /// Its name.
@@ -211,24 +208,23 @@ pub enum NucleusError {
         /// What is wrong with it.
         why: Cow<'static, str>,
     },
-    /// No connection, so nothing was asked.
+    /// Connecting failed, so the request was not sent.
     #[error("the nucleus cannot be reached: {0}")]
     Unreachable(String),
-    /// The connection ended before an answer; it may have been done.
+    /// The connection closed before a response; the call may have been executed.
     #[error("lost the connection to the nucleus: {0}")]
     Lost(String),
-    /// The nucleus does not take what this gateway sends.
+    /// The nucleus rejected the gateway's request.
     #[error("the nucleus returned {0}")]
     Refused(StatusCode),
-    /// What came is no answer.
+    /// The response is malformed.
     #[error("invalid response from the nucleus: {0}")]
     BadResponse(WireError),
 }
 
 impl NucleusError {
-    /// What the caller is told: that it is not for them to mend, and nothing of
-    /// where the nucleus is. `body_max` is how many bytes of a body this gateway
-    /// takes.
+    /// Converts the error to a failure for the caller, without revealing the nucleus's address.
+    /// `body_max` is this gateway's body size limit.
     #[must_use]
     pub fn failure(&self, body_max: usize) -> Failure {
         let (message, hint) = match self {
@@ -308,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_is_told_the_address_it_used_unless_the_operator_says_another() {
+    fn the_base_url_is_the_public_url_or_else_the_host_header() {
         let check = |public, host, expected: &str| {
             assert_eq!(base_url(public, host, "http://here"), expected, "{host:?}");
         };
@@ -324,14 +320,14 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_is_read_less_of_and_never_more_than_the_known() {
+    fn an_unauthenticated_caller_has_a_lower_body_limit() {
         assert_eq!(body_bytes(1 << 20, true), 1 << 20);
         assert_eq!(body_bytes(1 << 20, false), UNAUTHENTICATED_BYTES_MAX);
         assert_eq!(body_bytes(1024, false), 1024);
     }
 
     #[test]
-    fn what_leaves_piece_by_piece_is_kept_and_held_back_by_nobody() {
+    fn a_stream_is_neither_cached_nor_buffered() {
         let none = ReplyHead::default();
         let headers = stream_headers(&none, EVENT_STREAM);
         assert_eq!(headers.get("cache-control").unwrap(), "no-cache");
@@ -375,7 +371,7 @@ mod tests {
     }
 
     proptest! {
-        /// Who shows something is never taken for somebody who shows nothing.
+        /// A request with any `Authorization` header is never treated as anonymous.
         #[test]
         fn no_authorization_makes_the_reader_panic_or_counts_as_none(
             value in prop::collection::vec(any::<u8>().prop_filter("fit for a header", |b| *b == b'\t' || (*b >= 32 && *b != 127)), 0..60),
@@ -384,7 +380,7 @@ mod tests {
         }
 
         #[test]
-        fn no_host_makes_an_address_that_is_none(host in "[\\PC]{0,30}") {
+        fn every_host_header_yields_a_valid_url(host in "[\\PC]{0,30}") {
             let url = base_url(None, Some(&host), "http://here");
             let read = url.parse::<http::Uri>();
             prop_assert!(read.is_ok_and(|uri| uri.authority().is_some()), "{}", url);

@@ -15,10 +15,10 @@ use crate::reply::{ReplyBinding, ReplyShape};
 use crate::translate::{self, Object};
 use crate::{message, task};
 
-/// Bytes of a request id, at most: it is repeated in every event of a stream.
+/// The size limit of a request id, which is repeated in every event of a stream.
 pub const REQUEST_ID_BYTES_MAX: usize = 512;
 
-/// Reads a request object.
+/// Decodes a JSON-RPC request.
 pub(crate) fn decode(
     head: &RequestHead<'_>,
     body: &Bytes,
@@ -36,7 +36,7 @@ pub(crate) fn decode(
     read.map_err(envelope_failure).map_err(refuse)?;
     let id = request_id(envelope.id).map_err(refuse)?;
     let (version, operation) = match operation(head, &envelope, body) {
-        Ok(understood) => understood,
+        Ok(decoded) => decoded,
         Err(failure) if wants_old_stream(head, &envelope) => {
             let (id, object) = (Payload::trusted(id), Object::Outcome);
             let binding = ReplyBinding::JsonRpc03 { id, object };
@@ -74,12 +74,12 @@ fn operation(
     let version = head.version()?;
     let operation = match version {
         Version::Current => by_method(&method, body, params)?,
-        Version::Old => old(head, &method, body, params)?,
+        Version::Old => operation_03(head, &method, body, params)?,
     };
     Ok((version, operation))
 }
 
-/// Whether a request that was not understood asks for a stream of A2A 0.3.
+/// Whether a request that failed to decode asked for an A2A 0.3 stream.
 fn wants_old_stream(head: &RequestHead<'_>, envelope: &Envelope<'_>) -> bool {
     let method = envelope.method.and_then(json::string);
     let method = method.as_deref().unwrap_or_default();
@@ -87,17 +87,13 @@ fn wants_old_stream(head: &RequestHead<'_>, envelope: &Envelope<'_>) -> bool {
         && matches!(head.version(), Ok(Version::Old))
 }
 
-/// An operation of A2A 1.0 from the name of its method and its parameters.
-///
-/// # Errors
-/// As for the same request in JSON-RPC.
+/// Decodes an A2A 1.0 operation from its method name and parameters, as JSON-RPC would.
 pub fn operation_of(method: &str, params: &Payload) -> Result<Operation, Failure> {
     let text = json::text(params.as_bytes()).map_err(message::failure)?;
     by_method(method, params.as_bytes(), Some(text.trim_ascii()))
 }
 
-/// An operation of A2A 1.0 by the name of its method; `params` is a slice of `body`, or
-/// all of it.
+/// Decodes an A2A 1.0 operation by its method name. `params` must borrow from `body`.
 pub(crate) fn by_method(
     method: &str,
     body: &Bytes,
@@ -111,11 +107,11 @@ pub(crate) fn by_method(
                 .hint("A2A takes its parameters by name: {\"message\": …} or {\"id\": …}"),
         ),
     };
-    let whole = |params: &str| Payload::trusted(body.slice_ref(params.as_bytes()));
-    // An object of which every member may be left out may be left out itself.
+    let payload = |params: &str| Payload::trusted(body.slice_ref(params.as_bytes()));
+    // `params` may be omitted if all its fields are optional.
     let optional = || match params {
         None | Some("null") => Ok(Payload::trusted(Bytes::from_static(b"{}"))),
-        Some(_) => required().map(whole),
+        Some(_) => required().map(payload),
     };
     match method {
         "SendMessage" => message::message(body, required()?).map(Operation::SendMessage),
@@ -127,7 +123,7 @@ pub(crate) fn by_method(
         "GetExtendedAgentCard" => optional().map(|_| Operation::ExtendedCard),
         other => {
             if let Some(verb) = PushVerb::of_method(other) {
-                return task::push_call(verb, whole(required()?)).map(Operation::PushConfig);
+                return task::push_call(verb, payload(required()?)).map(Operation::PushConfig);
             }
             let failure = unknown(other);
             Err(match translate::current_method(other) {
@@ -140,8 +136,8 @@ pub(crate) fn by_method(
     }
 }
 
-/// A request of A2A 0.3: what it is in 1.0, and the bytes that it came in.
-fn old(
+/// Decodes an A2A 0.3 request. The operation keeps the original bytes.
+fn operation_03(
     head: &RequestHead<'_>,
     method: &str,
     body: &Bytes,
@@ -156,11 +152,11 @@ fn old(
     let Some(params) = params.filter(|params| params.starts_with('{')) else {
         return by_method(name, body, params);
     };
-    let whole = translate::read(Dialect::Json03, object, body, params).map_err(ambiguous)?;
-    // What was translated is UTF-8.
-    let text = std::str::from_utf8(whole.as_bytes()).unwrap_or_default();
-    let mut operation = by_method(name, whole.as_bytes(), Some(text))?;
-    operation.came_as(whole);
+    let translated = translate::read(Dialect::Json03, object, body, params).map_err(ambiguous)?;
+    // The translation is always UTF-8.
+    let text = std::str::from_utf8(translated.as_bytes()).unwrap_or_default();
+    let mut operation = by_method(name, translated.as_bytes(), Some(text))?;
+    operation.came_as(translated);
     Ok(operation)
 }
 
@@ -173,18 +169,18 @@ pub(crate) fn ambiguous(fault: Fault) -> Failure {
     message::failure(ReadError::Fault(fault))
 }
 
-/// The id as it came, copied so that a long stream does not hold the body.
+/// Validates the raw id, and copies it so that a long stream does not keep the body alive.
 fn request_id(raw: Option<&RawValue>) -> Result<Bytes, Failure> {
     let Some(raw) = raw else {
         return Err(invalid("`id` is missing")
             .hint("A2A has no JSON-RPC notifications; give every request an `id`"));
     };
     let text = raw.get();
-    let fits = match text.as_bytes().first() {
+    let is_valid = match text.as_bytes().first() {
         Some(b'"' | b'-' | b'0'..=b'9') => true,
         _ => json::is_null(raw),
     };
-    if !fits {
+    if !is_valid {
         return Err(invalid("`id` must be a string, a number or null"));
     }
     if text.len() > REQUEST_ID_BYTES_MAX {
@@ -195,8 +191,8 @@ fn request_id(raw: Option<&RawValue>) -> Result<Bytes, Failure> {
     Ok(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-fn envelope_failure(broken: ReadError) -> Failure {
-    match broken {
+fn envelope_failure(error: ReadError) -> Failure {
+    match error {
         ReadError::Syntax(detail) => message::malformed(&detail),
         ReadError::Fault(fault) => invalid(fault.sentence()),
     }

@@ -12,9 +12,9 @@
 //! meaning in the bytes that it forwards. The bytes forwarded are the bytes received.
 //!
 //! Design:
-//! - Protobuf is translated by tables read from `a2a.proto`. `prost-reflect` and generated
-//!   types drop unknown JSON fields, which is how agents extend A2A. Such fields travel in one
-//!   field of the mesh, not in `metadata`, which not every message has.
+//! - Protobuf is converted with tables read from `a2a.proto`; `protobuf` says why no library does
+//!   it. Unknown JSON fields travel in one protobuf field of the mesh, not in `metadata`, which not
+//!   every message has.
 //! - A2A 0.3 over HTTP+JSON is strict ProtoJSON, because the official SDKs refuse unknown
 //!   fields. Cards serve both versions at once, because a 0.3 client fetches one before naming
 //!   its version.

@@ -12,11 +12,11 @@ use serde_json::value::RawValue;
 
 use crate::params::SendParams;
 
-/// The member of a message's metadata that names the skill a caller wants. Our
-/// convention: A2A 1.0 has no place for it.
+/// The metadata key with which a caller requests a skill. A kgents convention: A2A 1.0 has no field
+/// for it.
 const SKILL: &str = "skillId";
 
-/// Reads a `SendMessageRequest`. `text` is a slice of `body` or all of it.
+/// Decodes a `SendMessageRequest`. `text` must borrow from `body`.
 pub(crate) fn message(body: &Bytes, text: &str) -> Result<Message, Failure> {
     let mut params = SendParams::default();
     json::read(text, &mut params).map_err(failure)?;
@@ -30,7 +30,7 @@ pub(crate) fn message(body: &Bytes, text: &str) -> Result<Message, Failure> {
     if message.parts.count == 0 {
         return Err(missing("message.parts").hint("include at least one part"));
     }
-    if let Some(at) = message.parts.crowded {
+    if let Some(at) = message.parts.first_ambiguous {
         return Err(invalid(format!(
             "`message.parts[{at}]` has more than one of `text`, `raw`, `url` and `data`"
         )));
@@ -49,9 +49,9 @@ pub(crate) fn message(body: &Bytes, text: &str) -> Result<Message, Failure> {
     })
 }
 
-/// A document that was not read, as the failure of the request.
-pub(crate) fn failure(broken: ReadError) -> Failure {
-    match broken {
+/// Converts a JSON read error to a request failure.
+pub(crate) fn failure(error: ReadError) -> Failure {
+    match error {
         ReadError::Syntax(detail) => malformed(&detail),
         ReadError::Fault(fault) => {
             let failure = Failure::new(FailureKind::InvalidParams, fault.sentence());
@@ -68,7 +68,7 @@ pub(crate) fn failure(broken: ReadError) -> Failure {
     }
 }
 
-/// Bytes that are not JSON.
+/// Returns the failure for a body that is not JSON.
 pub(crate) fn malformed(detail: &str) -> Failure {
     Failure::new(
         FailureKind::Malformed,
@@ -92,7 +92,7 @@ fn required_id(field: &'static str, raw: Option<&RawValue>) -> Result<String, Fa
     optional_id(field, raw)?.ok_or_else(|| missing(field))
 }
 
-/// ProtoJSON does not tell an empty string from an absent one; nor do we.
+/// Reads an optional id. As in ProtoJSON, an empty string counts as absent.
 pub(crate) fn optional_id(
     field: &'static str,
     raw: Option<&RawValue>,
@@ -106,8 +106,8 @@ pub(crate) fn optional_id(
     Ok((!id.is_empty()).then(|| id.into_owned()))
 }
 
-/// `skillId` of a message's metadata. What else is in there is the agent's affair; a
-/// value that no skill can have is none.
+/// Reads `skillId` from a message's metadata. A value that is not a valid id is ignored, and other
+/// keys are left to the agent.
 fn skill(metadata: Option<&RawValue>) -> Result<Option<String>, Failure> {
     let Some(raw) = metadata.filter(|raw| !json::is_null(raw)) else {
         return Ok(None);
@@ -115,14 +115,16 @@ fn skill(metadata: Option<&RawValue>) -> Result<Option<String>, Failure> {
     let Ok(entries) = serde_json::from_str::<json::Entries<'_>>(raw.get()) else {
         return Err(invalid("`message.metadata` must be an object"));
     };
-    let mut wanted = entries.0.iter().filter(|(name, _)| name == SKILL);
-    let found = wanted.next().and_then(|(_, value)| json::string(value));
-    if wanted.next().is_some() {
+    let mut entries_found = entries.0.iter().filter(|(name, _)| name == SKILL);
+    let found = entries_found
+        .next()
+        .and_then(|(_, value)| json::string(value));
+    if entries_found.next().is_some() {
         let message = format!("`message.metadata.{SKILL}` is given twice");
         return Err(invalid(message).hint("specify each field once, with its exact name"));
     }
-    let fits = |skill: &str| !skill.is_empty() && check_id(SKILL, skill).is_ok();
-    Ok(found.filter(|skill| fits(skill)).map(Cow::into_owned))
+    let is_valid = |skill: &str| !skill.is_empty() && check_id(SKILL, skill).is_ok();
+    Ok(found.filter(|skill| is_valid(skill)).map(Cow::into_owned))
 }
 
 fn reference_ids(raw: Option<&RawValue>) -> Result<Vec<String>, Failure> {
@@ -138,8 +140,8 @@ fn reference_ids(raw: Option<&RawValue>) -> Result<Vec<String>, Failure> {
     Ok(ids)
 }
 
-/// An agent behind the mesh may keep tenants apart by this field, and would trust the
-/// mesh with it; so the mesh writes it, and nobody else.
+/// Rejects a caller-supplied tenant. An agent may isolate tenants by this field and trusts the mesh
+/// with it, so only the mesh may set it.
 pub(crate) fn refuse_tenant(tenant: Option<&RawValue>) -> Result<(), Failure> {
     match tenant {
         Some(raw) if !json::is_null(raw) && raw.get() != "\"\"" => Err(invalid(

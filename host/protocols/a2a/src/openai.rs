@@ -27,7 +27,7 @@ pub(crate) fn retrieve(model: &str) -> Operation {
     })
 }
 
-/// A failure as OpenAI's clients read it.
+/// Encodes a failure in OpenAI's error format.
 pub(crate) fn error(failure: &Failure) -> Vec<u8> {
     let message = match &failure.hint {
         Some(hint) => format!("{} ({hint})", failure.message),

@@ -50,7 +50,7 @@ impl<'de> Members<'de> for SendParams<'de> {
     }
 }
 
-/// The one part of it that lets an agent call somewhere the mesh does not see.
+/// The push configuration, which would let an agent call a URL without the mesh.
 #[derive(Default)]
 pub(crate) struct Configuration<'de> {
     pub push: Option<&'de RawValue>,
@@ -75,7 +75,7 @@ impl<'de> Members<'de> for Configuration<'de> {
     }
 }
 
-/// The message.
+/// The fields of the request's `message`.
 #[derive(Default)]
 pub(crate) struct MessageMembers<'de> {
     pub message_id: Option<&'de RawValue>,
@@ -126,15 +126,15 @@ impl<'de> Members<'de> for MessageMembers<'de> {
     }
 }
 
-/// What routing reads of a message's parts.
+/// The text and data collected from a message's parts.
 #[derive(Default)]
 pub(crate) struct Parts<'de> {
     pub count: usize,
     pub text: String,
     pub texts: usize,
     pub data: Option<&'de RawValue>,
-    /// The first part that claims to be two things at once.
-    pub crowded: Option<usize>,
+    /// The index of the first part that has more than one kind of content.
+    pub first_ambiguous: Option<usize>,
 }
 
 impl Parts<'_> {
@@ -189,7 +189,7 @@ impl<'de> Step<'de> for &mut Parts<'de> {
             });
         }
         if contents > 1 {
-            self.crowded = self.crowded.or(Some(self.count));
+            self.first_ambiguous = self.first_ambiguous.or(Some(self.count));
         }
         self.count += 1;
         Ok(true)

@@ -8,26 +8,26 @@ use kgents_types::is_label;
 
 use crate::headers::{strip_hop, strip_ours};
 
-/// Where the mesh speaks the protocol; below an agent's address that one server by itself.
+/// The mesh's MCP endpoint. Below an agent's path, it addresses only that server.
 pub const MCP_PATH: &str = "/mcp";
-/// Where clients find out who gives tokens for a server, whose path follows.
+/// The path prefix of OAuth protected resource metadata; the server's path follows it.
 /// Source: RFC 9728 §3.1.
 pub const METADATA_PATH: &str = "/.well-known/oauth-protected-resource";
-/// What the gateway shows of itself: as in `Authorization`.
+/// The header with the gateway's token, in the syntax of `Authorization`.
 pub const GATEWAY: HeaderName = HeaderName::from_static("kgents-gateway");
-/// The `Host` that the caller sent, empty where that was none.
+/// The header with the caller's original `Host`; empty if there was none.
 pub const CALLED: HeaderName = HeaderName::from_static("kgents-host");
 
-/// Whom a client speaks with.
+/// The MCP server that a client addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Server<'a> {
-    /// The mesh, with all there is.
+    /// The mesh, which aggregates all servers.
     Mesh,
-    /// One server of tools, by the name that it has as an agent.
+    /// A single MCP server, by its agent name.
     Agent(&'a str),
 }
 
-/// The server that a path leads to, if any.
+/// Returns the server that a path addresses, if any.
 #[must_use]
 pub fn server(path: &str) -> Option<Server<'_>> {
     let path = path.strip_suffix('/').unwrap_or(path);
@@ -38,24 +38,23 @@ pub fn server(path: &str) -> Option<Server<'_>> {
     is_label(agent).then_some(Server::Agent(agent))
 }
 
-/// The path of the server that a metadata document is about: the mesh's, where its own path
-/// names none.
+/// Returns the path of the server that a metadata path describes; the mesh's by default.
 #[must_use]
 pub fn described(path: &str) -> Option<&str> {
     match path.strip_prefix(METADATA_PATH)? {
         "" | "/" => Some(MCP_PATH),
-        about => server(about).map(|_| about),
+        server_path => server(server_path).map(|_| server_path),
     }
 }
 
-/// Whether requests to a path pass.
+/// Whether a gateway proxies requests to this path without decoding them.
 #[must_use]
 pub fn is_passed(path: &str) -> bool {
     server(path).is_some() || described(path).is_some()
 }
 
-/// The headers of a caller's request on its way to the nucleus. `authorization` is the
-/// gateway's own, `host` what the caller calls it.
+/// Builds the headers for proxying a request to the nucleus. `authorization` is the gateway's
+/// token, and `host` is the caller's `Host`.
 #[must_use]
 pub fn toward_nucleus(
     caller: &HeaderMap,
@@ -72,7 +71,7 @@ pub fn toward_nucleus(
     headers
 }
 
-/// At the nucleus: the headers as the caller sent them.
+/// Restores the caller's headers at the nucleus.
 pub fn arrived(headers: &mut HeaderMap) {
     headers.remove(GATEWAY);
     let host = headers.remove(CALLED);
@@ -97,7 +96,7 @@ mod tests {
         ] {
             assert_eq!(server(path), expected, "{path}");
         }
-        for (about, expected) in [
+        for (server_path, expected) in [
             ("", Some("/mcp")),
             ("/", Some("/mcp")),
             ("/mcp", Some("/mcp")),
@@ -105,7 +104,7 @@ mod tests {
             ("/v1/agents", None),
             ("x", None),
         ] {
-            let path = format!("{METADATA_PATH}{about}");
+            let path = format!("{METADATA_PATH}{server_path}");
             assert_eq!(described(&path), expected, "{path}");
             assert_eq!(is_passed(&path), expected.is_some(), "{path}");
         }
@@ -128,11 +127,14 @@ mod tests {
             ("kgents-gateway", "Bearer forged"),
             ("kgents-host", "localhost"),
         ]);
-        let own = HeaderValue::from_static("Bearer gateway");
-        let mut headers = toward_nucleus(&caller, Some("mesh.example"), &own);
-        assert_eq!(headers.get(GATEWAY), Some(&own));
+        let gateway_token = HeaderValue::from_static("Bearer gateway");
+        let mut headers = toward_nucleus(&caller, Some("mesh.example"), &gateway_token);
+        assert_eq!(headers.get(GATEWAY), Some(&gateway_token));
         assert_eq!(headers.get(CALLED).unwrap(), "mesh.example");
-        assert!(!headers.contains_key(HOST), "it is the nucleus's own there");
+        assert!(
+            !headers.contains_key(HOST),
+            "the HTTP client sets the nucleus's host"
+        );
         arrived(&mut headers);
         let expected = of(&[
             ("host", "mesh.example"),
@@ -144,9 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn who_names_no_host_has_not_called_the_nucleus_by_its_own() {
-        let own = HeaderValue::from_static("Bearer gateway");
-        let mut headers = toward_nucleus(&HeaderMap::new(), None, &own);
+    fn a_missing_host_is_not_replaced_by_that_of_the_nucleus() {
+        let gateway_token = HeaderValue::from_static("Bearer gateway");
+        let mut headers = toward_nucleus(&HeaderMap::new(), None, &gateway_token);
         headers.insert(HOST, HeaderValue::from_static("127.0.0.1:8420"));
         arrived(&mut headers);
         assert_eq!(headers.get(HOST).unwrap(), "");

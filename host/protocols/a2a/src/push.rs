@@ -10,15 +10,15 @@ use crate::jsonrpc::ambiguous;
 use crate::message::failure;
 use crate::translate::{self, Object};
 
-/// Reads what an agent posts: a `StreamResponse`, a bare task, or what A2A 0.3 has.
+/// Decodes an agent's notification: a `StreamResponse`, a bare task, or an A2A 0.3 object.
 pub(crate) fn notification(secret: &str, body: Payload) -> Result<PushNotification, Failure> {
     check_id("the path", secret)?;
     let text = json::text(body.as_bytes()).map_err(failure)?;
     let event = match result_metadata::check(text, Shape::Stream) {
         Ok(()) => body,
-        Err(_) if body.member("kind").is_some() => old(&body, text)?,
+        Err(_) if body.member("kind").is_some() => event_03(&body, text)?,
         Err(_) if result_metadata::check(text, Shape::Task).is_ok() => body_of_task(&body),
-        Err(what) => return Err(invalid(what)),
+        Err(problem) => return Err(invalid(problem)),
     };
     Ok(PushNotification {
         secret: secret.to_owned(),
@@ -26,8 +26,8 @@ pub(crate) fn notification(secret: &str, body: Payload) -> Result<PushNotificati
     })
 }
 
-/// What an agent of A2A 0.3 posts: a task, which says itself that it is one.
-fn old(body: &Payload, text: &str) -> Result<Payload, Failure> {
+/// Decodes an A2A 0.3 notification, which is recognized by its `kind`.
+fn event_03(body: &Payload, text: &str) -> Result<Payload, Failure> {
     let json = body.as_bytes();
     let event = translate::read(Dialect::Json03, Object::Outcome, json, text).map_err(ambiguous)?;
     let text = json::text(event.as_bytes()).map_err(failure)?;
@@ -35,8 +35,8 @@ fn old(body: &Payload, text: &str) -> Result<Payload, Failure> {
     Ok(event)
 }
 
-/// An event as A2A 0.3 tells it: the task by itself, as far as the event knows it. None for
-/// what tells no state, without which there is no task. Source: A2A 0.3.0 §9.5.
+/// Converts an event to an A2A 0.3 notification, which is a bare task. Returns `None` for an event
+/// without a status, which a task requires. Source: A2A 0.3.0 §9.5.
 #[must_use]
 pub fn task_of_old(event: &Payload) -> Option<Payload> {
     let task = match event.member("statusUpdate") {
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_is_not_told_whom_its_caller_wants_notified() {
+    fn the_callers_webhook_is_not_forwarded_to_the_agent() {
         let body = r#"{"message":{"messageId":"m","role":"ROLE_USER","parts":[{"text":"a"}]},
             "configuration":{"historyLength":2,"taskPushNotificationConfig":{"url":"https://a/","token":"s3cret"}}}"#;
         let body = Bytes::copy_from_slice(body.as_bytes());
@@ -79,8 +79,8 @@ mod tests {
     }
 
     #[test]
-    fn who_speaks_0_3_is_told_a_task() {
-        let told = |event: &str| {
+    fn a_receiver_of_0_3_gets_a_task() {
+        let convert = |event: &str| {
             let task = task_of_old(&of(event))?;
             serde_json::from_slice::<serde_json::Value>(task.as_bytes()).ok()
         };
@@ -91,14 +91,14 @@ mod tests {
             r#"{"task":{"id":"t","contextId":"c","status":{"state":"TASK_STATE_COMPLETED"}}}"#,
             r#"{"statusUpdate":{"taskId":"t","contextId":"c","status":{"state":"TASK_STATE_COMPLETED"}}}"#,
         ] {
-            assert_eq!(told(event), Some(expected.clone()), "{event}");
+            assert_eq!(convert(event), Some(expected.clone()), "{event}");
         }
         let artifact = r#"{"artifactUpdate":{"taskId":"t","artifact":{"artifactId":"a"}}}"#;
-        assert_eq!(told(artifact), None);
+        assert_eq!(convert(artifact), None);
     }
 
     #[test]
-    fn what_agents_post_is_an_event_or_a_task() {
+    fn a_notification_is_an_event_or_a_task() {
         let task = r#"{"id":"t1","status":{"state":"TASK_STATE_WORKING"}}"#;
         let event = format!(r#"{{"task":{task}}}"#);
         for body in [task, &event] {

@@ -42,21 +42,20 @@ pub(crate) fn encode_into(out: &mut String, text: &str) {
     }
 }
 
-/// One path segment, decoded; `None` when it could mean another path to someone
-/// behind us: a separator, a dot segment, a control character, or empty.
+/// Decodes one path segment. Returns `None` if an upstream could read it as a different path: if it
+/// is empty or a dot segment, or has a separator or a control character.
 pub(crate) fn segment(raw: &str) -> Option<Cow<'_, str>> {
     let text = decode(raw, false)?;
-    let odd = text.is_empty()
+    let is_unsafe = text.is_empty()
         || text == "."
         || text == ".."
         || text
             .chars()
             .any(|char| matches!(char, '/' | '\\') || char.is_control());
-    (!odd).then_some(text)
+    (!is_unsafe).then_some(text)
 }
 
-/// The names and values of a query, in order; an element is `None` where an
-/// escape is broken.
+/// Decodes the names and values of a query, in order. A pair with an invalid escape is `None`.
 pub(crate) fn pairs(query: &str) -> impl Iterator<Item = Option<(Cow<'_, str>, Cow<'_, str>)>> {
     query
         .split('&')

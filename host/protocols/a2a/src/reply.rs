@@ -17,26 +17,26 @@ use crate::translate::{self, Object};
 pub const JSON: &str = "application/json";
 /// Content type of the HTTP+JSON binding. Source: A2A 1.0.1 §11.1.
 pub const A2A_JSON: &str = "application/a2a+json";
-/// How long a card may be kept, in seconds: agents come and change within minutes.
-const CARD_KEPT: &str = "max-age=60";
+/// The `Cache-Control` of cards. Short, because agents change within minutes.
+const CARD_CACHE_CONTROL: &str = "max-age=60";
 /// Content type of streams in both A2A bindings.
 pub const EVENT_STREAM: &str = "text/event-stream";
-/// Name of the fact that becomes a `Retry-After` header; whole seconds.
+/// The failure metadata key that becomes a `Retry-After` header, in whole seconds.
 pub const RETRY_AFTER_FACT: &str = "retryAfterSeconds";
-/// Name of the fact that becomes an `Allow` header.
+/// The failure metadata key that becomes an `Allow` header.
 pub(crate) const ALLOW_FACT: &str = "allow";
 
-/// How to answer one request; the codec's note to itself.
+/// How to encode the response to one request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ReplyShape {
-    /// The binding that asked.
+    /// The request's binding.
     pub binding: ReplyBinding,
     /// Whether success is a stream of events.
     #[serde(default)]
     pub stream: bool,
 }
 
-/// Whose words an answer uses.
+/// The wire format of a response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplyBinding {
@@ -47,39 +47,39 @@ pub enum ReplyBinding {
     },
     /// A2A over HTTP+JSON.
     HttpJson,
-    /// The same for a caller that does not name [`A2A_JSON`], as none of 1.0.0 does. Its
-    /// failures are [`JSON`], as the official Python server has them.
+    /// HTTP+JSON for a caller that does not name [`A2A_JSON`], such as any 1.0.0 client. Failures
+    /// have the content type [`JSON`], as in the official Python server.
     HttpJsonPlain,
     /// A2A 0.3 over JSON-RPC.
     JsonRpc03 {
         /// The request's id, raw.
         id: Payload,
-        /// What success is.
+        /// The type of a successful result.
         object: Object,
     },
     /// A2A 0.3 over HTTP+JSON.
     HttpJson03 {
-        /// What success is.
+        /// The type of a successful result.
         object: Object,
     },
     /// The mesh's own `/v1`.
     Rest,
     /// The OpenAI-compatible API.
     OpenAi(kgents_types::InferenceApi),
-    /// An agent card, or another document that callers keep.
+    /// An agent card, or another cacheable document.
     Card {
-        /// The `If-None-Match` header: those that the caller has.
+        /// The request's `If-None-Match` header.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         known: Option<String>,
     },
 }
 
-/// One answer, ready for the wire.
+/// An encoded unary response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Encoded {
     /// HTTP status.
     pub status: StatusCode,
-    /// Of the body.
+    /// The content type of the body.
     pub content_type: &'static str,
     /// `WWW-Authenticate` with 401, `Allow` with 405, `Retry-After` where it is
     /// known; empty otherwise.
@@ -89,7 +89,7 @@ pub struct Encoded {
 }
 
 impl ReplyShape {
-    /// One answer in that binding.
+    /// Creates the shape of a unary response.
     #[must_use]
     pub fn new(binding: ReplyBinding) -> Self {
         Self {
@@ -105,7 +105,7 @@ impl ReplyShape {
         })
     }
 
-    /// The same for whoever sent these headers, by the media types that they name.
+    /// Negotiates the content type of HTTP+JSON from the request's `Content-Type` and `Accept`.
     pub(crate) fn negotiated(mut self, headers: &HeaderMap) -> Self {
         let names = |header| {
             let values = headers.get_all(header).iter();
@@ -118,8 +118,7 @@ impl ReplyShape {
         self
     }
 
-    /// A whole answer. Also how a stream that fails before its first event is
-    /// answered.
+    /// Encodes a unary response. Also used for a stream that fails before its first event.
     #[must_use]
     pub fn unary(&self, result: Result<&Payload, &Failure>) -> Encoded {
         if let (Ok(payload), ReplyBinding::Card { known }) = (result, &self.binding) {
@@ -131,11 +130,11 @@ impl ReplyShape {
                 content_type: self.content_type(),
                 headers: Vec::new(),
                 body: match self.id() {
-                    Some(id) => rpc_success(b"", id, &self.written(payload), b"").into(),
-                    None => self.written(payload),
+                    Some(id) => rpc_success(b"", id, &self.in_request_dialect(payload), b"").into(),
+                    None => self.in_request_dialect(payload),
                 },
             },
-            Err(failure) => self.failed(failure),
+            Err(failure) => self.encode_failure(failure),
         }
     }
 
@@ -146,13 +145,20 @@ impl ReplyShape {
             return crate::openai::event(api, result);
         }
         let mut frame = match (result, self.id()) {
-            (Ok(payload), Some(id)) => rpc_success(b"data: ", id, &self.written(payload), b"\n\n"),
-            (Ok(payload), None) => [b"data: ", self.written(payload).as_ref(), b"\n\n"].concat(),
+            (Ok(payload), Some(id)) => {
+                rpc_success(b"data: ", id, &self.in_request_dialect(payload), b"\n\n")
+            }
+            (Ok(payload), None) => [
+                b"data: ",
+                self.in_request_dialect(payload).as_ref(),
+                b"\n\n",
+            ]
+            .concat(),
             (Err(failure), Some(id)) => {
                 [b"data: ", rpc_error(id, failure).as_slice(), b"\n\n"].concat()
             }
-            // A bare event that is no StreamResponse needs a name of its own:
-            // clients that skip unknown members would read it as an empty one.
+            // An error event needs its own event name. Otherwise clients that skip unknown fields
+            // would read it as an empty StreamResponse.
             (Err(failure), None) => [
                 b"event: error\ndata: ",
                 self.status_error(failure).as_slice(),
@@ -170,7 +176,7 @@ impl ReplyShape {
         Bytes::from_static(b":\n\n")
     }
 
-    /// Content type of a whole answer; a stream's is [`EVENT_STREAM`].
+    /// Returns the content type of a unary response. A stream's is [`EVENT_STREAM`].
     #[must_use]
     pub fn content_type(&self) -> &'static str {
         match self.binding {
@@ -187,8 +193,8 @@ impl ReplyShape {
         }
     }
 
-    /// An answer in the dialect that was asked in.
-    fn written(&self, payload: &Payload) -> Bytes {
+    /// Returns the payload in the request's dialect.
+    fn in_request_dialect(&self, payload: &Payload) -> Bytes {
         let (dialect, object) = match &self.binding {
             ReplyBinding::JsonRpc03 { object, .. } => (Dialect::Json03, *object),
             ReplyBinding::HttpJson03 { object } => (Dialect::Rest03, *object),
@@ -197,7 +203,7 @@ impl ReplyShape {
         translate::answer(dialect, object, payload)
     }
 
-    /// A failure where the binding has no envelope.
+    /// Encodes a failure for a binding without a JSON-RPC envelope.
     fn status_error(&self, failure: &Failure) -> Vec<u8> {
         match self.binding {
             ReplyBinding::HttpJson03 { .. } => rpc_error_alone(failure),
@@ -206,7 +212,7 @@ impl ReplyShape {
         }
     }
 
-    fn failed(&self, failure: &Failure) -> Encoded {
+    fn encode_failure(&self, failure: &Failure) -> Encoded {
         let codes = failure.codes();
         let (status, body) = match self.id() {
             Some(id) => (codes.rpc_status, rpc_error(id, failure)),
@@ -226,17 +232,17 @@ impl ReplyShape {
         }
     }
 
-    /// Whether the caller reads an answer only as events, unless its status is an error: so
-    /// the official clients of 0.3 do where they asked for a stream.
+    /// Whether the caller parses every response with a success status as events. The official 0.3
+    /// clients do so after requesting a stream.
     /// Source: a2a-sdk 0.3.26 for Python, `client/transports/jsonrpc.py`.
     const fn reads_events_only(&self) -> bool {
         self.stream && matches!(self.binding, ReplyBinding::JsonRpc03 { .. })
     }
 }
 
-/// Whether a media type is [`A2A_JSON`], and not named to refuse it. Source: RFC 9110 §12.4.2.
-fn is_a2a(named: &str) -> bool {
-    let mut parts = named.split(';').map(str::trim);
+/// Whether a media type is [`A2A_JSON`] and does not have `q=0`. Source: RFC 9110 §12.4.2.
+fn is_a2a(media_type: &str) -> bool {
+    let mut parts = media_type.split(';').map(str::trim);
     let refuses = |part: &str| matches!(part.trim_end_matches(['0', '.']), "q=" | "Q=");
     parts
         .next()
@@ -244,20 +250,21 @@ fn is_a2a(named: &str) -> bool {
         && !parts.any(refuses)
 }
 
-/// A card, or that the caller has it. Callers may keep one for a while; what needed an
-/// identity to be seen no shared cache keeps (RFC 9111 §3.5).
-fn card(card: &Payload, known: Option<&str>) -> Encoded {
-    // Only to tell one card from another: it need not withstand anybody.
+/// Encodes a card with an ETag, or a 304 if the caller has it. Shared caches do not store the
+/// response to an authenticated request (RFC 9111 §3.5).
+fn card(card: &Payload, if_none_match: Option<&str>) -> Encoded {
+    // An ETag needs no cryptographic hash.
     let mut hasher = std::hash::DefaultHasher::new();
     hasher.write(card.as_bytes());
     let tag = format!("\"{:016x}\"", hasher.finish());
     let is_same = |other: &str| other == "*" || other.strip_prefix("W/").unwrap_or(other) == tag;
-    let is_known = known.is_some_and(|known| known.split(',').map(str::trim).any(is_same));
-    let (status, body) = match is_known {
+    let is_cached = if_none_match
+        .is_some_and(|if_none_match| if_none_match.split(',').map(str::trim).any(is_same));
+    let (status, body) = match is_cached {
         true => (StatusCode::NOT_MODIFIED, Bytes::new()),
         false => (StatusCode::OK, card.as_bytes().clone()),
     };
-    let mut headers = vec![(CACHE_CONTROL, HeaderValue::from_static(CARD_KEPT))];
+    let mut headers = vec![(CACHE_CONTROL, HeaderValue::from_static(CARD_CACHE_CONTROL))];
     headers.extend(HeaderValue::from_str(&tag).map(|tag| (ETAG, tag)));
     Encoded {
         status,
@@ -302,8 +309,8 @@ fn rpc_success(before: &[u8], id: &Payload, result: &[u8], after: &[u8]) -> Vec<
     .concat()
 }
 
-/// Pretty-printed JSON may hold raw line ends, always as mere whitespace; in a
-/// `data:` line they would end it. The frame's own two stay.
+/// Replaces the line breaks of pretty-printed JSON by spaces, because they would end the `data:`
+/// line. The two line feeds that end the frame stay.
 fn keep_on_one_line(frame: &mut [u8]) {
     let start = if frame.starts_with(b"event: error\n") {
         b"event: error\n".len()

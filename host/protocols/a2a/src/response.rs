@@ -15,39 +15,38 @@ use crate::agent_error::{by_status, invalid, old_failure, rpc_failure, status_fa
 use crate::sse::Decoder;
 use crate::translate::{self, Object};
 
-/// Bytes of one event of an agent's stream, at most. An artifact chunk is rarely
-/// above 1 MiB; more than this would be a way to exhaust the mesh.
+/// The size limit of one event from an agent. An artifact chunk is rarely above 1 MiB, and a higher
+/// limit would let an agent exhaust the mesh's memory.
 pub const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// What kind of answer belongs to a request.
+/// The response that a request to an agent expects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expect {
     pub(crate) binding: Binding,
     pub(crate) shape: Shape,
     pub(crate) rpc_id: u64,
-    /// The agent's words, where those are not of A2A 1.0.
+    /// The agent's dialect.
     pub(crate) dialect: Dialect,
-    /// What the answer is in them.
+    /// The type of the result, for translation.
     pub(crate) object: Object,
-    /// What the request lost on its way into them.
+    /// The request fields that were dropped in translation.
     pub(crate) lost: Vec<String>,
-    /// Whether the request wants no history, for which the agent has no word.
+    /// Whether the mesh must remove the history, because the agent cannot be asked to omit it.
     pub(crate) no_history: bool,
 }
 
-/// Reads a whole answer; also what a stream's request gets when the answer is
-/// not an event stream.
+/// Decodes a unary response. Also used if an agent answers a streaming request without a stream.
 ///
 /// # Errors
-/// `Agent` for the agent's own error, `InvalidAgentResponse` for what is no
-/// answer, `Unreachable`, `TimedOut` or `TooLarge` for what the HTTP status tells.
+/// `Agent` for the agent's own error, `InvalidAgentResponse` for an invalid response, or
+/// `Unreachable`, `TimedOut` or `TooLarge` according to the HTTP status.
 pub fn answer(
     expect: &Expect,
     status: StatusCode,
     content_type: Option<&str>,
     body: Bytes,
 ) -> Result<Payload, Failure> {
-    // Whatever the body says: the caller is not who was refused.
+    // The agent rejected the mesh's credentials, not the caller's, so its body is not passed on.
     if matches!(status.as_u16(), 401 | 403 | 407) {
         return Err(by_status(status));
     }
@@ -65,7 +64,7 @@ pub fn answer(
             Err(_) if !looks_like_json(text) => Err(not_json(content_type, "expected an object")),
             other => other,
         },
-        // What was deleted has nothing to say.
+        // A deletion may have an empty body.
         Binding::HttpJson
             if status.is_success() && expect.shape == Shape::Any && text.is_empty() =>
         {
@@ -75,7 +74,7 @@ pub fn answer(
             if !looks_like_json(text) {
                 return Err(not_json(content_type, "expected an object"));
             }
-            checked(expect, &body, text)
+            validated(expect, &body, text)
         }
         Binding::HttpJson if expect.dialect != Dialect::Json => {
             Err(old_failure(&body, text, status))
@@ -95,8 +94,8 @@ fn not_json(content_type: Option<&str>, detail: &str) -> Failure {
     ))
 }
 
-/// An answer as A2A 1.0 has it. `text` is a slice of `body`.
-fn checked(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failure> {
+/// Validates a result and converts it to A2A 1.0. `text` must borrow from `body`.
+fn validated(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failure> {
     if expect.dialect == Dialect::Json {
         if let Err(why) = result_metadata::check(text, expect.shape) {
             let repaired = crate::card::repair::camel_case_answer(text);
@@ -108,13 +107,13 @@ fn checked(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failure
         return Ok(crate::missing_zones::with_zones(answer, text));
     }
     let payload = translate::read(expect.dialect, expect.object, body, text).map_err(ambiguous)?;
-    // What was translated is UTF-8.
+    // The translation is always UTF-8.
     let text = std::str::from_utf8(payload.as_bytes()).unwrap_or_default();
     result_metadata::check(text, expect.shape).map_err(invalid)?;
-    let told = translate::tell(expect.object, &payload, &expect.lost);
+    let annotated = translate::note_losses(expect.object, &payload, &expect.lost);
     Ok(match expect.no_history {
-        true => translate::without_history(expect.object, &told),
-        false => told,
+        true => translate::without_history(expect.object, &annotated),
+        false => annotated,
     })
 }
 
@@ -123,10 +122,10 @@ fn ambiguous(fault: Fault) -> Failure {
     invalid(format!("in the agent's response, {sentence}"))
 }
 
-/// A JSON-RPC response object.
+/// Decodes a JSON-RPC response object.
 fn rpc_answer(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failure> {
     let mut envelope = Response::default();
-    json::read(text, &mut envelope).map_err(|broken| match broken {
+    json::read(text, &mut envelope).map_err(|error| match error {
         ReadError::Syntax(detail) => invalid(format!("the agent's response is not JSON: {detail}")),
         ReadError::Fault(fault) => ambiguous(fault),
     })?;
@@ -136,16 +135,16 @@ fn rpc_answer(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Fail
         ));
     }
     let error = envelope.error.filter(|raw| !json::is_null(raw));
-    let is_ours = envelope.id.is_some_and(|raw| is_id(raw, expect.rpc_id));
-    // An agent that could not read the request cannot tell its id.
-    let is_nameless = envelope.id.is_none_or(json::is_null) && error.is_some();
-    if !is_ours && !is_nameless {
+    let id_matches = envelope.id.is_some_and(|raw| is_id(raw, expect.rpc_id));
+    // An agent that could not parse the request does not know its id.
+    let is_error_without_id = envelope.id.is_none_or(json::is_null) && error.is_some();
+    if !id_matches && !is_error_without_id {
         return Err(invalid(
             "the `id` of the agent's response does not match the request",
         ));
     }
     match (envelope.result, error) {
-        (Some(result), None) => checked(expect, body, result.get()),
+        (Some(result), None) => validated(expect, body, result.get()),
         (None, Some(error)) => Err(rpc_failure(body, error)),
         (None, None) => Err(invalid(
             "the agent's response has neither `result` nor `error`",
@@ -192,8 +191,8 @@ impl<'de> Members<'de> for Response<'de> {
     }
 }
 
-/// The events of an agent's stream. `next` gives `None` while more bytes are
-/// needed. The first failure is the last thing it gives.
+/// Decodes the events of an agent's stream. `next` returns `None` while more bytes are needed. A
+/// failure is always the last item.
 #[derive(Debug)]
 pub struct Events {
     expect: Expect,
@@ -203,7 +202,7 @@ pub struct Events {
 }
 
 impl Events {
-    /// For the answer to a request.
+    /// Creates a decoder for the expected response.
     #[must_use]
     pub fn new(expect: Expect) -> Self {
         Self {
@@ -214,7 +213,7 @@ impl Events {
         }
     }
 
-    /// Takes bytes as they come, cut anywhere.
+    /// Processes a chunk of the body; chunk boundaries do not matter.
     pub fn feed(&mut self, chunk: &[u8]) {
         if self.failed {
             return;
@@ -240,7 +239,7 @@ impl Events {
         self.decoder.keep_alives()
     }
 
-    /// To be called when the stream ends; an event cut off by it is a failure.
+    /// Signals the end of the stream. A partial event becomes a failure.
     pub fn finish(&mut self) {
         if self.decoder.is_inside_event() {
             self.fail(invalid(
@@ -268,11 +267,11 @@ fn read_event(expect: &Expect, is_error: bool, data: &Bytes) -> Result<Payload, 
     let text = json::text(data).map_err(|_| invalid("an event from the agent is not JSON"))?;
     match expect.binding {
         Binding::JsonRpc => rpc_answer(expect, data, text),
-        // Servers that name no event put a bare error object into the stream.
+        // Some servers send an error object without `event: error`.
         Binding::HttpJson if is_error || has_error(text) => {
             Err(old_failure(data, text, StatusCode::INTERNAL_SERVER_ERROR))
         }
-        _ => checked(expect, data, text),
+        _ => validated(expect, data, text),
     }
 }
 

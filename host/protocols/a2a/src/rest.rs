@@ -16,9 +16,9 @@ use crate::head::RequestHead;
 use crate::path::{Endpoint, Route};
 use crate::{message, query};
 
-/// Bytes of a pheromone's payload, at most.
+/// The size limit of a pheromone's payload.
 pub const PHEROMONE_PAYLOAD_BYTES_MAX: usize = 64 * 1024;
-/// Pheromones sensed at once, at most.
+/// The maximum number of pheromones in one response.
 pub const SENSE_LIMIT_MAX: u32 = 1000;
 
 pub(crate) fn operation(
@@ -26,7 +26,7 @@ pub(crate) fn operation(
     route: &Route<'_>,
     body: &Bytes,
 ) -> Result<Operation, Failure> {
-    match route.what {
+    match route.endpoint {
         Endpoint::Ask => {
             let question: Question = parse(head, body)?;
             if question.text.trim().is_empty() {
@@ -89,14 +89,14 @@ pub struct Question {
     explain: bool,
 }
 
-/// Reads the body, which is an object in every request that has one.
+/// Parses a request body, which must be a JSON object.
 pub(crate) fn parse<T: DeserializeOwned>(
     head: &RequestHead<'_>,
     body: &Bytes,
 ) -> Result<T, Failure> {
     head.check_content_type()?;
     let text = json::text(body).map_err(message::failure)?;
-    // Serde would take its elements for the members, in their order.
+    // serde would accept an array of the field values.
     if text.trim_start().starts_with('[') {
         return Err(invalid("invalid body: expected an object, found an array"));
     }
@@ -185,7 +185,7 @@ fn sense(query: &str) -> Result<SenseFilter, Failure> {
                 filter.min_intensity = value
                     .parse()
                     .ok()
-                    .filter(|least| (0.0..=1.0).contains(least))
+                    .filter(|intensity| (0.0..=1.0).contains(intensity))
                     .ok_or_else(|| invalid("`min_intensity` must be from 0 to 1"))?;
                 2
             }

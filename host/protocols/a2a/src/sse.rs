@@ -23,28 +23,27 @@ pub struct Decoder {
     data: Vec<u8>,
     has_data: bool,
     is_error: bool,
-    /// The last byte ended a line and was a CR, so a LF belongs to it.
+    /// The previous line ended with a CR, so a following LF is part of that line ending.
     after_cr: bool,
-    /// No line has ended yet, so a byte order mark may stand at its beginning.
+    /// Still on the first line, which may start with a byte order mark.
     at_start: bool,
     /// Id of the event that is being read, if it has one.
     id: Option<String>,
-    /// For who reconnects.
     resume: Resume,
     keep_alives: u64,
 }
 
-/// Where a stream can be taken up again that broke off.
+/// The position from which a client can resume a broken stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resume {
-    /// Id of the last whole event, if the server gives ids.
+    /// The id of the last complete event, if the server sends ids.
     pub id: Option<String>,
-    /// How long to wait first, if the server says.
+    /// The reconnection delay, if the server sent one.
     pub retry_ms: Option<u64>,
 }
 
 impl Decoder {
-    /// A decoder for events of at most so many bytes.
+    /// Creates a decoder with a size limit per event.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
         Self {
@@ -67,16 +66,14 @@ impl Decoder {
         self.keep_alives
     }
 
-    /// Where the stream can be taken up again.
+    /// Returns the position from which to resume the stream.
     #[must_use]
     pub fn resume(&self) -> &Resume {
         &self.resume
     }
 
-    /// Takes a chunk, handing out each event that it completes.
-    ///
-    /// # Errors
-    /// [`TooLarge`]; what comes after makes no sense any more.
+    /// Processes a chunk, and calls `each` for every event that it completes. Decoding cannot continue
+    /// after an error.
     pub fn feed(&mut self, mut chunk: &[u8], mut each: impl FnMut(Event)) -> Result<(), TooLarge> {
         while let Some(first) = chunk.first() {
             if std::mem::take(&mut self.after_cr) && *first == b'\n' {
@@ -101,7 +98,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// Whether an event has begun that was not completed.
+    /// Whether a partial event is buffered.
     #[must_use]
     pub fn is_inside_event(&self) -> bool {
         self.has_data || self.line.first().is_some_and(|first| *first != b':')
@@ -147,7 +144,7 @@ impl Decoder {
     }
 
     fn dispatch(&mut self) -> Option<Event> {
-        // An event that was cut off has to come again.
+        // Commit the id only now, so that a truncated event is sent again after a reconnect.
         self.resume.id = self.id.take().or(self.resume.id.take());
         let is_error = std::mem::take(&mut self.is_error);
         self.has_data = false;
@@ -217,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_taken_up_after_the_last_event_that_was_whole() {
+    fn a_stream_resumes_after_the_last_complete_event() {
         let mut decoder = Decoder::new(64);
         for (text, expected) in [
             ("id: 1\nretry: 5\n", None),

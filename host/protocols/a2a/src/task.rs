@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 use crate::message::refuse_tenant;
 use crate::message::{failure, optional_id};
 
-/// Bytes of a page token, at most: ours have below a hundred.
+/// The size limit of a page token. The mesh's own tokens have under 100 bytes.
 const PAGE_TOKEN_BYTES_MAX: usize = 4096;
 
 /// Reads a `GetTaskRequest`, `CancelTaskRequest` or `SubscribeToTaskRequest`.
@@ -71,7 +71,7 @@ pub(crate) fn task_list(params: Payload) -> Result<TaskList, Failure> {
     })
 }
 
-/// A whole number, which ProtoJSON lets stand in quotes too.
+/// Reads an integer within `range`. ProtoJSON also allows it as a string.
 fn number(
     field: &str,
     raw: Option<&RawValue>,
@@ -81,24 +81,22 @@ fn number(
         return Ok(None);
     };
     let number = raw.get().trim_matches('"').parse().ok();
-    let fits = number.filter(|number| range.contains(number));
-    let wrong = || {
-        let (least, most) = range.into_inner();
-        invalid(format!(
-            "`{field}` must be an integer from {least} to {most}"
-        ))
+    let in_range = number.filter(|number| range.contains(number));
+    let error = || {
+        let (min, max) = range.into_inner();
+        invalid(format!("`{field}` must be an integer from {min} to {max}"))
     };
-    fits.ok_or_else(wrong).map(Some)
+    in_range.ok_or_else(error).map(Some)
 }
 
 fn state(raw: Option<&RawValue>) -> Result<Option<TaskState>, Failure> {
-    let said = raw.map_or("null", RawValue::get);
-    if matches!(said, "null" | "0" | "\"\"" | "\"TASK_STATE_UNSPECIFIED\"") {
+    let text = raw.map_or("null", RawValue::get);
+    if matches!(text, "null" | "0" | "\"\"" | "\"TASK_STATE_UNSPECIFIED\"") {
         return Ok(None);
     }
     let state = raw.and_then(TaskState::of);
-    let wrong = || invalid("`status` is not a task state").hint("for example TASK_STATE_WORKING");
-    state.ok_or_else(wrong).map(Some)
+    let error = || invalid("`status` is not a task state").hint("for example TASK_STATE_WORKING");
+    state.ok_or_else(error).map(Some)
 }
 
 /// Reads a `TaskPushNotificationConfig`, or a request about one.
@@ -130,7 +128,7 @@ pub(crate) fn push_task(text: &str) -> Result<Option<String>, Failure> {
     optional_id("taskId", push.task_id)
 }
 
-/// The members of `GetTaskRequest` and its likes that matter.
+/// The fields that the mesh reads from `GetTaskRequest` and similar requests.
 #[derive(Default)]
 struct TaskParams<'de> {
     id: Option<&'de RawValue>,
@@ -204,7 +202,7 @@ impl<'de> Members<'de> for ListParams<'de> {
     }
 }
 
-/// The members of `TaskPushNotificationConfig` and of requests about it that matter.
+/// The fields that the mesh reads from a `TaskPushNotificationConfig`, or a request about one.
 #[derive(Default)]
 struct PushParams<'de> {
     task_id: Option<&'de RawValue>,

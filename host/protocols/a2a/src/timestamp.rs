@@ -9,7 +9,7 @@ const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// 0001-01-01T00:00:00Z and 9999-12-31T23:59:59Z.
 const SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 
-/// A moment, as protobuf has it.
+/// A google.protobuf.Timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Timestamp {
     /// Seconds since 1970; negative before.
@@ -19,7 +19,7 @@ pub struct Timestamp {
 }
 
 impl Timestamp {
-    /// `None` outside of the years 1 to 9999.
+    /// Formats the timestamp as RFC 3339. Returns `None` outside the years 1 to 9999.
     #[must_use]
     pub fn text(self) -> Option<String> {
         if !SECONDS.contains(&self.seconds) || !(0..1_000_000_000).contains(&self.nanos) {
@@ -37,8 +37,7 @@ impl Timestamp {
         Some(format!("{time}{fraction}Z"))
     }
 
-    /// `None` for what is no moment of RFC 3339, or has more than nine digits of a
-    /// second.
+    /// Parses RFC 3339 with at most nine fractional digits.
     #[must_use]
     pub fn read(text: &str) -> Option<Self> {
         let (date, rest) = text.split_once('T')?;
@@ -69,26 +68,25 @@ impl Timestamp {
             return None;
         }
         let [fraction] = numbers(&format!("{fraction:0<9}"), '.', [9])?;
-        let [ahead_hours, ahead_minutes] = offset;
-        let ahead = sign * (ahead_hours * 3600 + ahead_minutes * 60);
-        let seconds = time.duration_since(EPOCH).as_secs() - ahead;
+        let [offset_hours, offset_minutes] = offset;
+        let offset_seconds = sign * (offset_hours * 3600 + offset_minutes * 60);
+        let seconds = time.duration_since(EPOCH).as_secs() - offset_seconds;
         SECONDS.contains(&seconds).then_some(Self {
             seconds,
             nanos: i32::try_from(fraction).ok()?,
         })
     }
 
-    /// The same, or a moment without a zone, which is in UTC: as Python writes it where
-    /// nobody told it of zones.
+    /// Like [`Self::read`], but treats a time without a zone as UTC. Python writes naive times so.
     #[must_use]
     pub fn read_leniently(text: &str) -> Option<Self> {
         Self::read(text).or_else(|| Self::read(&format!("{text}Z")))
     }
 }
 
-/// Numbers of exactly so many digits, with `between` them.
-fn numbers<const N: usize>(text: &str, between: char, digits: [usize; N]) -> Option<[i64; N]> {
-    let mut parts = text.split(between);
+/// Parses numbers of exactly the given lengths, separated by `separator`.
+fn numbers<const N: usize>(text: &str, separator: char, digits: [usize; N]) -> Option<[i64; N]> {
+    let mut parts = text.split(separator);
     let mut numbers = [0; N];
     for (number, digits) in numbers.iter_mut().zip(digits) {
         let part = parts.next().filter(|part| part.len() == digits)?;
@@ -117,18 +115,18 @@ mod tests {
             ("9999-12-31T23:59:59Z", *SECONDS.end(), 0),
         ];
         for (text, seconds, nanos) in same {
-            let moment = Timestamp { seconds, nanos };
-            assert_eq!(Timestamp::read(text), Some(moment), "{text}");
-            assert_eq!(moment.text().as_deref(), Some(text));
+            let timestamp = Timestamp { seconds, nanos };
+            assert_eq!(Timestamp::read(text), Some(timestamp), "{text}");
+            assert_eq!(timestamp.text().as_deref(), Some(text));
         }
         let hour_ahead = Timestamp::read("2023-10-27T11:00:00.5+01:00").and_then(Timestamp::text);
         assert_eq!(hour_ahead.as_deref(), Some("2023-10-27T10:00:00.500Z"));
         let no_zone = Timestamp::read_leniently("1970-01-01T00:00:01");
-        assert_eq!(no_zone.map(|moment| moment.seconds), Some(1));
+        assert_eq!(no_zone.map(|timestamp| timestamp.seconds), Some(1));
     }
 
     #[test]
-    fn what_is_no_moment_is_none() {
+    fn an_invalid_timestamp_is_rejected() {
         for text in [
             "",
             "T",
@@ -149,18 +147,18 @@ mod tests {
             "2023-10-27T10:00:00Zx",
         ] {
             assert_eq!(Timestamp::read(text), None, "{text}");
-            let is_whole = text == "2023-10-27T10:00:00";
+            let lacks_only_the_zone = text == "2023-10-27T10:00:00";
             assert_eq!(
                 Timestamp::read_leniently(text).is_some(),
-                is_whole,
+                lacks_only_the_zone,
                 "{text}"
             );
         }
-        let odd = Timestamp {
+        let invalid = Timestamp {
             seconds: 0,
             nanos: -1,
         };
-        assert_eq!(odd.text(), None);
+        assert_eq!(invalid.text(), None);
         assert_eq!(
             Timestamp {
                 seconds: i64::MAX,
@@ -174,17 +172,17 @@ mod tests {
     proptest! {
         #[test]
         fn every_moment_is_read_as_it_was_written(seconds in SECONDS, nanos in 0..1_000_000_000_i32) {
-            let moment = Timestamp { seconds, nanos };
-            let text = moment.text().unwrap();
-            prop_assert_eq!(Timestamp::read(&text), Some(moment));
+            let timestamp = Timestamp { seconds, nanos };
+            let text = timestamp.text().unwrap();
+            prop_assert_eq!(Timestamp::read(&text), Some(timestamp));
         }
 
         #[test]
         fn no_text_makes_the_reader_panic(
             text in "[0-9]{4}-[01][0-9]-[0-3][0-9]T[0-2][0-9]:[0-6][0-9]:[0-6][0-9](\\.[0-9é]{0,10})?(Z|[+-][0-9]{2}:[0-9]{2}|[Z:.+é-]{0,3})",
         ) {
-            if let Some(moment) = Timestamp::read_leniently(&text) {
-                prop_assert!(moment.text().is_some());
+            if let Some(timestamp) = Timestamp::read_leniently(&text) {
+                prop_assert!(timestamp.text().is_some());
             }
         }
     }

@@ -15,12 +15,11 @@ use crate::translate::{self, Object};
 
 pub use crate::response::{EVENT_BYTES_MAX, Events, Expect, answer};
 
-/// Headers that every request to an agent carries, where [`UpstreamRequest::old`] does not
-/// say otherwise.
+/// The headers of every request to an agent, unless [`UpstreamRequest::old`] is set.
 pub const HEADERS: [(&str, &str); 1] = [(VERSION_HEADER, A2A_VERSION)];
 
-/// What an operation asks with that has no request object.
-static NOTHING: Payload = Payload::EMPTY;
+/// The parameters of an operation without a request object.
+static NO_PARAMS: Payload = Payload::EMPTY;
 
 /// A request to an agent, without credentials and hop headers.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,57 +28,57 @@ pub struct UpstreamRequest {
     pub method: Method,
     /// The absolute URL.
     pub url: String,
-    /// Of the body; `None` without one.
+    /// The content type of the body, if there is one.
     pub content_type: Option<&'static str>,
     /// The `Accept` header.
     pub accept: &'static str,
-    /// Whether it is in A2A 0.3: then its `A2A-Version` is [`A2A_VERSION_OLD`](crate::head::A2A_VERSION_OLD), and the
-    /// extensions are named under [`EXTENSIONS_HEADER_OLD`](crate::head::EXTENSIONS_HEADER_OLD) too.
+    /// Whether the request uses A2A 0.3. It then needs `A2A-Version: 0.3`, and its extensions must
+    /// also be sent in [`EXTENSIONS_HEADER_OLD`](crate::head::EXTENSIONS_HEADER_OLD).
     pub old: bool,
     /// The body, empty for GET.
     pub body: Bytes,
-    /// What to expect, for [`answer`] and [`Events`].
+    /// The expected response, for [`answer`] and [`Events`].
     pub expect: Expect,
 }
 
-/// In which dialect the caller spoke: an agent that speaks it too gets the same bytes.
+/// Returns the caller's dialect. An agent with the same dialect gets the original bytes.
 #[must_use]
 pub fn dialect(operation: &Operation) -> Dialect {
-    asked(operation).map_or(Dialect::Json, |(_, params)| params.dialect())
+    shape_and_params(operation).map_or(Dialect::Json, |(_, params)| params.dialect())
 }
 
-/// Writes an operation as a request to an agent's interface, in the interface's binding
-/// and version; `rpc_id` tells its JSON-RPC answer from others.
+/// Encodes an operation in the binding and version of an agent's interface. `rpc_id` is the
+/// JSON-RPC request id.
 ///
 /// # Errors
-/// `InvalidParams` for a task id that cannot stand in a path, `Unsupported` for what the
-/// interface's version does not have, `Internal` for an operation that no agent is asked.
+/// `InvalidParams` for a task id that is not valid in a path, `Unsupported` for an operation that
+/// the interface's version lacks, `Internal` for an operation that is never forwarded.
 pub fn request(
     interface: &Interface,
     operation: &Operation,
     rpc_id: u64,
 ) -> Result<UpstreamRequest, Failure> {
-    let (shape, params) = asked(operation)?;
-    // It has no request object from a caller that could name the tenant already.
-    let named = match (operation, &interface.tenant) {
+    let (shape, params) = shape_and_params(operation)?;
+    // Other operations have had the tenant added to their request object; this one has none.
+    let with_tenant = match (operation, &interface.tenant) {
         (Operation::ExtendedCard, Some(tenant)) => {
             Some(params.amended(&[("tenant", Some(Payload::of(tenant)))]))
         }
         _ => None,
     };
-    let params = named.as_ref().unwrap_or(params);
+    let params = with_tenant.as_ref().unwrap_or(params);
     let (binding, dialect) = (interface.binding, interface.dialect());
-    let (asked, object) = translate::objects(operation);
+    let (request_object, object) = translate::objects(operation);
     let name = match dialect {
         Dialect::Json => operation.name(),
         _ => translate::old_method(operation.name()).ok_or_else(|| not_in_old(operation))?,
     };
-    // What is asked of a task in a path is the same in every version.
+    // A task query in a path is the same in every version.
     let written = match binding {
-        Binding::HttpJson if matches!(asked, Object::TaskQuery) => {
-            translate::write(Dialect::Json, asked, params)
+        Binding::HttpJson if matches!(request_object, Object::TaskQuery) => {
+            translate::write(Dialect::Json, request_object, params)
         }
-        _ => translate::write(dialect, asked, params),
+        _ => translate::write(dialect, request_object, params),
     };
     let (method, url, body) = match binding {
         Binding::JsonRpc => (
@@ -96,7 +95,7 @@ pub fn request(
             } else {
                 base.to_owned()
             };
-            http_json((base, is_old), operation, &written.bytes)?
+            http_json(base, is_old, operation, &written.bytes)?
         }
         Binding::Grpc | Binding::Mcp => {
             let message = "cannot send an A2A JSON request to a gRPC or MCP agent";
@@ -125,13 +124,14 @@ pub fn request(
             dialect,
             object,
             lost: written.lost,
-            no_history: dialect != Dialect::Json && translate::wants_no_history(asked, params),
+            no_history: dialect != Dialect::Json
+                && translate::wants_no_history(request_object, params),
         },
     })
 }
 
-/// What an agent is asked, and what kind of answer belongs to it.
-pub(crate) fn asked(operation: &Operation) -> Result<(Shape, &Payload), Failure> {
+/// Returns the expected response shape and the request object of an operation.
+pub(crate) fn shape_and_params(operation: &Operation) -> Result<(Shape, &Payload), Failure> {
     Ok(match operation {
         Operation::SendMessage(message) => (Shape::Message, &message.params),
         Operation::StreamMessage(message) => (Shape::Stream, &message.params),
@@ -139,7 +139,7 @@ pub(crate) fn asked(operation: &Operation) -> Result<(Shape, &Payload), Failure>
         Operation::SubscribeToTask(task) => (Shape::Stream, &task.params),
         Operation::ListTasks(list) => (Shape::Any, &list.params),
         Operation::PushConfig(push) => (Shape::Any, &push.params),
-        Operation::ExtendedCard => (Shape::Any, &NOTHING),
+        Operation::ExtendedCard => (Shape::Any, &NO_PARAMS),
         other => {
             let message = format!("`{}` cannot be forwarded to an agent", other.name());
             return Err(Failure::new(FailureKind::Internal, message));
@@ -161,7 +161,8 @@ fn rpc_body(method: &str, params: &[u8], rpc_id: u64) -> Bytes {
 }
 
 fn http_json(
-    (mut url, is_old): (String, bool),
+    mut url: String,
+    is_old: bool,
     operation: &Operation,
     params: &Bytes,
 ) -> Result<(Method, String, Bytes), Failure> {
@@ -180,7 +181,7 @@ fn http_json(
             push_task(&mut url, &task.task_id)?;
             get(url)
         }
-        // The proto says GET, the prose says POST; the proto is what counts.
+        // The proto says GET and the prose says POST; the proto is normative.
         Operation::SubscribeToTask(task) => {
             push_task(&mut url, &task.task_id)?;
             get(url + ":subscribe")
@@ -210,7 +211,7 @@ fn push_task(url: &mut String, task_id: &str) -> Result<(), Failure> {
     push_segment(url, task_id)
 }
 
-/// Servers differ in whether they decode a path before they split it.
+/// Appends a path segment. Separators are rejected, because some servers decode before splitting.
 fn push_segment(url: &mut String, id: &str) -> Result<(), Failure> {
     if id.contains(['/', '\\']) || matches!(id, "" | "." | "..") {
         return Err(Failure::new(
@@ -223,11 +224,11 @@ fn push_segment(url: &mut String, id: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Members of request objects that stand in the path, or that no agent is told.
+/// The members that are not repeated in the query.
 const IN_PATH: [&str; 3] = ["id", "taskId", "tenant"];
 
-/// The request object's members as query parameters. Objects have no form there
-/// (A2A 1.0.1 §11.5) and GetTask has none; they are left out.
+/// Appends the request object's scalar members as query parameters. Objects cannot be encoded
+/// there (A2A 1.0.1 §11.5), and GetTask has none.
 fn push_query(url: &mut String, params: &[u8]) {
     let entries: json::Entries<'_> =
         serde_json::from_slice(params).unwrap_or_else(|_| json::Entries(Vec::new()));

@@ -36,17 +36,11 @@ pub struct Stream {
 
 impl Client {
     /// Sends a message to `agent`, or to the mesh, which routes it.
-    ///
-    /// # Errors
-    /// Any [`Error`].
     pub async fn send(&self, agent: Option<&str>, message: &Message<'_>) -> Result<Answer, Error> {
         self.call(agent, message.to_json()).await
     }
 
     /// Sends any other A2A request to `agent`, or to the mesh.
-    ///
-    /// # Errors
-    /// Any [`Error`].
     pub async fn rpc(
         &self,
         agent: Option<&str>,
@@ -59,9 +53,6 @@ impl Client {
     }
 
     /// Sends a message and streams the response.
-    ///
-    /// # Errors
-    /// Any [`Error`].
     pub async fn stream(
         &self,
         agent: Option<&str>,

@@ -60,7 +60,7 @@ impl Client {
         })
     }
 
-    /// The same client for requests with data of this class.
+    /// Declares the data class of every request.
     #[must_use]
     pub fn with_data_class(self, class: Option<&str>) -> Self {
         Self {
@@ -69,19 +69,19 @@ impl Client {
         }
     }
 
-    /// The same client with this bearer token, or with none.
+    /// Sets or clears the bearer token.
     #[must_use]
     pub fn with_token(self, token: Option<String>) -> Self {
         Self { token, ..self }
     }
 
-    /// The same with another limit for a whole response.
+    /// Sets the timeout for a complete response.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// The same client, acting as its own gateway: for a mesh that serves only gateways.
+    /// Makes the client act as its own gateway, for a mesh that serves only gateways.
     #[must_use]
     pub fn with_gateway_token(self, gateway_token: Option<String>) -> Self {
         Self {
@@ -91,30 +91,21 @@ impl Client {
     }
 
     /// Gets a resource.
-    ///
-    /// # Errors
-    /// Any [`Error`].
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
         self.rest(Method::GET, path, Vec::new()).await
     }
 
     /// Posts a JSON body.
-    ///
-    /// # Errors
-    /// Any [`Error`].
     pub async fn post<T: DeserializeOwned>(&self, path: &str, body: Vec<u8>) -> Result<T, Error> {
         self.rest(Method::POST, path, body).await
     }
 
     /// Deletes a resource.
-    ///
-    /// # Errors
-    /// Any [`Error`].
     pub async fn delete(&self, path: &str) -> Result<Value, Error> {
         self.rest(Method::DELETE, path, Vec::new()).await
     }
 
-    /// Gets the status and body of a page; no status is an error.
+    /// Gets the status and body of a page. An error status is returned like any other.
     ///
     /// # Errors
     /// When the mesh is unreachable or times out.

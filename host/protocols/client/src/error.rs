@@ -43,21 +43,21 @@ impl Error {
     }
 }
 
-/// A refusal of the mesh or an agent.
+/// An error response from the mesh or an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The ErrorInfo's reason, for example `DENIED`; else the HTTP status or the
     /// JSON-RPC code.
     pub reason: String,
-    /// In the mesh's words.
+    /// The error message.
     pub message: String,
-    /// What to do about it, if the mesh says.
+    /// A suggested fix, if the mesh sent one.
     pub hint: Option<String>,
-    /// Where routing found nobody: the nearest agents, as `NAME CONFIDENCE, …`.
+    /// If routing found no agent: the closest ones, as `NAME CONFIDENCE, …`.
     pub nearest: Option<String>,
-    /// Where an MCP tool was chosen and not run: its server, name and schema.
+    /// If an MCP tool was chosen but not run: its server, name and schema.
     pub tool: Option<Box<serde_json::Value>>,
-    /// The HTTP status it came with.
+    /// The HTTP status of the response.
     pub status: u16,
 }
 
@@ -95,7 +95,7 @@ impl Refusal {
         })
     }
 
-    /// For an answer whose body says nothing that is understood.
+    /// Builds a refusal from the status alone, for a response whose body cannot be parsed.
     pub fn bare(status: StatusCode) -> Self {
         Self {
             reason: status.as_u16().to_string(),

@@ -3,29 +3,29 @@
 use http::HeaderMap;
 use serde::Serialize;
 
-/// What the mesh tells about an answer.
+/// The routing metadata of a response.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Head {
     /// The agent that answered.
     pub agent: Option<String>,
     /// Its cluster.
     pub cluster: Option<String>,
-    /// How it was found: `exact`, `cache`, `search`, `fallback`.
+    /// How it was chosen: `exact`, `cache`, `search` or `fallback`.
     pub method: Option<String>,
     /// Calibrated probability that it was the right one, 0.0 to 1.0.
     pub confidence: Option<f64>,
-    /// Whether nobody fitted and the fallback answered.
+    /// Whether no agent matched and the fallback agent answered.
     pub fallback: bool,
-    /// The encoder whose vectors the routing rests on.
+    /// The encoder that routing used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encoder: Option<String>,
-    /// Why the routing rests on less than it should.
+    /// Why routing ran in a degraded mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub degraded: Option<String>,
-    /// The deprecated agent that it was for: the one that answered, or its predecessor.
+    /// The deprecated agent that was addressed: the one that answered, or its predecessor.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deprecated: Option<String>,
-    /// Agents that did not answer, where the answer is made of several agents' answers.
+    /// Agents that did not answer, if the response merges those of several agents.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing: Option<String>,
     /// Name of the audit event.
@@ -33,7 +33,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// Reads it from an answer. A header that is absent or unreadable is none.
+    /// Parses the response headers. An absent or invalid header becomes `None`.
     pub fn read(headers: &HeaderMap) -> Self {
         let text = |name: &str| {
             let value = headers.get(name)?.to_str().ok()?;
@@ -45,7 +45,7 @@ impl Head {
             method: text("kgents-method"),
             confidence: text("kgents-confidence")
                 .and_then(|value| value.parse().ok())
-                .filter(|share| (0.0..=1.0).contains(share)),
+                .filter(|confidence| (0.0..=1.0).contains(confidence)),
             fallback: text("kgents-fallback").as_deref() == Some("true"),
             encoder: text("kgents-encoder"),
             degraded: text("kgents-degraded"),
@@ -87,9 +87,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_the_confidence_says_it_is_none_or_a_probability(value in "[ -~]{0,12}") {
+        fn the_confidence_is_none_or_a_probability(value in "[ -~]{0,12}") {
             let confidence = head(&[("kgents-confidence", &value)]).confidence;
-            prop_assert!(confidence.is_none_or(|share| (0.0..=1.0).contains(&share)));
+            prop_assert!(confidence.is_none_or(|confidence| (0.0..=1.0).contains(&confidence)));
         }
     }
 }

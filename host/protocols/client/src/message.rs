@@ -3,29 +3,28 @@
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-/// The version of A2A that is spoken. Source: A2A 1.0, `A2A-Version`.
+/// The value of the `A2A-Version` header. Source: A2A 1.0.
 pub const A2A_VERSION: &str = "1.0";
 
 /// A message to an agent.
 #[derive(Clone, Debug)]
 pub struct Message<'a> {
-    /// Words.
+    /// The text part.
     pub text: &'a str,
     /// A data part: JSON, sent as it was written.
     pub data: Option<&'a RawValue>,
-    /// Its own id.
+    /// The message id.
     pub id: MessageId,
     /// True sends SendStreamingMessage.
     pub stream: bool,
 }
 
-/// A message's id: unique on this machine, as no two messages of one process
-/// are sent in one nanosecond.
+/// A message id that is unique on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageId(String);
 
 impl MessageId {
-    /// An id of `process` at `now_ms`, told apart by `number`.
+    /// Builds an id from the time, the process id and a per-process sequence `number`.
     pub fn new(now_ms: u64, process: u32, number: u32) -> Self {
         Self(format!("cli-{now_ms:x}-{process:x}-{number:x}"))
     }
@@ -80,7 +79,7 @@ impl Message<'_> {
                 },
             },
         };
-        // Nothing in it is without a JSON form.
+        // Serializing these types cannot fail.
         serde_json::to_vec(&request).unwrap_or_default()
     }
 }

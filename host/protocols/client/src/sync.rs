@@ -79,11 +79,11 @@ pub struct Desired {
     pub created_ms: u64,
     /// Identifies this version.
     pub digest: String,
-    /// What it says, or why the controller could not prepare it.
+    /// The content, or why the controller could not prepare it.
     pub content: Result<Content, Problem>,
 }
 
-/// What a resource says.
+/// The content of a resource.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Content {
@@ -109,7 +109,7 @@ pub struct App {
     pub url: String,
 }
 
-/// Why a version is not in force.
+/// Why a version of a resource was not applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     /// A condition's reason, in upper camel case.
@@ -119,10 +119,10 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// The reason for a resource that is wrong in itself.
+    /// The reason for a resource that fails validation.
     pub const INVALID: &str = "Invalid";
-    /// The reason for a resource that exceeds what a tenant may do. If the controller gives it
-    /// for an AgentCard, the last good version goes out of force too.
+    /// The reason for a resource that exceeds a tenant's permissions. If the controller reports it
+    /// for an AgentCard, the last good version is withdrawn too.
     pub const FORBIDDEN: &str = "Forbidden";
 
     /// A problem with this reason.
@@ -133,7 +133,7 @@ impl Problem {
         }
     }
 
-    /// A resource that is wrong in itself.
+    /// A problem with the reason [`Self::INVALID`].
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Self::INVALID, message)
     }
@@ -159,7 +159,7 @@ pub struct Changes {
     pub delete: Vec<Key>,
 }
 
-/// What the nucleus has.
+/// The resources that the nucleus holds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Inventory {
     /// Changes whenever `resources` may have.
@@ -174,19 +174,19 @@ pub struct Inventory {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Observed {
-    /// Of the latest version that it received.
+    /// The digest of the latest version that the nucleus received.
     pub digest: String,
-    /// Why that version is not in force.
+    /// Why that version was not applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<Problem>,
-    /// Whether that version or an earlier one is in force.
+    /// Whether that version or an earlier one is active.
     pub is_active: bool,
     /// Fields for the resource's `status`, such as `health`.
     pub details: std::collections::BTreeMap<String, String>,
     /// The endpoints of an AgentCard's last good version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub urls: Vec<String>,
-    /// The SpinApp of the version in force.
+    /// The SpinApp of the active version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<App>,
 }

@@ -10,7 +10,7 @@ use crate::payload::Payload;
 /// A request for one of these operations.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AdminCall {
-    /// Which one.
+    /// The requested operation.
     pub operation: AdminOperation,
     /// The path's `{id}`; empty if it has none.
     pub id: String,
@@ -33,7 +33,7 @@ impl AdminCall {
     }
 }
 
-/// One row of the table.
+/// The HTTP route and audit metadata of an operation.
 #[derive(Clone, Copy, Debug)]
 pub struct AdminRoute {
     /// The operation's name in audit events and metrics.
@@ -59,10 +59,10 @@ macro_rules! operations {
         }
 
         impl AdminOperation {
-            /// All of them.
+            /// Every operation.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// Its row.
+            /// Returns the operation's route.
             #[must_use]
             pub const fn route(self) -> AdminRoute {
                 match self {

@@ -13,15 +13,15 @@ use crate::push;
 use crate::push::PushNotification;
 use crate::task::{PushCall, PushVerb, TaskCall, TaskList};
 
-/// What a codec made of a request.
+/// A decoded request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Call {
-    /// Whom it is addressed to.
+    /// The addressee.
     pub target: Target,
-    /// The agent's own tenant, where a caller of gRPC named it after the agent: `NAME~TENANT`.
+    /// The agent's own tenant, if a gRPC caller named one with `NAME~TENANT`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// What is wanted.
+    /// The requested operation.
     pub operation: Operation,
     /// The `traceparent` header as received, unverified; the exchange continues
     /// it when it is well formed. Source: W3C Trace Context.
@@ -29,12 +29,12 @@ pub struct Call {
     /// The `tracestate` and `baggage` headers as received; the agent gets them unchanged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub propagated: Vec<(String, String)>,
-    /// The `A2A-Extensions` header as received: comma-separated URIs of the
-    /// extensions the caller wants. The dialler sends it on. Source: A2A 1.0.1 §3.2.6.
+    /// The `A2A-Extensions` header as received: comma-separated URIs of the extensions that the
+    /// caller requests. Forwarded to the agent. Source: A2A 1.0.1 §3.2.6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extensions: Option<String>,
-    /// Headers that rules may go by: `user-agent` and those that begin with `x-`, never
-    /// credentials. Names in lower case, each once, sorted; at most 16 KiB in all.
+    /// The headers that reflexes can match on: `user-agent` and `x-*`, never credentials. Names are
+    /// lower case, unique and sorted. At most 16 KiB in total.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub headers: Vec<(String, String)>,
 }
@@ -45,35 +45,35 @@ pub const DATA_CLASS_HEADER: &str = "x-kgents-data-class";
 /// The request header that names the person whose data a request holds.
 pub const SUBJECT_HEADER: &str = "x-kgents-subject";
 
-/// Whom a call is addressed to.
+/// The addressee of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
-    /// The mesh's own agent, which routes.
+    /// The mesh itself, which routes the call.
     Mesh,
     /// One agent by its name in this mesh.
     Agent(String),
 }
 
-/// What a call wants done.
+/// The operation that a call requests.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Operation {
-    /// A2A SendMessage; answered once.
+    /// A2A SendMessage; has a single response.
     SendMessage(Message),
-    /// A2A SendStreamingMessage; answered by events.
+    /// A2A SendStreamingMessage; the response is a stream.
     StreamMessage(Message),
     /// A2A GetTask.
     GetTask(TaskCall),
     /// A2A CancelTask.
     CancelTask(TaskCall),
-    /// A2A SubscribeToTask; answered by events.
+    /// A2A SubscribeToTask; the response is a stream.
     SubscribeToTask(TaskCall),
     /// A2A ListTasks.
     ListTasks(TaskList),
-    /// A2A's four operations on who is notified of a task.
+    /// The four A2A operations on a task's push notification configurations.
     PushConfig(PushCall),
-    /// An agent tells of a task that its caller is notified of.
+    /// A push notification from an agent, to be relayed to the task's caller.
     Notify(PushNotification),
     /// A2A GetExtendedAgentCard.
     ExtendedCard,
@@ -83,21 +83,21 @@ pub enum Operation {
     OriginalCard,
     /// The public keys with which the mesh signs cards (`GET /.well-known/jwks.json`).
     CardKeys,
-    /// Those with which it signs push notifications (`GET /.well-known/notifications-jwks.json`).
+    /// The public keys for push notifications (`GET /.well-known/notifications-jwks.json`).
     NotificationKeys,
-    /// The key that verifies the JWT-SVIDs it issues (`GET /.well-known/svid-jwks.json`).
+    /// The key that verifies the mesh's JWT-SVIDs (`GET /.well-known/svid-jwks.json`).
     SvidKeys,
-    /// What the mesh's own REST is, in OpenAPI (`GET /v1/openapi.json`).
+    /// The OpenAPI document of the REST API (`GET /v1/openapi.json`).
     OpenApi,
-    /// Decide who would answer, without calling anyone (`/v1/route`).
+    /// Route a question without calling the chosen agent (`/v1/route`).
     Route(RouteCall),
-    /// What is registered and visible to the caller (`GET /v1/agents`).
+    /// List the agents that the caller may see (`GET /v1/agents`).
     ListAgents,
     /// One agent (`GET /v1/agents/{name}`).
     DescribeAgent,
     /// Register or replace an agent (`POST /v1/agents`).
     RegisterAgent(Registration),
-    /// Take an agent out (`DELETE /v1/agents/{name}`).
+    /// Deregister an agent (`DELETE /v1/agents/{name}`).
     RemoveAgent,
     /// Emit a pheromone (`POST /v1/pheromones`); the body as received.
     Emit(PheromoneDraft),
@@ -105,27 +105,27 @@ pub enum Operation {
     Sense(SenseFilter),
     /// Say whether a routing decision was right (`POST /v1/router/feedback`).
     GiveFeedback(FeedbackDraft),
-    /// What was said of decisions (`GET /v1/router/feedback`).
+    /// List the feedback on routing decisions (`GET /v1/router/feedback`).
     ListFeedback,
-    /// Take back what was said (`DELETE /v1/router/feedback/{id}`).
+    /// Withdraw feedback (`DELETE /v1/router/feedback/{id}`).
     UndoFeedback {
-        /// The id under which it is kept.
+        /// The feedback's id.
         id: String,
     },
     /// A request of the Model Context Protocol to one server.
     Mcp(McpCall),
-    /// What the caller may do here, for front doors that show no more than that.
+    /// List the caller's permissions, so that a front end can hide what is not allowed.
     Rights,
-    /// The reflexes and how they are doing (`GET /v1/reflexes`).
+    /// List the reflexes and their status (`GET /v1/reflexes`).
     ListReflexes,
-    /// One reflex, and what it did lately (`GET /v1/reflexes/{name}`).
+    /// One reflex and its recent actions (`GET /v1/reflexes/{name}`).
     DescribeReflex {
         /// Its name.
         name: String,
     },
-    /// Have a reflex forget what it remembers (`DELETE /v1/reflexes/{name}/memory`).
+    /// Clear a reflex's stored state (`DELETE /v1/reflexes/{name}/memory`).
     ForgetReflex {
-        /// Its name; it need not be there any more.
+        /// The reflex's name; it need not exist any more.
         name: String,
     },
     /// Status, audit, compliance, policies and proposals.
@@ -134,15 +134,15 @@ pub enum Operation {
     Infer(InferenceCall),
 }
 
-/// A question about who would answer.
+/// A request to route a question without calling an agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RouteCall {
-    /// The caller's words.
+    /// The question.
     pub text: String,
     /// The conversation it belongs to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context_id: Option<String>,
-    /// Whether the answer tells every rung's evidence.
+    /// Whether the response includes the result of every routing stage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub explain: bool,
 }
@@ -152,16 +152,16 @@ pub struct RouteCall {
 pub struct Message {
     /// The A2A `SendMessageRequest` exactly as received.
     pub params: Payload,
-    /// Text parts joined by newlines; what routing reads. Never stored.
+    /// The text parts, joined by newlines. The input to routing; never stored.
     pub text: String,
-    /// First data part as JSON, if any; what the mesh's own agents read.
+    /// The first data part, if any. The input to the built-in agents.
     pub data: Option<Payload>,
     /// The task it continues, if any.
     pub task_id: Option<String>,
     /// The conversation it belongs to, if any.
     pub context_id: Option<String>,
-    /// `metadata.skillId`: the skill that the caller wants, if it says so. Rules may go
-    /// by it; which agent answers does not depend on it.
+    /// `metadata.skillId`: the skill that the caller requests, if any. Reflexes can match on it;
+    /// routing ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skill: Option<String>,
     /// The message's own id.
@@ -169,7 +169,7 @@ pub struct Message {
     /// Tasks it refers to. The agent may read them, so the caller must own each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reference_task_ids: Vec<String>,
-    /// Who is to be notified of the task that comes of it: a `TaskPushNotificationConfig`.
+    /// The `TaskPushNotificationConfig` for the task that this message creates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub push: Option<Payload>,
 }
@@ -241,7 +241,7 @@ pub struct SenseFilter {
     pub limit: Option<u32>,
 }
 
-/// What the exchange tells about an answer, sent as `kgents-*` headers.
+/// The metadata of a response, sent as `kgents-*` headers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ReplyHead {
     /// Name of the audit event of this interaction.
@@ -252,37 +252,36 @@ pub struct ReplyHead {
     /// Its cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
-    /// How it was found: a method of the router, for example `cache`.
+    /// The routing method that chose the agent, for example `cache`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
     /// Calibrated probability, 0.0 to 1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confidence: Option<f32>,
-    /// True when nobody fitted and the configured fallback answered.
+    /// Whether no agent matched and the configured fallback answered.
     #[serde(default)]
     pub fallback: bool,
-    /// The encoder whose vectors the routing rests on.
+    /// The encoder that routing used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoder: Option<String>,
-    /// Why the routing rests on less than it should, in a phrase.
+    /// Why routing ran in a degraded mode, as a phrase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub degraded: Option<String>,
-    /// The deprecated agent that a message was for: the one that answered, or the one
-    /// whose successor did.
+    /// The deprecated agent that was addressed: the one that answered, or its predecessor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deprecated: Option<String>,
-    /// Agents that did not answer, where an answer is made of several's.
+    /// Agents that did not answer, if the response merges those of several agents.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,
-    /// The extensions that the agent says it used, as URIs with commas between them.
+    /// The extensions that the agent activated, as comma-separated URIs.
     /// Source: A2A 1.0.1, "Extension Activation".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extensions: Option<String>,
 }
 
 impl Operation {
-    /// The closed name for spans, metrics and audit: the A2A method, or our own
-    /// word in the same case.
+    /// Returns the name for spans, metrics and audit events: the A2A method, or a name in the same
+    /// style. The set of names is fixed.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -321,8 +320,9 @@ impl Operation {
         }
     }
 
-    /// Notes that the request object is this, which came in the bytes of A2A 0.3.
-    pub fn came_as(&mut self, whole: Payload) {
+    /// Marks the operation as received in A2A 0.3. `original` replaces the request object, and
+    /// carries the 0.3 bytes.
+    pub fn came_as(&mut self, original: Payload) {
         let params = match self {
             Self::SendMessage(message) | Self::StreamMessage(message) => {
                 message.push = message.push.as_ref().map(push::marked_old);
@@ -331,17 +331,17 @@ impl Operation {
             Self::GetTask(task) | Self::CancelTask(task) | Self::SubscribeToTask(task) => {
                 &mut task.params
             }
-            // What is said about push configurations goes to no agent.
+            // Push configurations are never forwarded, so the original bytes are not needed.
             Self::PushConfig(push) if push.verb == PushVerb::Create => {
                 push.params = push::marked_old(&push.params);
                 return;
             }
             _ => return,
         };
-        *params = whole;
+        *params = original;
     }
 
-    /// Whether success is answered by events.
+    /// Whether a successful response is a stream.
     #[must_use]
     pub const fn streams(&self) -> bool {
         matches!(

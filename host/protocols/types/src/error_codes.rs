@@ -5,7 +5,7 @@
 
 use crate::failure::{Failure, FailureKind};
 
-/// Names of one kind of failure.
+/// The wire codes of one kind of failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ErrorCodes {
     /// JSON-RPC `error.code`.
@@ -23,7 +23,7 @@ pub struct ErrorCodes {
     pub domain: &'static str,
 }
 
-/// Domain of A2A's own reasons. Source: A2A 1.0.1 §11.6.
+/// The domain of the reasons that A2A defines. Source: A2A 1.0.1 §11.6.
 pub const DOMAIN_A2A: &str = "a2a-protocol.org";
 /// Domain of the mesh's reasons.
 pub const DOMAIN_MESH: &str = "kgents.io";
@@ -48,7 +48,7 @@ const fn codes(
     }
 }
 
-const fn own(mut codes: ErrorCodes) -> ErrorCodes {
+const fn in_mesh_domain(mut codes: ErrorCodes) -> ErrorCodes {
     codes.domain = DOMAIN_MESH;
     codes
 }
@@ -86,7 +86,7 @@ impl FailureKind {
         Self::Internal,
     ];
 
-    /// What this kind is called in every binding.
+    /// Returns this kind's codes in every binding.
     #[must_use]
     #[rustfmt::skip] // one row a kind
     pub const fn codes(self) -> ErrorCodes {
@@ -95,9 +95,9 @@ impl FailureKind {
             Self::InvalidRequest => codes(-32600, 200, 400, "INVALID_ARGUMENT", "INVALID_REQUEST"),
             Self::UnknownMethod => codes(-32601, 200, 404, "NOT_FOUND", "METHOD_NOT_FOUND"),
             Self::InvalidParams => codes(-32602, 200, 400, "INVALID_ARGUMENT", "INVALID_PARAMS"),
-            Self::TooLarge => own(codes(-32600, 413, 413, "RESOURCE_EXHAUSTED", "REQUEST_TOO_LARGE")),
-            Self::MethodNotAllowed => own(codes(-32601, 405, 405, "UNIMPLEMENTED", "METHOD_NOT_ALLOWED")),
-            Self::MediaType => own(codes(-32005, 200, 415, "INVALID_ARGUMENT", "UNSUPPORTED_MEDIA_TYPE")),
+            Self::TooLarge => in_mesh_domain(codes(-32600, 413, 413, "RESOURCE_EXHAUSTED", "REQUEST_TOO_LARGE")),
+            Self::MethodNotAllowed => in_mesh_domain(codes(-32601, 405, 405, "UNIMPLEMENTED", "METHOD_NOT_ALLOWED")),
+            Self::MediaType => in_mesh_domain(codes(-32005, 200, 415, "INVALID_ARGUMENT", "UNSUPPORTED_MEDIA_TYPE")),
             Self::TaskNotFound => codes(-32001, 200, 404, "NOT_FOUND", "TASK_NOT_FOUND"),
             Self::TaskNotCancelable => codes(-32002, 200, 400, PRECONDITION, "TASK_NOT_CANCELABLE"),
             Self::PushNotSupported => codes(-32003, 200, 400, PRECONDITION, "PUSH_NOTIFICATION_NOT_SUPPORTED"),
@@ -107,22 +107,22 @@ impl FailureKind {
             Self::NoExtendedCard => codes(-32007, 200, 400, PRECONDITION, "EXTENDED_AGENT_CARD_NOT_CONFIGURED"),
             Self::ExtensionRequired => codes(-32008, 200, 400, PRECONDITION, "EXTENSION_SUPPORT_REQUIRED"),
             Self::VersionNotSupported => codes(-32009, 200, 400, PRECONDITION, "VERSION_NOT_SUPPORTED"),
-            Self::Agent => own(codes(-32603, 200, 500, "UNKNOWN", "AGENT_ERROR")),
-            Self::Unauthenticated => own(codes(-32050, 401, 401, "UNAUTHENTICATED", "UNAUTHENTICATED")),
-            Self::Denied => own(codes(-32051, 403, 403, "PERMISSION_DENIED", "DENIED")),
-            Self::UnknownAgent => own(codes(-32052, 404, 404, "NOT_FOUND", "UNKNOWN_AGENT")),
-            Self::NobodyFound => own(codes(-32053, 200, 404, "NOT_FOUND", "NOBODY_FOUND")),
-            Self::BudgetExhausted => own(codes(-32054, 429, 429, "RESOURCE_EXHAUSTED", "BUDGET_EXHAUSTED")),
-            Self::Unreachable => own(codes(-32055, 200, 502, "UNAVAILABLE", "UNREACHABLE")),
-            Self::TimedOut => own(codes(-32056, 200, 504, "DEADLINE_EXCEEDED", "TIMED_OUT")),
-            Self::Unavailable => own(codes(-32057, 503, 503, "UNAVAILABLE", "UNAVAILABLE")),
-            Self::Refused => own(codes(-32058, 200, 422, "INVALID_ARGUMENT", "REFUSED")),
-            Self::RateLimited => own(codes(-32059, 429, 429, "RESOURCE_EXHAUSTED", "RATE_LIMITED")),
+            Self::Agent => in_mesh_domain(codes(-32603, 200, 500, "UNKNOWN", "AGENT_ERROR")),
+            Self::Unauthenticated => in_mesh_domain(codes(-32050, 401, 401, "UNAUTHENTICATED", "UNAUTHENTICATED")),
+            Self::Denied => in_mesh_domain(codes(-32051, 403, 403, "PERMISSION_DENIED", "DENIED")),
+            Self::UnknownAgent => in_mesh_domain(codes(-32052, 404, 404, "NOT_FOUND", "UNKNOWN_AGENT")),
+            Self::NobodyFound => in_mesh_domain(codes(-32053, 200, 404, "NOT_FOUND", "NOBODY_FOUND")),
+            Self::BudgetExhausted => in_mesh_domain(codes(-32054, 429, 429, "RESOURCE_EXHAUSTED", "BUDGET_EXHAUSTED")),
+            Self::Unreachable => in_mesh_domain(codes(-32055, 200, 502, "UNAVAILABLE", "UNREACHABLE")),
+            Self::TimedOut => in_mesh_domain(codes(-32056, 200, 504, "DEADLINE_EXCEEDED", "TIMED_OUT")),
+            Self::Unavailable => in_mesh_domain(codes(-32057, 503, 503, "UNAVAILABLE", "UNAVAILABLE")),
+            Self::Refused => in_mesh_domain(codes(-32058, 200, 422, "INVALID_ARGUMENT", "REFUSED")),
+            Self::RateLimited => in_mesh_domain(codes(-32059, 429, 429, "RESOURCE_EXHAUSTED", "RATE_LIMITED")),
             Self::Internal => codes(-32603, 200, 500, "INTERNAL", "INTERNAL_ERROR"),
         }
     }
 
-    /// What a caller can do about it where the failure itself does not say.
+    /// Returns the default hint, for a failure that has none.
     #[must_use]
     pub const fn hint(self) -> Option<&'static str> {
         match self {
@@ -145,15 +145,14 @@ impl FailureKind {
     }
 }
 
-/// The standard kind that an agent's own JSON-RPC code means; `None` for codes
-/// of its own, and for the mesh's, which an agent cannot speak. Its internal error is
-/// none of the mesh's.
+/// Maps an agent's JSON-RPC code to a standard kind. Returns `None` for custom codes, and for
+/// the mesh's codes and the internal error, so that an agent cannot impersonate the mesh.
 #[must_use]
 pub fn kind_of_code(code: i64) -> Option<FailureKind> {
     standard().find(|kind| kind.codes().rpc_code == code && *kind != FailureKind::Internal)
 }
 
-/// The standard kind that an ErrorInfo reason of A2A's domain means.
+/// Maps an ErrorInfo reason in A2A's domain to a standard kind.
 #[must_use]
 pub fn kind_of_reason(reason: &str) -> Option<FailureKind> {
     standard().find(|kind| kind.codes().reason == reason)
@@ -181,8 +180,8 @@ pub fn code_of_rpc_name(name: &str) -> i64 {
 }
 
 impl Failure {
-    /// What this failure is called: its kind's words, or for an agent's own
-    /// error the words of its code, its number kept.
+    /// Returns the codes of this failure's kind. An agent's error keeps its JSON-RPC code, and the
+    /// other codes are derived from that.
     #[must_use]
     pub fn codes(&self) -> ErrorCodes {
         let Some(error) = self
@@ -283,14 +282,14 @@ mod tests {
     }
 
     #[test]
-    fn who_gets_a_field_wrong_is_sent_where_fields_are_described() {
+    fn the_hint_for_invalid_params_points_to_the_references() {
         let hint = FailureKind::InvalidParams.hint().unwrap();
         assert!(hint.contains("(https://a2a-protocol.org)"), "{hint}");
         assert!(hint.contains("GET /v1/openapi.json "), "{hint}");
     }
 
     #[test]
-    fn an_agent_cannot_speak_with_the_codes_of_the_mesh() {
+    fn an_agent_cannot_use_the_codes_of_the_mesh() {
         assert_eq!(kind_of_code(-32050), None);
         assert_eq!(kind_of_code(-32603), None);
         assert_eq!(kind_of_reason("DENIED"), None);

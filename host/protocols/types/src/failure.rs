@@ -4,18 +4,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::payload::Payload;
 
-/// Why a call did not succeed, before any binding's words for it.
+/// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// The closed kind; decides every code and status.
+    /// Determines every code and status.
     pub kind: FailureKind,
-    /// One sentence, no stop, no secrets, user input in backticks.
+    /// One sentence without a period or secrets; user input is in backticks.
     pub message: String,
-    /// What the caller can do about it.
+    /// A suggested fix for the caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// Facts as name and value, sent as the ErrorInfo's metadata.
+    /// Key-value pairs, sent as the ErrorInfo's metadata.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub metadata: Vec<(String, String)>,
     /// The agent's own error when `kind` is `Agent`.
@@ -23,7 +23,7 @@ pub struct Failure {
     pub agent_error: Option<Box<AgentError>>,
 }
 
-/// An error that the agent itself answered, passed through.
+/// An error that the agent returned, passed through to the caller.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AgentError {
     /// JSON-RPC code; mapped from the HTTP status and reason where the agent
@@ -34,27 +34,27 @@ pub struct AgentError {
     pub data: Option<Payload>,
 }
 
-/// Every way a call can fail; exhaustive, so that a new one needs an answer.
+/// Every way a call can fail. Exhaustive, so that a new kind must be given its codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FailureKind {
-    // What the bytes were.
+    // Invalid requests.
     /// Not JSON.
     Malformed,
     /// JSON, but not a JSON-RPC 2.0 request.
     InvalidRequest,
     /// A method or path that does not exist.
     UnknownMethod,
-    /// A known method with arguments that do not fit; the message names the field.
+    /// A known method with invalid arguments; the message names the field.
     InvalidParams,
-    /// Larger than the listener takes.
+    /// Larger than the listener's limit.
     TooLarge,
     /// A path that exists, with another HTTP method.
     MethodNotAllowed,
-    /// A body whose `Content-Type` is not read here. A2A's own `ContentType` is about the
-    /// parts of a message. Source: RFC 9110 §15.5.16; A2A 1.0.1 §3.3.2.
+    /// An unsupported `Content-Type` header. A2A's `ContentType` is about the parts of a message
+    /// instead. Source: RFC 9110 §15.5.16; A2A 1.0.1 §3.3.2.
     MediaType,
-    // A2A's own.
+    // Defined by A2A.
     /// A2A TaskNotFoundError.
     TaskNotFound,
     /// A2A TaskNotCancelableError.
@@ -73,28 +73,28 @@ pub enum FailureKind {
     ExtensionRequired,
     /// A2A VersionNotSupportedError.
     VersionNotSupported,
-    /// The agent answered an error of its own; see `agent_error`.
+    /// The agent returned an error; see `agent_error`.
     Agent,
-    // The mesh's.
+    // Defined by the mesh.
     /// No identity, or one that does not verify: 401.
     Unauthenticated,
-    /// Policy says no: 403.
+    /// Denied by policy: 403.
     Denied,
     /// No such agent, or none the caller may see: 404.
     UnknownAgent,
-    /// No agent fits the question and no fallback is configured.
+    /// No agent matches the question and no fallback is configured.
     NobodyFound,
-    /// The budget does not cover it: 429.
+    /// The caller's budget is exhausted: 429.
     BudgetExhausted,
-    /// A rule of the operator holds such requests back for now: 429.
+    /// Throttled by a rule of the operator: 429.
     RateLimited,
     /// The agent cannot be reached: 502.
     Unreachable,
     /// The agent did not answer in time: 504.
     TimedOut,
-    /// The mesh cannot do it now (audit disk full, shutting down): 503.
+    /// The mesh is temporarily unavailable (audit disk full, shutting down): 503.
     Unavailable,
-    /// A card or resource that is refused (its field is named): 422.
+    /// An invalid card or resource; the message names the field: 422.
     Refused,
     /// A bug; the log has the detail: 500.
     Internal,
@@ -112,14 +112,14 @@ impl Failure {
         }
     }
 
-    /// Adds what the caller can do about it.
+    /// Sets the suggested fix.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// Adds one fact.
+    /// Adds a metadata entry.
     #[must_use]
     pub fn fact(mut self, name: &str, value: impl Into<String>) -> Self {
         self.metadata.push((name.to_owned(), value.into()));

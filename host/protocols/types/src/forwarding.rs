@@ -5,16 +5,17 @@ use crate::payload::Payload;
 use crate::task::{PushCall, TaskCall, TaskList};
 
 impl Operation {
-    /// The same for a tenant: its request object names it.
+    /// Returns a copy whose request object has `tenant` set.
     #[must_use]
     pub fn for_tenant(&self, tenant: &str) -> Self {
-        let name = |params: &Payload| params.amended(&[("tenant", Some(Payload::of(&tenant)))]);
+        let with_tenant =
+            |params: &Payload| params.amended(&[("tenant", Some(Payload::of(&tenant)))]);
         let message = |message: &Message| Message {
-            params: name(&message.params),
+            params: with_tenant(&message.params),
             ..message.clone()
         };
         let task = |task: &TaskCall| TaskCall {
-            params: name(&task.params),
+            params: with_tenant(&task.params),
             ..task.clone()
         };
         match self {
@@ -24,11 +25,11 @@ impl Operation {
             Self::CancelTask(call) => Self::CancelTask(task(call)),
             Self::SubscribeToTask(call) => Self::SubscribeToTask(task(call)),
             Self::ListTasks(list) => Self::ListTasks(TaskList {
-                params: name(&list.params),
+                params: with_tenant(&list.params),
                 ..list.clone()
             }),
             Self::PushConfig(push) => Self::PushConfig(PushCall {
-                params: name(&push.params),
+                params: with_tenant(&push.params),
                 ..push.clone()
             }),
             other => other.clone(),
@@ -37,7 +38,8 @@ impl Operation {
 }
 
 impl Message {
-    /// The message as agents get it: whom the caller wants notified is the mesh's affair.
+    /// Returns a copy without the push configuration. The mesh notifies the caller itself, so
+    /// agents never see the webhook.
     #[must_use]
     pub fn without_push(&self) -> Self {
         const CONFIGURATION: &str = "configuration";

@@ -23,7 +23,7 @@ pub enum InferenceApi {
 }
 
 impl InferenceApi {
-    /// Those whose path has no parameter.
+    /// The endpoints whose path has no parameter.
     pub const FIXED: [Self; 4] = [Self::Chat, Self::Responses, Self::Embeddings, Self::Models];
 
     /// Its path below the base URL.
@@ -61,7 +61,7 @@ impl InferenceApi {
 pub struct InferenceCall {
     /// The endpoint.
     pub api: InferenceApi,
-    /// The body as it came.
+    /// The body as received.
     pub body: Payload,
     /// Whether the response is a stream.
     pub stream: bool,

@@ -4,20 +4,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::payload::Payload;
 
-/// A request of the Model Context Protocol, in the words of revision 2026-07-28. Its answer
-/// is a stream: notifications as `{"method", "params"}`, then `{"result"}`.
+/// An MCP request, normalized to revision 2026-07-28. The response is a stream of notifications
+/// (`{"method", "params"}`) that ends with `{"result"}`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct McpCall {
     /// Such as `tools/call`.
     pub method: String,
-    /// Its parameters, without what the protocol puts into `_meta`.
+    /// The parameters, without the protocol's entries in `_meta`.
     pub params: Payload,
-    /// What the client tells of itself: `capabilities`, `info`, `logLevel`.
+    /// The client's `capabilities`, `info` and `logLevel`.
     pub client: Payload,
-    /// Tells clients of one caller apart, for servers that keep something for each.
+    /// Distinguishes the clients of one caller, for servers with per-client state.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub session: String,
-    /// Headers `Mcp-Param-*`, as they came.
+    /// The `Mcp-Param-*` headers as received.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mirrored: Vec<(String, String)>,
 }
@@ -39,10 +39,10 @@ impl McpCall {
         "tasks/update",
         "tasks/cancel",
     ];
-    /// The name of any other method there.
+    /// The name reported for any other method.
     pub const OTHER: &str = "mcp/other";
 
-    /// The method as spans, metrics and audit have it: a closed list.
+    /// Returns the method's name for spans, metrics and audit events, from a fixed set.
     #[must_use]
     pub fn name(&self) -> &'static str {
         let known = Self::METHODS
@@ -51,25 +51,25 @@ impl McpCall {
         known.unwrap_or(Self::OTHER)
     }
 
-    /// Whether it may cost something and change things.
+    /// Whether the call may have costs and side effects.
     #[must_use]
     pub fn acts(&self) -> bool {
         self.method == "tools/call"
     }
 
-    /// Whether a piece of the answer is its end.
+    /// Whether `event` is the last one of a response.
     #[must_use]
-    pub fn is_end(piece: &Payload) -> bool {
-        piece.as_bytes().starts_with(br#"{"result""#)
+    pub fn is_end(event: &Payload) -> bool {
+        event.as_bytes().starts_with(br#"{"result""#)
     }
 
-    /// Whether it goes on until the client ends it.
+    /// Whether the call is a subscription, which lasts until the client ends it.
     #[must_use]
     pub fn listens(&self) -> bool {
         self.method == "subscriptions/listen"
     }
 
-    /// The tasks that it is about, which have to be the caller's own.
+    /// Returns the ids of the tasks that the call refers to. The caller must own each of them.
     #[must_use]
     pub fn tasks(&self) -> Vec<String> {
         let id = |payload: Payload| serde_json::from_slice(payload.as_bytes()).ok();
@@ -90,10 +90,10 @@ impl McpCall {
         ids.into_iter().filter_map(id).collect()
     }
 
-    /// The task that a piece of the answer begins, if it does.
+    /// Returns the id of the task that `event` creates, if any.
     #[must_use]
-    pub fn begun(piece: &Payload) -> Option<String> {
-        let result = piece.member("result").filter(|_| Self::is_end(piece))?;
+    pub fn begun(event: &Payload) -> Option<String> {
+        let result = event.member("result").filter(|_| Self::is_end(event))?;
         let text = |name| serde_json::from_slice::<String>(result.member(name)?.as_bytes()).ok();
         text("taskId").filter(|_| text("resultType").as_deref() == Some("task"))
     }
@@ -105,7 +105,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_call_tells_which_tasks_it_is_about_and_an_answer_which_it_begins() {
+    fn task_ids_are_read_from_calls_and_results() {
         let call = |method: &str, params| McpCall {
             method: method.to_owned(),
             params: Payload::of(&params),

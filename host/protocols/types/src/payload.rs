@@ -10,30 +10,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::{self, Entries};
 
-/// A JSON value kept as bytes, so that unknown members survive. Always valid UTF-8 JSON,
-/// and what A2A defines in it is as A2A 1.0 has it, whoever sent it; made only by the
-/// codecs after parsing.
+/// A JSON value kept as bytes, so that unknown members survive. It is always valid UTF-8 JSON,
+/// with A2A objects in their 1.0 form whatever the sender used.
 #[derive(Clone, Debug)]
 pub struct Payload {
     json: Bytes,
-    /// How it arrived, if that was in other bytes than these.
+    /// The bytes as received, if they were translated.
     original: Option<Arc<Original>>,
 }
 
-/// Which bytes stand for an object of A2A.
+/// An encoding of A2A objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Dialect {
     /// JSON of A2A 1.0: what every [`Payload`] holds.
     Json,
-    /// JSON of A2A 0.3, as JSON-RPC has it.
+    /// JSON of A2A 0.3, used over JSON-RPC.
     Json03,
-    /// ProtoJSON of A2A 0.3, as its HTTP+JSON has it.
+    /// ProtoJSON of A2A 0.3, used over HTTP+JSON.
     Rest03,
-    /// Protocol buffers of A2A 1.0, as gRPC has them.
+    /// Protobuf of A2A 1.0, used over gRPC.
     Protobuf,
 }
 
-/// What a payload was before it was translated.
+/// A payload's bytes before translation.
 #[derive(Debug, PartialEq, Eq)]
 struct Original {
     dialect: Dialect,
@@ -47,17 +46,14 @@ impl Payload {
         original: None,
     };
 
-    /// Takes bytes that are known to be one JSON value.
-    ///
-    /// # Errors
-    /// When they are not JSON.
+    /// Wraps `bytes` after checking that they are one JSON value.
     pub fn parse(bytes: Bytes) -> Result<Self, serde_json::Error> {
         serde_json::from_slice::<&serde_json::value::RawValue>(&bytes)?;
         Ok(Self::trusted(bytes))
     }
 
-    /// Serialises a value. Falls back to `null` for what JSON cannot hold,
-    /// which none of this project's types can produce.
+    /// Serializes a value. Falls back to `null` if that fails, which it cannot for this project's
+    /// types.
     pub fn of<T: Serialize>(value: &T) -> Self {
         let json = serde_json::to_vec(value);
         Self::trusted(json.map_or_else(|_| Bytes::from_static(b"null"), Bytes::from))
@@ -87,48 +83,47 @@ impl Payload {
         elements.into_iter().map(element).collect()
     }
 
-    /// This object with other values for these members, which come first; `None` takes
-    /// one out. The others stay as they are. What is no object is taken for an empty one.
+    /// Returns a copy of this object with the given members set, or removed if `None`. Changed
+    /// members come first, and the others keep their bytes. A non-object is treated as `{}`.
     #[must_use]
     pub fn amended(&self, changes: &[(&str, Option<Self>)]) -> Self {
         let entries = serde_json::from_slice(&self.json).map_or(Vec::new(), |Entries(all)| all);
-        let given = changes.iter().filter_map(|(name, value)| {
+        let updated = changes.iter().filter_map(|(name, value)| {
             Some((*name, std::str::from_utf8(&value.as_ref()?.json).ok()?))
         });
-        let left = entries
+        let unchanged = entries
             .iter()
             .filter(|(name, _)| changes.iter().all(|(changed, _)| changed != name))
             .map(|(name, value)| (name.as_ref(), value.get()));
-        let members: Vec<String> = given
-            .chain(left)
+        let members: Vec<String> = updated
+            .chain(unchanged)
             .map(|(name, value)| format!("{}:{value}", serde_json::Value::from(name)))
             .collect();
         Self::trusted(Bytes::from(format!("{{{}}}", members.join(","))))
     }
 
-    /// This object with members of these names where it has the proto's own names for them.
+    /// Returns a copy of this object with the snake_case forms of `names` renamed to camelCase.
     #[must_use]
     pub fn by_json_names(&self, names: &[&str]) -> Self {
         let entries = serde_json::from_slice(&self.json).map_or(Vec::new(), |Entries(all)| all);
-        let of_proto = |key: &str| {
+        let json_name = |key: &str| {
             let mut names = names.iter();
             names.find(|name| key != **name && json::is_proto_name(key, name))
         };
-        if entries.iter().all(|(key, _)| of_proto(key).is_none()) {
+        if entries.iter().all(|(key, _)| json_name(key).is_none()) {
             return self.clone();
         }
         let members: Vec<String> = entries
             .iter()
             .map(|(key, value)| {
-                let name = of_proto(key).copied().unwrap_or(&**key);
+                let name = json_name(key).copied().unwrap_or(&**key);
                 format!("{}:{}", serde_json::Value::from(name), value.get())
             })
             .collect();
         Self::trusted(Bytes::from(format!("{{{}}}", members.join(","))))
     }
 
-    /// For a slice of an already parsed document; the caller guarantees that it
-    /// is one JSON value.
+    /// Wraps bytes without checking them. The caller guarantees that they are one JSON value.
     pub fn trusted(json: Bytes) -> Self {
         Self {
             json,
@@ -136,22 +131,22 @@ impl Payload {
         }
     }
 
-    /// Notes the bytes that this was translated from, so that whoever speaks the same
-    /// dialect gets them as they came.
+    /// Attaches the bytes that this payload was translated from, so that a receiver of the same
+    /// dialect gets them unchanged.
     #[must_use]
     pub fn translated_from(mut self, dialect: Dialect, bytes: Bytes) -> Self {
         self.original = Some(Arc::new(Original { dialect, bytes }));
         self
     }
 
-    /// In which dialect it came.
+    /// Returns the dialect in which the payload was received.
     #[must_use]
     pub fn dialect(&self) -> Dialect {
         let original = self.original.as_ref();
         original.map_or(Dialect::Json, |original| original.dialect)
     }
 
-    /// The bytes for somebody who speaks `dialect`, if nothing has to be translated for it.
+    /// Returns the bytes in `dialect`, or `None` if that needs a translation.
     #[must_use]
     pub fn in_dialect(&self, dialect: Dialect) -> Option<&Bytes> {
         match &self.original {
@@ -162,7 +157,7 @@ impl Payload {
     }
 }
 
-/// What they say counts, not how they came.
+/// Compares the JSON and ignores the original bytes.
 impl PartialEq for Payload {
     fn eq(&self, other: &Self) -> bool {
         self.json == other.json
@@ -187,7 +182,7 @@ impl<'de> Deserialize<'de> for Payload {
     }
 }
 
-/// Anything that JSON can say.
+/// Any JSON value.
 impl JsonSchema for Payload {
     fn inline_schema() -> bool {
         true
@@ -223,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn who_speaks_the_same_dialect_gets_the_bytes_that_came() {
+    fn the_original_bytes_are_returned_for_the_same_dialect() {
         let old = Bytes::from_static(br#"{"kind":"message"}"#);
         let plain = Payload::of(&serde_json::json!({ "message": {} }));
         let payload = plain.clone().translated_from(Dialect::Json03, old.clone());

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The A2A version that everything is told in inside, as `Major.Minor`.
+/// The A2A version that the mesh uses internally, as `Major.Minor`.
 pub const A2A_VERSION: &str = "1.0";
 
-/// The older one, which is spoken too.
+/// The older A2A version that the mesh also supports.
 pub const A2A_VERSION_OLD: &str = "0.3";
 
 /// The protocol binding with which the mesh calls an agent.
@@ -26,7 +26,7 @@ pub enum Binding {
 }
 
 impl Binding {
-    /// Those of A2A.
+    /// The bindings that A2A defines.
     pub const ALL: [Self; 3] = [Self::JsonRpc, Self::HttpJson, Self::Grpc];
 
     /// The name in an agent card.
@@ -40,7 +40,7 @@ impl Binding {
         }
     }
 
-    /// The binding of that name; `None` for those we do not speak.
+    /// Parses the name in an agent card; `None` for an unsupported binding.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         Self::ALL

@@ -9,26 +9,22 @@ use crate::protocol::A2A_VERSION_OLD;
 use crate::task::PushCall;
 use crate::validate::{invalid, missing};
 
-/// The header in which the token of a configuration comes. Source: the official SDKs.
+/// The header that carries a configuration's token. Source: the official SDKs.
 pub const TOKEN_HEADER: &str = "x-a2a-notification-token";
-/// Bytes of a secret of a configuration, at most; tokens of cloud providers have some
-/// thousand.
+/// The size limit of a token or credential. Cloud providers' tokens have a few thousand bytes.
 const SECRET_BYTES_MAX: usize = 8192;
-/// Bytes of a configuration, at most: it is kept for as long as its task, with all that is
-/// in it.
+/// The size limit of a configuration, which is stored in full for the lifetime of its task.
 const CONFIG_BYTES_MAX: usize = 32 * 1024;
 
-/// The member by which a configuration says, within the mesh, that who gave it speaks
-/// A2A 0.3.
+/// The internal field that marks a configuration as created by an A2A 0.3 caller.
 const VERSION: &str = "kgents.io/version";
 
-/// A notification on its way from an agent to the mesh. Holds a secret, so it has no
-/// `Debug` of its own words.
+/// A push notification from an agent to the mesh. Its `Debug` omits the secret.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct PushNotification {
-    /// What the mesh gave the agent for this task; proves who sent it.
+    /// The secret that the mesh gave the agent for this task; authenticates the sender.
     pub secret: String,
-    /// What it tells: a `StreamResponse`.
+    /// A `StreamResponse`.
     pub event: Payload,
 }
 
@@ -39,31 +35,31 @@ impl std::fmt::Debug for PushNotification {
     }
 }
 
-/// Whom to notify, and how to prove who does. Holds secrets, so it has no `Debug`.
+/// A caller's webhook and its credentials. Holds secrets, so it has no `Debug`.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PushTarget {
     /// Where notifications are posted.
     #[serde(default)]
     pub url: String,
-    /// Sent along in [`TOKEN_HEADER`].
+    /// Sent in [`TOKEN_HEADER`].
     #[serde(default)]
     pub token: Option<String>,
-    /// Sent along as `Authorization`.
+    /// Sent in `Authorization`.
     #[serde(default)]
     pub authentication: Option<Authentication>,
-    /// The version of A2A in which notifications are told, where that is not 1.0.
+    /// The A2A version of the notifications, if not 1.0.
     #[serde(default, rename = "kgents.io/version")]
     version: Option<String>,
 }
 
-/// How the receiver knows the mesh.
+/// How the mesh authenticates to the webhook.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 pub struct Authentication {
-    /// A scheme of HTTP, for example `Bearer`.
+    /// An HTTP authentication scheme, for example `Bearer`.
     #[serde(default)]
     pub scheme: String,
-    /// What follows it.
+    /// The value after the scheme.
     #[serde(default)]
     pub credentials: Option<String>,
 }
@@ -73,19 +69,17 @@ impl Authentication {
     /// of its own. Source: A2A 1.0.1 §6.6.
     #[must_use]
     pub fn wants_signature(&self) -> bool {
-        self.is_bare() && self.scheme.eq_ignore_ascii_case("bearer")
+        self.lacks_credentials() && self.scheme.eq_ignore_ascii_case("bearer")
     }
 
-    fn is_bare(&self) -> bool {
+    fn lacks_credentials(&self) -> bool {
         self.credentials.as_deref().is_none_or(str::is_empty)
     }
 }
 
 impl PushTarget {
-    /// Reads one that a caller sends, which has a limit; what the mesh adds has none.
-    ///
-    /// # Errors
-    /// As [`PushTarget::of`], when it is too long, and for a scheme that nothing could follow.
+    /// Parses a configuration sent by a caller. In addition to [`PushTarget::of`], it enforces the
+    /// size limit and requires credentials for every scheme but `Bearer`.
     pub fn from_request(config: &Payload) -> Result<Self, Failure> {
         if config.as_bytes().len() > CONFIG_BYTES_MAX {
             return Err(invalid(format!(
@@ -93,9 +87,9 @@ impl PushTarget {
             )));
         }
         let target = Self::of(config)?;
-        if let Some(asked) = &target.authentication
-            && asked.is_bare()
-            && !asked.wants_signature()
+        if let Some(authentication) = &target.authentication
+            && authentication.lacks_credentials()
+            && !authentication.wants_signature()
         {
             return Err(missing("authentication.credentials").hint(
                 "provide credentials, or use the `Bearer` scheme to have the mesh sign a \
@@ -105,21 +99,21 @@ impl PushTarget {
         Ok(target)
     }
 
-    /// Reads a `TaskPushNotificationConfig`. Whether its URL may be called is not said.
+    /// Parses a `TaskPushNotificationConfig`. Does not check whether its URL is allowed.
     ///
     /// # Errors
     /// `InvalidParams`, naming the field and never its value.
     pub fn of(config: &Payload) -> Result<Self, Failure> {
         let wrong = "`taskPushNotificationConfig` must be an object whose `url` and `token` are \
                      strings, and whose `authentication` has a `scheme`";
-        // An array of its members would be read as well.
+        // serde would also accept an array of the field values.
         let is_object = config.as_bytes().trim_ascii_start().starts_with(b"{");
         let read = serde_json::from_slice::<Self>(config.as_bytes()).ok();
         let target = read.filter(|_| is_object).ok_or_else(|| invalid(wrong))?;
         if target.url.is_empty() {
             return Err(missing("url"));
         }
-        secret("token", target.token.as_deref())?;
+        check_secret("token", target.token.as_deref())?;
         if let Some(Authentication {
             scheme,
             credentials,
@@ -132,12 +126,12 @@ impl PushTarget {
                 )
                 .hint("for example Bearer"));
             }
-            secret("authentication.credentials", credentials.as_deref())?;
+            check_secret("authentication.credentials", credentials.as_deref())?;
         }
         Ok(target)
     }
 
-    /// Whether it is told in A2A 0.3: the task alone, not an event.
+    /// Whether notifications use A2A 0.3, which sends the task instead of an event.
     #[must_use]
     pub fn is_old(&self) -> bool {
         self.version.as_deref() == Some(A2A_VERSION_OLD)
@@ -145,17 +139,20 @@ impl PushTarget {
 }
 
 impl PushCall {
-    /// The page of a task's configurations that a request for their list wants; without a
-    /// `pageSize` all of them. A token is how many came before.
+    /// Returns the requested page of a task's configurations, or all of them without a `pageSize`.
+    /// The page token is an offset.
     ///
     /// # Errors
-    /// `InvalidParams` for a `pageSize` or `pageToken` that is none.
+    /// `InvalidParams` for an invalid `pageSize` or `pageToken`.
     pub fn page(&self, configs: &[Payload]) -> Result<Payload, Failure> {
-        let number = |name: &str, or: &str| {
-            let given = self.params.member(name).or_else(|| self.params.member(or));
+        let number = |name: &str, proto_name: &str| {
+            let given = self
+                .params
+                .member(name)
+                .or_else(|| self.params.member(proto_name));
             let text = given
                 .as_ref()
-                .map(|it| String::from_utf8_lossy(it.as_bytes()));
+                .map(|value| String::from_utf8_lossy(value.as_bytes()));
             match text.as_deref().map_or("", |text| text.trim_matches('"')) {
                 "" | "null" => Ok(0),
                 text => text.parse::<usize>().map_err(|_| {
@@ -179,19 +176,19 @@ impl PushCall {
     }
 }
 
-/// A configuration that came in A2A 0.3.
+/// Marks a configuration as received in A2A 0.3.
 pub(crate) fn marked_old(config: &Payload) -> Payload {
     config.amended(&[(VERSION, Some(Payload::of(&A2A_VERSION_OLD)))])
 }
 
-/// A configuration as callers see it, without what only the mesh says in it.
+/// Removes the internal version mark, before a configuration is shown to a caller.
 #[must_use]
 pub fn unmarked(config: &Payload) -> Payload {
     config.amended(&[(VERSION, None)])
 }
 
-/// What can stand in a header.
-fn secret(field: &str, text: Option<&str>) -> Result<(), Failure> {
+/// Checks that a secret is a valid header value within the size limit.
+fn check_secret(field: &str, text: Option<&str>) -> Result<(), Failure> {
     let text = text.unwrap_or_default();
     if text.len() > SECRET_BYTES_MAX || !text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
         return Err(invalid(format!(
@@ -201,7 +198,7 @@ fn secret(field: &str, text: Option<&str>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A task as an event of its own.
+/// Wraps a task as a stream event.
 #[must_use]
 pub fn body_of_task(task: &Payload) -> Payload {
     Payload::of(&serde_json::Map::new()).amended(&[("task", Some(task.clone()))])
@@ -248,8 +245,8 @@ mod tests {
             assert!(failed.message.contains(named), "{}", failed.message);
             assert!(!failed.message.contains("s3cret"), "{}", failed.message);
         }
-        let whole = r#"{"id":"1","url":"https://a/","token":"t","authentication":{"scheme":"Bearer","credentials":"c"}}"#;
-        let target = PushTarget::of(&of(whole)).ok().unwrap();
+        let complete = r#"{"id":"1","url":"https://a/","token":"t","authentication":{"scheme":"Bearer","credentials":"c"}}"#;
+        let target = PushTarget::of(&of(complete)).ok().unwrap();
         assert_eq!(
             (target.url.as_str(), target.token.as_deref()),
             ("https://a/", Some("t"))
@@ -273,10 +270,10 @@ mod tests {
                 id: None,
                 params: of(params),
             };
-            let told =
+            let fields =
                 |page: Payload| ["configs", "nextPageToken"].map(|name| page.member(name).unwrap());
             let expected = expected.map(|(page, next)| [of(page), Payload::of(&next)]);
-            assert_eq!(call.page(&configs).ok().map(told), expected, "{params}");
+            assert_eq!(call.page(&configs).ok().map(fields), expected, "{params}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! RFC 1123 labels: agent names as they appear in paths and SPIFFE ids.
 //! Source: RFC 1123 §2.1, as Kubernetes interprets it.
 
-/// Bytes of a label, at most.
+/// The maximum length of a label.
 pub const LABEL_BYTES_MAX: usize = 63;
 
 /// Whether this is an RFC 1123 label: 1 to 63 lower-case letters, digits and
@@ -17,8 +17,8 @@ pub fn is_label(name: &str) -> bool {
         && !name.is_empty()
 }
 
-/// The label for a name: letters lower-cased, every run of anything else one
-/// `-`, cut at 63. `None` when nothing is left.
+/// Derives a label from a name: lower-cases letters, replaces each run of other characters by
+/// `-` and truncates to 63 bytes. Returns `None` if nothing is left.
 #[must_use]
 pub fn slug(name: &str) -> Option<String> {
     let mut out = String::with_capacity(name.len().min(LABEL_BYTES_MAX));

@@ -5,7 +5,7 @@ use serde_json::value::RawValue;
 
 use crate::payload::Payload;
 
-/// Tasks on one page, at most. Source: A2A 1.0.1, ListTasksRequest.
+/// The maximum page size. Source: A2A 1.0.1, ListTasksRequest.
 pub const TASKS_MAX: u32 = 100;
 
 /// A call about an existing task.
@@ -18,45 +18,45 @@ pub struct TaskCall {
     pub params: Payload,
 }
 
-/// Which of the caller's tasks are to be listed.
+/// The filters and paging of a ListTasks request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TaskList {
-    /// Only those of this conversation.
+    /// Only tasks of this conversation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context_id: Option<String>,
     /// 1 to [`TASKS_MAX`]; 50 if it is not given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_size: Option<u32>,
-    /// Where the page before ended, in this mesh's words.
+    /// The `nextPageToken` that the mesh returned with the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
-    /// Only those in this state.
+    /// Only tasks in this state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<TaskState>,
-    /// Only those whose status is of this moment or later; ISO 8601, still to be read.
+    /// Only tasks whose status timestamp is at or after this time. ISO 8601, not yet parsed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
-    /// How many of the latest messages each may come with; any number if not given.
+    /// The maximum number of recent messages per task; unlimited if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_length: Option<u32>,
-    /// Whether they come with their artifacts.
+    /// Whether to include artifacts.
     #[serde(default)]
     pub has_artifacts: bool,
     /// The whole `ListTasksRequest`.
     pub params: Payload,
 }
 
-/// What is done with a task's push configurations.
+/// An operation on a task's push configurations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PushVerb {
-    /// Notify somebody from now on.
+    /// Add a configuration.
     Create,
-    /// Read one.
+    /// Read one configuration.
     Get,
-    /// Read all of a task.
+    /// List a task's configurations.
     List,
-    /// Notify them no more.
+    /// Remove a configuration.
     Delete,
 }
 
@@ -81,14 +81,14 @@ impl PushVerb {
     }
 }
 
-/// A call about who is notified of a task.
+/// A call about a task's push configurations.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PushCall {
-    /// What is done.
+    /// The operation.
     pub verb: PushVerb,
     /// The task's id.
     pub task_id: String,
-    /// The configuration's own id; there with `Get` and `Delete`.
+    /// The configuration's id; present for `Get` and `Delete`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The A2A request object.
@@ -109,7 +109,7 @@ pub enum TaskState {
     Failed,
     /// Ended by its caller; terminal.
     Canceled,
-    /// Waits for the caller's words; a stream ends here.
+    /// Waiting for input from the caller; a stream ends here.
     InputRequired,
     /// The agent will not do it; terminal.
     Rejected,
@@ -127,13 +127,13 @@ impl TaskState {
         )
     }
 
-    /// Whether the agent waits for someone.
+    /// Whether the task is waiting for input or credentials.
     #[must_use]
     pub const fn is_interrupted(self) -> bool {
         matches!(self, Self::InputRequired | Self::AuthRequired)
     }
 
-    /// ProtoJSON takes the name or the number.
+    /// Parses the enum's name or number, both of which ProtoJSON allows.
     #[must_use]
     pub fn of(raw: &RawValue) -> Option<Self> {
         let state = match raw.get().trim_matches('"') {

@@ -2,21 +2,21 @@
 
 use crate::failure::{Failure, FailureKind};
 
-/// Bytes of a task, context or message id, at most. Ids are keys of our stores
-/// and stand in audit events; a UUID has 36.
+/// The maximum length of a task, context or message id. Ids become store keys and appear in audit
+/// events; a UUID has 36 bytes.
 pub const ID_BYTES_MAX: usize = 256;
 
-/// A field that does not fit.
+/// Returns an `InvalidParams` failure.
 pub fn invalid(message: impl Into<String>) -> Failure {
     Failure::new(FailureKind::InvalidParams, message)
 }
 
-/// A required field that is absent or empty.
+/// Returns the failure for a required field that is absent or empty.
 pub fn missing(field: &str) -> Failure {
     invalid(format!("`{field}` is missing or empty")).fact("field", field)
 }
 
-/// An id that can stand in a log, a key and a path.
+/// Checks that an id is safe to use in logs, store keys and paths.
 pub fn check_id(field: &str, id: &str) -> Result<(), Failure> {
     if id.len() > ID_BYTES_MAX {
         return Err(invalid(format!(

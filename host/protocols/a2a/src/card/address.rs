@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use http::Uri;
 
-/// A base URL, and whether gRPC is spoken there too. It reads as the URL.
+/// A base URL, and whether gRPC is served there too. Dereferences to the URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     url: String,
@@ -13,30 +13,30 @@ pub struct Address {
 }
 
 impl Address {
-    /// An address where gRPC is spoken as well.
+    /// Creates an address that also serves gRPC.
     #[must_use]
     pub fn with_grpc(url: String) -> Self {
         Self { url, grpc: true }
     }
 
-    /// That of an agent below this one, which is the mesh's.
+    /// Returns the address of an agent, given that this is the mesh's.
     #[must_use]
     pub fn of_agent(&self, name: &str) -> Self {
         let url = format!("{}/agents/{name}", self.url.trim_end_matches('/'));
         Self { url, ..*self }
     }
 
-    /// Host and port for gRPC, and the `tenant` that names the agent there; empty for the
-    /// mesh itself. None where gRPC is not spoken: it has no paths, so not where
-    /// the mesh is below one either.
+    /// Returns the gRPC `host:port` and the `tenant` that names the agent, which is empty for the
+    /// mesh itself. Returns `None` if gRPC is not served, or if the mesh is below a path prefix,
+    /// which gRPC cannot express.
     pub(crate) fn grpc(&self) -> Option<(String, &str)> {
         let uri: Uri = self.url.parse().ok().filter(|_| self.grpc)?;
-        let usual = if uri.scheme_str()? == "https" {
+        let default_port = if uri.scheme_str()? == "https" {
             443
         } else {
             80
         };
-        let port = uri.port_u16().unwrap_or(usual);
+        let port = uri.port_u16().unwrap_or(default_port);
         let path = self
             .url
             .split_once("://")?

@@ -7,21 +7,21 @@ use crate::card::Skill;
 use crate::card::address::Address;
 use crate::card::interface::CardInterface;
 
-/// An agent that the mesh itself is.
+/// Describes an agent that is built into the mesh.
 #[derive(Clone, Copy, Debug)]
 pub struct BuiltinAgentInfo<'a> {
-    /// Its name; an RFC 1123 label but for the mesh itself.
+    /// Its name: an RFC 1123 label, except for the mesh itself.
     pub name: &'a str,
-    /// What it is for.
+    /// Its description.
     pub description: &'a str,
     /// The version of kgents.
     pub version: &'a str,
-    /// What it can do.
+    /// Its skills.
     pub skills: &'a [Skill],
 }
 
-/// The card of one of the mesh's own agents, reached at `base_url` in both
-/// bindings. To be registered and rewritten as any other.
+/// Builds the card of a built-in agent at `base_url`, with JSON-RPC and HTTP+JSON. It is then
+/// registered and rewritten like any other card.
 #[must_use]
 pub fn builtin_card(base_url: &str, agent: &BuiltinAgentInfo<'_>) -> Payload {
     let url = base_url.trim_end_matches('/');
@@ -42,8 +42,8 @@ pub fn builtin_card(base_url: &str, agent: &BuiltinAgentInfo<'_>) -> Payload {
     })
 }
 
-/// The card of the mesh's own agent, which routes; `address` is the mesh's.
-/// Served as it is, without identity.
+/// Builds the public card of the mesh itself, the agent that routes. It is served without
+/// authentication.
 #[must_use]
 pub fn mesh_card(
     address: impl Into<Address>,
@@ -70,20 +70,20 @@ pub fn mesh_card(
             skills: &skills,
         },
     );
-    // Who shows an identity is told of the agents that it may see.
+    // The extended card lists the agents that an authenticated caller may see.
     let extended = ("extendedAgentCard", Some(Payload::of(&true)));
     let capabilities = card
         .member("capabilities")
-        .map(|said| said.amended(&[extended]));
+        .map(|capabilities| capabilities.amended(&[extended]));
     let card = card.amended(&[("capabilities", capabilities)]);
-    // Written by us a line above, it parses; were it not to, it is still a card.
+    // The generated card should always parse. If not, serve it without the rewrite.
     match crate::card::Card::parse(card.clone()) {
         Ok(parsed) => parsed.rewrite(address),
         Err(_) => card,
     }
 }
 
-/// What a card is written from.
+/// The inputs of a generated card.
 pub(crate) struct CardTemplate<'a> {
     pub name: &'a str,
     pub description: &'a str,

@@ -21,19 +21,19 @@ pub(crate) fn check_all(all: &[Credentials]) -> Result<(), Failure> {
             _ => "authorization".to_owned(),
         };
         if let Some(header) = headers.replace(header) {
-            let what = format!("sets the header `{}` twice", clip(&header, 64));
-            return Err(refused("`spec.credentials`", &what));
+            let problem = format!("sets the header `{}` twice", clip(&header, 64));
+            return Err(refused("`spec.credentials`", &problem));
         }
     }
     Ok(())
 }
 
 fn check(credentials: &Credentials) -> Result<(), Failure> {
-    let at = |name: &str| format!("`spec.credentials.{name}`");
+    let path_of = |name: &str| format!("`spec.credentials.{name}`");
     match credentials {
         Credentials::Svid => Ok(()),
-        Credentials::BearerFile(file) => check_file(&at("bearerFile"), file),
-        Credentials::BearerEnv(env) => check_env(&at("bearerEnv"), env),
+        Credentials::BearerFile(file) => check_file(&path_of("bearerFile"), file),
+        Credentials::BearerEnv(env) => check_env(&path_of("bearerEnv"), env),
         Credentials::Header(header) => {
             let name = header
                 .name
@@ -41,36 +41,35 @@ fn check(credentials: &Credentials) -> Result<(), Failure> {
                 .ok()
                 .filter(may_be_credential);
             if name.is_none() {
-                let what = format!(
+                let problem = format!(
                     "cannot be used for credentials: `{}`",
                     clip(&header.name, 64)
                 );
-                return Err(
-                    refused(&at("header.name"), &what).hint("use a header such as `x-api-key`")
-                );
+                return Err(refused(&path_of("header.name"), &problem)
+                    .hint("use a header such as `x-api-key`"));
             }
             match (&header.file, &header.env, &header.value) {
-                (Some(file), None, None) => check_file(&at("header.file"), file),
-                (None, Some(env), None) => check_env(&at("header.env"), env),
+                (Some(file), None, None) => check_file(&path_of("header.file"), file),
+                (None, Some(env), None) => check_env(&path_of("header.env"), env),
                 (None, None, Some(value)) => {
-                    check_text(&at("header.value"), value, VALUE_CHARS_MAX, ONE_LINE)
+                    check_text(&path_of("header.value"), value, VALUE_CHARS_MAX, ONE_LINE)
                 }
                 _ => Err(refused(
-                    &at("header"),
+                    &path_of("header"),
                     "needs one of `file`, `env` and `value`",
                 )),
             }
         }
         Credentials::ClientCredentials(client) => {
-            let at = |name: &str| at(&format!("clientCredentials.{name}"));
+            let path_of = |name: &str| path_of(&format!("clientCredentials.{name}"));
             check_url(&client.token_url, Binding::JsonRpc)
-                .map_err(|what| refused(&at("tokenUrl"), &what))?;
+                .map_err(|problem| refused(&path_of("tokenUrl"), &problem))?;
             if client.client_id.is_empty() {
-                return Err(refused(&at("clientId"), "is empty"));
+                return Err(refused(&path_of("clientId"), "is empty"));
             }
             match (&client.secret_file, &client.secret_env) {
-                (Some(file), None) => check_file(&at("secretFile"), file),
-                (None, Some(env)) => check_env(&at("secretEnv"), env),
+                (Some(file), None) => check_file(&path_of("secretFile"), file),
+                (None, Some(env)) => check_env(&path_of("secretEnv"), env),
                 _ => Err(refused(
                     "`spec.credentials.clientCredentials`",
                     "needs either `secretFile` or `secretEnv`",
@@ -80,7 +79,7 @@ fn check(credentials: &Credentials) -> Result<(), Failure> {
     }
 }
 
-/// Headers that frame the request, or that the mesh sets itself.
+/// Whether a header may carry a credential. Framing headers and those that the mesh sets may not.
 fn may_be_credential(name: &HeaderName) -> bool {
     let name = name.as_str();
     let framing = [
@@ -108,12 +107,12 @@ fn check_file(path: &str, file: &str) -> Result<(), Failure> {
 }
 
 fn check_env(path: &str, env: &str) -> Result<(), Failure> {
-    let fits = !env.is_empty()
+    let is_valid = !env.is_empty()
         && env.len() <= NAME_CHARS_MAX
         && env
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    if fits {
+    if is_valid {
         Ok(())
     } else {
         Err(refused(path, "is not a valid environment variable name"))

@@ -30,8 +30,8 @@ pub fn is_subject(id: &str) -> bool {
 pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<(), Failure> {
     for name in [DATA_CLASS_LABEL, PURPOSE_LABEL] {
         if let Some(value) = labels.get(name).filter(|value| !is_label(value)) {
-            let what = format!("is not an RFC 1123 label: `{}`", clip(value, 64));
-            return Err(refused(&format!("the label `{name}`"), &what)
+            let problem = format!("is not an RFC 1123 label: `{}`", clip(value, 64));
+            return Err(refused(&format!("the label `{name}`"), &problem)
                 .hint("use lower-case letters, digits and `-`, for example `eu-personal`"));
         }
     }

@@ -9,23 +9,23 @@ use crate::card::{DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX};
 
 /// URI of the extension, in `capabilities.extensions`.
 pub const DEPRECATED_URI: &str = "https://kgents.dev/ext/deprecated/v1";
-/// Extensions of one agent, at most.
+/// The maximum number of extensions per agent.
 const EXTENSIONS_MAX: usize = 128;
 
-/// What a card says of its own end.
+/// A card's deprecation notice.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deprecation {
     /// The agent that takes over, by its name in the mesh: an RFC 1123 label.
     pub successor: Option<String>,
-    /// Why, for people.
+    /// A human-readable reason.
     pub reason: Option<String>,
 }
 
-/// The deprecation among a card's extensions.
+/// Finds the deprecation notice among a card's extensions.
 ///
 /// # Errors
-/// `Refused`, naming the field: given twice, with a successor that is no name, or
-/// with a member that is not known.
+/// `Refused`, naming the field: the extension is repeated, the successor is not a valid name, or a
+/// parameter is unknown.
 pub(crate) fn read(capabilities: &Fields<'_>) -> Result<Option<Deprecation>, Failure> {
     let mut found = None;
     let extensions = capabilities.array("extensions", EXTENSIONS_MAX)?;
@@ -33,7 +33,7 @@ pub(crate) fn read(capabilities: &Fields<'_>) -> Result<Option<Deprecation>, Fai
         let at = format!("capabilities.extensions[{index}]");
         let fields = Fields::read(&at, raw.get())?;
         fields.strict(&["uri", "params"])?;
-        // A URI that is no text is another extension's matter.
+        // Other extensions are not validated, even if their URI is not a string.
         if fields
             .get("uri")
             .and_then(kgents_types::json::string)
@@ -62,8 +62,8 @@ fn params(at: &str, fields: &Fields<'_>) -> Result<Deprecation, Failure> {
     params.only(&["successor", "reason"])?;
     let successor = params.text("successor", NAME_CHARS_MAX, ONE_LINE)?;
     if !successor.is_empty() && !is_label(&successor) {
-        let what = format!("is not a valid agent name: `{}`", clip(&successor, 64));
-        return Err(refused(&format!("`{at}.successor`"), &what)
+        let problem = format!("is not a valid agent name: `{}`", clip(&successor, 64));
+        return Err(refused(&format!("`{at}.successor`"), &problem)
             .hint("1 to 63 lower-case letters, digits and `-`, as `kgents agents list` shows it"));
     }
     let reason = params.text("reason", DESCRIPTION_CHARS_MAX, LINES)?;

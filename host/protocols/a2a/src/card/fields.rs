@@ -17,10 +17,10 @@ pub(crate) struct Fields<'a> {
     entries: Vec<(Cow<'a, str>, &'a RawValue)>,
 }
 
-/// A card that is not taken, because of `field` (quoted by the caller).
-pub(crate) fn refused(field: &str, what: &str) -> Failure {
+/// Returns the failure for an invalid card. The caller quotes `field`.
+pub(crate) fn refused(field: &str, problem: &str) -> Failure {
     let plain = field.trim_matches('`').to_owned();
-    Failure::new(FailureKind::Refused, format!("{field} {what}")).fact("field", plain)
+    Failure::new(FailureKind::Refused, format!("{field} {problem}")).fact("field", plain)
 }
 
 impl<'a> Fields<'a> {
@@ -50,8 +50,8 @@ impl<'a> Fields<'a> {
     /// for them.
     pub(crate) fn strict(&self, names: &[&str]) -> Result<(), Failure> {
         for name in names {
-            let mut given = self.entries.iter().filter(|(key, _)| key == name);
-            if given.nth(1).is_some() {
+            let mut occurrences = self.entries.iter().filter(|(key, _)| key == name);
+            if occurrences.nth(1).is_some() {
                 return Err(refused(&self.path(name), "is given twice"));
             }
             let alike = self
@@ -59,14 +59,14 @@ impl<'a> Fields<'a> {
                 .iter()
                 .find(|(key, _)| key != name && json::looks_like(key, name));
             if let Some((key, _)) = alike {
-                let what = format!("could be mistaken for {}", self.path(name));
-                return Err(refused(&self.path(&clip(key, 64)), &what));
+                let problem = format!("could be mistaken for {}", self.path(name));
+                return Err(refused(&self.path(&clip(key, 64)), &problem));
             }
         }
         Ok(())
     }
 
-    /// Refuses members of other names than these, and these given twice.
+    /// Rejects duplicates, and any member that is not in `names`.
     pub(crate) fn only(&self, names: &[&str]) -> Result<(), Failure> {
         self.strict(names)?;
         let other = |(key, _): &&(Cow<'_, str>, &RawValue)| !names.contains(&key.as_ref());
@@ -77,13 +77,13 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A member; `null` is an absent one.
+    /// Returns a member; `null` counts as absent.
     pub(crate) fn get(&self, name: &str) -> Option<&'a RawValue> {
         let found = self.entries.iter().find(|(key, _)| key == name);
         found.map(|(_, raw)| *raw).filter(|raw| !json::is_null(raw))
     }
 
-    /// A text, empty where it is absent.
+    /// Reads an optional string; empty if absent. `controls` are the allowed control characters.
     pub(crate) fn text(
         &self,
         name: &str,
@@ -96,7 +96,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A text that is not blank.
+    /// Reads a string that must not be blank.
     pub(crate) fn required(
         &self,
         name: &str,
@@ -110,7 +110,7 @@ impl<'a> Fields<'a> {
         Ok(text)
     }
 
-    /// The elements of an array, none where it is absent.
+    /// Reads an array of at most `max` elements; empty if absent.
     pub(crate) fn array(&self, name: &str, max: usize) -> Result<Vec<&'a RawValue>, Failure> {
         let Some(raw) = self.get(name) else {
             return Ok(Vec::new());
@@ -126,7 +126,7 @@ impl<'a> Fields<'a> {
         Ok(elements)
     }
 
-    /// An array of texts.
+    /// Reads an array of strings.
     pub(crate) fn texts(
         &self,
         name: &str,
@@ -141,7 +141,7 @@ impl<'a> Fields<'a> {
             .collect()
     }
 
-    /// The members as JSON text, but for these.
+    /// Returns each member as JSON text, except those in `names`.
     pub(crate) fn members_without(&self, names: &[&str]) -> Vec<String> {
         let kept = self
             .entries
@@ -151,7 +151,7 @@ impl<'a> Fields<'a> {
             .collect()
     }
 
-    /// The same, with those of `required` that are not there: names, and what is empty.
+    /// Like [`Self::members_without`], and adds the absent `required` members with their defaults.
     pub(crate) fn members_with(&self, required: &[(&str, &str)], without: &[&str]) -> Vec<String> {
         let absent = required.iter().filter(|(name, _)| self.get(name).is_none());
         let absent: Vec<_> = absent.collect();

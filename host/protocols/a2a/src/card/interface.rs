@@ -14,10 +14,10 @@ use crate::card::legacy;
 use crate::card::{INTERFACES_MAX, NAME_CHARS_MAX};
 use crate::head::Version;
 
-/// Bytes of an interface's URL, at most.
+/// The size limit of an interface's URL.
 pub const URL_BYTES_MAX: usize = 2048;
 
-/// What URLs of servers of tools begin with that the mesh starts itself.
+/// The URL prefix of MCP servers that the mesh starts.
 pub const STDIO_SCHEME: &str = "stdio://";
 
 /// The hint for a card that does not say where its agent listens.
@@ -27,14 +27,14 @@ pub(crate) const NO_ENDPOINT: &str =
 /// One way to reach an agent.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Interface {
-    /// Absolute http or https URL without user, fragment, or (HTTP+JSON) query. gRPC
-    /// has no paths of its own: there only scheme, host and port count.
+    /// An absolute http or https URL without user or fragment, and for HTTP+JSON without a query.
+    /// For gRPC only the scheme, host and port are used.
     pub url: String,
     /// Its binding.
     pub binding: Binding,
-    /// `Major.Minor` of A2A as its card says it: major 1, or 0.3.
+    /// The A2A version as the card declares it: 1.x or 0.3.
     pub version: String,
-    /// The tenant there that the agent is; part of its address, like a path.
+    /// The agent's tenant at that URL. It is part of the address, like a path.
     pub tenant: Option<String>,
 }
 
@@ -45,7 +45,7 @@ impl Interface {
         Version::of_name(&self.version) == Some(Version::Old)
     }
 
-    /// In which bytes it has its objects.
+    /// Returns the encoding that this interface uses.
     #[must_use]
     pub fn dialect(&self) -> Dialect {
         match self.binding {
@@ -58,7 +58,7 @@ impl Interface {
     }
 }
 
-/// One interface as a card tells it.
+/// An interface as written to a card.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct CardInterface<'a> {
@@ -69,8 +69,7 @@ pub(crate) struct CardInterface<'a> {
     pub tenant: &'a str,
 }
 
-/// The mesh's interfaces at `address`: every binding, of both versions but for gRPC, which
-/// the mesh speaks in 1.0 alone.
+/// Lists the mesh's interfaces at `address`: every binding in both versions, but gRPC only in 1.0.
 pub(crate) fn mesh_interfaces<'a>(
     address: &'a Address,
     bindings: &[Binding],
@@ -91,7 +90,7 @@ pub(crate) fn mesh_interfaces<'a>(
             tenant,
         })
     };
-    // Who knows no versions takes the first that fits.
+    // 1.0 comes first, because a client that ignores versions takes the first matching binding.
     let versions = [A2A_VERSION, A2A_VERSION_OLD].into_iter();
     versions
         .flat_map(|version| {
@@ -102,16 +101,16 @@ pub(crate) fn mesh_interfaces<'a>(
         .collect()
 }
 
-/// The interfaces of a card that the mesh speaks, at least one.
+/// Returns the card's interfaces that the mesh supports; at least one.
 pub(crate) fn interfaces(fields: &Fields<'_>) -> Result<Vec<Interface>, Failure> {
     const AT: &str = "supportedInterfaces";
     let elements = fields.array(AT, INTERFACES_MAX)?;
-    let mut told = Vec::new();
+    let mut declared = Vec::new();
     for (index, raw) in elements.into_iter().enumerate() {
         let at = format!("{AT}[{index}]");
         let fields = Fields::read(&at, raw.get())?;
         fields.strict(&["url", "protocolBinding", "protocolVersion", "tenant"])?;
-        told.push(DeclaredInterface {
+        declared.push(DeclaredInterface {
             binding: fields.required("protocolBinding", NAME_CHARS_MAX, ONE_LINE)?,
             version: fields.required("protocolVersion", NAME_CHARS_MAX, ONE_LINE)?,
             tenant: fields.text("tenant", NAME_CHARS_MAX, ONE_LINE)?,
@@ -119,20 +118,19 @@ pub(crate) fn interfaces(fields: &Fields<'_>) -> Result<Vec<Interface>, Failure>
             at,
         });
     }
-    if told.is_empty() {
-        told = legacy::interfaces(fields, INTERFACES_MAX)?;
+    if declared.is_empty() {
+        declared = legacy::interfaces(fields, INTERFACES_MAX)?;
     }
-    if told.is_empty() {
+    if declared.is_empty() {
         let is_old = fields.get(AT).is_none() && fields.get("protocolVersion").is_some();
         let field = if is_old { "url" } else { AT };
         return Err(refused(&format!("`{field}`"), "is missing or empty").hint(NO_ENDPOINT));
     }
-    usable(told)
+    usable(declared)
 }
 
-/// Those of the interfaces that the mesh speaks, in the agent's order but for those of
-/// A2A 0.3, which come last.
-fn usable(told: Vec<DeclaredInterface>) -> Result<Vec<Interface>, Failure> {
+/// Keeps the supported interfaces in the agent's order, but moves those of A2A 0.3 to the end.
+fn usable(declared: Vec<DeclaredInterface>) -> Result<Vec<Interface>, Failure> {
     let mut usable = Vec::new();
     let mut unusable = Vec::new();
     // A card of A2A 0.3 has its preferred interface at the top level.
@@ -143,23 +141,23 @@ fn usable(told: Vec<DeclaredInterface>) -> Result<Vec<Interface>, Failure> {
         version,
         tenant,
         url,
-    } in told
+    } in declared
     {
         let Some(binding) = Binding::of_name(&binding) else {
-            let what = format!("is {}", clip(&binding, 32));
+            let problem = format!("is {}", clip(&binding, 32));
             match at.is_empty() {
-                true => top_level = Some(("`preferredTransport`", what)),
-                false => unusable.push(format!("{at} {what}")),
+                true => top_level = Some(("`preferredTransport`", problem)),
+                false => unusable.push(format!("{at} {problem}")),
             }
             continue;
         };
         let is_old = Version::of_name(&version) == Some(Version::Old);
-        let is_spoken = match binding {
+        let is_supported = match binding {
             Binding::Mcp => true,
-            Binding::Grpc => speaks(&version) && !is_old,
-            _ => speaks(&version),
+            Binding::Grpc => is_supported_version(&version) && !is_old,
+            _ => is_supported_version(&version),
         };
-        if !is_spoken {
+        if !is_supported {
             let version = clip(&version, 16);
             match at.is_empty() {
                 true => {
@@ -183,11 +181,11 @@ fn usable(told: Vec<DeclaredInterface>) -> Result<Vec<Interface>, Failure> {
         match check_url(&url, binding) {
             Ok(()) => {}
             // gRPC has names for servers that are no URLs, such as `dns:///agent:50051`.
-            Err(what) if binding == Binding::Grpc => {
-                unusable.push(format!("{field} {what}"));
+            Err(problem) if binding == Binding::Grpc => {
+                unusable.push(format!("{field} {problem}"));
                 continue;
             }
-            Err(what) => return Err(refused(&field, &what)),
+            Err(problem) => return Err(refused(&field, &problem)),
         }
         usable.push(Interface {
             url,
@@ -203,14 +201,17 @@ fn usable(told: Vec<DeclaredInterface>) -> Result<Vec<Interface>, Failure> {
     Ok(usable)
 }
 
-/// The refusal of a card without a usable interface; `top_level` is the field at fault in a card
-/// of A2A 0.3, and what it says.
+/// Returns the failure for a card without a usable interface. For an A2A 0.3 card, `top_level` is
+/// the offending field and its problem.
 fn none_usable(top_level: Option<(&str, String)>, unusable: &[String]) -> Failure {
     let failure = match top_level {
-        Some((field, what)) => refused(field, &format!("{what}, which the mesh does not support")),
+        Some((field, problem)) => refused(
+            field,
+            &format!("{problem}, which the mesh does not support"),
+        ),
         None => {
-            let what = format!("has no supported interface: {}", unusable.join(", "));
-            refused("`supportedInterfaces`", &what)
+            let problem = format!("has no supported interface: {}", unusable.join(", "));
+            refused("`supportedInterfaces`", &problem)
         }
     };
     failure.hint(
@@ -219,9 +220,9 @@ fn none_usable(top_level: Option<(&str, String)>, unusable: &[String]) -> Failur
     )
 }
 
-/// An interface as a card tells it, whatever of that the mesh speaks.
+/// An interface as the card declares it, whether supported or not.
 pub(crate) struct DeclaredInterface {
-    /// Where in the card; empty for the top of it.
+    /// Its path in the card; empty for the top level.
     pub at: String,
     pub binding: String,
     pub version: String,
@@ -229,8 +230,8 @@ pub(crate) struct DeclaredInterface {
     pub url: String,
 }
 
-/// Minor versions of A2A 1 are compatible; the agent says if it will not do 1.0.
-fn speaks(version: &str) -> bool {
+/// Whether the mesh supports a version. All 1.x are accepted; an agent that cannot do 1.0 says so.
+fn is_supported_version(version: &str) -> bool {
     let is_current = version.strip_prefix("1.").is_some_and(|minor| {
         !minor.is_empty()
             && minor
@@ -240,8 +241,7 @@ fn speaks(version: &str) -> bool {
     is_current || Version::of_name(version) == Some(Version::Old)
 }
 
-/// The URL that a card means. For gRPC most cards name host and port alone, as its
-/// clients want it; 443 is then the port of TLS, any other is not.
+/// Adds a scheme to a gRPC address, which most cards give as `host:port`. Port 443 implies TLS.
 fn absolute(url: String, binding: Binding) -> String {
     if binding != Binding::Grpc || url.contains("://") {
         return url;
@@ -254,8 +254,8 @@ fn absolute(url: String, binding: Binding) -> String {
     format!("{scheme}://{url}")
 }
 
-/// Checks a URL that the mesh would dial. Which networks may be dialled is the
-/// dialler's to say; this only refuses what parsers disagree about.
+/// Checks the syntax of an upstream URL, rejecting forms on which parsers disagree. The egress
+/// allowlist is checked later, when connecting.
 ///
 /// # Errors
 /// A phrase that completes "`field` …".
@@ -272,10 +272,10 @@ pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), String> {
     if url.contains('#') {
         return Err("has a fragment".to_owned());
     }
-    let started = url
+    let stdio_name = url
         .strip_prefix(STDIO_SCHEME)
         .filter(|_| binding == Binding::Mcp);
-    if started.is_some_and(kgents_types::is_label) {
+    if stdio_name.is_some_and(kgents_types::is_label) {
         return Ok(());
     }
     let uri: Uri = url
@@ -295,7 +295,7 @@ pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), String> {
     let inner = host
         .strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'));
-    let fits = match inner {
+    let is_valid_host = match inner {
         Some(inner) => inner.parse::<std::net::Ipv6Addr>().is_ok(),
         None => {
             !host.is_empty()
@@ -305,11 +305,11 @@ pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), String> {
         }
     };
     let port = authority.strip_prefix(host).unwrap_or_default();
-    let port_fits = port.is_empty()
+    let is_valid_port = port.is_empty()
         || port
             .strip_prefix(':')
             .is_some_and(|port| port.parse::<u16>().is_ok_and(|port| port > 0));
-    if !fits || !port_fits {
+    if !is_valid_host || !is_valid_port {
         return Err(format!("has no valid host: `{}`", clip(authority, 128)));
     }
     if binding == Binding::HttpJson && uri.query().is_some() {

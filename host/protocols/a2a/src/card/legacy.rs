@@ -10,26 +10,26 @@ use crate::card::NAME_CHARS_MAX;
 use crate::card::fields::{Fields, ONE_LINE, refused};
 use crate::card::interface::DeclaredInterface;
 
-/// The version that 0.3's own clients look for.
+/// The version string that 0.3 clients expect.
 const FULL_VERSION: &str = "0.3.0";
-/// What a card of 0.3 means that names no transport.
+/// The transport of a 0.3 card that names none.
 const TRANSPORT: &str = "JSONRPC";
 
-/// What clients of 0.3 refuse a card without, though 1.0 leaves out what is empty.
+/// Card fields that 0.3 clients require, with their defaults. A 1.0 card omits them if empty.
 pub(crate) const CARD: [(&str, &str); 4] = [
     ("description", "\"\""),
     ("version", "\"\""),
     ("defaultInputModes", "[]"),
     ("defaultOutputModes", "[]"),
 ];
-/// And a skill.
+/// Skill fields that 0.3 clients require, with their defaults.
 pub(crate) const SKILL: [(&str, &str); 3] =
     [("name", "\"\""), ("description", "\"\""), ("tags", "[]")];
 
-/// By this a card of 0.3 says that there is an extended one.
+/// The field with which a 0.3 card advertises an extended card.
 const EXTENDED: &str = "supportsAuthenticatedExtendedCard";
 
-/// The interfaces of a card of 0.3, the preferred one first; none where it is no such card.
+/// Returns the interfaces of a 0.3 card, the preferred one first; empty for a card without `url`.
 pub(crate) fn interfaces(
     fields: &Fields<'_>,
     max: usize,
@@ -37,15 +37,15 @@ pub(crate) fn interfaces(
     if fields.get("url").is_none() {
         return Ok(Vec::new());
     }
-    let or = |text: String, otherwise: &str| {
+    let or_default = |text: String, default: &str| {
         Some(text)
             .filter(|text| !text.is_empty())
-            .unwrap_or_else(|| otherwise.to_owned())
+            .unwrap_or_else(|| default.to_owned())
     };
     let version = fields.text("protocolVersion", NAME_CHARS_MAX, ONE_LINE)?;
-    let version = or(version, A2A_VERSION_OLD);
+    let version = or_default(version, A2A_VERSION_OLD);
     let transport = fields.text("preferredTransport", NAME_CHARS_MAX, ONE_LINE)?;
-    let told = |at: &str, binding, url| DeclaredInterface {
+    let declared = |at: &str, binding, url| DeclaredInterface {
         at: at.to_owned(),
         binding,
         version: version.clone(),
@@ -53,51 +53,51 @@ pub(crate) fn interfaces(
         url,
     };
     let url = fields.required("url", usize::MAX, ONE_LINE)?;
-    let mut found = vec![told("", or(transport, TRANSPORT), url)];
-    const MORE: &str = "additionalInterfaces";
-    for (index, raw) in fields.array(MORE, max)?.into_iter().enumerate() {
-        let at = format!("{MORE}[{index}]");
+    let mut found = vec![declared("", or_default(transport, TRANSPORT), url)];
+    const ADDITIONAL: &str = "additionalInterfaces";
+    for (index, raw) in fields.array(ADDITIONAL, max)?.into_iter().enumerate() {
+        let at = format!("{ADDITIONAL}[{index}]");
         let fields = Fields::read(&at, raw.get())?;
         fields.strict(&["url", "transport"])?;
         let (url, transport) = (
             fields.required("url", usize::MAX, ONE_LINE)?,
             fields.required("transport", NAME_CHARS_MAX, ONE_LINE)?,
         );
-        // Most cards name the preferred one again.
+        // Most cards repeat the preferred interface here.
         if !found
             .iter()
             .any(|old| old.url == url && old.binding == transport)
         {
-            found.push(told(&at, transport, url));
+            found.push(declared(&at, transport, url));
         }
     }
     if found.len() > max {
         return Err(refused(
-            &format!("`{MORE}`"),
+            &format!("`{ADDITIONAL}`"),
             &format!("has more than {max} elements"),
         ));
     }
     Ok(found)
 }
 
-/// Whether a card of 0.3 says that there is an extended one. A card of 1.0 says it in
-/// `capabilities`: not every signature covers what else it has for clients of 0.3.
+/// Whether a 0.3 card advertises an extended card. In a 1.0 card only `capabilities` counts,
+/// because not every signature covers the card's 0.3 fields.
 pub(crate) fn has_extended(fields: &Fields<'_>) -> Result<bool, Failure> {
     let is_old = fields.array("supportedInterfaces", usize::MAX)?.is_empty();
     Ok(is_old && fields.get(EXTENDED).map(RawValue::get) == Some("true"))
 }
 
-/// The members by which clients of 0.3 find the mesh's interfaces at `url`, and how they
-/// are authenticated to: with `mesh` of the card's `securitySchemes`.
+/// Returns the 0.3 fields that point clients to the mesh's interfaces at `url`, and to the security
+/// scheme `mesh`.
 pub(crate) fn members(url: &str, bindings: &[Binding], has_extended: bool) -> String {
     let interface = |binding: &Binding| json!({ "url": url, "transport": binding.name() });
-    // gRPC of 0.3 is another service, which the mesh does not have.
-    let mut spoken = bindings
+    // A2A 0.3 uses a different gRPC service, which the mesh does not serve.
+    let mut served = bindings
         .iter()
         .filter(|binding| **binding != Binding::Grpc)
         .peekable();
-    let preferred = spoken.peek().map_or(TRANSPORT, |binding| binding.name());
-    let interfaces: Vec<_> = spoken.map(interface).collect();
+    let preferred = served.peek().map_or(TRANSPORT, |binding| binding.name());
+    let interfaces: Vec<_> = served.map(interface).collect();
     format!(
         "\"url\":{},\"preferredTransport\":{},\"protocolVersion\":\"{FULL_VERSION}\",\
          \"additionalInterfaces\":{},\"security\":[{{\"mesh\":[]}}],\"{EXTENDED}\":{has_extended}",
@@ -107,12 +107,12 @@ pub(crate) fn members(url: &str, bindings: &[Binding], has_extended: bool) -> St
     )
 }
 
-/// A card that the mesh has written, without all that is in it for clients of 0.3: for
-/// clients of 1.0 that refuse members which its schema does not have.
+/// Removes the 0.3 fields from a card that the mesh wrote, for 1.0 clients that reject unknown
+/// fields.
 #[must_use]
 pub fn without_legacy(card: &Payload) -> Payload {
     const BEARER: &str = "httpAuthSecurityScheme";
-    let only = |name: &str, value| Payload::of(&json!({})).amended(&[(name, value)]);
+    let object_with = |name: &str, value| Payload::of(&json!({})).amended(&[(name, value)]);
     let schemes = card.member("securitySchemes");
     let bearer = schemes.and_then(|schemes| schemes.member("mesh")?.member(BEARER));
     let old = Some(Payload::of(&A2A_VERSION_OLD));
@@ -123,7 +123,7 @@ pub fn without_legacy(card: &Payload) -> Payload {
         ("supportedInterfaces", Some(Payload::of(&interfaces))),
         (
             "securitySchemes",
-            Some(only("mesh", Some(only(BEARER, bearer)))),
+            Some(object_with("mesh", Some(object_with(BEARER, bearer)))),
         ),
         ("url", None),
         ("preferredTransport", None),

@@ -29,20 +29,20 @@ use crate::card::interface::{Interface, interfaces, mesh_interfaces};
 
 pub use resource::LABELS_MAX;
 
-/// Bytes of a card, at most.
+/// The size limit of a card.
 pub const CARD_BYTES_MAX: usize = 256 * 1024;
-/// Characters of names and versions, at most.
+/// The length limit of names and versions.
 pub const NAME_CHARS_MAX: usize = 128;
-/// Characters of descriptions and examples, at most.
+/// The length limit of descriptions and examples.
 pub const DESCRIPTION_CHARS_MAX: usize = 8192;
-/// Interfaces of one agent, at most.
+/// The maximum number of interfaces per agent.
 pub const INTERFACES_MAX: usize = 16;
-/// Skills of one agent, at most.
+/// The maximum number of skills per agent.
 pub const SKILLS_MAX: usize = 256;
-/// Tags, or examples, of one skill, at most.
+/// The maximum number of tags, and of examples, per skill.
 pub const TAGS_MAX: usize = 128;
 
-/// Members that the mesh reads or replaces; each has exactly one meaning.
+/// The fields that the mesh reads or replaces. Duplicates and lookalikes of them are rejected.
 const MEMBERS: &[&str] = &[
     "name",
     "description",
@@ -53,7 +53,7 @@ const MEMBERS: &[&str] = &[
     "securitySchemes",
     "securityRequirements",
     "signatures",
-    // Of A2A 0.3, by which an old client would go around the mesh.
+    // A2A 0.3 fields, with which an old client would bypass the mesh.
     "url",
     "preferredTransport",
     "protocolVersion",
@@ -61,23 +61,25 @@ const MEMBERS: &[&str] = &[
     "security",
     "supportsAuthenticatedExtendedCard",
 ];
-/// Those that do not survive rewriting as they are.
+/// The fields of `MEMBERS` from this index on are changed by the rewrite.
 const REPLACED_FROM: usize = 3;
 
-/// Those that the mesh writes by itself, whatever the agent's card says there.
-const OURS_FROM: usize = 5;
+/// The fields from this index on are written by the mesh, regardless of the agent's card.
+const MESH_WRITTEN_FROM: usize = 5;
 
-/// Whether the member at this path, such as `skills[0].x`, is served as the agent's card has it.
+/// Whether the field at this path, such as `skills[0].x`, is served with the agent's value.
 #[must_use]
 pub fn is_passed_on(path: &str) -> bool {
     let first = path.split(['.', '[']).next().unwrap_or_default();
-    !MEMBERS.iter().skip(OURS_FROM).any(|name| *name == first)
+    !MEMBERS
+        .iter()
+        .skip(MESH_WRITTEN_FROM)
+        .any(|name| *name == first)
 }
 
-/// How every agent of the mesh is authenticated to; the scheme once for A2A 1.0 and once
-/// for 0.3, which looks for its `type`. Both say the same to the word: where there is a
-/// `type`, the official Python client reads only the members beside it, and verifies
-/// signatures over those.
+/// The security scheme of every agent in the mesh, once for A2A 1.0 and once for 0.3 (`type`).
+/// Both must match exactly: if `type` is present, the official Python client reads only the fields
+/// next to it, and verifies signatures over those.
 const SECURITY: &str = concat!(
     r#""securitySchemes":{"mesh":{"httpAuthSecurityScheme":{"scheme":"Bearer","bearerFormat":"JWT","#,
     r#""description":"A JWT-SVID of this mesh's trust domain"},"#,
@@ -86,32 +88,32 @@ const SECURITY: &str = concat!(
     r#""securityRequirements":[{"schemes":{"mesh":{"list":[]}}}]"#
 );
 
-/// An agent, as its card tells.
+/// A parsed agent card.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Card {
     /// Its name as written; one line.
     pub name: String,
-    /// What it is for; may be empty.
+    /// The agent's description; may be empty.
     pub description: String,
-    /// Its own version; may be empty.
+    /// The agent's version; may be empty.
     pub version: String,
-    /// Where it listens, in its order of preference; at least one.
+    /// The agent's endpoints, in its order of preference; at least one.
     pub interfaces: Vec<Interface>,
-    /// What it can do.
+    /// The agent's skills.
     pub skills: Vec<Skill>,
     /// Whether it streams.
     pub streaming: bool,
-    /// Whether it notifies a webhook of its tasks.
+    /// Whether it sends push notifications.
     pub pushes: bool,
-    /// Whether it has another card for those it knows.
+    /// Whether it has an extended card for authenticated callers.
     pub has_extended: bool,
-    /// Labels; only of the resource form.
+    /// Labels; set only by an AgentCard resource.
     pub labels: BTreeMap<String, String>,
-    /// What the mesh shows the agent; only of the resource form, so that no
-    /// fetched card can ask for secrets.
+    /// The credentials that the mesh sends to the agent. Set only by an AgentCard resource, so that
+    /// a fetched card cannot request secrets.
     pub credentials: Vec<Credentials>,
-    /// How the mesh starts it; only of the resource form, so that no fetched card can have
-    /// programs started.
+    /// The command that starts the agent. Set only by an AgentCard resource, so that a fetched card
+    /// cannot start programs.
     pub program: Option<Program>,
     /// The endpoint that was given at registration in place of the card's own. It is applied
     /// again whenever the card is fetched again.
@@ -128,13 +130,13 @@ pub struct Card {
 pub struct Skill {
     /// Unique in its card.
     pub id: String,
-    /// For people.
+    /// A display name.
     pub name: String,
     /// What it does.
     pub description: String,
     /// Keywords.
     pub tags: Vec<String>,
-    /// What someone would ask.
+    /// Example requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub examples: Vec<String>,
 }
@@ -145,18 +147,15 @@ impl Card {
     ///
     /// # Errors
     /// `Refused`, naming the field: not an object, ambiguous, over a limit, or
-    /// without an interface that the mesh speaks.
+    /// without an interface that the mesh supports.
     pub fn parse(raw: Payload) -> Result<Self, Failure> {
         let card = Self::parse_stored(raw)?;
         declarations::check(&card.labels)?;
         Ok(card)
     }
 
-    /// Reads a card that a mesh has accepted before, perhaps without checking its
-    /// [`declarations`].
-    ///
-    /// # Errors
-    /// As [`Self::parse`].
+    /// Like [`Self::parse`], for a stored card. Skips the check of its [`declarations`], which an
+    /// earlier version may not have applied.
     pub fn parse_stored(raw: Payload) -> Result<Self, Failure> {
         let bytes = raw.as_bytes().clone();
         if bytes.len() > CARD_BYTES_MAX {
@@ -165,7 +164,7 @@ impl Card {
                 &format!("exceeds {CARD_BYTES_MAX} bytes"),
             ));
         }
-        let text = json::text(&bytes).map_err(|broken| match broken {
+        let text = json::text(&bytes).map_err(|error| match error {
             ReadError::Syntax(detail) => refused("the card", &format!("is not JSON: {detail}")),
             ReadError::Fault(_) => refused("the card", "is ambiguous"),
         })?;
@@ -188,8 +187,8 @@ impl Card {
             None => None,
         };
         let deprecated = capabilities.as_ref().map(deprecation::read).transpose()?;
-        let has_old = legacy::has_extended(fields)?;
-        let capabilities = Capabilities::of(capabilities, has_old)?;
+        let has_legacy_extended = legacy::has_extended(fields)?;
+        let capabilities = Capabilities::of(capabilities, has_legacy_extended)?;
         let (skills, rewritten) = skills(fields)?;
         Ok(Self {
             name: fields.required("name", NAME_CHARS_MAX, ONE_LINE)?,
@@ -211,28 +210,28 @@ impl Card {
         })
     }
 
-    /// The card as it was registered; what is stored.
+    /// Returns the card as registered and stored.
     #[must_use]
     pub fn raw(&self) -> &Payload {
         &self.raw
     }
 
-    /// The same, where the agent wrote it: none where a resource describes the agent,
-    /// which may name secrets.
+    /// Returns the card as the agent wrote it. `None` for an AgentCard resource, which may name
+    /// secrets.
     #[must_use]
     pub fn original(&self) -> Option<&Payload> {
         (!self.is_resource).then_some(&self.raw)
     }
 
-    /// Who takes over from this agent, where its card says that it is deprecated.
+    /// Returns the deprecation notice with the agent's successor, if the card has one.
     #[must_use]
     #[inline]
     pub fn deprecated(&self) -> Option<&Deprecation> {
         self.deprecated.as_ref()
     }
 
-    /// The agent's name in paths: its name if that is an RFC 1123 label, else
-    /// its slug; `None` when nothing of the name can stand in one.
+    /// Returns the agent's name as an RFC 1123 label, for use in paths. `None` if the name has no
+    /// usable character.
     #[must_use]
     pub fn label(&self) -> Option<String> {
         slug(&self.name)
@@ -244,15 +243,15 @@ impl Card {
         self.interfaces.first()
     }
 
-    /// Whether it is a server of tools (Model Context Protocol), and no agent of A2A's.
+    /// Whether this is an MCP server rather than an A2A agent.
     #[must_use]
     pub fn is_server(&self) -> bool {
         let interface = self.interface();
         interface.is_some_and(|interface| interface.binding == Binding::Mcp)
     }
 
-    /// The interface for what came in `dialect`: the agent's first of that dialect,
-    /// since nothing has to be translated then, else its first.
+    /// Chooses the interface for a request in `dialect`: the first one of that dialect, which needs
+    /// no translation, or else the first one.
     #[must_use]
     pub fn interface_for(&self, dialect: Dialect) -> Option<&Interface> {
         let mut same = self
@@ -262,21 +261,20 @@ impl Card {
         same.next().or_else(|| self.interface())
     }
 
-    /// The card that callers get: the same, but reached and authenticated to
-    /// through the mesh at `address`, the agent's own below the mesh
-    /// (`http://host:port/agents/name`, with or without trailing slash). Every binding
-    /// is there, since the mesh translates; those of the agent come first, in its order.
-    /// Signatures are gone, since they no longer hold.
+    /// Rewrites the card so that callers reach and authenticate to the agent through the mesh.
+    /// `address` is the agent's URL in the mesh (`http://host:port/agents/name`, with or without a
+    /// trailing slash). All bindings are listed, because the mesh translates; the agent's come first,
+    /// in its order. Signatures are removed, because they would no longer verify.
     #[must_use]
     pub fn rewrite(&self, address: impl Into<Address>) -> Payload {
         let mut bindings: Vec<Binding> = Vec::new();
-        // Callers reach a server of tools as they reach any agent.
-        let own = self
+        // Callers reach an MCP server through the A2A bindings, like any agent.
+        let native = self
             .interfaces
             .iter()
             .map(|interface| interface.binding)
             .filter(|binding| *binding != Binding::Mcp);
-        for binding in own.chain(Binding::ALL) {
+        for binding in native.chain(Binding::ALL) {
             if !bindings.contains(&binding) {
                 bindings.push(binding);
             }
@@ -317,26 +315,27 @@ impl Card {
     }
 }
 
-/// What an agent says that it can.
+/// The `capabilities` of a card.
 #[derive(Default)]
 struct Capabilities {
     streaming: bool,
     pushes: bool,
     has_extended: bool,
-    /// As callers get them, without braces: the mesh notifies of every agent's tasks.
+    /// The members served to callers, without braces. Always includes `pushNotifications`, which
+    /// the mesh provides for every agent.
     kept: String,
 }
 
 impl Capabilities {
-    /// `has_old` is whether a card of A2A 0.3 says elsewhere that there is an extended one.
-    fn of(fields: Option<Fields<'_>>, has_old: bool) -> Result<Self, Failure> {
-        const OURS: [&str; 3] = ["streaming", "pushNotifications", "extendedAgentCard"];
+    /// `has_legacy_extended` is whether the card advertises an extended card in its A2A 0.3 field.
+    fn of(fields: Option<Fields<'_>>, has_legacy_extended: bool) -> Result<Self, Failure> {
+        const FLAGS: [&str; 3] = ["streaming", "pushNotifications", "extendedAgentCard"];
         let fields = match fields {
             Some(fields) => fields,
             None => Fields::read("capabilities", "{}")?,
         };
-        fields.strict(&OURS)?;
-        let says = |name: &str| match fields.get(name).map(RawValue::get) {
+        fields.strict(&FLAGS)?;
+        let flag = |name: &str| match fields.get(name).map(RawValue::get) {
             None | Some("false") => Ok(false),
             Some("true") => Ok(true),
             Some(_) => Err(refused(
@@ -344,8 +343,8 @@ impl Capabilities {
                 "must be true or false",
             )),
         };
-        let [streaming, pushes, has_extended] = OURS.map(says);
-        let has_extended = has_extended? || has_old;
+        let [streaming, pushes, has_extended] = FLAGS.map(flag);
+        let has_extended = has_extended? || has_legacy_extended;
         let mut kept = fields.members_without(&["pushNotifications", "extendedAgentCard"]);
         kept.push(r#""pushNotifications":true"#.to_owned());
         if has_extended {
@@ -360,7 +359,7 @@ impl Capabilities {
     }
 }
 
-/// The skills, and their JSON without security of their own.
+/// Parses the skills. Also returns the JSON of each, without its security requirements.
 fn skills(fields: &Fields<'_>) -> Result<(Vec<Skill>, Vec<String>), Failure> {
     let mut skills: Vec<Skill> = Vec::new();
     let mut kept = Vec::new();
@@ -377,13 +376,13 @@ fn skills(fields: &Fields<'_>) -> Result<(Vec<Skill>, Vec<String>), Failure> {
             dropped[1],
         ])?;
         let id = fields.required("id", NAME_CHARS_MAX, ONE_LINE)?;
-        // A2A 1.0.1 §4.4.5: unique within the agent. It is how one is named.
+        // A2A 1.0.1 §4.4.5: skill ids are unique within an agent.
         if skills.iter().any(|skill| skill.id == id) {
-            let what = format!(
+            let problem = format!(
                 "is `{}`, the same as an earlier skill; skill ids must be unique",
                 clip(&id, 64)
             );
-            return Err(refused(&format!("`skills[{index}].id`"), &what));
+            return Err(refused(&format!("`skills[{index}].id`"), &problem));
         }
         let name = fields.text("name", NAME_CHARS_MAX, ONE_LINE)?;
         skills.push(Skill {
@@ -409,7 +408,7 @@ fn kept(fields: &Fields<'_>, capabilities: &str, skills: &[String]) -> Bytes {
     Bytes::from(members.join(","))
 }
 
-/// For callers that hold bytes.
+/// Parses and validates a card from its bytes.
 impl TryFrom<Bytes> for Card {
     type Error = Failure;
 

@@ -10,14 +10,13 @@ use crate::card::fields::{LINES, ONE_LINE, check_text, refused};
 use crate::card::interface::{NO_ENDPOINT, STDIO_SCHEME};
 use crate::card::{Card, DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX, SKILLS_MAX, Skill};
 
-/// The version that stands for a server of tools which the mesh starts; what it speaks it is
-/// asked then.
+/// The placeholder version of an MCP server that the mesh starts. The real one is negotiated then.
 const MCP_VERSION: &str = "2026-07-28";
 
-/// Labels of one agent, at most.
+/// The maximum number of labels per agent.
 pub const LABELS_MAX: usize = 64;
 
-/// Reads the resource form into a card.
+/// Parses an AgentCard resource into a card.
 pub(crate) fn parse(raw: Payload) -> Result<Card, Failure> {
     let mut source = serde_json::Deserializer::from_slice(raw.as_bytes());
     let resource: AgentCard = serde_path_to_error::deserialize(&mut source).map_err(|error| {
@@ -40,9 +39,9 @@ pub(crate) fn parse(raw: Payload) -> Result<Card, Failure> {
             binding: interface.binding,
             version: &interface.version,
         });
-    let started = format!("{STDIO_SCHEME}{}", resource.metadata.name);
+    let stdio_url = format!("{STDIO_SCHEME}{}", resource.metadata.name);
     let program = resource.spec.program.as_ref().map(|_| InterfaceTemplate {
-        url: &started,
+        url: &stdio_url,
         binding: Binding::Mcp,
         version: MCP_VERSION,
     });
@@ -54,13 +53,13 @@ pub(crate) fn parse(raw: Payload) -> Result<Card, Failure> {
         skills: &skills(&resource.spec),
         streaming: resource.spec.streaming,
     });
-    let card = Card::parse(card).map_err(in_spec)?;
+    let card = Card::parse(card).map_err(with_resource_names)?;
     Ok(card.with_resource(raw, resource))
 }
 
-/// The written card has A2A's names for what the resource calls otherwise.
-fn in_spec(mut failure: Failure) -> Failure {
-    for (theirs, ours) in [
+/// Rewrites the A2A field names in an error to the names that the resource uses.
+fn with_resource_names(mut failure: Failure) -> Failure {
+    for (card_name, resource_name) in [
         ("`supportedInterfaces", "`spec.interfaces"),
         ("`skills", "`spec.skills"),
         ("`description", "`spec.description"),
@@ -69,9 +68,12 @@ fn in_spec(mut failure: Failure) -> Failure {
         ("protocolVersion", "version"),
         ("protocolBinding", "binding"),
     ] {
-        failure.message = failure.message.replace(theirs, ours);
+        failure.message = failure.message.replace(card_name, resource_name);
         for (_, value) in &mut failure.metadata {
-            *value = value.replace(theirs.trim_start_matches('`'), ours.trim_start_matches('`'));
+            *value = value.replace(
+                card_name.trim_start_matches('`'),
+                resource_name.trim_start_matches('`'),
+            );
         }
     }
     failure
@@ -110,9 +112,9 @@ fn skill(skill: &SpecSkill) -> Skill {
 fn check(resource: &AgentCard) -> Result<(), Failure> {
     let AgentCard { metadata, spec, .. } = resource;
     if !is_label(&metadata.name) {
-        let what = format!("is not an RFC 1123 label: `{}`", clip(&metadata.name, 64));
+        let problem = format!("is not an RFC 1123 label: `{}`", clip(&metadata.name, 64));
         return Err(
-            refused("`metadata.name`", &what).hint("1 to 63 lower-case letters, digits and `-`")
+            refused("`metadata.name`", &problem).hint("1 to 63 lower-case letters, digits and `-`")
         );
     }
     match &spec.program {

@@ -10,10 +10,7 @@ use crate::card::interface::Interface;
 use crate::query;
 
 impl Card {
-    /// Whether calls of gRPC reach this agent at that tenant.
-    ///
-    /// # Errors
-    /// `InvalidParams` where its card has another, or none.
+    /// Checks that `tenant` is the tenant of the interface that serves gRPC calls to this agent.
     pub fn check_tenant(&self, tenant: &str) -> Result<(), Failure> {
         let interface = self.interface_for(Dialect::Protobuf);
         if interface.is_some_and(|interface| interface.tenant.as_deref() == Some(tenant)) {
@@ -27,7 +24,7 @@ impl Card {
 }
 
 impl Interface {
-    /// Where requests go: with HTTP+JSON the tenant stands in the path.
+    /// Returns the request URL. With HTTP+JSON the tenant is part of the path.
     #[must_use]
     pub fn address(&self) -> String {
         let mut url = self.url.clone();

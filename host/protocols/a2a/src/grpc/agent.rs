@@ -18,37 +18,37 @@ pub struct AgentRequest {
     pub path: String,
     /// The whole body.
     pub body: Bytes,
-    /// What reads the answer.
+    /// The decoder for the response.
     pub answers: AgentResponses,
 }
 
-/// Writes an operation for an agent that knows itself as `tenant`, which may be
-/// empty. Bytes that came from gRPC leave as they came.
+/// Encodes an operation for an agent whose tenant is `tenant`, which may be empty. A request that
+/// arrived over gRPC keeps its bytes.
 ///
 /// # Errors
-/// `InvalidParams` for what protobuf cannot hold, `Internal` for an operation that no
-/// agent is asked.
+/// `InvalidParams` for a value that protobuf cannot represent, `Internal` for an operation that is
+/// never forwarded.
 pub fn ask(operation: &Operation, tenant: &str, bytes_max: usize) -> Result<AgentRequest, Failure> {
-    let odd = || {
+    let not_forwardable = || {
         let message = format!("`{}` cannot be forwarded to an agent", operation.name());
         Failure::new(kgents_types::FailureKind::Internal, message)
     };
-    let (shape, params) = crate::upstream::asked(operation)?;
-    let method = method(operation.name()).ok_or_else(odd)?;
-    let request = message(method.request).ok_or_else(odd)?;
-    let broken =
-        |broken: crate::protobuf::CodecError| kgents_types::validate::invalid(broken.to_string());
+    let (shape, params) = crate::upstream::shape_and_params(operation)?;
+    let method = method(operation.name()).ok_or_else(not_forwardable)?;
+    let request = message(method.request).ok_or_else(not_forwardable)?;
+    let invalid_params =
+        |error: crate::protobuf::CodecError| kgents_types::validate::invalid(error.to_string());
     let bytes = match params.in_dialect(Dialect::Protobuf) {
         Some(bytes) => bytes.clone(),
-        None => Bytes::from(pack(request, params.as_bytes()).map_err(broken)?),
+        None => Bytes::from(pack(request, params.as_bytes()).map_err(invalid_params)?),
     };
     let field = request
         .by_name("tenant")
         .map_or(0, |(_, field)| field.number);
-    let (bytes, _) = with_text(&bytes, field, tenant).map_err(broken)?;
+    let (bytes, _) = with_text(&bytes, field, tenant).map_err(invalid_params)?;
     Ok(AgentRequest {
         path: format!("{PATH}{}", method.name),
-        body: frame(&bytes).ok_or_else(odd)?,
+        body: frame(&bytes).ok_or_else(not_forwardable)?,
         answers: AgentResponses {
             method,
             shape,
@@ -59,7 +59,7 @@ pub fn ask(operation: &Operation, tenant: &str, bytes_max: usize) -> Result<Agen
     })
 }
 
-/// The messages of an agent's answer. The first failure is the last thing it gives.
+/// Decodes the messages of an agent's response. A failure is always the last item.
 #[derive(Debug)]
 pub struct AgentResponses {
     method: &'static Method,
@@ -70,7 +70,7 @@ pub struct AgentResponses {
 }
 
 impl AgentResponses {
-    /// Takes the head of the answer; one that fails at once ends here.
+    /// Processes the response head. An error status or a trailers-only response ends here.
     pub fn begin(&mut self, status: StatusCode, headers: &HeaderMap) {
         if ended(headers).is_some() {
             self.end(Some(headers));
@@ -81,7 +81,7 @@ impl AgentResponses {
         }
     }
 
-    /// Takes bytes as they come, cut anywhere.
+    /// Processes a chunk of the body; chunk boundaries do not matter.
     pub fn feed(&mut self, chunk: &[u8]) {
         if self.is_over {
             return;
@@ -90,7 +90,7 @@ impl AgentResponses {
         while !self.is_over {
             match self.frames.step() {
                 Ok(None) => return,
-                // Who sends messages without end is not listened to until the deadline.
+                // Fail now, instead of reading surplus messages until the deadline.
                 Ok(Some(_)) if !self.method.streams && !self.ready.is_empty() => {
                     self.fail(invalid(
                         "the agent's response contains more than one message",
@@ -100,19 +100,19 @@ impl AgentResponses {
                     Ok(payload) => self.ready.push_back(Ok(payload)),
                     Err(failure) => self.fail(failure),
                 },
-                Err(unread) => self.fail(invalid(format!("the agent sent {unread}"))),
+                Err(error) => self.fail(invalid(format!("the agent sent {error}"))),
             }
         }
     }
 
-    /// To be called when the body has ended, with what came after it.
+    /// Processes the end of the body, with its trailers.
     pub fn end(&mut self, trailers: Option<&HeaderMap>) {
         if self.is_over {
             return;
         }
         match trailers.and_then(ended) {
             Some(status) if status.code != 0 => self.fail(rpc_status_failure(&status)),
-            Some(_) if !self.frames.is_inside() => self.is_over = true,
+            Some(_) if !self.frames.has_partial() => self.is_over = true,
             Some(_) => self.fail(invalid(
                 "the agent's response ended in the middle of a message",
             )),
@@ -120,16 +120,16 @@ impl AgentResponses {
         }
     }
 
-    /// Whether all is said, so that nothing more need be read.
+    /// Whether the response has ended or failed.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.is_over
     }
 
-    /// The answer to a method that has one, once it has ended.
+    /// Returns the response of a unary method, after it has ended.
     ///
     /// # Errors
-    /// The agent's, or `InvalidAgentResponse` where there is none, or more than one.
+    /// The agent's error, or `InvalidAgentResponse` unless there is exactly one message.
     pub fn only(mut self) -> Result<Payload, Failure> {
         let last = self.ready.pop_back();
         last.unwrap_or_else(|| Err(invalid("the agent's response contains no message")))
@@ -139,10 +139,12 @@ impl AgentResponses {
         let Some(response) = message(self.method.response) else {
             return Ok(Payload::trusted(Bytes::from_static(b"{}")));
         };
-        let odd = |what: String| invalid(format!("in the agent's response, {what}"));
-        let payload = unpack(response, &bytes).map_err(|broken| odd(broken.to_string()))?;
+        let invalid_response =
+            |problem: String| invalid(format!("in the agent's response, {problem}"));
+        let payload =
+            unpack(response, &bytes).map_err(|error| invalid_response(error.to_string()))?;
         let text = json::text(payload.as_bytes())
-            .map_err(|_| odd("the message is not valid JSON".to_owned()))?;
+            .map_err(|_| invalid_response("the message is not valid JSON".to_owned()))?;
         result_metadata::check(text, self.shape).map_err(invalid)?;
         Ok(payload.translated_from(Dialect::Protobuf, bytes))
     }

@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 /// Bytes before each message.
 pub const PREFIX: usize = 5;
 
-/// Why there is no further message.
+/// Why a frame cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Its first byte says that it is compressed.
@@ -15,12 +15,12 @@ pub enum FrameError {
     /// Its first byte is neither 0 nor 1.
     #[error("an invalid gRPC frame")]
     NoFrame,
-    /// It is longer than is read.
+    /// The message exceeds the size limit.
     #[error("a message of more than {0} bytes")]
     TooLarge(usize),
 }
 
-/// Takes bytes cut anywhere, and gives whole messages.
+/// Splits a body into messages, regardless of chunk boundaries.
 #[derive(Debug)]
 pub struct Frames {
     bytes_max: usize,
@@ -28,7 +28,7 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// For messages of at most so many bytes.
+    /// Creates a reader with a size limit per message.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
         Self {
@@ -37,15 +37,12 @@ impl Frames {
         }
     }
 
-    /// Takes the next bytes of the body.
+    /// Appends a chunk of the body.
     pub fn feed(&mut self, chunk: &[u8]) {
         self.rest.extend_from_slice(chunk);
     }
 
-    /// The next message, if all of it is there.
-    ///
-    /// # Errors
-    /// See [`FrameError`]; nothing after it can be read.
+    /// Returns the next message, if it is complete. Reading cannot continue after an error.
     pub fn step(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some((prefix, _)) = self.rest.split_first_chunk::<PREFIX>() else {
             return Ok(None);
@@ -67,15 +64,14 @@ impl Frames {
         Ok(Some(self.rest.split_to(length).freeze()))
     }
 
-    /// Whether a message has begun that was not completed.
+    /// Whether a partial message is buffered.
     #[must_use]
-    pub fn is_inside(&self) -> bool {
+    pub fn has_partial(&self) -> bool {
         !self.rest.is_empty()
     }
 }
 
-/// A message as it stands in a body; nothing is compressed. `None` for one of more
-/// than 4 GiB.
+/// Frames a message without compression. Returns `None` for one of more than 4 GiB.
 #[must_use]
 pub fn frame(message: &[u8]) -> Option<Bytes> {
     let length = u32::try_from(message.len()).ok()?;
@@ -100,15 +96,15 @@ mod tests {
                 match frames.step() {
                     Ok(Some(message)) => got.push(message),
                     Ok(None) => break,
-                    Err(unread) => return (got, Some(unread), false),
+                    Err(error) => return (got, Some(error), false),
                 }
             }
         }
-        (got, None, frames.is_inside())
+        (got, None, frames.has_partial())
     }
 
     #[test]
-    fn what_is_no_message_ends_the_reading() {
+    fn an_invalid_frame_is_an_error() {
         let cases: [(&[u8], Option<FrameError>, bool); 6] = [
             (b"\0\0\0\0\0", None, false),
             (b"\0\0\0\0", None, true),
@@ -118,8 +114,8 @@ mod tests {
             (b"\0\0\0\0\x15", Some(FrameError::TooLarge(20)), false),
         ];
         for (bytes, expected, inside) in cases {
-            let (_, unread, is_inside) = all(&[bytes]);
-            assert_eq!((unread, is_inside), (expected, inside), "{bytes:?}");
+            let (_, error, has_partial) = all(&[bytes]);
+            assert_eq!((error, has_partial), (expected, inside), "{bytes:?}");
         }
     }
 

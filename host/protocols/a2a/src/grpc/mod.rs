@@ -1,8 +1,8 @@
 //! gRPC server codec: decodes a request to a [`Call`] and encodes payloads as messages, using
 //! `protobuf`. Source: A2A 1.0.1 §10, gRPC over HTTP/2.
 //!
-//! The agent is named by `tenant`, since gRPC has no paths of ours; without it the
-//! mesh routes.
+//! The request's `tenant` names the agent, because gRPC paths are fixed. Without a tenant the mesh
+//! routes the call.
 //!
 //! Reading order: `frames`, `status`, this file; `agent` (towards agents).
 
@@ -25,28 +25,28 @@ use crate::head::{RequestHead, VERSION_HEADER};
 use crate::message;
 use crate::protobuf::{CodecError, Method, method, pack, unpack, with_text};
 
-/// What stands before a method's name in a path. The version of A2A is in it.
+/// The path prefix of all methods. It includes the A2A version.
 pub const PATH: &str = "/lf.a2a.v1.A2AService/";
-/// What bodies are.
+/// The content type of gRPC bodies.
 pub const CONTENT: &str = "application/grpc+proto";
-/// How messages may be compressed.
+/// The header that names a message's compression.
 pub const ENCODING: &str = "grpc-encoding";
-/// How the messages of the other side may be.
+/// The header that lists the accepted compressions.
 pub const ACCEPT_ENCODING: &str = "grpc-accept-encoding";
-/// Nothing is compressed: most messages are smaller than what it would save, and a
-/// compressed one can be a thousand times larger than it looks.
+/// The only supported encoding. Most messages are too small to gain from compression, and a
+/// compressed message can expand a thousandfold.
 pub const IDENTITY: &str = "identity";
-/// How long the caller waits.
+/// The header with the caller's timeout.
 const TIMEOUT: &str = "grpc-timeout";
 
-/// Whether a request or an answer is one of gRPC, as its headers say.
+/// Whether the content type is gRPC.
 #[must_use]
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE);
     kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// The method that a request asks for.
+/// Validates the request head and returns the requested method.
 ///
 /// # Errors
 /// `UnknownMethod`, `MethodNotAllowed`, `MediaType` or `VersionNotSupported`.
@@ -78,36 +78,36 @@ pub fn requested_method(head: &RequestHead<'_>) -> Result<&'static Method, Failu
     }
     let encoding = head.headers.get(ENCODING).map(http::HeaderValue::as_bytes);
     if encoding.is_some_and(|encoding| encoding != IDENTITY.as_bytes()) {
-        return Err(unread(FrameError::Compressed));
+        return Err(frame_failure(FrameError::Compressed));
     }
-    // None given is no A2A 0.3 here: that has a service of another name.
+    // A missing version does not mean 0.3 here, because 0.3 has a different service name.
     if head.headers.contains_key(VERSION_HEADER) {
         head.check_version(head.path)?;
     }
     Ok(found)
 }
 
-/// The one message that a body holds.
+/// Extracts the single message of a request body.
 ///
 /// # Errors
-/// `Malformed`, `TooLarge` or, for what is compressed, `Unsupported`.
+/// `Malformed`, `TooLarge`, or `MediaType` for a compressed message.
 pub fn only_message(body: &[u8], bytes_max: usize) -> Result<Bytes, Failure> {
     let mut frames = Frames::new(bytes_max);
     frames.feed(body);
-    let message = frames.step().map_err(unread)?;
+    let message = frames.step().map_err(frame_failure)?;
     match message {
-        Some(message) if !frames.is_inside() => Ok(message),
+        Some(message) if !frames.has_partial() => Ok(message),
         Some(_) => Err(malformed("the body contains more than one message")),
         None => Err(malformed("the body ends before its message is complete")),
     }
 }
 
-fn malformed(what: &str) -> Failure {
-    Failure::new(FailureKind::Malformed, what).hint("send one gRPC frame with one message")
+fn malformed(problem: &str) -> Failure {
+    Failure::new(FailureKind::Malformed, problem).hint("send one gRPC frame with one message")
 }
 
-fn unread(why: FrameError) -> Failure {
-    match why {
+fn frame_failure(error: FrameError) -> Failure {
+    match error {
         FrameError::Compressed => Failure::new(
             FailureKind::MediaType,
             "compressed messages are not supported",
@@ -118,19 +118,19 @@ fn unread(why: FrameError) -> Failure {
     }
 }
 
-/// Reads a request's message.
+/// Decodes a request message to a call.
 ///
 /// # Errors
-/// `Malformed` or `InvalidParams` naming the field, `UnknownAgent` for a tenant that
-/// is no agent's name, `TooLarge` for headers beyond what is kept of them.
+/// `InvalidParams` naming the field, `UnknownAgent` for a tenant that is not a valid agent name,
+/// or `TooLarge` if the headers exceed their limit.
 pub fn decode(head: &RequestHead<'_>, method: &Method, message: &Bytes) -> Result<Call, Failure> {
     let request = crate::protobuf::message(method.request)
         .ok_or_else(|| Failure::new(FailureKind::Internal, "the method has no request type"))?;
     let tenant = request
         .by_name("tenant")
         .map_or(0, |(_, field)| field.number);
-    let (message, named) = with_text(message, tenant, "").map_err(invalid)?;
-    let (target, tenant) = target(&named)?;
+    let (message, requested) = with_text(message, tenant, "").map_err(invalid)?;
+    let (target, tenant) = target(&requested)?;
     let params = unpack(request, &message).map_err(invalid)?;
     let text = json::text(params.as_bytes()).map_err(message::failure)?;
     let mut operation = crate::jsonrpc::by_method(method.name, params.as_bytes(), Some(text))?;
@@ -148,7 +148,7 @@ pub fn decode(head: &RequestHead<'_>, method: &Method, message: &Bytes) -> Resul
     })
 }
 
-/// The request object within an operation, to note how it came.
+/// Returns the operation's request object, so that the original bytes can be attached.
 fn params_of(operation: &mut Operation) -> Option<&mut Payload> {
     match operation {
         Operation::SendMessage(message) | Operation::StreamMessage(message) => {
@@ -163,55 +163,55 @@ fn params_of(operation: &mut Operation) -> Option<&mut Payload> {
     }
 }
 
-/// Bytes that are no message of that kind.
-fn invalid(broken: CodecError) -> Failure {
-    kgents_types::validate::invalid(broken.to_string())
+fn invalid(error: CodecError) -> Failure {
+    kgents_types::validate::invalid(error.to_string())
 }
 
-/// Whom `tenant` names, and the agent's own tenant if it follows a `~`.
+/// Parses `NAME` or `NAME~TENANT` into the target and the agent's own tenant.
 fn target(tenant: &str) -> Result<(Target, Option<String>), Failure> {
     if tenant.is_empty() {
         return Ok((Target::Mesh, None));
     }
-    let (name, own) = match tenant.split_once('~') {
-        Some((name, own)) => (name, Some(own.to_owned())),
+    let (name, agent_tenant) = match tenant.split_once('~') {
+        Some((name, agent_tenant)) => (name, Some(agent_tenant.to_owned())),
         None => (tenant, None),
     };
     if is_label(name) {
-        return Ok((Target::Agent(name.to_owned()), own));
+        return Ok((Target::Agent(name.to_owned()), agent_tenant));
     }
     let message = format!("no agent is named `{}`", clip(tenant, 64));
     Err(Failure::new(FailureKind::UnknownAgent, message)
         .hint("in this mesh, `tenant` is the agent's name"))
 }
 
-/// The answer to `method` that a payload is, in its frame.
+/// Encodes a payload as a framed response message of `method`.
 ///
 /// # Errors
-/// `InvalidAgentResponse` where it is none of that kind.
+/// `InvalidAgentResponse` if the payload does not match the response type.
 pub fn answer(method: &Method, payload: &Payload) -> Result<Bytes, Failure> {
-    let odd = |what: String| {
+    let invalid_response = |problem: String| {
         Failure::new(
             FailureKind::InvalidAgentResponse,
-            format!("in the response, {what}"),
+            format!("in the response, {problem}"),
         )
     };
-    let framed =
-        |message: &[u8]| frame(message).ok_or_else(|| odd("the message is too large".to_owned()));
+    let framed = |message: &[u8]| {
+        frame(message).ok_or_else(|| invalid_response("the message is too large".to_owned()))
+    };
     if let Some(message) = payload.in_dialect(Dialect::Protobuf) {
         return framed(message);
     }
     match crate::protobuf::message(method.response) {
         Some(response) => {
             let message = pack(response, payload.as_bytes());
-            framed(&message.map_err(|broken| odd(broken.to_string()))?)
+            framed(&message.map_err(|error| invalid_response(error.to_string()))?)
         }
         // google.protobuf.Empty.
         None => framed(&[]),
     }
 }
 
-/// How long the caller waits, if it says. Source: gRPC over HTTP/2, "Timeout".
+/// Parses the caller's timeout, if any. Source: gRPC over HTTP/2, "Timeout".
 #[must_use]
 pub fn timeout(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(TIMEOUT)?.to_str().ok()?;

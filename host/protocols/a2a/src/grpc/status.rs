@@ -13,19 +13,19 @@ use kgents_types::{Failure, FailureKind, Payload};
 use crate::error_body;
 use crate::protobuf::{Status, code_of_name};
 
-/// The number of the code; 0 is success.
+/// The trailer with the status code; 0 is success.
 pub const STATUS: HeaderName = HeaderName::from_static("grpc-status");
-/// What went wrong, for people.
+/// The trailer with the error message.
 pub const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
-/// A google.rpc.Status.
+/// The trailer with the encoded google.rpc.Status.
 pub const DETAILS: HeaderName = HeaderName::from_static("grpc-status-details-bin");
 
-/// Bytes of a google.rpc.Status, at most: clients take 8 KiB of headers in all.
+/// The size limit of the google.rpc.Status. Clients accept 8 KiB of headers in total.
 const DETAILS_BYTES_MAX: usize = 4096;
-/// Characters of a message, at most, for the same reason.
+/// The length limit of the message, for the same reason.
 const MESSAGE_CHARS_MAX: usize = 500;
 
-/// Values of binary headers: without padding, and read with and without.
+/// The base64 of binary headers: written without padding, read with or without.
 const BINARY: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
@@ -33,7 +33,7 @@ const BINARY: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// The headers that end a call.
+/// Encodes the trailers that end a call.
 #[must_use]
 pub fn trailers(result: Result<(), &Failure>) -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(3);
@@ -48,7 +48,7 @@ pub fn trailers(result: Result<(), &Failure>) -> HeaderMap {
     }
     let mut packed = status.pack();
     if packed.len() > DETAILS_BYTES_MAX {
-        // What the agent added is too much; what kind of failure it is matters more.
+        // Drop the agent's details, the hint and the metadata, so that the reason still fits.
         let mut plain = failure.clone();
         plain
             .agent_error
@@ -66,7 +66,7 @@ pub fn trailers(result: Result<(), &Failure>) -> HeaderMap {
 
 fn status(failure: &Failure) -> Status {
     let code = match failure.kind {
-        // What gRPC itself says of a method, a type or a compression that is not there.
+        // gRPC's own code for an unsupported method, content type or compression.
         FailureKind::UnknownMethod | FailureKind::MediaType => code_of_name("UNIMPLEMENTED"),
         _ => code_of_name(failure.codes().rpc_name),
     };
@@ -77,8 +77,7 @@ fn status(failure: &Failure) -> Status {
     }
 }
 
-/// How a call ended, as `headers` tell; `None` where they do not. Details that
-/// cannot be read are none.
+/// Parses the status from trailers; `None` if they have none. Invalid details are ignored.
 #[must_use]
 pub fn ended(headers: &HeaderMap) -> Option<Status> {
     let code = headers
@@ -102,7 +101,7 @@ pub fn ended(headers: &HeaderMap) -> Option<Status> {
     })
 }
 
-/// Percent-encoded, but for what is printable.
+/// Percent-encodes `%` and everything except printable ASCII.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -115,7 +114,7 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-/// What is no escape stays as it is: the text is better than none.
+/// Percent-decodes, leaving invalid escapes as they are.
 fn unescaped(mut text: &[u8]) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     while let Some((first, rest)) = text.split_first() {
@@ -142,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_is_told_by_the_table() {
+    fn a_failure_gets_the_codes_of_its_kind() {
         let failure = Failure::new(FailureKind::TaskNotFound, "no task `ä` is\nhere").hint("look");
         let trailers = trailers(Err(&failure));
         assert_eq!(trailers[STATUS], "5");
@@ -175,14 +174,14 @@ mod tests {
     }
 
     #[test]
-    fn an_end_is_told_by_its_status_alone() {
+    fn only_the_status_trailer_is_required() {
         assert_eq!(ended(&HeaderMap::new()), None);
-        let odd = HeaderMap::from_iter([
+        let invalid = HeaderMap::from_iter([
             (STATUS, HeaderValue::from_static("x")),
             (DETAILS, HeaderValue::from_static("?")),
             (MESSAGE, HeaderValue::from_static("100% of %zz%41")),
         ]);
-        let status = ended(&odd).unwrap();
+        let status = ended(&invalid).unwrap();
         assert_eq!((status.code, status.message.as_str()), (2, "100% of %zzA"));
         assert_eq!(status.details.as_bytes().as_ref(), b"[]");
     }

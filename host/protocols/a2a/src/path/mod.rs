@@ -15,26 +15,26 @@ use crate::reply::{ALLOW_FACT, Encoded, ReplyBinding, ReplyShape};
 
 pub use route::{Endpoint, Route};
 
-/// A request that was not decoded, and how to say so.
+/// A request that could not be decoded.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Refusal {
-    /// Why.
+    /// The error.
     pub failure: Box<Failure>,
-    /// In whose words.
+    /// How to encode the error.
     pub reply: ReplyShape,
 }
 
-/// Finds the request by method and path. One trailing slash is ignored. HEAD is
-/// GET whose answer leaves without its body, which is the server's business.
+/// Matches a method and path to a route. One trailing slash is ignored. HEAD matches like GET; the
+/// server omits the body.
 ///
 /// # Errors
 /// `UnknownMethod` (404) for a path that does not exist, `MethodNotAllowed`
-/// (405) with `Allow`, `UnknownAgent` for a name no agent can have.
+/// (405) with `Allow`, `UnknownAgent` for an invalid agent name.
 pub fn accepts<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal> {
     let inner = path.strip_prefix('/').unwrap_or(path);
     let inner = inner.strip_suffix('/').unwrap_or(inner);
     match inner.strip_prefix("v1/") {
-        Some(rest) if !is_old(rest) => return own(method, path, rest),
+        Some(rest) if !is_old(rest) => return rest_api(method, path, rest),
         _ => {}
     }
     let Some(rest) = inner.strip_prefix("agents/") else {
@@ -47,7 +47,7 @@ pub fn accepts<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal>
         let shape = || ReplyShape::new(ReplyBinding::Card { known: None });
         return Ok(Route {
             target: Target::Mesh,
-            what: only(&Method::GET, method, keys, shape)?,
+            endpoint: require_method(&Method::GET, method, keys, shape)?,
             version: Version::Current,
         });
     };
@@ -62,12 +62,12 @@ pub fn accepts<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal>
     }
 }
 
-/// Whether a path below `/v1/` is one of A2A 0.3; the others there are the mesh's own.
+/// Whether a path below `/v1/` belongs to A2A 0.3 rather than to the mesh's REST API.
 fn is_old(rest: &str) -> bool {
     matches!(rest, "message:send" | "message:stream" | "card") || rest.starts_with("tasks/")
 }
 
-/// One of A2A's paths, of 1.0 or, below `v1/`, of 0.3.
+/// Matches an A2A path: of 1.0, or of 0.3 if it starts with `v1/`.
 fn versioned<'a>(
     method: &Method,
     path: &str,
@@ -79,40 +79,40 @@ fn versioned<'a>(
         Some(rest) => (Version::Old, rest),
         None => (Version::Current, rest),
     };
-    let what = a2a(method, path, rest)?;
+    let endpoint = a2a(method, path, rest)?;
     Ok(Route {
         target,
-        what,
+        endpoint,
         version,
     })
 }
 
-/// Whether the body of this request has to be read; false for what is refused.
+/// Whether the request's body needs to be read; false if the request matches no route.
 #[must_use]
 pub fn needs_body(method: &Method, path: &str) -> bool {
     accepts(method, path).is_ok_and(|route| route.needs_body())
 }
 
-/// A2A's paths, below the mesh's root or an agent's; `path` is the whole.
+/// Matches `rest`, an A2A path relative to the mesh or an agent. `path` is for error messages.
 fn a2a<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Endpoint<'a>, Refusal> {
     let http = || ReplyShape::new(ReplyBinding::HttpJson);
     match rest {
-        "" => only(
+        "" => require_method(
             &Method::POST,
             method,
             Endpoint::JsonRpc,
             ReplyShape::rpc_without_id,
         ),
-        // Clients of A2A 0.2 ask for the second.
+        // A2A 0.2 clients request `agent.json`.
         ".well-known/agent-card.json" | ".well-known/agent.json" => {
-            only(&Method::GET, method, Endpoint::Card, || {
+            require_method(&Method::GET, method, Endpoint::Card, || {
                 ReplyShape::new(ReplyBinding::Card { known: None })
             })
         }
-        "message:send" => only(&Method::POST, method, Endpoint::Send, http),
-        "message:stream" => only(&Method::POST, method, Endpoint::Stream, http),
-        "extendedAgentCard" => only(&Method::GET, method, Endpoint::ExtendedCard, http),
-        "tasks" => only(&Method::GET, method, Endpoint::ListTasks, http),
+        "message:send" => require_method(&Method::POST, method, Endpoint::Send, http),
+        "message:stream" => require_method(&Method::POST, method, Endpoint::Stream, http),
+        "extendedAgentCard" => require_method(&Method::GET, method, Endpoint::ExtendedCard, http),
+        "tasks" => require_method(&Method::GET, method, Endpoint::ListTasks, http),
         _ => match rest.strip_prefix("tasks/") {
             Some(task) => tasks(method, path, task),
             None => Err(unknown(path, rest, http())),
@@ -129,20 +129,20 @@ fn tasks<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Endpoint<'a>,
         (Some("pushNotificationConfigs"), id, None) => return push(method, first, id),
         _ => return Err(unknown(path, rest, http())),
     }
-    // The verb is looked for in the raw segment: an escaped colon is the id's.
+    // Split before percent-decoding: an escaped colon is part of the id.
     let (id, verb) = match first.rsplit_once(':') {
         Some((id, verb @ ("cancel" | "subscribe"))) => (id, verb),
         _ => (first, ""),
     };
     let id = task_id(id)?;
     match verb {
-        "cancel" => only(&Method::POST, method, Endpoint::CancelTask(id), http),
+        "cancel" => require_method(&Method::POST, method, Endpoint::CancelTask(id), http),
         // The proto says GET, the prose says POST.
         "subscribe" if [Method::GET, Method::POST].contains(as_get(method)) => {
             Ok(Endpoint::Subscribe(id))
         }
         "subscribe" => Err(not_allowed(method, "GET, POST", http())),
-        _ => only(&Method::GET, method, Endpoint::GetTask(id), http),
+        _ => require_method(&Method::GET, method, Endpoint::GetTask(id), http),
     }
 }
 
@@ -157,7 +157,7 @@ fn task_id(raw: &str) -> Result<Cow<'_, str>, Refusal> {
     })
 }
 
-/// Below `/tasks/{task}/pushNotificationConfigs`.
+/// Matches the paths below `/tasks/{task}/pushNotificationConfigs`.
 fn push<'a>(method: &Method, task: &'a str, id: Option<&'a str>) -> Result<Endpoint<'a>, Refusal> {
     let verb = match (as_get(method), id) {
         (&Method::GET, None) => PushVerb::List,
@@ -175,13 +175,13 @@ fn push<'a>(method: &Method, task: &'a str, id: Option<&'a str>) -> Result<Endpo
     Ok(Endpoint::Push { verb, task, id })
 }
 
-/// The mesh's own REST, below `/v1/`.
-fn own<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>, Refusal> {
+/// Matches the mesh's REST API, below `/v1/`.
+fn rest_api<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>, Refusal> {
     let rest_shape = || ReplyShape::new(ReplyBinding::Rest);
-    let route = |what| {
+    let route = |endpoint| {
         Ok(Route {
             target: Target::Mesh,
-            what,
+            endpoint,
             version: Version::Current,
         })
     };
@@ -189,20 +189,28 @@ fn own<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>, Refu
         .into_iter()
         .find(|api| api.path() == rest)
     {
-        let wanted = if api == InferenceApi::Models {
+        let required = if api == InferenceApi::Models {
             Method::GET
         } else {
             Method::POST
         };
-        return route(only(&wanted, method, Endpoint::Infer(api), || {
-            ReplyShape::new(ReplyBinding::OpenAi(api))
-        })?);
+        return route(require_method(
+            &required,
+            method,
+            Endpoint::Infer(api),
+            || ReplyShape::new(ReplyBinding::OpenAi(api)),
+        )?);
     }
     // A model's name may have slashes, and never becomes part of another path.
     if let Some(model) = rest.strip_prefix("models/") {
         let shape = || ReplyShape::new(ReplyBinding::OpenAi(InferenceApi::Model));
         let model = query::decode(model, false).ok_or_else(|| unknown(path, rest, shape()))?;
-        return route(only(&Method::GET, method, Endpoint::Model(model), shape)?);
+        return route(require_method(
+            &Method::GET,
+            method,
+            Endpoint::Model(model),
+            shape,
+        )?);
     }
     let mut allowed = Vec::new();
     for (operation, id) in crate::admin::at(rest) {
@@ -244,10 +252,10 @@ fn own<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>, Refu
                 };
             }
             if let Some(below) = rest.strip_prefix("reflexes/") {
-                let of_memory = below.strip_suffix("/memory");
-                let name = query::segment(of_memory.unwrap_or(below))
+                let memory_owner = below.strip_suffix("/memory");
+                let name = query::segment(memory_owner.unwrap_or(below))
                     .ok_or_else(|| unknown(path, rest, rest_shape()))?;
-                return match (of_memory, as_get(method)) {
+                return match (memory_owner, as_get(method)) {
                     (None, &Method::GET) => route(Endpoint::DescribeReflex(name)),
                     (None, _) => Err(not_allowed(method, "GET", rest_shape())),
                     (Some(_), &Method::DELETE) => route(Endpoint::ForgetReflex(name)),
@@ -261,7 +269,7 @@ fn own<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>, Refu
                 Some((name, below)) => (name, Some(below)),
                 None => (name, None),
             };
-            let what = match (below, as_get(method)) {
+            let endpoint = match (below, as_get(method)) {
                 (None, &Method::GET) => Endpoint::DescribeAgent,
                 (None, &Method::DELETE) => Endpoint::RemoveAgent,
                 (None, _) => return Err(not_allowed(method, "GET, DELETE", rest_shape())),
@@ -272,7 +280,7 @@ fn own<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>, Refu
             let target = agent(name).map_err(|failure| Refusal::new(failure, rest_shape()))?;
             Ok(Route {
                 target,
-                what,
+                endpoint,
                 version: Version::Current,
             })
         }
@@ -290,7 +298,7 @@ fn agent(raw: &str) -> Result<Target, Failure> {
     }
 }
 
-/// The method that decides what is asked for.
+/// Maps HEAD to GET.
 fn as_get(method: &Method) -> &Method {
     if method == Method::HEAD {
         &Method::GET
@@ -299,16 +307,16 @@ fn as_get(method: &Method) -> &Method {
     }
 }
 
-fn only<'a>(
-    wanted: &Method,
+fn require_method<'a>(
+    required: &Method,
     method: &Method,
-    what: Endpoint<'a>,
+    endpoint: Endpoint<'a>,
     reply: impl FnOnce() -> ReplyShape,
 ) -> Result<Endpoint<'a>, Refusal> {
-    if as_get(method) == wanted {
-        Ok(what)
+    if as_get(method) == required {
+        Ok(endpoint)
     } else {
-        Err(not_allowed(method, wanted.as_str(), reply()))
+        Err(not_allowed(method, required.as_str(), reply()))
     }
 }
 
@@ -323,7 +331,7 @@ fn not_allowed(method: &Method, allow: &str, reply: ReplyShape) -> Refusal {
     Refusal::new(failure, reply)
 }
 
-/// `rest` is what is left of `path` where it was not known further.
+/// Refuses an unknown path. `rest` is the unmatched suffix of `path`.
 fn unknown(path: &str, rest: &str, reply: ReplyShape) -> Refusal {
     let failure = Failure::new(
         FailureKind::UnknownMethod,
@@ -356,13 +364,13 @@ impl Refusal {
         }
     }
 
-    /// The whole answer.
+    /// Encodes the error response.
     #[must_use]
     pub fn encode(&self) -> Encoded {
         self.reply.unary(Err(&self.failure))
     }
 
-    /// A refusal of a JSON-RPC request whose id is known.
+    /// Refuses a JSON-RPC request; the id is `null` if unknown.
     pub(crate) fn rpc(failure: Failure, id: Option<Bytes>) -> Self {
         let id = id.unwrap_or_else(|| Bytes::from_static(b"null"));
         let binding = ReplyBinding::JsonRpc {

@@ -8,18 +8,18 @@ use crate::head::Version;
 use crate::reply::{ReplyBinding, ReplyShape};
 use crate::translate::Object;
 
-/// A request by its method and path.
+/// The result of matching a request's method and path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route<'a> {
-    /// Whom it is addressed to.
+    /// The addressee.
     pub target: Target,
-    /// What it asks for.
-    pub what: Endpoint<'a>,
-    /// Of which version of A2A the path is, where it is one of A2A's.
+    /// The matched endpoint.
+    pub endpoint: Endpoint<'a>,
+    /// The A2A version that the path belongs to; `Current` for other paths.
     pub version: Version,
 }
 
-/// What a path asks for.
+/// An HTTP endpoint, with its path parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Endpoint<'a> {
     /// `GET /.well-known/agent-card.json`.
@@ -46,11 +46,11 @@ pub enum Endpoint<'a> {
     ListTasks,
     /// `/tasks/{task}/pushNotificationConfigs[/{id}]`.
     Push {
-        /// What is done.
+        /// The operation.
         verb: PushVerb,
         /// The task.
         task: Cow<'a, str>,
-        /// The configuration, where one is named.
+        /// The configuration's id, if the path has one.
         id: Option<Cow<'a, str>>,
     },
     /// `GET /extendedAgentCard`.
@@ -71,7 +71,7 @@ pub enum Endpoint<'a> {
     Sense,
     /// `POST /v1/pheromones`.
     Emit,
-    /// `POST /v1/notifications/{secret}`: an agent tells of a task.
+    /// `POST /v1/notifications/{secret}`: a push notification from an agent.
     Notify(Cow<'a, str>),
     /// `GET /v1/router/feedback`.
     ListFeedback,
@@ -87,7 +87,7 @@ pub enum Endpoint<'a> {
     ForgetReflex(Cow<'a, str>),
     /// `GET /v1/openapi.json`.
     OpenApi,
-    /// An operation of that table, with its `{id}`.
+    /// An admin operation, with its `{id}`.
     Admin(AdminOperation, Cow<'a, str>),
     /// The OpenAI-compatible API.
     Infer(InferenceApi),
@@ -96,16 +96,16 @@ pub enum Endpoint<'a> {
 }
 
 impl Route<'_> {
-    /// Whether the body matters to this request.
+    /// Whether the request's body needs to be read.
     #[must_use]
     pub fn needs_body(&self) -> bool {
-        match self.what {
+        match self.endpoint {
             Endpoint::Admin(operation, _) => return operation.route().method == "POST",
             Endpoint::Infer(api) => return api != InferenceApi::Models,
             _ => {}
         }
         matches!(
-            self.what,
+            self.endpoint,
             Endpoint::JsonRpc
                 | Endpoint::Send
                 | Endpoint::Stream
@@ -123,7 +123,7 @@ impl Route<'_> {
         )
     }
 
-    /// How a failure before decoding (no identity, too large a body) is answered.
+    /// Returns the response shape, which also applies to failures before decoding.
     #[must_use]
     pub fn reply(&self) -> ReplyShape {
         if self.version == Version::Old {
@@ -131,7 +131,7 @@ impl Route<'_> {
                 object: Object::Same,
             });
         }
-        match self.what {
+        match self.endpoint {
             Endpoint::Card
             | Endpoint::CardKeys
             | Endpoint::NotificationKeys

@@ -1,14 +1,22 @@
 //! Converts A2A messages between protobuf and ProtoJSON. Source: `a2a.proto` of A2A 1.0.1, a
 //! verbatim copy beside this file.
 //!
-//! Nothing is lost on the way. What the schema does not know travels along:
-//! protobuf fields in one member of their JSON object ([`FIELDS_MEMBER`]), members
-//! of JSON in one field of their message ([`MEMBERS_FIELD`]), and each is put
-//! back where it came from when the message returns. Who does not know these two
-//! skips them, as both encodings ask of every reader.
+//! The conversion is lossless. Unknown protobuf fields travel in one JSON member
+//! ([`FIELDS_MEMBER`]), and unknown JSON members in one protobuf field ([`MEMBERS_FIELD`]). Both are
+//! restored when the message is converted back. Other readers skip them as unknown.
 //!
-//! Reading order: `schema`, `wire`, `unpack` (to JSON), `pack` (from JSON) over
-//! `value`; `status` (what failures are in gRPC).
+//! `prost-reflect` 0.16 is not used, because it would break these behaviours:
+//! - Its JSON reader drops or rejects unknown members and enum names, which agents use to extend
+//!   A2A, and its JSON writer omits unknown fields. Neither has a hook to keep them.
+//! - It keeps the last of two duplicate fields, in both encodings. The mesh authorizes the JSON and
+//!   forwards the original protobuf, so it must reject duplicates.
+//! - It writes all empty fields or none, and A2A needs exactly the `REQUIRED` ones.
+//!
+//! Correcting that around the library takes the same walks over both encodings as this module. It
+//! would also need a descriptor set compiled from `a2a.proto`.
+//!
+//! Reading order: `schema`, `wire`, `unpack` (to JSON), `pack` (from JSON), `value` (Struct and
+//! Value), `status` (gRPC errors).
 
 mod pack;
 mod schema;
@@ -23,75 +31,70 @@ pub use status::{Status, code_of_name, name_of_code};
 pub use unpack::unpack;
 pub use wire::with_text;
 
-/// The member of a JSON object that holds, as base64, the fields of its protobuf
-/// message that the schema does not know.
+/// The JSON member that holds a message's unknown protobuf fields, as base64.
 pub const FIELDS_MEMBER: &str = "https://kgents.io/ext/protobuf-fields/v1";
-/// The field of a message that holds, as text, the members of its JSON object
-/// that the schema does not know, or that no protobuf type can hold. The number is
-/// ours: far from what a schema counts up to.
+/// The protobuf field that holds, as JSON text, an object's unknown members and the values that
+/// protobuf cannot represent. The number is arbitrary, and far above any that a schema uses.
 pub const MEMBERS_FIELD: u32 = 420_842_042;
-/// Messages within messages, at most: where the parsers of C++, Java and Python
-/// stop. An object in `metadata` takes three.
+/// The nesting limit of messages, the same as in the C++, Java and Python parsers. Each object
+/// level in `metadata` counts as three messages.
 pub const DEPTH_MAX: usize = 100;
 
 /// Why a message was not translated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{at} {what}")]
+#[error("{at} {problem}")]
 pub struct CodecError {
     /// The field, in backticks, or `the message`.
     pub at: String,
     /// What is wrong with it.
-    pub what: String,
+    pub problem: String,
 }
 
-/// Where in a message something is; spelled out only when it is wrong.
+/// The path to a field, as a linked list on the stack. It is formatted only for an error.
 #[derive(Clone, Copy)]
-pub(crate) struct Place<'a> {
-    before: Option<&'a Place<'a>>,
+pub(crate) struct FieldPath<'a> {
+    parent: Option<&'a FieldPath<'a>>,
     name: &'a str,
     depth: usize,
 }
 
-impl<'a> Place<'a> {
-    /// The whole message.
+impl<'a> FieldPath<'a> {
+    /// The top-level message.
     pub(crate) const TOP: Self = Self {
-        before: None,
+        parent: None,
         name: "",
         depth: 1,
     };
 
-    /// A field of the message here.
+    /// Returns the path of a field of this message.
     pub(crate) fn field(&'a self, name: &'a str) -> Self {
         Self {
-            before: Some(self),
+            parent: Some(self),
             name,
             depth: self.depth,
         }
     }
 
-    /// A message that begins here.
-    ///
-    /// # Errors
-    /// When it lies deeper than [`DEPTH_MAX`].
+    /// Enters a nested message, failing beyond [`DEPTH_MAX`].
     pub(crate) fn deeper(mut self) -> Result<Self, CodecError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            let what = format!("is nested deeper than protobuf's limit of {DEPTH_MAX} messages");
-            return Err(self.broken(what));
+            let problem = format!("is nested deeper than protobuf's limit of {DEPTH_MAX} messages");
+            return Err(self.error(problem));
         }
         Ok(self)
     }
 
-    pub(crate) fn broken(&self, what: impl Into<String>) -> CodecError {
+    pub(crate) fn error(&self, problem: impl Into<String>) -> CodecError {
         let mut names: Vec<&str> = Vec::new();
         let mut at = Some(self);
         while let Some(place) = at {
             names.push(place.name);
-            at = place.before;
+            at = place.parent;
         }
         names.retain(|name| !name.is_empty());
         names.reverse();
-        // The first few tell where; the rest of a hundred would not.
+        // The first few segments locate the error; a path can have a hundred.
         names.truncate(8);
         CodecError {
             at: if names.is_empty() {
@@ -99,7 +102,7 @@ impl<'a> Place<'a> {
             } else {
                 format!("`{}`", names.join("."))
             },
-            what: what.into(),
+            problem: problem.into(),
         }
     }
 }

@@ -14,7 +14,7 @@ const DETAILS: &str = "
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::read(&[A2A, DETAILS]));
 
-/// What the files say.
+/// The parsed `.proto` files.
 #[derive(Debug, Default)]
 struct Schema {
     messages: Vec<Message>,
@@ -22,7 +22,7 @@ struct Schema {
     methods: Vec<Method>,
 }
 
-/// A message.
+/// A message type.
 #[derive(Debug)]
 pub struct Message {
     /// Its name, without package.
@@ -36,28 +36,28 @@ pub struct Message {
 pub struct Method {
     /// Its name, which JSON-RPC uses too.
     pub name: &'static str,
-    /// What it takes.
+    /// The name of its request type.
     pub request: &'static str,
-    /// What it gives.
+    /// The name of its response type.
     pub response: &'static str,
-    /// Whether it gives many of them.
+    /// Whether the response is a stream.
     pub streams: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Field {
     pub number: u32,
-    /// lowerCamelCase, as JSON has it.
+    /// The lowerCamelCase JSON name.
     pub json: String,
-    /// As the file has it; ProtoJSON accepts it too.
+    /// The name in the `.proto` file, which ProtoJSON accepts too.
     pub name: &'static str,
     pub kind: Kind,
     pub shape: Shape,
     /// Which of the message's `oneof`s it belongs to.
     pub group: Option<usize>,
-    /// Whether being there with a default value differs from being absent.
+    /// Whether an explicit default value differs from an absent field.
     pub presence: bool,
-    /// Whether A2A wants it in JSON even when it is empty.
+    /// Whether A2A requires it in JSON even when it is empty.
     pub required: bool,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct Field {
 pub(crate) enum Shape {
     One,
     Many,
-    /// By names.
+    /// A map with string keys.
     Map,
 }
 
@@ -107,7 +107,7 @@ pub fn methods() -> &'static [Method] {
     &SCHEMA.methods
 }
 
-/// The message that a field of [`Kind::Message`] is.
+/// Resolves the index in [`Kind::Message`].
 pub(crate) fn nested(index: usize) -> Option<&'static Message> {
     SCHEMA.messages.get(index)
 }
@@ -142,7 +142,7 @@ impl Message {
     }
 }
 
-/// What braces stand around a statement.
+/// The kind of block that encloses a statement.
 enum Block {
     Message { oneof: Option<usize> },
     Enum,
@@ -152,7 +152,7 @@ enum Block {
 impl Schema {
     fn read(files: &[&'static str]) -> Self {
         let mut schema = Self::default();
-        // Types may be named before they are described.
+        // A type may be used before its definition, so types are resolved at the end.
         let mut types: Vec<Vec<&'static str>> = Vec::new();
         for file in files {
             let mut blocks: Vec<Block> = Vec::new();
@@ -215,8 +215,8 @@ impl Schema {
         schema
     }
 
-    /// Fields of a type that is nowhere described are left out: they pass as
-    /// unknown ones. A test sees that there are none.
+    /// Resolves the fields' type names. A field of an undefined type is dropped, and so treated as
+    /// unknown; a test checks that there is none.
     fn resolve(&mut self, types: &[Vec<&str>]) {
         let messages: Vec<&str> = self.messages.iter().map(|message| message.name).collect();
         let enums: Vec<&str> = self.enums.iter().map(|known| known.name).collect();
@@ -253,7 +253,7 @@ impl Schema {
     }
 }
 
-/// A field, of a kind that is still to be resolved, and the name of its type.
+/// Parses a field. Also returns its type name, from which `kind` is resolved later.
 fn field(statement: &'static str, group: Option<usize>) -> Option<(Field, &'static str)> {
     let (declared, rest) = statement.split_once('=')?;
     let number = rest.split('[').next()?.trim().parse().ok()?;
@@ -279,7 +279,7 @@ fn field(statement: &'static str, group: Option<usize>) -> Option<(Field, &'stat
     Some((field, kind.trim()))
 }
 
-/// `rpc Name(Request) returns (stream Response)`.
+/// Parses `rpc Name(Request) returns (stream Response)`.
 fn rpc(statement: &'static str) -> Option<Method> {
     let mut parts = statement
         .strip_prefix("rpc")?
@@ -310,8 +310,8 @@ fn camel(name: &str) -> String {
     camel
 }
 
-/// Each statement, without the comments before it, and the `;`, `{` or `}` that
-/// ends it. In this file comments stand on lines of their own.
+/// Splits a file into statements, each with its terminating `;`, `{` or `}`. Comments are skipped
+/// only between statements, which suffices for `a2a.proto`.
 fn statements(file: &'static str) -> impl Iterator<Item = (&'static str, char)> {
     let mut rest = file;
     std::iter::from_fn(move || {

@@ -11,12 +11,12 @@ use serde_json::value::RawValue;
 use super::schema::message;
 use super::unpack::{self, Object, json};
 use super::value::{pack_struct, unpack_struct};
-use super::wire::{Records, Wire, Writer, no_message};
-use super::{CodecError, Place};
+use super::wire::{Records, Wire, Writer, malformed};
+use super::{CodecError, FieldPath};
 
-/// What stands before the name of every known type.
+/// The prefix of type URLs.
 const GOOGLE: &str = "type.googleapis.com/";
-/// A detail that no protobuf type is known for.
+/// The type used for a detail without a known protobuf type.
 const STRUCT: &str = "google.protobuf.Struct";
 
 /// The codes by their numbers.
@@ -40,48 +40,45 @@ const CODES: [&str; 17] = [
     "UNAUTHENTICATED",
 ];
 
-/// The number of a google.rpc name; UNKNOWN for one that is none.
+/// Returns the number of a google.rpc code name; that of `UNKNOWN` if there is none.
 #[must_use]
 pub fn code_of_name(name: &str) -> u32 {
     let found = CODES.iter().position(|known| *known == name);
     found.and_then(|code| u32::try_from(code).ok()).unwrap_or(2)
 }
 
-/// The google.rpc name of a number; `UNKNOWN` for one that has none.
+/// Returns the name of a google.rpc code; `UNKNOWN` if there is none.
 #[must_use]
 pub fn name_of_code(code: u32) -> &'static str {
     let found = usize::try_from(code).ok().and_then(|code| CODES.get(code));
     found.copied().unwrap_or("UNKNOWN")
 }
 
-/// A failure as gRPC tells it.
+/// A google.rpc.Status.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Status {
     /// Number of a google.rpc code.
     pub code: u32,
-    /// For people.
+    /// A human-readable message.
     pub message: String,
     /// An array of objects with `@type`.
     pub details: Payload,
 }
 
 impl Status {
-    /// Reads a google.rpc.Status.
-    ///
-    /// # Errors
-    /// When the bytes are none.
+    /// Decodes a google.rpc.Status.
     pub fn unpack(bytes: &[u8]) -> Result<Self, CodecError> {
-        let at = &Place::TOP;
+        let at = &FieldPath::TOP;
         let (mut code, mut text, mut details) = (0, "", vec![b'[']);
         for record in Records::new(bytes) {
-            let record = record.map_err(|()| no_message(at))?;
+            let record = record.map_err(|()| malformed(at))?;
             match (record.number, record.value) {
                 (1, Wire::Varint(value)) => code = u32::try_from(value).unwrap_or(2),
-                (2, Wire::Long(value)) => {
+                (2, Wire::Delimited(value)) => {
                     text =
-                        std::str::from_utf8(value).map_err(|_| at.broken("is not valid UTF-8"))?;
+                        std::str::from_utf8(value).map_err(|_| at.error("is not valid UTF-8"))?;
                 }
-                (3, Wire::Long(any)) => {
+                (3, Wire::Delimited(any)) => {
                     if details.len() > 1 {
                         details.push(b',');
                     }
@@ -98,19 +95,19 @@ impl Status {
         })
     }
 
-    /// Writes it. A detail that is no object is left out.
+    /// Encodes the status. A detail that is not an object is omitted.
     #[must_use]
     pub fn pack(&self) -> Vec<u8> {
         let mut writer = Writer::default();
         writer.varint(1, self.code.into());
-        writer.long(2, self.message.as_bytes());
+        writer.delimited(2, self.message.as_bytes());
         let details: Vec<&RawValue> =
             serde_json::from_slice(self.details.as_bytes()).unwrap_or_default();
         for detail in details {
             if let Some((kind, value)) = pack_any(detail) {
                 let any = writer.begin(3);
-                writer.long(1, kind.as_bytes());
-                writer.long(2, &value);
+                writer.delimited(1, kind.as_bytes());
+                writer.delimited(2, &value);
                 writer.end(any);
             }
         }
@@ -118,22 +115,22 @@ impl Status {
     }
 }
 
-fn unpack_any(any: &[u8], out: &mut Vec<u8>, at: &Place<'_>) -> Result<(), CodecError> {
+fn unpack_any(any: &[u8], out: &mut Vec<u8>, at: &FieldPath<'_>) -> Result<(), CodecError> {
     let (mut kind, mut value): (&[u8], &[u8]) = (&[], &[]);
     for record in Records::new(any) {
-        match record.map_err(|()| no_message(at))? {
-            record if record.number == 1 => kind = long(record.value),
-            record if record.number == 2 => value = long(record.value),
+        match record.map_err(|()| malformed(at))? {
+            record if record.number == 1 => kind = delimited(record.value),
+            record if record.number == 2 => value = delimited(record.value),
             _ => {}
         }
     }
-    let kind = std::str::from_utf8(kind).map_err(|_| at.broken("has a detail without a type"))?;
+    let kind = std::str::from_utf8(kind).map_err(|_| at.error("has a detail without a type"))?;
     let name = kind.rsplit('/').next().unwrap_or_default();
     let known = name.strip_prefix("google.rpc.").and_then(message);
     if name == STRUCT {
         let mut object = Vec::new();
         unpack_struct(value, &mut object, at)?;
-        // One of ours says itself what it is.
+        // A Struct written by `pack_any` contains the detail's original `@type`.
         if kind_of(&object).is_some() {
             out.extend_from_slice(&object);
             return Ok(());
@@ -144,7 +141,7 @@ fn unpack_any(any: &[u8], out: &mut Vec<u8>, at: &Place<'_>) -> Result<(), Codec
     match known.map(|message| unpack::unpack(message, value)) {
         Some(Ok(payload)) => {
             let entries: Entries<'_> =
-                serde_json::from_slice(payload.as_bytes()).map_err(|_| no_message(at))?;
+                serde_json::from_slice(payload.as_bytes()).map_err(|_| malformed(at))?;
             for (name, value) in &entries.0 {
                 object
                     .member(name)
@@ -158,9 +155,9 @@ fn unpack_any(any: &[u8], out: &mut Vec<u8>, at: &Place<'_>) -> Result<(), Codec
     Ok(())
 }
 
-fn long<'a>(value: Wire<'a>) -> &'a [u8] {
+fn delimited<'a>(value: Wire<'a>) -> &'a [u8] {
     match value {
-        Wire::Long(bytes) => bytes,
+        Wire::Delimited(bytes) => bytes,
         _ => &[],
     }
 }
@@ -172,7 +169,7 @@ fn kind_of(detail: &[u8]) -> Option<String> {
     string(kind).map(std::borrow::Cow::into_owned)
 }
 
-/// Type and value of a detail as `google.protobuf.Any` has them.
+/// Encodes a detail as the type URL and value of a `google.protobuf.Any`.
 fn pack_any(detail: &RawValue) -> Option<(String, Vec<u8>)> {
     let entries: Entries<'_> = serde_json::from_str(detail.get()).ok()?;
     let kind = kind_of(detail.get().as_bytes()).unwrap_or_default();
@@ -201,10 +198,13 @@ fn pack_any(detail: &RawValue) -> Option<(String, Vec<u8>)> {
     {
         return Some((kind, value));
     }
-    // As a Struct within a message, whose field is then taken off.
+    // Write the Struct as a field of a temporary message, then take the field's value.
     let mut writer = Writer::default();
-    pack_struct(detail, 1, &mut writer, &Place::TOP).ok()?;
+    pack_struct(detail, 1, &mut writer, &FieldPath::TOP).ok()?;
     let written = writer.finish();
     let record = Records::new(&written).next()?.ok()?;
-    Some((format!("{GOOGLE}{STRUCT}"), long(record.value).to_vec()))
+    Some((
+        format!("{GOOGLE}{STRUCT}"),
+        delimited(record.value).to_vec(),
+    ))
 }

@@ -10,8 +10,8 @@ fn of(name: &str) -> &'static Message {
     message(name).unwrap()
 }
 
-/// There and back.
-fn again(name: &str, json: &str) -> String {
+/// Converts JSON to protobuf and back.
+fn round_trip(name: &str, json: &str) -> String {
     let packed = pack(of(name), json.as_bytes()).unwrap_or_else(|error| panic!("{json}: {error}"));
     let payload = unpack(of(name), &packed).unwrap_or_else(|error| panic!("{json}: {error}"));
     String::from_utf8(payload.as_bytes().to_vec()).unwrap()
@@ -22,12 +22,12 @@ fn refused(name: &str, json: &str) -> String {
 }
 
 #[test]
-fn the_proto_is_read_wholly() {
+fn the_whole_proto_is_parsed() {
     let proto = include_str!("a2a.proto");
-    let count = |wanted: &str| {
+    let count = |prefix: &str| {
         proto
             .lines()
-            .filter(|line| line.trim_start().starts_with(wanted))
+            .filter(|line| line.trim_start().starts_with(prefix))
             .count()
     };
     assert_eq!(methods().len(), count("rpc "));
@@ -98,7 +98,7 @@ fn every_kind_of_value_is_what_protojson_says() {
         ),
     ];
     for (name, json) in cases {
-        assert_eq!(again(name, json), json);
+        assert_eq!(round_trip(name, json), json);
     }
     let alike = [
         (
@@ -129,14 +129,14 @@ fn every_kind_of_value_is_what_protojson_says() {
         ),
     ];
     for (name, json, expected) in alike {
-        assert_eq!(again(name, json), expected);
+        assert_eq!(round_trip(name, json), expected);
     }
 }
 
 #[test]
-fn what_the_schema_does_not_know_comes_back() {
+fn unknown_fields_survive_a_round_trip() {
     let json = r#"{"id":"t","contextId":"c","status":{"state":"TASK_STATE_PAUSED","timestamp":"yesterday","vendor":[1.50]},"vendor":{"a":"é"}}"#;
-    assert_eq!(again("Task", json), json);
+    assert_eq!(round_trip("Task", json), json);
     // A field of a later version: 9 = "x".
     let mut task = pack(of("Task"), br#"{"id":"t"}"#).unwrap();
     task.extend_from_slice(b"\x4a\x01x");
@@ -147,20 +147,20 @@ fn what_the_schema_does_not_know_comes_back() {
 }
 
 #[test]
-fn nobody_says_by_the_unknown_what_was_judged_by_the_known() {
-    // In JSON: `id` once more, as a field of protobuf.
+fn unknown_fields_cannot_override_known_ones() {
+    // JSON that smuggles a second `id` as an unknown protobuf field.
     let smuggled = format!(r#"{{"id":"mine","{FIELDS_MEMBER}":"CgR5b3Vy"}}"#);
-    assert_eq!(again("Task", &smuggled), r#"{"id":"mine"}"#);
-    // In protobuf: `id` and `contextId` as members of JSON.
+    assert_eq!(round_trip("Task", &smuggled), r#"{"id":"mine"}"#);
+    // Protobuf that smuggles `id` and `contextId` as unknown JSON members.
     let mut writer = Writer::default();
-    writer.long(1, b"mine");
-    writer.long(MEMBERS_FIELD, br#""id":"yours","contextId":"c","more":1"#);
+    writer.delimited(1, b"mine");
+    writer.delimited(MEMBERS_FIELD, br#""id":"yours","contextId":"c","more":1"#);
     let payload = unpack(of("Task"), &writer.finish()).unwrap();
     assert_eq!(payload.as_bytes().as_ref(), br#"{"id":"mine","more":1}"#);
 }
 
 #[test]
-fn what_does_not_fit_is_refused_by_name() {
+fn an_invalid_field_is_refused_by_name() {
     let cases = [
         ("Task", "[]", "the message must be an object"),
         ("Task", "{", "the message is not valid JSON"),
@@ -234,10 +234,10 @@ fn what_does_not_fit_is_refused_by_name() {
 }
 
 #[test]
-fn nesting_has_an_end_either_way() {
+fn nesting_is_limited_in_both_directions() {
     let nested =
         |depth: usize| format!(r#"{{"data":{}1{}}}"#, "[".repeat(depth), "]".repeat(depth));
-    assert_eq!(again("Part", &nested(45)), nested(45));
+    assert_eq!(round_trip("Part", &nested(45)), nested(45));
     assert!(
         refused("Part", &nested(60)).contains("nested deeper"),
         "{}",
@@ -248,12 +248,12 @@ fn nesting_has_an_end_either_way() {
     for _ in 0..1000 {
         let mut writer = Writer::default();
         let list = writer.begin(6);
-        writer.long(1, &value);
+        writer.delimited(1, &value);
         writer.end(list);
         value = writer.finish();
     }
     let mut part = Writer::default();
-    part.long(4, &value);
+    part.delimited(4, &value);
     let error = unpack(of("Part"), &part.finish()).unwrap_err();
     assert!(error.to_string().contains("nested deeper"), "{error}");
 }
@@ -266,13 +266,13 @@ fn a_text_is_replaced_and_the_rest_left_as_it_was() {
     )
     .unwrap();
     let request = Bytes::from(request);
-    let (without, said) = with_text(&request, 1, "").unwrap();
-    assert_eq!(said, "echo~a");
+    let (without, previous) = with_text(&request, 1, "").unwrap();
+    assert_eq!(previous, "echo~a");
     let payload = unpack(of("GetTaskRequest"), &without).unwrap();
     assert_eq!(payload.as_bytes().as_ref(), br#"{"id":"t","x":1}"#);
-    let (with, said) = with_text(&without, 1, "a").unwrap();
+    let (with, previous) = with_text(&without, 1, "a").unwrap();
     assert_eq!(
-        (said.as_str(), with_text(&with, 1, "a").unwrap().0),
+        (previous.as_str(), with_text(&with, 1, "a").unwrap().0),
         ("", with.clone())
     );
     assert!(with_text(&Bytes::from_static(b"\x0a\x01a\x0a\x01a"), 1, "").is_err());
@@ -326,16 +326,16 @@ proptest! {
             "parts": [{ "data": data }, { "text": text }],
             "vendor": vendor,
         });
-        let read: serde_json::Value = serde_json::from_str(&again("Message", &json.to_string())).unwrap();
+        let read: serde_json::Value = serde_json::from_str(&round_trip("Message", &json.to_string())).unwrap();
         // A whole number may have lost its `.0`.
         let plain = |value: &serde_json::Value| pack(of("Message"), value.to_string().as_bytes()).unwrap();
         prop_assert_eq!(&read["vendor"], &json["vendor"]);
         prop_assert_eq!(plain(&read).len(), plain(&json).len());
-        prop_assert_eq!(again("Message", &read.to_string()), read.to_string());
+        prop_assert_eq!(round_trip("Message", &read.to_string()), read.to_string());
     }
 
     #[test]
-    fn no_bytes_make_it_panic_and_what_is_read_is_written_as_the_same(
+    fn any_bytes_are_rejected_or_survive_a_round_trip(
         bytes in prop::collection::vec(prop_oneof![any::<u8>(), prop::sample::select(vec![10_u8, 18, 26, 34, 42, 0, 1, 2, 4])], 0..60),
         index in 0..60_usize,
     ) {

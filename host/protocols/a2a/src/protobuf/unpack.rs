@@ -10,22 +10,19 @@ use serde::Serialize;
 
 use super::schema::{Field, Kind, Message, Shape, name_of, nested};
 use super::value::{entry_of, unpack_struct, unpack_value};
-use super::wire::{Record, Records, Wire, no_message};
-use super::{CodecError, FIELDS_MEMBER, MEMBERS_FIELD, Place};
+use super::wire::{Record, Records, Wire, malformed};
+use super::{CodecError, FIELDS_MEMBER, FieldPath, MEMBERS_FIELD};
 use crate::timestamp::Timestamp;
 
-/// A message's JSON, as ProtoJSON has it; required members are there even when
-/// they are empty, as A2A wants them.
-///
-/// # Errors
-/// What is no message of this kind, with the field named.
+/// Decodes a protobuf message to ProtoJSON. Required fields are written even if empty, as A2A
+/// demands. An error names the invalid field.
 pub fn unpack(message: &Message, bytes: &[u8]) -> Result<Payload, CodecError> {
     let mut out = Vec::with_capacity(bytes.len() * 2);
-    object(message, bytes, &mut out, &Place::TOP)?;
+    object(message, bytes, &mut out, &FieldPath::TOP)?;
     Ok(Payload::trusted(Bytes::from(out)))
 }
 
-/// An object on its way out.
+/// Writes a JSON object member by member.
 pub(super) struct Object<'o> {
     out: &'o mut Vec<u8>,
     is_empty: bool,
@@ -55,21 +52,20 @@ impl<'o> Object<'o> {
     }
 }
 
-/// Writes what serde makes of a value. Writing to memory cannot fail, and texts,
-/// numbers and truth values are all JSON.
+/// Writes a scalar as JSON. Cannot fail for strings, numbers and booleans written to memory.
 pub(super) fn json<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) {
     let _ = serde_json::to_writer(out, value);
 }
 
-pub(super) fn text(bytes: &[u8], out: &mut Vec<u8>, at: &Place<'_>) -> Result<(), CodecError> {
-    let text = std::str::from_utf8(bytes).map_err(|_| at.broken("is not UTF-8"))?;
+pub(super) fn text(bytes: &[u8], out: &mut Vec<u8>, at: &FieldPath<'_>) -> Result<(), CodecError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| at.error("is not UTF-8"))?;
     json(text, out);
     Ok(())
 }
 
-/// What the schema does not know of a message.
+/// The parts of a message that the schema does not know.
 #[derive(Default)]
-struct Foreign<'a> {
+struct Unknown<'a> {
     fields: Vec<u8>,
     members: Option<&'a [u8]>,
 }
@@ -78,67 +74,67 @@ fn object(
     message: &Message,
     bytes: &[u8],
     out: &mut Vec<u8>,
-    at: &Place<'_>,
+    at: &FieldPath<'_>,
 ) -> Result<(), CodecError> {
-    let foreign = check(message, bytes, at)?;
+    let unknown = check(message, bytes, at)?;
     let mut object = Object::begin(out);
     for field in &message.fields {
         member(field, bytes, &mut object, &at.field(&field.json))?;
     }
-    if let Some(members) = foreign.members {
-        returned(message, bytes, members, &mut object, at)?;
+    if let Some(members) = unknown.members {
+        restore_unknown_members(message, bytes, members, &mut object, at)?;
     }
-    if !foreign.fields.is_empty() {
-        let fields = STANDARD.encode(foreign.fields);
+    if !unknown.fields.is_empty() {
+        let fields = STANDARD.encode(unknown.fields);
         json(&fields, object.member(FIELDS_MEMBER));
     }
     object.end();
     Ok(())
 }
 
-/// Looks at every record once, so that those who look for one find it good.
+/// Validates all records of a message, so that later passes can ignore errors.
 fn check<'a>(
     message: &Message,
     bytes: &'a [u8],
-    at: &Place<'_>,
-) -> Result<Foreign<'a>, CodecError> {
-    let mut foreign = Foreign::default();
+    at: &FieldPath<'_>,
+) -> Result<Unknown<'a>, CodecError> {
+    let mut unknown = Unknown::default();
     let mut seen = vec![false; message.fields.len()];
     let mut groups: Vec<usize> = Vec::new();
     for record in Records::new(bytes) {
-        let record = record.map_err(|()| no_message(at))?;
+        let record = record.map_err(|()| malformed(at))?;
         let Some((index, field)) = message.by_number(record.number) else {
             match (record.number, record.value) {
-                (MEMBERS_FIELD, Wire::Long(members)) if foreign.members.is_none() => {
-                    foreign.members = Some(members);
+                (MEMBERS_FIELD, Wire::Delimited(members)) if unknown.members.is_none() => {
+                    unknown.members = Some(members);
                 }
-                _ => foreign.fields.extend_from_slice(record.raw),
+                _ => unknown.fields.extend_from_slice(record.raw),
             }
             continue;
         };
         let here = at.field(&field.json);
-        let is_long = !matches!(field.kind, Kind::Bool | Kind::Int32 | Kind::Enum(_))
+        let is_delimited = !matches!(field.kind, Kind::Bool | Kind::Int32 | Kind::Enum(_))
             || field.shape != Shape::One;
         if !matches!(
-            (is_long, record.value),
-            (true, Wire::Long(_)) | (false, Wire::Varint(_))
+            (is_delimited, record.value),
+            (true, Wire::Delimited(_)) | (false, Wire::Varint(_))
         ) {
-            return Err(here.broken("has a different type than A2A specifies"));
+            return Err(here.error("has a different type than A2A specifies"));
         }
         let is_seen = seen
             .get_mut(index)
             .is_some_and(|seen| std::mem::replace(seen, true));
         if is_seen && field.shape == Shape::One {
-            return Err(here.broken("is given twice"));
+            return Err(here.error("is given twice"));
         }
         if let Some(group) = field.group {
             if groups.contains(&group) {
-                return Err(here.broken("conflicts with another field of the same oneof"));
+                return Err(here.error("conflicts with another field of the same oneof"));
             }
             groups.push(group);
         }
     }
-    Ok(foreign)
+    Ok(unknown)
 }
 
 fn records<'a>(bytes: &'a [u8], field: &Field) -> impl Iterator<Item = Record<'a>> + use<'a> {
@@ -152,7 +148,7 @@ fn member(
     field: &Field,
     bytes: &[u8],
     object: &mut Object<'_>,
-    at: &Place<'_>,
+    at: &FieldPath<'_>,
 ) -> Result<(), CodecError> {
     let mut found = records(bytes, field).peekable();
     match field.shape {
@@ -160,11 +156,11 @@ fn member(
             .next()
             .filter(|record| field.presence || !is_default(record.value))
         {
-            Some(record) => one(field.kind, record.value, object.member(&field.json), at)?,
+            Some(record) => single_value(field.kind, record.value, object.member(&field.json), at)?,
             None if field.required => match field.kind {
                 Kind::Text => json("", object.member(&field.json)),
                 Kind::Int32 => json(&0, object.member(&field.json)),
-                // None is not one of its values.
+                // Other types have no meaningful empty value.
                 _ => {}
             },
             None => {}
@@ -177,19 +173,19 @@ fn member(
                 if index > 0 {
                     out.push(b',');
                 }
-                one(field.kind, record.value, out, at)?;
+                single_value(field.kind, record.value, out, at)?;
             }
             out.push(b']');
         }
         Shape::Map => {
             let mut map = Object::begin(object.member(&field.json));
             for record in found {
-                let Wire::Long(entry) = record.value else {
+                let Wire::Delimited(entry) = record.value else {
                     continue;
                 };
                 let (name, value) = entry_of(entry, at)?;
-                let value = value.unwrap_or(Wire::Long(&[]));
-                one(
+                let value = value.unwrap_or(Wire::Delimited(&[]));
+                single_value(
                     field.kind,
                     value,
                     map.member(name),
@@ -203,62 +199,67 @@ fn member(
 }
 
 fn is_default(value: Wire<'_>) -> bool {
-    matches!(value, Wire::Varint(0) | Wire::Long([]))
+    matches!(value, Wire::Varint(0) | Wire::Delimited([]))
 }
 
-fn one(kind: Kind, value: Wire<'_>, out: &mut Vec<u8>, at: &Place<'_>) -> Result<(), CodecError> {
+fn single_value(
+    kind: Kind,
+    value: Wire<'_>,
+    out: &mut Vec<u8>,
+    at: &FieldPath<'_>,
+) -> Result<(), CodecError> {
     match (kind, value) {
-        (Kind::Text, Wire::Long(bytes)) => text(bytes, out, at)?,
-        (Kind::Bytes, Wire::Long(bytes)) => json(&STANDARD.encode(bytes), out),
+        (Kind::Text, Wire::Delimited(bytes)) => text(bytes, out, at)?,
+        (Kind::Bytes, Wire::Delimited(bytes)) => json(&STANDARD.encode(bytes), out),
         (Kind::Bool, Wire::Varint(value)) => json(&(value != 0), out),
-        // Negative ones are ten bytes long, and cut to 32 bits.
+        // A negative int32 is a ten-byte varint; truncate it to 32 bits.
         (Kind::Int32, Wire::Varint(value)) => json(&(value as i32), out),
         (Kind::Enum(index), Wire::Varint(value)) => match name_of(index, value as i32) {
             Some(name) => json(name, out),
             None => json(&(value as i32), out),
         },
-        (Kind::Message(index), Wire::Long(bytes)) => {
-            let message = nested(index).ok_or_else(|| at.broken("is unknown"))?;
+        (Kind::Message(index), Wire::Delimited(bytes)) => {
+            let message = nested(index).ok_or_else(|| at.error("is unknown"))?;
             object(message, bytes, out, &at.deeper()?)?;
         }
-        (Kind::Struct, Wire::Long(bytes)) => unpack_struct(bytes, out, &at.deeper()?)?,
-        (Kind::Value, Wire::Long(bytes)) => unpack_value(bytes, out, &at.deeper()?)?,
-        (Kind::Timestamp, Wire::Long(bytes)) => json(&timestamp(bytes, at)?, out),
-        _ => return Err(at.broken("has a different type than A2A specifies")),
+        (Kind::Struct, Wire::Delimited(bytes)) => unpack_struct(bytes, out, &at.deeper()?)?,
+        (Kind::Value, Wire::Delimited(bytes)) => unpack_value(bytes, out, &at.deeper()?)?,
+        (Kind::Timestamp, Wire::Delimited(bytes)) => json(&timestamp(bytes, at)?, out),
+        _ => return Err(at.error("has a different type than A2A specifies")),
     }
     Ok(())
 }
 
-fn timestamp(bytes: &[u8], at: &Place<'_>) -> Result<String, CodecError> {
-    let mut moment = Timestamp::default();
+fn timestamp(bytes: &[u8], at: &FieldPath<'_>) -> Result<String, CodecError> {
+    let mut timestamp = Timestamp::default();
     for record in Records::new(bytes) {
-        let record = record.map_err(|()| no_message(at))?;
+        let record = record.map_err(|()| malformed(at))?;
         match (record.number, record.value) {
-            (1, Wire::Varint(value)) => moment.seconds = value as i64,
-            (2, Wire::Varint(value)) => moment.nanos = value as i32,
-            _ => return Err(at.broken("is not a valid timestamp")),
+            (1, Wire::Varint(value)) => timestamp.seconds = value as i64,
+            (2, Wire::Varint(value)) => timestamp.nanos = value as i32,
+            _ => return Err(at.error("is not a valid timestamp")),
         }
     }
-    moment
+    timestamp
         .text()
-        .ok_or_else(|| at.broken("is not a timestamp in the years 1 to 9999"))
+        .ok_or_else(|| at.error("is not a timestamp in the years 1 to 9999"))
 }
 
-/// Members that came from JSON once. One that the schema knows is taken only where
-/// protobuf could not hold its value: everything else has its own field.
-fn returned(
+/// Restores the JSON members in [`MEMBERS_FIELD`]. A known member is accepted only for an enum or
+/// timestamp that protobuf could not represent, so that it cannot override a real field.
+fn restore_unknown_members(
     message: &Message,
     bytes: &[u8],
     members: &[u8],
     object: &mut Object<'_>,
-    at: &Place<'_>,
+    at: &FieldPath<'_>,
 ) -> Result<(), CodecError> {
-    let odd = || at.broken(format!("has no valid JSON object in field {MEMBERS_FIELD}"));
+    let invalid = || at.error(format!("has no valid JSON object in field {MEMBERS_FIELD}"));
     let text = [b"{", members, b"}"].concat();
-    let text = json::text(&text).map_err(|_| odd())?;
-    let entries: Entries<'_> = serde_json::from_str(text).map_err(|_| odd())?;
+    let text = json::text(&text).map_err(|_| invalid())?;
+    let entries: Entries<'_> = serde_json::from_str(text).map_err(|_| invalid())?;
     for (name, value) in &entries.0 {
-        let fits = match message.by_name(name) {
+        let is_allowed = match message.by_name(name) {
             None => name != FIELDS_MEMBER,
             Some((_, field)) => {
                 matches!(field.kind, Kind::Enum(_) | Kind::Timestamp)
@@ -266,7 +267,7 @@ fn returned(
                     && records(bytes, field).next().is_none()
             }
         };
-        if fits {
+        if is_allowed {
             object
                 .member(name)
                 .extend_from_slice(value.get().as_bytes());

@@ -1,5 +1,5 @@
-//! google.protobuf.Struct and Value: JSON as messages. Every number is a double
-//! there; whole ones are written without a fraction. Source: struct.proto, ProtoJSON.
+//! Converts google.protobuf.Struct and Value to and from JSON. Their numbers are doubles; integral
+//! ones are written without a fraction. Source: struct.proto, ProtoJSON.
 
 use std::fmt;
 
@@ -7,8 +7,8 @@ use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::unpack::{self, Object};
-use super::wire::{Records, Wire, Writer, no_message};
-use super::{CodecError, DEPTH_MAX, Place};
+use super::wire::{Records, Wire, Writer, malformed};
+use super::{CodecError, DEPTH_MAX, FieldPath};
 
 /// `Struct.fields`, `ListValue.values`.
 const ELEMENTS: u32 = 1;
@@ -22,26 +22,26 @@ const STRING: u32 = 3;
 const BOOL: u32 = 4;
 const STRUCT: u32 = 5;
 const LIST: u32 = 6;
-/// Below this every whole double is one number and no other.
-const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
+/// 2^53: below it, a double represents every integer exactly.
+const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// Writes a `Struct` as an object.
 pub(crate) fn unpack_struct(
     bytes: &[u8],
     out: &mut Vec<u8>,
-    at: &Place<'_>,
+    at: &FieldPath<'_>,
 ) -> Result<(), CodecError> {
     let mut object = Object::begin(out);
     for record in Records::new(bytes) {
-        let record = record.map_err(|()| no_message(at))?;
-        let (ELEMENTS, Wire::Long(entry)) = (record.number, record.value) else {
-            return Err(at.broken("is not an object"));
+        let record = record.map_err(|()| malformed(at))?;
+        let (ELEMENTS, Wire::Delimited(entry)) = (record.number, record.value) else {
+            return Err(at.error("is not an object"));
         };
         let (name, value) = entry_of(entry, at)?;
         let here = at.field(name);
         let here = here.deeper()?.deeper()?;
-        let Some(Wire::Long(value)) = value else {
-            return Err(here.broken("has no value"));
+        let Some(Wire::Delimited(value)) = value else {
+            return Err(here.error("has no value"));
         };
         unpack_value(value, object.member(name), &here)?;
     }
@@ -49,31 +49,31 @@ pub(crate) fn unpack_struct(
     Ok(())
 }
 
-/// Writes a `Value` as what it is.
+/// Writes a `Value` as JSON.
 pub(crate) fn unpack_value(
     bytes: &[u8],
     out: &mut Vec<u8>,
-    at: &Place<'_>,
+    at: &FieldPath<'_>,
 ) -> Result<(), CodecError> {
     let mut records = Records::new(bytes);
-    let record = records.next().ok_or_else(|| at.broken("has no value"))?;
-    let record = record.map_err(|()| no_message(at))?;
+    let record = records.next().ok_or_else(|| at.error("has no value"))?;
+    let record = record.map_err(|()| malformed(at))?;
     if records.next().is_some() {
-        return Err(at.broken("has more than one value"));
+        return Err(at.error("has more than one value"));
     }
     match (record.number, record.value) {
         (NULL, Wire::Varint(_)) => out.extend_from_slice(b"null"),
         (NUMBER, Wire::Double(number)) => unpack_number(number, out, at)?,
-        (STRING, Wire::Long(text)) => unpack::text(text, out, at)?,
+        (STRING, Wire::Delimited(text)) => unpack::text(text, out, at)?,
         (BOOL, Wire::Varint(value)) => unpack::json(&(value != 0), out),
-        (STRUCT, Wire::Long(value)) => unpack_struct(value, out, &at.deeper()?)?,
-        (LIST, Wire::Long(values)) => {
+        (STRUCT, Wire::Delimited(value)) => unpack_struct(value, out, &at.deeper()?)?,
+        (LIST, Wire::Delimited(values)) => {
             let here = at.deeper()?.deeper()?;
             out.push(b'[');
             for (index, record) in Records::new(values).enumerate() {
-                let record = record.map_err(|()| no_message(at))?;
-                let (ELEMENTS, Wire::Long(value)) = (record.number, record.value) else {
-                    return Err(at.broken("is not a list"));
+                let record = record.map_err(|()| malformed(at))?;
+                let (ELEMENTS, Wire::Delimited(value)) = (record.number, record.value) else {
+                    return Err(at.error("is not a list"));
                 };
                 if index > 0 {
                     out.push(b',');
@@ -82,17 +82,17 @@ pub(crate) fn unpack_value(
             }
             out.push(b']');
         }
-        _ => return Err(at.broken("has a value of an unknown kind")),
+        _ => return Err(at.error("has a value of an unknown kind")),
     }
     Ok(())
 }
 
-fn unpack_number(number: f64, out: &mut Vec<u8>, at: &Place<'_>) -> Result<(), CodecError> {
-    let is_whole = number.fract() == 0.0 && number.abs() < WHOLE_MAX;
+fn unpack_number(number: f64, out: &mut Vec<u8>, at: &FieldPath<'_>) -> Result<(), CodecError> {
+    let is_integer = number.fract() == 0.0 && number.abs() < EXACT_INTEGER_MAX;
     if !number.is_finite() {
-        return Err(at.broken("is a number that JSON cannot represent"));
+        return Err(at.error("is a number that JSON cannot represent"));
     }
-    if is_whole && !(number == 0.0 && number.is_sign_negative()) {
+    if is_integer && !(number == 0.0 && number.is_sign_negative()) {
         unpack::json(&(number as i64), out);
     } else {
         unpack::json(&number, out);
@@ -103,22 +103,22 @@ fn unpack_number(number: f64, out: &mut Vec<u8>, at: &Place<'_>) -> Result<(), C
 /// Key and value of a map's entry.
 pub(crate) fn entry_of<'a>(
     entry: &'a [u8],
-    at: &Place<'_>,
+    at: &FieldPath<'_>,
 ) -> Result<(&'a str, Option<Wire<'a>>), CodecError> {
     let (mut name, mut value) = (None, None);
     for record in Records::new(entry) {
-        let record = record.map_err(|()| no_message(at))?;
-        let twice = match (record.number, record.value) {
-            (KEY, Wire::Long(text)) => {
+        let record = record.map_err(|()| malformed(at))?;
+        let is_duplicate = match (record.number, record.value) {
+            (KEY, Wire::Delimited(text)) => {
                 let text = std::str::from_utf8(text)
-                    .map_err(|_| at.broken("has a name that is not UTF-8"))?;
+                    .map_err(|_| at.error("has a name that is not UTF-8"))?;
                 name.replace(text).is_some()
             }
             (VALUE, found) => value.replace(found).is_some(),
-            _ => return Err(at.broken("has an invalid map entry")),
+            _ => return Err(at.error("has an invalid map entry")),
         };
-        if twice {
-            return Err(at.broken("has an entry with two names or values"));
+        if is_duplicate {
+            return Err(at.error("has an entry with two names or values"));
         }
     }
     Ok((name.unwrap_or_default(), value))
@@ -129,10 +129,10 @@ pub(crate) fn pack_struct(
     raw: &RawValue,
     number: u32,
     writer: &mut Writer,
-    at: &Place<'_>,
+    at: &FieldPath<'_>,
 ) -> Result<(), CodecError> {
     if !raw.get().starts_with('{') {
-        return Err(at.broken("must be an object"));
+        return Err(at.error("must be an object"));
     }
     let depth = at.deeper()?.depth;
     pack(
@@ -152,7 +152,7 @@ pub(crate) fn pack_value(
     raw: &RawValue,
     number: u32,
     writer: &mut Writer,
-    at: &Place<'_>,
+    at: &FieldPath<'_>,
 ) -> Result<(), CodecError> {
     let depth = at.deeper()?.depth;
     pack(
@@ -167,27 +167,27 @@ pub(crate) fn pack_value(
     )
 }
 
-fn pack(raw: &RawValue, json: Json<'_>, at: &Place<'_>) -> Result<(), CodecError> {
+fn pack(raw: &RawValue, json: Json<'_>, at: &FieldPath<'_>) -> Result<(), CodecError> {
     let mut source = serde_json::Deserializer::from_str(raw.get());
     json.deserialize(&mut source)
-        .map_err(|error| at.broken(format!("cannot be sent as protobuf: {error}")))
+        .map_err(|error| at.error(format!("cannot be sent as protobuf: {error}")))
 }
 
-/// One value on its way from JSON into a field.
+/// Streams one JSON value into a protobuf field.
 struct Json<'w> {
     writer: &'w mut Writer,
     number: u32,
-    /// Of the message that it becomes.
+    /// The nesting depth of the resulting message.
     depth: usize,
-    /// Whether it is a `Struct` itself, not a `Value` that is one.
+    /// Whether the field is a `Struct`, rather than a `Value` that contains one.
     is_struct: bool,
 }
 
 impl Json<'_> {
     fn scalar<E>(self, write: impl FnOnce(&mut Writer)) -> Result<(), E> {
-        let begun = self.writer.begin(self.number);
+        let open = self.writer.begin(self.number);
         write(self.writer);
-        self.writer.end(begun);
+        self.writer.end(open);
         Ok(())
     }
 }
@@ -233,7 +233,7 @@ impl<'de> Visitor<'de> for Json<'_> {
     }
 
     fn visit_str<E>(self, value: &str) -> Result<(), E> {
-        self.scalar(|writer| writer.long(STRING, value.as_bytes()))
+        self.scalar(|writer| writer.delimited(STRING, value.as_bytes()))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
@@ -263,7 +263,7 @@ impl<'de> Visitor<'de> for Json<'_> {
         };
         while let Some(name) = map.next_key::<String>()? {
             let entry = writer.begin(ELEMENTS);
-            writer.long(KEY, name.as_bytes());
+            writer.delimited(KEY, name.as_bytes());
             map.next_value_seed(Json {
                 writer,
                 number: VALUE,

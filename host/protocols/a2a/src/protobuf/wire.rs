@@ -2,23 +2,23 @@
 
 use bytes::Bytes;
 
-use super::{CodecError, Place};
+use super::{CodecError, FieldPath};
 
 /// The wire type of numbers.
 const VARINT: u64 = 0;
 /// The wire type of doubles.
 const FIXED64: u64 = 1;
-/// The wire type of what has a length.
+/// The wire type of length-delimited values.
 const LENGTH: u64 = 2;
 /// The wire type of floats.
 const FIXED32: u64 = 5;
 
-/// A field as it stands in a message.
+/// One encoded field of a message.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Record<'a> {
     pub number: u32,
     pub value: Wire<'a>,
-    /// All of its bytes, with its number.
+    /// The encoded bytes, including the tag.
     pub raw: &'a [u8],
 }
 
@@ -28,10 +28,10 @@ pub(crate) enum Wire<'a> {
     Varint(u64),
     Double(f64),
     Float,
-    Long(&'a [u8]),
+    Delimited(&'a [u8]),
 }
 
-/// The records of a message, in order. What is no record ends them with an error.
+/// Iterates over the records of a message. Stops after the first error.
 #[derive(Clone, Debug)]
 pub(crate) struct Records<'a> {
     rest: &'a [u8],
@@ -43,8 +43,8 @@ impl<'a> Records<'a> {
     }
 
     fn read(&mut self) -> Option<Record<'a>> {
-        let whole = self.rest;
-        let mut rest = whole;
+        let message = self.rest;
+        let mut rest = message;
         let tag = varint(&mut rest)?;
         let number = u32::try_from(tag >> 3)
             .ok()
@@ -64,13 +64,13 @@ impl<'a> Records<'a> {
                 let length = usize::try_from(varint(&mut rest)?).ok()?;
                 let (value, after) = rest.split_at_checked(length)?;
                 rest = after;
-                Wire::Long(value)
+                Wire::Delimited(value)
             }
-            // Groups are older than proto3, and nothing writes them any more.
+            // Groups are not part of proto3.
             _ => return None,
         };
         self.rest = rest;
-        let raw = whole.get(..whole.len() - rest.len())?;
+        let raw = message.get(..message.len() - rest.len())?;
         Some(Record { number, value, raw })
     }
 }
@@ -103,23 +103,23 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Writes a message. A message within it is written where it belongs, and its
-/// length put before it at the end, so that nothing is written twice.
+/// Writes a message. Nested messages are written in place, and `finish` inserts their length
+/// prefixes, so that the bytes are copied only once.
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
     bytes: Vec<u8>,
-    /// Where a length is missing, and what it is; in the order of their places.
+    /// The offset and value of each length prefix to insert, in order of offset.
     lengths: Vec<(usize, usize)>,
-    /// Bytes that all lengths known by now will take.
-    owed: usize,
+    /// The total size of the prefixes of all closed messages.
+    prefix_bytes: usize,
 }
 
-/// A message that was begun.
+/// A nested message that has been opened but not closed.
 #[must_use]
 pub(crate) struct OpenField {
     length: usize,
     at: usize,
-    owed: usize,
+    prefix_bytes: usize,
 }
 
 impl Writer {
@@ -133,13 +133,13 @@ impl Writer {
         self.bytes.extend_from_slice(&value.to_le_bytes());
     }
 
-    pub(crate) fn long(&mut self, number: u32, value: &[u8]) {
+    pub(crate) fn delimited(&mut self, number: u32, value: &[u8]) {
         self.tag(number, LENGTH);
         push(&mut self.bytes, value.len() as u64);
         self.bytes.extend_from_slice(value);
     }
 
-    /// Records as they are.
+    /// Appends records that are already encoded.
     pub(crate) fn raw(&mut self, records: &[u8]) {
         self.bytes.extend_from_slice(records);
     }
@@ -151,31 +151,31 @@ impl Writer {
         OpenField {
             length: self.lengths.len() - 1,
             at,
-            owed: self.owed,
+            prefix_bytes: self.prefix_bytes,
         }
     }
 
-    pub(crate) fn end(&mut self, begun: OpenField) {
-        let length = self.bytes.len() - begun.at + self.owed - begun.owed;
-        if let Some(owed) = self.lengths.get_mut(begun.length) {
-            owed.1 = length;
+    pub(crate) fn end(&mut self, open: OpenField) {
+        let length = self.bytes.len() - open.at + self.prefix_bytes - open.prefix_bytes;
+        if let Some(prefix_bytes) = self.lengths.get_mut(open.length) {
+            prefix_bytes.1 = length;
         }
-        self.owed += width(length as u64);
+        self.prefix_bytes += width(length as u64);
     }
 
     pub(crate) fn finish(self) -> Vec<u8> {
         if self.lengths.is_empty() {
             return self.bytes;
         }
-        let mut whole = Vec::with_capacity(self.bytes.len() + self.owed);
+        let mut message = Vec::with_capacity(self.bytes.len() + self.prefix_bytes);
         let mut from = 0;
         for (at, length) in self.lengths {
-            whole.extend_from_slice(self.bytes.get(from..at).unwrap_or_default());
-            push(&mut whole, length as u64);
+            message.extend_from_slice(self.bytes.get(from..at).unwrap_or_default());
+            push(&mut message, length as u64);
             from = at;
         }
-        whole.extend_from_slice(self.bytes.get(from..).unwrap_or_default());
-        whole
+        message.extend_from_slice(self.bytes.get(from..).unwrap_or_default());
+        message
     }
 
     fn tag(&mut self, number: u32, kind: u64) {
@@ -191,41 +191,41 @@ fn push(bytes: &mut Vec<u8>, mut value: u64) {
     bytes.push(value as u8);
 }
 
-/// Bytes that a number takes.
+/// Returns the encoded size of a varint.
 fn width(value: u64) -> usize {
     (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-/// A message whose field `number`, one of text, says `text`, or nothing where that
-/// is empty, whatever it said before. All else stays byte for byte. Gives what it
-/// said too.
+/// Sets the string field `number` to `text`, or removes it if `text` is empty. All other fields keep
+/// their bytes. Also returns the previous value.
 ///
 /// # Errors
-/// When the bytes are no message, or the field is no text or there twice.
+/// The message is malformed, or the field is duplicated or not a string.
 pub fn with_text(bytes: &Bytes, number: u32, text: &str) -> Result<(Bytes, String), CodecError> {
-    let mut said = None;
+    let mut previous = None;
     let mut rest = Writer::default();
     for record in Records::new(bytes) {
-        let record = record.map_err(|()| no_message(&Place::TOP))?;
+        let record = record.map_err(|()| malformed(&FieldPath::TOP))?;
         if record.number != number {
             continue;
         }
         let value = match record.value {
-            Wire::Long(value) => std::str::from_utf8(value).ok(),
+            Wire::Delimited(value) => std::str::from_utf8(value).ok(),
             _ => None,
         };
-        let value = value
-            .ok_or_else(|| Place::TOP.broken(format!("has no valid string in field {number}")))?;
-        if said.replace(value).is_some() {
-            return Err(Place::TOP.broken(format!("has field {number} twice")));
+        let value = value.ok_or_else(|| {
+            FieldPath::TOP.error(format!("has no valid string in field {number}"))
+        })?;
+        if previous.replace(value).is_some() {
+            return Err(FieldPath::TOP.error(format!("has field {number} twice")));
         }
     }
-    let said = said.unwrap_or_default();
-    if said == text {
+    let previous = previous.unwrap_or_default();
+    if previous == text {
         return Ok((bytes.clone(), text.to_owned()));
     }
     if !text.is_empty() {
-        rest.long(number, text.as_bytes());
+        rest.delimited(number, text.as_bytes());
     }
     for record in Records::new(bytes)
         .flatten()
@@ -233,10 +233,10 @@ pub fn with_text(bytes: &Bytes, number: u32, text: &str) -> Result<(Bytes, Strin
     {
         rest.raw(record.raw);
     }
-    Ok((Bytes::from(rest.finish()), said.to_owned()))
+    Ok((Bytes::from(rest.finish()), previous.to_owned()))
 }
 
-/// Bytes that are no records.
-pub(crate) fn no_message(at: &Place<'_>) -> CodecError {
-    at.broken("is not a valid protobuf message")
+/// Returns the error for bytes that are not a protobuf message.
+pub(crate) fn malformed(at: &FieldPath<'_>) -> CodecError {
+    at.error("is not a valid protobuf message")
 }

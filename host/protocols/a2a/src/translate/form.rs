@@ -1,5 +1,8 @@
 //! Declarative field mappings between A2A versions, and the walker that applies them in either
 //! direction.
+//!
+//! Values stay raw JSON text, one object level at a time. A `serde_json::Value` would reformat the
+//! numbers in unknown fields and hide duplicate keys.
 
 use std::borrow::Cow;
 
@@ -9,7 +12,7 @@ use serde_json::value::RawValue;
 
 use crate::timestamp::Timestamp;
 
-/// Members named in [`Translation::lost`], at most.
+/// The maximum number of fields listed in [`Translation::lost`].
 const LOST_MAX: usize = 16;
 
 /// Which way an object is translated.
@@ -21,22 +24,22 @@ pub(super) enum Direction {
     Old,
 }
 
-/// What becomes of one kind of object.
+/// The mapping of one object type between A2A 1.0 and an older dialect.
 pub(super) struct Form {
-    /// What it is called in messages.
+    /// The object's path, for error messages.
     pub at: &'static str,
-    /// The older dialect's `kind`, by which it tells objects apart.
+    /// The object's `kind` discriminator in the older dialect.
     pub kind: Option<&'static str>,
     /// The members that change. All others stay.
     pub members: &'static [Member],
-    /// What the older dialect cannot leave out, and what an absent one means; ProtoJSON
-    /// leaves out what is empty.
+    /// The fields that the older dialect requires, with their defaults. ProtoJSON omits them if
+    /// they are empty.
     pub required: &'static [(&'static str, &'static str)],
-    /// All that the older dialect knows, where it is ProtoJSON: that refuses what it does not
-    /// know, and takes each by the proto's own name too.
+    /// All fields of the older dialect, if it is ProtoJSON. Its parsers reject unknown fields, and
+    /// also accept each field's snake_case name.
     pub only: Option<&'static [&'static str]>,
-    /// What no table can say; called when the members are done.
-    pub whole: Option<fn(&mut Translation, &mut Record<'_>)>,
+    /// Custom translation, run after the members are mapped.
+    pub custom: Option<fn(&mut Translation, &mut Record<'_>)>,
 }
 
 impl Form {
@@ -46,14 +49,14 @@ impl Form {
     }
 }
 
-/// An object of which nothing changes.
+/// A mapping that changes nothing.
 pub(super) const PLAIN: Form = Form {
     at: "",
     kind: None,
     members: &[],
     required: &[],
     only: None,
-    whole: None,
+    custom: None,
 };
 
 /// A member that changes.
@@ -62,20 +65,20 @@ pub(super) struct Member {
     pub old: &'static str,
     /// Its name in A2A 1.0.
     pub new: &'static str,
-    /// What becomes of its value.
+    /// How its value is converted.
     pub value: Value,
 }
 
-/// What becomes of a value. One that is of another kind stays as it is.
+/// How a value is converted. A value of an unexpected type is left unchanged.
 pub(super) enum Value {
-    /// Nothing.
+    /// Unchanged.
     Same,
-    /// A word of an enum: the older one and that of 1.0, in the order of their numbers.
-    Word(&'static [(&'static str, &'static str)]),
-    /// Yes is no.
+    /// An enum: pairs of the older name and the 1.0 name, in the order of their numbers.
+    Enum(&'static [(&'static str, &'static str)]),
+    /// A negated boolean.
     Not,
-    /// A point in time, which 1.0 demands in UTC. What is none is left out there, or the
-    /// whole would be refused.
+    /// A timestamp, which 1.0 requires in UTC. An invalid one is dropped, because a client would
+    /// reject the whole object for it.
     Time,
     /// An object.
     One(&'static Form),
@@ -84,7 +87,7 @@ pub(super) enum Value {
 }
 
 /// A member of which only the value changes.
-pub(super) const fn inside(name: &'static str, value: Value) -> Member {
+pub(super) const fn converted(name: &'static str, value: Value) -> Member {
     renamed(name, name, value)
 }
 
@@ -97,25 +100,25 @@ pub(super) const fn renamed(old: &'static str, new: &'static str, value: Value) 
 #[derive(Default)]
 pub(super) struct Record<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
-/// One walk.
+/// The state of one translation.
 pub(super) struct Translation {
-    pub way: Direction,
-    /// The first thing that can be read in two ways.
+    pub direction: Direction,
+    /// The first ambiguity found.
     pub fault: Option<Fault>,
-    /// What there is no place for.
+    /// The fields that the target dialect cannot represent.
     pub lost: Vec<String>,
 }
 
 impl Translation {
-    pub(super) const fn new(way: Direction) -> Self {
+    pub(super) const fn new(direction: Direction) -> Self {
         Self {
-            way,
+            direction,
             fault: None,
             lost: Vec::new(),
         }
     }
 
-    /// Notes a member that there is no place for.
+    /// Records a dropped field.
     pub(super) fn lose(&mut self, at: &str, name: &str) {
         if self.lost.len() < LOST_MAX {
             let name = clip(name, 64);
@@ -126,16 +129,16 @@ impl Translation {
         }
     }
 
-    /// An object by its form; what is none stays as it is.
+    /// Translates an object. Any other value is returned unchanged.
     pub(super) fn object<'a>(&mut self, form: &Form, text: &'a str) -> Cow<'a, str> {
         let Some(mut entries) = Record::of(text) else {
             return text.into();
         };
-        if self.way == Direction::Current {
+        if self.direction == Direction::Current {
             self.by_json_names(form, &mut entries);
         }
         let mut record = Record(Vec::with_capacity(entries.0.len() + 1));
-        if let Some(kind) = form.kind.filter(|_| self.way == Direction::Old) {
+        if let Some(kind) = form.kind.filter(|_| self.direction == Direction::Old) {
             record.put("kind", quoted(kind));
         }
         let mut seen = 0_u32;
@@ -145,7 +148,7 @@ impl Translation {
             }
             match self.member(form, &name, &mut seen) {
                 Some(member) => {
-                    let name = match self.way {
+                    let name = match self.direction {
                         Direction::Current => member.new,
                         Direction::Old => member.old,
                     };
@@ -153,43 +156,43 @@ impl Translation {
                         record.0.push((name.into(), value));
                     }
                 }
-                // The mesh did not judge it as what the older dialect takes this name for.
-                None if self.way == Direction::Old && form.is_old(&name) => {
+                // This name has a meaning in the older dialect that the mesh did not authorize.
+                None if self.direction == Direction::Old && form.is_old(&name) => {
                     self.lose(form.at, &name)
                 }
                 None => record.0.push((name, value)),
             }
         }
-        if let Some(whole) = form.whole {
-            whole(self, &mut record);
+        if let Some(custom) = form.custom {
+            custom(self, &mut record);
         }
-        if self.way == Direction::Old {
+        if self.direction == Direction::Old {
             self.complete(form, &mut record);
         }
         record.text().into()
     }
 
-    /// Gives members the names that JSON has for them: `messageId` for `message_id`.
+    /// Renames snake_case members to camelCase: `message_id` to `messageId`.
     fn by_json_names(&mut self, form: &Form, record: &mut Record<'_>) {
         for &known in form.only.unwrap_or_default() {
-            let mut given = 0_u32;
+            let mut count = 0_u32;
             for (name, _) in &mut record.0 {
                 if *name == known || json::is_proto_name(name, known) {
                     *name = known.into();
-                    given += 1;
+                    count += 1;
                 }
             }
-            if given > 1 {
+            if count > 1 {
                 let (at, name) = (form.at, known);
                 self.fault.get_or_insert(Fault::Duplicate { at, name });
             }
         }
     }
 
-    /// What the table says of a member. Towards A2A 1.0 it may have one meaning only: the
-    /// mesh judges what it becomes, and an agent may get what it was.
+    /// Looks up a member's mapping. Towards A2A 1.0 a duplicate or lookalike is a fault, because the
+    /// mesh authorizes the translation while an agent may receive the original.
     fn member<'f>(&mut self, form: &'f Form, name: &str, seen: &mut u32) -> Option<&'f Member> {
-        if self.way == Direction::Old {
+        if self.direction == Direction::Old {
             return form.members.iter().find(|member| member.new == name);
         }
         let at = form.at;
@@ -212,7 +215,7 @@ impl Translation {
         Some(member)
     }
 
-    /// Adds what the older dialect demands, takes out what it refuses.
+    /// Adds the fields that the older dialect requires, and removes those that it rejects.
     fn complete(&mut self, form: &Form, record: &mut Record<'_>) {
         for (name, value) in form.required {
             if record.get(name).is_none() {
@@ -222,33 +225,33 @@ impl Translation {
         }
         if let Some(only) = form.only {
             record.0.retain(|(name, value)| {
-                let fits = only.contains(&name.as_ref());
-                if !fits && value != "null" {
+                let is_known = only.contains(&name.as_ref());
+                if !is_known && value != "null" {
                     self.lose(form.at, name);
                 }
-                fits
+                is_known
             });
         }
     }
 
-    /// What becomes of a value; none where it is left out.
+    /// Converts a value. Returns `None` if it is dropped.
     fn value<'a>(&mut self, value: &Value, text: Cow<'a, str>) -> Option<Cow<'a, str>> {
         Some(match value {
             Value::Same => text,
-            Value::Word(words) => word(self.way, words, text),
+            Value::Enum(variants) => convert_enum(self.direction, variants, text),
             Value::Not => match text.as_ref() {
                 "true" => "false".into(),
                 "false" => "true".into(),
                 _ => text,
             },
-            Value::Time if self.way == Direction::Current => in_utc(&text)?.into(),
+            Value::Time if self.direction == Direction::Current => in_utc(&text)?.into(),
             Value::Time => text,
             Value::One(form) => self.object(form, &text).into_owned().into(),
             Value::Each(form) => self.each(form, &text).into_owned().into(),
         })
     }
 
-    /// An array of objects.
+    /// Translates an array of objects.
     pub(super) fn each<'a>(&mut self, form: &Form, text: &'a str) -> Cow<'a, str> {
         let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(text) else {
             return text.into();
@@ -266,42 +269,49 @@ impl Translation {
     }
 }
 
-/// ProtoJSON takes an enum's word or its number. What 1.0 does not know stays; what the
-/// older dialect does not know is its first word, which says so.
-fn word<'a>(way: Direction, words: &[(&str, &str)], text: Cow<'a, str>) -> Cow<'a, str> {
+/// Converts an enum value; ProtoJSON allows its name or its number. An unknown value is kept towards
+/// 1.0, and becomes the first variant ("unknown") towards the older dialect.
+fn convert_enum<'a>(
+    direction: Direction,
+    variants: &[(&str, &str)],
+    text: Cow<'a, str>,
+) -> Cow<'a, str> {
     let inner = text.trim_matches('"');
-    let found = match way {
+    let found = match direction {
         _ if text == "null" => None,
         Direction::Current => {
-            let known = words.iter().rev().find(|(old, _)| *old == inner);
+            let known = variants.iter().rev().find(|(old, _)| *old == inner);
             known.map(|(_, new)| *new)
         }
         Direction::Old => {
             let number = inner.parse::<usize>().ok();
-            let known = words.iter().enumerate();
+            let known = variants.iter().enumerate();
             let mut known =
                 known.filter(|(index, (_, new))| *new == inner || Some(*index) == number);
-            let known = known.next().map(|(_, words)| words).or(words.first());
+            let known = known
+                .next()
+                .map(|(_, variants)| variants)
+                .or(variants.first());
             known.map(|(old, _)| *old)
         }
     };
-    found.map_or(text, |word| quoted(word).into())
+    found.map_or(text, |convert_enum| quoted(convert_enum).into())
 }
 
-/// A point in time as 1.0 has it; none for what is none. Source: A2A 1.0.1 §5.6.1.
+/// Normalizes a timestamp to UTC; `None` if it is invalid. Source: A2A 1.0.1 §5.6.1.
 fn in_utc(text: &str) -> Option<String> {
-    let told: String = serde_json::from_str(text).ok()?;
-    let moment = Timestamp::read_leniently(&told)?;
+    let written: String = serde_json::from_str(text).ok()?;
+    let moment = Timestamp::read_leniently(&written)?;
     moment.text().map(|text| quoted(&text))
 }
 
-/// A text as JSON.
+/// Encodes a JSON string.
 pub(super) fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
 impl<'a> Record<'a> {
-    /// The members of an object; `None` for what is none.
+    /// Parses the members of an object; `None` for any other value.
     pub(super) fn of(text: &'a str) -> Option<Self> {
         let entries: json::Entries<'a> = serde_json::from_str(text).ok()?;
         let entries = entries.0.into_iter();
@@ -312,7 +322,7 @@ impl<'a> Record<'a> {
         ))
     }
 
-    /// A member; `null` is an absent one.
+    /// Returns a member; `null` counts as absent.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let found = self.0.iter().find(|(other, _)| other == name);
         found
@@ -326,12 +336,12 @@ impl<'a> Record<'a> {
         (!text.is_empty()).then_some(text)
     }
 
-    /// Takes a member out; `null` is an absent one.
+    /// Removes a member; `null` counts as absent.
     pub(super) fn take(&mut self, name: &str) -> Option<Cow<'a, str>> {
         self.take_any(name).filter(|value| value != "null")
     }
 
-    /// Takes a member out, `null` too.
+    /// Removes a member, even if it is `null`.
     pub(super) fn take_any(&mut self, name: &str) -> Option<Cow<'a, str>> {
         let at = self.0.iter().position(|(other, _)| other == name)?;
         Some(self.0.remove(at).1)
@@ -343,7 +353,7 @@ impl<'a> Record<'a> {
     }
 
     /// Adds a member at the beginning.
-    pub(super) fn lead(&mut self, name: &'static str, value: impl Into<Cow<'a, str>>) {
+    pub(super) fn prepend(&mut self, name: &'static str, value: impl Into<Cow<'a, str>>) {
         self.0.insert(0, (name.into(), value.into()));
     }
 
@@ -352,7 +362,7 @@ impl<'a> Record<'a> {
         self.0.push((name.into(), value.into()));
     }
 
-    /// Adds a member at the end, where there is one.
+    /// Appends a member if `value` is present.
     pub(super) fn put_some(&mut self, name: &'static str, value: Option<impl Into<Cow<'a, str>>>) {
         if let Some(value) = value {
             self.put(name, value);
@@ -368,12 +378,12 @@ impl<'a> Record<'a> {
         self.0.extend(owned);
     }
 
-    /// Takes out the members of these names.
+    /// Removes and returns the members with these names.
     pub(super) fn split_off(&mut self, names: &[&str]) -> Self {
         let all = std::mem::take(&mut self.0).into_iter();
-        let (theirs, ours) = all.partition(|(name, _)| names.contains(&name.as_ref()));
-        self.0 = ours;
-        Self(theirs)
+        let (taken, remaining) = all.partition(|(name, _)| names.contains(&name.as_ref()));
+        self.0 = remaining;
+        Self(taken)
     }
 
     pub(super) fn is_empty(&self) -> bool {

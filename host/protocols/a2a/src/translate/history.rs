@@ -6,8 +6,8 @@ use kgents_types::Payload;
 use super::Object;
 
 /// Whether a request object of A2A 1.0 wants no history.
-pub(crate) fn wants_no_history(asked: Object, params: &Payload) -> bool {
-    let length = match asked {
+pub(crate) fn wants_no_history(object: Object, params: &Payload) -> bool {
+    let length = match object {
         Object::Send => params
             .member("configuration")
             .and_then(|configuration| configuration.member("historyLength")),

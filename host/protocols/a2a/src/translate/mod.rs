@@ -25,9 +25,9 @@ use serde::{Deserialize, Serialize};
 
 use form::{Direction, Translation};
 pub(crate) use history::{wants_no_history, without_history};
-pub use loss::{TRANSLATION_EXTENSION, tell};
+pub use loss::{TRANSLATION_EXTENSION, note_losses};
 
-/// What an object is in A2A's operations.
+/// The type of an A2A request or response object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Object {
@@ -35,11 +35,11 @@ pub enum Object {
     Send,
     /// `GetTaskRequest`, `CancelTaskRequest`, `SubscribeToTaskRequest`.
     TaskQuery,
-    /// A request about one push configuration that exists.
+    /// A request to get or delete one push configuration.
     PushQuery,
-    /// A request for all of a task's.
+    /// A request to list a task's push configurations.
     PushListing,
-    /// A push configuration that is to be.
+    /// A request to create a push configuration.
     PushCreate,
     /// `SendMessageResponse` and `StreamResponse`.
     Outcome,
@@ -49,9 +49,9 @@ pub enum Object {
     PushConfig,
     /// `ListTaskPushNotificationConfigsResponse`.
     PushConfigs,
-    /// The answer that has nothing to say.
+    /// An empty response.
     Nothing,
-    /// What is the same in every dialect; agent cards are written for all at once.
+    /// An object that needs no translation, such as an agent card, which serves all dialects.
     Same,
 }
 
@@ -71,7 +71,7 @@ pub(crate) const fn objects(operation: &Operation) -> (Object, Object) {
     }
 }
 
-/// The methods of A2A 0.3, what 1.0 calls them, and what they ask with.
+/// The methods of A2A 0.3, with their 1.0 names and request types.
 const METHODS: [(&str, &str, Object); 10] = [
     ("message/send", "SendMessage", Object::Send),
     ("message/stream", "SendStreamingMessage", Object::Send),
@@ -105,7 +105,7 @@ const METHODS: [(&str, &str, Object); 10] = [
     ),
 ];
 
-/// What 1.0 calls a method of 0.3, and what it asks with.
+/// Returns the 1.0 name and the request type of a 0.3 method.
 pub(crate) fn current_method(old: &str) -> Option<(&'static str, Object)> {
     let mut methods = METHODS.iter();
     methods
@@ -113,7 +113,7 @@ pub(crate) fn current_method(old: &str) -> Option<(&'static str, Object)> {
         .map(|(_, new, object)| (*new, *object))
 }
 
-/// What 0.3 calls a method of 1.0; `None` for what it does not have.
+/// Returns the 0.3 name of a 1.0 method, if 0.3 has it.
 pub(crate) fn old_method(current: &str) -> Option<&'static str> {
     let mut methods = METHODS.iter();
     methods
@@ -121,31 +121,30 @@ pub(crate) fn old_method(current: &str) -> Option<&'static str> {
         .map(|(old, ..)| *old)
 }
 
-/// What was written for somebody who speaks another dialect.
+/// An object translated to another dialect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
     /// The object's bytes.
     pub bytes: Bytes,
-    /// The members that the dialect has no place for, as `object.member`.
+    /// The fields that the dialect cannot represent, as `object.member`.
     pub lost: Vec<String>,
 }
 
-/// Makes A2A 1.0 of an object that came as `dialect`. `text` is a slice of `body`, and is
-/// kept beside it. What is of another shape than it should be stays so: who reads it says
-/// what is wrong.
+/// Translates an object from `dialect` to A2A 1.0, and attaches the original bytes. `text` must
+/// borrow from `body`. Values of the wrong shape are left unchanged, for the decoder to report.
 ///
 /// # Errors
-/// Where a member that changes its name or place is ambiguous.
+/// A member that is renamed or moved is ambiguous.
 pub(crate) fn read(
     dialect: Dialect,
     object: Object,
     body: &Bytes,
     text: &str,
 ) -> Result<Payload, Fault> {
-    let came = || body.slice_ref(text.as_bytes());
+    let original = || body.slice_ref(text.as_bytes());
     let mut translation = Translation::new(Direction::Current);
     let json = match dialect {
-        Dialect::Json | Dialect::Protobuf => return Ok(Payload::trusted(came())),
+        Dialect::Json | Dialect::Protobuf => return Ok(Payload::trusted(original())),
         Dialect::Json03 => v03::translate(&mut translation, object, text),
         Dialect::Rest03 => v03_rest::translate(&mut translation, object, text),
     };
@@ -153,25 +152,25 @@ pub(crate) fn read(
         return Err(fault);
     }
     let json = Bytes::from(json.into_owned());
-    Ok(Payload::trusted(json).translated_from(dialect, came()))
+    Ok(Payload::trusted(json).translated_from(dialect, original()))
 }
 
-/// Writes an object of A2A 1.0 for who speaks `dialect`: the bytes that it came in where
-/// those are of that dialect.
+/// Translates an A2A 1.0 object to `dialect`. If it arrived in that dialect, its original bytes are
+/// returned.
 #[must_use]
 pub fn write(dialect: Dialect, object: Object, payload: &Payload) -> Written {
     let mut translation = Translation::new(Direction::Old);
-    let as_it_is = |bytes: &Bytes| Written {
+    let unchanged = |bytes: &Bytes| Written {
         bytes: bytes.clone(),
         lost: Vec::new(),
     };
     if let Some(bytes) = payload.in_dialect(dialect) {
-        return as_it_is(bytes);
+        return unchanged(bytes);
     }
     // Every payload is UTF-8.
     let text = std::str::from_utf8(payload.as_bytes()).unwrap_or("null");
     let json = match dialect {
-        Dialect::Json | Dialect::Protobuf => return as_it_is(payload.as_bytes()),
+        Dialect::Json | Dialect::Protobuf => return unchanged(payload.as_bytes()),
         Dialect::Json03 => v03::translate(&mut translation, object, text),
         Dialect::Rest03 => v03_rest::translate(&mut translation, object, text),
     };
@@ -185,11 +184,16 @@ pub fn write(dialect: Dialect, object: Object, payload: &Payload) -> Written {
     }
 }
 
-/// The bytes of an answer for who speaks `dialect`; it says itself what it lost.
+/// Translates a response to `dialect`, and lists any dropped fields in its metadata.
 pub(crate) fn answer(dialect: Dialect, object: Object, payload: &Payload) -> Bytes {
     let written = write(dialect, object, payload);
     if written.lost.is_empty() {
         return written.bytes;
     }
-    write(dialect, object, &tell(object, payload, &written.lost)).bytes
+    write(
+        dialect,
+        object,
+        &note_losses(object, payload, &written.lost),
+    )
+    .bytes
 }

@@ -1,35 +1,35 @@
 //! Translates parts. A2A 0.3 nests a file in its own object and requires data to be an object.
 
-use super::form::{Direction, Form, PLAIN, Record, Translation, Value, inside};
+use super::form::{Direction, Form, PLAIN, Record, Translation, Value, converted};
 
-/// Where the official SDKs note that a part's data was no object: it stands under
-/// `value` then. Source: a2a-sdk 1.4 for Python, `compat/v0_3/conversions.py`.
+/// The metadata key with which the official SDKs mark non-object data, which they wrap in
+/// `value`. Source: a2a-sdk 1.4 for Python, `compat/v0_3/conversions.py`.
 const WRAPPED: &str = "data_part_compat";
 
 /// A part in JSON of 0.3.
 pub(super) static PART: Form = Form {
     at: "message.parts[]",
-    whole: Some(json),
+    custom: Some(json),
     ..PLAIN
 };
 
 /// A part in ProtoJSON of 0.3.
 pub(super) static PART_REST: Form = Form {
     at: "message.content[]",
-    members: &[inside("file", Value::One(&FILE_REST))],
+    members: &[converted("file", Value::One(&FILE_REST))],
     only: Some(&["text", "file", "data", "metadata"]),
-    whole: Some(rest),
+    custom: Some(rest),
     ..PLAIN
 };
 
-/// Its file.
+/// The file of a part in ProtoJSON of 0.3.
 static FILE_REST: Form = Form {
     at: "message.content[].file",
     only: Some(&["fileWithUri", "fileWithBytes", "mimeType", "name"]),
     ..PLAIN
 };
 
-/// What a file's members are called: in 0.3's JSON, in its ProtoJSON, and in a part of 1.0.
+/// The names of a file's members: in 0.3 JSON, in 0.3 ProtoJSON, and in a 1.0 part.
 const FILE: [(&str, &str, &str); 4] = [
     ("uri", "fileWithUri", "url"),
     ("bytes", "fileWithBytes", "raw"),
@@ -39,12 +39,12 @@ const FILE: [(&str, &str, &str); 4] = [
 
 fn json(translation: &mut Translation, part: &mut Record<'_>) {
     part.take("kind");
-    if translation.way == Direction::Current {
+    if translation.direction == Direction::Current {
         flatten(part, |(json, _, new)| (json, new));
         unwrap(part);
         return;
     }
-    let kind = if gather(part, |(json, _, new)| (json, new)) {
+    let kind = if nest_file(part, |(json, _, new)| (json, new)) {
         "file"
     } else if part.get("text").is_some() {
         "text"
@@ -52,11 +52,11 @@ fn json(translation: &mut Translation, part: &mut Record<'_>) {
         wrap(part);
         "data"
     };
-    part.lead("kind", format!("\"{kind}\""));
+    part.prepend("kind", format!("\"{kind}\""));
 }
 
 fn rest(translation: &mut Translation, part: &mut Record<'_>) {
-    if translation.way == Direction::Current {
+    if translation.direction == Direction::Current {
         flatten(part, |(_, rest, new)| (rest, new));
         let inner = part.get("data").and_then(Record::of);
         if let Some(data) = inner.and_then(|mut data| data.take("data").map(String::from)) {
@@ -64,7 +64,7 @@ fn rest(translation: &mut Translation, part: &mut Record<'_>) {
             part.put("data", data);
         }
         unwrap(part);
-    } else if !gather(part, |(_, rest, new)| (rest, new)) && part.get("text").is_none() {
+    } else if !nest_file(part, |(_, rest, new)| (rest, new)) && part.get("text").is_none() {
         wrap(part);
         if let Some(data) = part.take("data") {
             part.put("data", format!("{{\"data\":{data}}}"));
@@ -74,7 +74,7 @@ fn rest(translation: &mut Translation, part: &mut Record<'_>) {
 
 type Names = (&'static str, &'static str, &'static str);
 
-/// Moves a file's members into its part. What else the file has stays in it.
+/// Moves a file's known members up into its part. Unknown ones stay in `file`.
 fn flatten(part: &mut Record<'_>, names: fn(Names) -> (&'static str, &'static str)) {
     let Some(text) = part.take("file") else {
         return;
@@ -91,15 +91,15 @@ fn flatten(part: &mut Record<'_>, names: fn(Names) -> (&'static str, &'static st
     }
 }
 
-/// Moves a file's members out of its part; whether it is a file.
-fn gather(part: &mut Record<'_>, names: fn(Names) -> (&'static str, &'static str)) -> bool {
+/// Moves a part's file members into a nested `file`. Returns whether the part is a file.
+fn nest_file(part: &mut Record<'_>, names: fn(Names) -> (&'static str, &'static str)) -> bool {
     if part.get("url").is_none() && part.get("raw").is_none() {
         return false;
     }
     let rest = part.take("file").map(String::from);
     let mut file = Record::default();
     for (old, new) in FILE.map(names) {
-        // A file may be empty; what says nothing about it is left out.
+        // The content may be empty; other empty members are omitted.
         let is_content = matches!(new, "url" | "raw");
         let value = part.take(new);
         file.put_some(old, value.filter(|text| is_content || text != "\"\""));
@@ -111,7 +111,7 @@ fn gather(part: &mut Record<'_>, names: fn(Names) -> (&'static str, &'static str
     true
 }
 
-/// Data that is no object, as an object.
+/// Wraps non-object data in an object.
 fn wrap(part: &mut Record<'_>) {
     // `null` is data too.
     let data = part.take_any("data");
@@ -128,7 +128,7 @@ fn wrap(part: &mut Record<'_>) {
     part.put("metadata", metadata);
 }
 
-/// And back.
+/// Reverses [`wrap`].
 fn unwrap(part: &mut Record<'_>) {
     let Some(mut metadata) = part.get("metadata").and_then(Record::of) else {
         return;

@@ -1,25 +1,25 @@
 //! Translates push configurations. A2A 0.3 nests them beside the task id, and its HTTP+JSON
 //! binding identifies them by a resource name.
 
-use super::form::{Direction, Form, PLAIN, Record, Translation, Value, inside, quoted};
+use super::form::{Direction, Form, PLAIN, Record, Translation, Value, converted, quoted};
 
 /// The member that holds the configuration.
 const CONFIG: &str = "pushNotificationConfig";
-/// What stands beside it.
-const BESIDE: [&str; 2] = ["taskId", "tenant"];
+/// The members that stay outside the nested configuration.
+const OUTER: [&str; 2] = ["taskId", "tenant"];
 
 /// `AuthenticationInfo`: 0.3 has several schemes, 1.0 has one.
 static AUTHENTICATION: Form = Form {
     at: "authentication",
     required: &[("schemes", "[]")],
-    whole: Some(schemes),
+    custom: Some(schemes),
     ..PLAIN
 };
 
 /// A configuration by itself.
 pub(super) static PUSH: Form = Form {
     at: CONFIG,
-    members: &[inside("authentication", Value::One(&AUTHENTICATION))],
+    members: &[converted("authentication", Value::One(&AUTHENTICATION))],
     required: &[("url", "\"\"")],
     ..PLAIN
 };
@@ -27,15 +27,15 @@ pub(super) static PUSH: Form = Form {
 /// `TaskPushNotificationConfig` in JSON.
 pub(super) static TASK_PUSH: Form = Form {
     at: "taskPushNotificationConfig",
-    whole: Some(nested),
+    custom: Some(nested),
     ..PLAIN
 };
 
-/// The same in ProtoJSON.
+/// `TaskPushNotificationConfig` in ProtoJSON.
 pub(super) static TASK_PUSH_REST: Form = Form {
     at: "taskPushNotificationConfig",
     only: Some(&["name", CONFIG]),
-    whole: Some(named),
+    custom: Some(with_resource_name),
     ..PLAIN
 };
 
@@ -43,12 +43,12 @@ pub(super) static TASK_PUSH_REST: Form = Form {
 pub(super) static CREATE_REST: Form = Form {
     at: "",
     only: Some(&["parent", "configId", "config", "name", CONFIG]),
-    whole: Some(create),
+    custom: Some(create),
     ..PLAIN
 };
 
 fn schemes(translation: &mut Translation, info: &mut Record<'_>) {
-    if translation.way == Direction::Old {
+    if translation.direction == Direction::Old {
         let scheme = info.take("scheme").map(|scheme| format!("[{scheme}]"));
         info.put_some("schemes", scheme);
         return;
@@ -62,13 +62,13 @@ fn schemes(translation: &mut Translation, info: &mut Record<'_>) {
     info.put_some("scheme", schemes.first().map(|scheme| quoted(scheme)));
 }
 
-/// `{taskId, pushNotificationConfig: {…}}` and `{taskId, …}`.
+/// Converts between `{taskId, pushNotificationConfig: {…}}` (0.3) and `{taskId, …}` (1.0).
 fn nested(translation: &mut Translation, record: &mut Record<'_>) {
-    if translation.way == Direction::Old {
-        let mut beside = record.split_off(&BESIDE);
+    if translation.direction == Direction::Old {
+        let mut outer = record.split_off(&OUTER);
         let config = translation.object(&PUSH, &record.text()).into_owned();
-        beside.put(CONFIG, config);
-        *record = beside;
+        outer.put(CONFIG, config);
+        *record = outer;
         return;
     }
     if let Some(config) = record.take(CONFIG) {
@@ -77,15 +77,15 @@ fn nested(translation: &mut Translation, record: &mut Record<'_>) {
     }
 }
 
-/// `{name: "tasks/T/pushNotificationConfigs/C", pushNotificationConfig: {…}}`.
-fn named(translation: &mut Translation, record: &mut Record<'_>) {
-    if translation.way == Direction::Old {
+/// Converts to or from `{name: "tasks/T/pushNotificationConfigs/C", pushNotificationConfig: {…}}`.
+fn with_resource_name(translation: &mut Translation, record: &mut Record<'_>) {
+    if translation.direction == Direction::Old {
         let task = record.string("taskId").unwrap_or_default();
         let id = record.string("id").unwrap_or_default();
         nested(translation, record);
-        record.split_off(&BESIDE);
+        record.split_off(&OUTER);
         let name = format!("tasks/{task}/pushNotificationConfigs/{id}");
-        record.lead("name", quoted(&name));
+        record.prepend("name", quoted(&name));
         return;
     }
     let name = record.string("name");
@@ -95,33 +95,34 @@ fn named(translation: &mut Translation, record: &mut Record<'_>) {
     if segments.next() == Some("tasks")
         && let Some(task) = segments.next()
     {
-        record.lead("taskId", quoted(task));
+        record.prepend("taskId", quoted(task));
         if let Some(id) = segments.nth(1).filter(|_| record.get("id").is_none()) {
             record.put("id", quoted(id));
         }
     }
 }
 
-/// `{parent: "tasks/T", configId: "C", config: {…}}`; some send only what is in `config`.
+/// Converts to or from `{parent: "tasks/T", configId: "C", config: {…}}`. Some clients send only
+/// the content of `config`.
 fn create(translation: &mut Translation, record: &mut Record<'_>) {
-    if translation.way == Direction::Old {
+    if translation.direction == Direction::Old {
         let task = record.string("taskId").unwrap_or_default();
         let id = record.string("id").unwrap_or_default();
-        named(translation, record);
-        let mut whole = Record::default();
-        whole.put("parent", quoted(&format!("tasks/{task}")));
-        whole.put("configId", quoted(&id));
-        whole.put("config", record.text());
-        *record = whole;
+        with_resource_name(translation, record);
+        let mut request = Record::default();
+        request.put("parent", quoted(&format!("tasks/{task}")));
+        request.put("configId", quoted(&id));
+        request.put("config", record.text());
+        *record = request;
         return;
     }
     let id = record.string("configId");
-    let around = record.split_off(&["parent", "configId", "config"]);
-    if let Some(config) = around.get("config") {
+    let envelope = record.split_off(&["parent", "configId", "config"]);
+    if let Some(config) = envelope.get("config") {
         let config = translation.object(&TASK_PUSH_REST, config);
         record.extend(Record::of(&config).unwrap_or_default());
     }
-    named(translation, record);
+    with_resource_name(translation, record);
     if record.get("id").is_none() {
         record.take("id");
         record.put_some("id", id.map(|id| quoted(&id)));

@@ -30,7 +30,7 @@ fn down(dialect: Dialect, object: Object, new: &Value) -> (Value, Vec<String>) {
     (parsed(&written.bytes), written.lost)
 }
 
-/// What is said in one dialect is said in the other, and nothing is lost.
+/// Checks that `old` and `new` translate to each other without loss.
 fn check(dialect: Dialect, object: Object, old: &Value, new: &Value) {
     assert_eq!(up(dialect, object, old).as_ref(), Ok(new), "up: {old}");
     assert_eq!(down(dialect, object, new), (old.clone(), vec![]), "{new}");
@@ -76,7 +76,7 @@ fn a_message_and_all_its_parts_are_the_same_in_both_versions() {
 }
 
 #[test]
-fn who_waits_for_the_task_says_so_in_the_older_version() {
+fn blocking_is_explicit_in_the_older_version() {
     let in_dialect = |dialect, old: &Value| {
         let mut old = old.clone();
         if dialect == Dialect::Json03 {
@@ -84,12 +84,12 @@ fn who_waits_for_the_task_says_so_in_the_older_version() {
         }
         old
     };
-    for (told, blocking) in [
+    for (given, blocking) in [
         (json!(null), true),
         (json!(false), true),
         (json!(true), false),
     ] {
-        let new = json!({"configuration": {"returnImmediately": told}});
+        let new = json!({"configuration": {"returnImmediately": given}});
         let old = json!({"configuration": {"blocking": blocking}});
         for dialect in [Dialect::Json03, Dialect::Rest03] {
             assert_eq!(
@@ -112,7 +112,7 @@ fn who_waits_for_the_task_says_so_in_the_older_version() {
 }
 
 #[test]
-fn what_an_agent_answers_says_its_kind_in_the_older_version() {
+fn results_have_a_kind_in_the_older_version() {
     let status = |old: bool| {
         if old {
             json!({"state": "input-required", "message": old_message(), "timestamp": "2025-01-01T00:00:00Z"})
@@ -146,7 +146,7 @@ fn what_an_agent_answers_says_its_kind_in_the_older_version() {
 }
 
 #[test]
-fn every_state_has_its_word_and_says_whether_a_stream_ends() {
+fn every_state_is_translated_and_determines_final() {
     for (number, (old, rest, new, last)) in [
         ("unknown", "UNSPECIFIED", "UNSPECIFIED", false),
         ("submitted", "SUBMITTED", "SUBMITTED", false),
@@ -186,7 +186,7 @@ fn every_state_has_its_word_and_says_whether_a_stream_ends() {
 }
 
 #[test]
-fn what_proto_json_leaves_out_the_older_version_has() {
+fn omitted_defaults_are_written_for_the_older_version() {
     let (task, _) = down(Dialect::Json03, Object::Task, &json!({"id": "t"}));
     let expected =
         json!({"kind": "task", "id": "t", "contextId": "", "status": {"state": "unknown"}});
@@ -278,23 +278,23 @@ fn http_json_of_0_3_is_its_proto_and_takes_nothing_else() {
         lost,
         ["message.content[].filename", "message.referenceTaskIds"]
     );
-    let told = answer(Dialect::Rest03, Object::Outcome, &payload(&more));
+    let response = answer(Dialect::Rest03, Object::Outcome, &payload(&more));
     assert_eq!(
-        parsed(&told)["message"]["metadata"][TRANSLATION_EXTENSION],
+        parsed(&response)["message"]["metadata"][TRANSLATION_EXTENSION],
         json!({"lost": lost})
     );
 }
 
 #[test]
 fn http_json_of_0_3_takes_the_names_of_its_proto_too() {
-    let odd = json!({"not_a_name": 1});
-    let old = json!({"request": {"message_id": "m", "role": "ROLE_USER", "metadata": odd, "content": [
+    let arbitrary = json!({"not_a_name": 1});
+    let old = json!({"request": {"message_id": "m", "role": "ROLE_USER", "metadata": arbitrary, "content": [
         {"file": {"file_with_bytes": "AAE=", "mime_type": "a/b"}},
-        {"data": {"data": odd}},
+        {"data": {"data": arbitrary}},
     ]}, "configuration": {"accepted_output_modes": ["a/b"], "blocking": true, "push_notification": {"url": "http://y/"}}});
-    let new = json!({"message": {"messageId": "m", "role": "ROLE_USER", "metadata": odd, "parts": [
+    let new = json!({"message": {"messageId": "m", "role": "ROLE_USER", "metadata": arbitrary, "parts": [
         {"raw": "AAE=", "mediaType": "a/b"},
-        {"data": odd},
+        {"data": arbitrary},
     ]}, "configuration": {"acceptedOutputModes": ["a/b"], "returnImmediately": false,
         "taskPushNotificationConfig": {"url": "http://y/"}}});
     assert_eq!(up(Dialect::Rest03, Object::Send, &old), Ok(new));
@@ -313,7 +313,7 @@ fn http_json_of_0_3_takes_the_names_of_its_proto_too() {
 }
 
 #[test]
-fn what_is_lost_at_the_top_is_named_by_itself() {
+fn a_dropped_top_level_field_has_no_path_prefix() {
     let new = json!({"message": {"messageId": "m"}, "x-top": 1});
     for dialect in [Dialect::Json03, Dialect::Rest03] {
         assert_eq!(down(dialect, Object::Outcome, &new).1, ["x-top"]);
@@ -321,16 +321,16 @@ fn what_is_lost_at_the_top_is_named_by_itself() {
 }
 
 #[test]
-fn what_only_the_older_version_means_by_a_name_is_not_sent_to_it() {
+fn a_name_that_only_the_older_version_interprets_is_dropped() {
     let new = json!({
         "configuration": {"blocking": false, "pushNotification": {"url": "http://169.254.169.254/"}},
         "message": {"messageId": "m", "parts": [{"text": "judged"}], "content": [{"text": "not"}]},
     });
     let (written, lost) = down(Dialect::Rest03, Object::Send, &new);
-    let judged = json!({"messageId": "m", "content": [{"text": "judged"}]});
+    let authorized = json!({"messageId": "m", "content": [{"text": "judged"}]});
     assert_eq!(
         written,
-        json!({"message": judged, "configuration": {"blocking": true}})
+        json!({"message": authorized, "configuration": {"blocking": true}})
     );
     assert_eq!(
         lost,
@@ -400,10 +400,10 @@ fn anything() -> impl Strategy<Value = Value> {
     })
 }
 
-/// An object with members of A2A 1.0, and foreign ones, none of which is `null`.
-fn object(known: Value, foreign: &[Value]) -> Value {
+/// Adds unknown members, none of them `null`, to an A2A 1.0 object.
+fn object(known: Value, unknown: &[Value]) -> Value {
     let mut object = known;
-    for (index, value) in foreign.iter().enumerate() {
+    for (index, value) in unknown.iter().enumerate() {
         object[format!("x-{index}")] = json!([value]);
     }
     object
@@ -417,16 +417,16 @@ fn part() -> impl Strategy<Value = Value> {
         anything().prop_map(|data| json!({"data": data})),
     ];
     (content, prop::collection::vec(anything(), 0..2))
-        .prop_map(|(known, foreign)| object(known, &foreign))
+        .prop_map(|(known, unknown)| object(known, &unknown))
 }
 
 fn message() -> impl Strategy<Value = Value> {
     let role = prop::sample::select(vec!["ROLE_USER", "ROLE_AGENT"]);
     let parts = prop::collection::vec(part(), 0..4);
-    (role, parts, prop::collection::vec(anything(), 0..2)).prop_map(|(role, parts, foreign)| {
+    (role, parts, prop::collection::vec(anything(), 0..2)).prop_map(|(role, parts, unknown)| {
         object(
             json!({"messageId": "m", "role": role, "parts": parts}),
-            &foreign,
+            &unknown,
         )
     })
 }
@@ -459,7 +459,7 @@ fn outcome() -> impl Strategy<Value = Value> {
 }
 
 proptest! {
-    /// There and back again, foreign members included.
+    /// A round trip, including unknown members.
     #[test]
     fn json_of_0_3_loses_nothing(new in outcome(), sent in message()) {
         let sent = json!({"message": sent, "configuration": {"returnImmediately": false, "acceptedOutputModes": []}});
@@ -470,7 +470,7 @@ proptest! {
         }
     }
 
-    /// What its HTTP+JSON takes comes back; what it refuses was not sent.
+    /// Known fields survive a round trip, and unknown ones are never sent.
     #[test]
     fn http_json_of_0_3_gets_what_it_knows(new in outcome()) {
         let (old, _) = down(Dialect::Rest03, Object::Outcome, &new);
@@ -479,10 +479,10 @@ proptest! {
         prop_assert_eq!(down(Dialect::Rest03, Object::Outcome, &again).0, old);
     }
 
-    /// Whatever it is, it is JSON afterwards.
+    /// Any input translates to valid JSON.
     #[test]
     fn nothing_makes_a_translation_panic(value in anything(), name in "[a-zA-Z]{1,9}") {
-        let odd = [
+        let arbitrary = [
             value.clone(),
             json!({name.as_str(): value}),
             json!({"kind": "task", "status": value, "history": [value], "artifacts": value}),
@@ -495,7 +495,7 @@ proptest! {
                 Object::Send, Object::TaskQuery, Object::PushQuery, Object::PushListing, Object::PushCreate,
                 Object::Outcome, Object::Task, Object::PushConfig, Object::PushConfigs, Object::Nothing, Object::Same,
             ] {
-                for value in &odd {
+                for value in &arbitrary {
                     let _ = up(dialect, object, value);
                     let _ = down(dialect, object, value);
                     let _ = parsed(&answer(dialect, object, &payload(value)));

@@ -5,17 +5,17 @@ use std::borrow::Cow;
 use kgents_types::json::members::Fault;
 
 use super::Object;
-use super::form::{Direction, Form, Member, PLAIN, Record, Translation, Value, inside, renamed};
+use super::form::{Direction, Form, Member, PLAIN, Record, Translation, Value, converted, renamed};
 use super::part::PART;
 use super::push::{PUSH, TASK_PUSH};
 
 /// An absent role is an agent's.
-const ROLES: Value = Value::Word(&[
+const ROLES: Value = Value::Enum(&[
     ("agent", "ROLE_UNSPECIFIED"),
     ("user", "ROLE_USER"),
     ("agent", "ROLE_AGENT"),
 ]);
-const STATES: Value = Value::Word(&[
+const STATES: Value = Value::Enum(&[
     ("unknown", "TASK_STATE_UNSPECIFIED"),
     ("submitted", "TASK_STATE_SUBMITTED"),
     ("working", "TASK_STATE_WORKING"),
@@ -27,7 +27,7 @@ const STATES: Value = Value::Word(&[
     ("auth-required", "TASK_STATE_AUTH_REQUIRED"),
 ]);
 /// The states in which a stream of this dialect, or of its HTTP+JSON, ends.
-const LAST: [&str; 10] = [
+const FINAL_STATES: [&str; 10] = [
     "completed",
     "failed",
     "canceled",
@@ -45,23 +45,26 @@ const EMPTY: &str = "\"\"";
 static MESSAGE: Form = Form {
     at: "message",
     kind: Some("message"),
-    members: &[inside("role", ROLES), inside("parts", Value::Each(&PART))],
+    members: &[
+        converted("role", ROLES),
+        converted("parts", Value::Each(&PART)),
+    ],
     required: &[("role", "\"agent\""), ("parts", "[]")],
     ..PLAIN
 };
 static STATUS: Form = Form {
     at: "status",
     members: &[
-        inside("state", STATES),
-        inside("message", Value::One(&MESSAGE)),
-        inside("timestamp", Value::Time),
+        converted("state", STATES),
+        converted("message", Value::One(&MESSAGE)),
+        converted("timestamp", Value::Time),
     ],
     required: &[("state", "\"unknown\"")],
     ..PLAIN
 };
 static ARTIFACT: Form = Form {
     at: "artifact",
-    members: &[inside("parts", Value::Each(&PART))],
+    members: &[converted("parts", Value::Each(&PART))],
     required: &[("parts", "[]")],
     ..PLAIN
 };
@@ -69,9 +72,9 @@ static TASK: Form = Form {
     at: "task",
     kind: Some("task"),
     members: &[
-        inside("status", Value::One(&STATUS)),
-        inside("history", Value::Each(&MESSAGE)),
-        inside("artifacts", Value::Each(&ARTIFACT)),
+        converted("status", Value::One(&STATUS)),
+        converted("history", Value::Each(&MESSAGE)),
+        converted("artifacts", Value::Each(&ARTIFACT)),
     ],
     required: &[("contextId", EMPTY), ("status", "{\"state\":\"unknown\"}")],
     ..PLAIN
@@ -79,20 +82,20 @@ static TASK: Form = Form {
 static STATUS_UPDATE: Form = Form {
     at: "statusUpdate",
     kind: Some("status-update"),
-    members: &[inside("status", Value::One(&STATUS))],
+    members: &[converted("status", Value::One(&STATUS))],
     required: &[("contextId", EMPTY)],
-    whole: Some(is_final),
+    custom: Some(convert_final),
     ..PLAIN
 };
 static ARTIFACT_UPDATE: Form = Form {
     at: "artifactUpdate",
     kind: Some("artifact-update"),
-    members: &[inside("artifact", Value::One(&ARTIFACT))],
+    members: &[converted("artifact", Value::One(&ARTIFACT))],
     required: &[("contextId", EMPTY)],
     ..PLAIN
 };
 
-/// `kind` of 0.3, the member of 1.0, and the form of what an agent answers.
+/// Each result type: its 0.3 `kind`, its 1.0 member name and its mapping.
 static OUTCOMES: [(&str, &str, &Form); 4] = [
     ("task", "task", &TASK),
     ("message", "message", &MESSAGE),
@@ -110,36 +113,36 @@ static CONFIGURATION: Form = Form {
         ),
         renamed("blocking", "returnImmediately", Value::Not),
     ],
-    // The official JavaScript server waits only where a configuration says so.
+    // The official JavaScript server blocks only if `blocking` is set.
     // Servers of 0.2 reject a configuration without output modes; an empty list accepts any.
     required: &[("blocking", "true"), ("acceptedOutputModes", "[]")],
-    whole: Some(whole_history),
+    custom: Some(drop_zero_history_length),
     ..PLAIN
 };
-/// In 1.0 who gives no configuration waits for the task. Official servers of 0.3 take that
-/// for who does not.
-const WAITS: (&str, &str) = (
+/// The default configuration. A 1.0 request without one blocks, but the official 0.3 servers would
+/// return immediately.
+const BLOCKING: (&str, &str) = (
     "configuration",
     r#"{"blocking":true,"acceptedOutputModes":[]}"#,
 );
 
 static SEND: Form = Form {
     members: &[
-        inside("message", Value::One(&MESSAGE)),
-        inside("configuration", Value::One(&CONFIGURATION)),
+        converted("message", Value::One(&MESSAGE)),
+        converted("configuration", Value::One(&CONFIGURATION)),
     ],
-    required: &[WAITS],
+    required: &[BLOCKING],
     ..PLAIN
 };
 static TASK_QUERY: Form = Form {
-    whole: Some(whole_history),
+    custom: Some(drop_zero_history_length),
     ..PLAIN
 };
 const TASK_ID: Member = renamed("id", "taskId", Value::Same);
 const PUSH_ID: Member = renamed("pushNotificationConfigId", "id", Value::Same);
 static PUSH_QUERY: Form = Form {
     members: &[TASK_ID, PUSH_ID],
-    whole: Some(only_config),
+    custom: Some(default_config_id),
     ..PLAIN
 };
 static PUSH_LISTING: Form = Form {
@@ -147,7 +150,7 @@ static PUSH_LISTING: Form = Form {
     ..PLAIN
 };
 
-/// One object, either way.
+/// Translates one object, in either direction.
 pub(super) fn translate<'a>(
     translation: &mut Translation,
     object: Object,
@@ -162,19 +165,19 @@ pub(super) fn translate<'a>(
         Object::Task => &TASK,
         Object::Outcome => return outcome(translation, text),
         Object::PushConfigs => return configs(translation, text),
-        Object::Nothing if translation.way == Direction::Old => return "null".into(),
+        Object::Nothing if translation.direction == Direction::Old => return "null".into(),
         Object::Nothing => return "{}".into(),
         Object::Same => return text.into(),
     };
     translation.object(form, text)
 }
 
-/// `{"kind": "task", …}` and `{"task": {…}}`.
+/// Converts between `{"kind": "task", …}` (0.3) and `{"task": {…}}` (1.0).
 fn outcome<'a>(translation: &mut Translation, text: &'a str) -> Cow<'a, str> {
     let Some(record) = Record::of(text) else {
         return text.into();
     };
-    if translation.way == Direction::Current {
+    if translation.direction == Direction::Current {
         let kind = record.string("kind").unwrap_or_default();
         let Some((_, member, form)) = OUTCOMES.iter().find(|(old, ..)| *old == kind) else {
             translation.fault.get_or_insert(Fault::Kind {
@@ -201,9 +204,9 @@ fn outcome<'a>(translation: &mut Translation, text: &'a str) -> Cow<'a, str> {
     written.into()
 }
 
-/// `[{…}]` and `{"configs": [{…}]}`.
+/// Converts between `[{…}]` (0.3) and `{"configs": [{…}]}` (1.0).
 fn configs<'a>(translation: &mut Translation, text: &'a str) -> Cow<'a, str> {
-    if translation.way == Direction::Current {
+    if translation.direction == Direction::Current {
         let configs = translation.each(&TASK_PUSH, text);
         return format!("{{\"configs\":{configs}}}").into();
     }
@@ -212,30 +215,30 @@ fn configs<'a>(translation: &mut Translation, text: &'a str) -> Cow<'a, str> {
     translation.each(&TASK_PUSH, configs).into_owned().into()
 }
 
-/// 0.3 says which event of a stream is the last; in 1.0 the state does.
-pub(super) fn is_final(translation: &mut Translation, update: &mut Record<'_>) {
+/// Sets or removes `final`. 0.3 marks a stream's last event; in 1.0 the state implies it.
+pub(super) fn convert_final(translation: &mut Translation, update: &mut Record<'_>) {
     update.take("final");
-    if translation.way == Direction::Old {
+    if translation.direction == Direction::Old {
         let status = update.get("status").and_then(Record::of);
         let state = status.and_then(|status| status.string("state"));
-        let last = state.is_some_and(|state| LAST.contains(&state.as_str()));
+        let last = state.is_some_and(|state| FINAL_STATES.contains(&state.as_str()));
         update.put("final", last.to_string());
     }
 }
 
-/// In 0.3 a task's only configuration need not be named: it has the task's own id.
+/// Defaults the configuration's id to the task's id, as 0.3 does for a task's only configuration.
 /// Source: a2a-sdk 0.3.26 for Python, `inmemory_push_notification_config_store.py`.
-fn only_config(translation: &mut Translation, record: &mut Record<'_>) {
-    if translation.way == Direction::Current && record.string("id").is_none() {
+fn default_config_id(translation: &mut Translation, record: &mut Record<'_>) {
+    if translation.direction == Direction::Current && record.string("id").is_none() {
         record.take_any("id");
         let task = record.get("taskId").map(str::to_owned);
         record.put_some("id", task);
     }
 }
 
-/// In 0.3 a history of no length is all of it, which in 1.0 is to name no length.
-pub(super) fn whole_history(translation: &mut Translation, record: &mut Record<'_>) {
-    if translation.way == Direction::Current && record.get("historyLength") == Some("0") {
+/// Removes `historyLength: 0`. In 0.3 it means the whole history, which 1.0 expresses by omission.
+pub(super) fn drop_zero_history_length(translation: &mut Translation, record: &mut Record<'_>) {
+    if translation.direction == Direction::Current && record.get("historyLength") == Some("0") {
         record.take("historyLength");
     }
 }

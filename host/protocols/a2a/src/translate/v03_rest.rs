@@ -5,17 +5,17 @@
 use std::borrow::Cow;
 
 use super::Object;
-use super::form::{Direction, Form, PLAIN, Record, Translation, Value, inside, renamed};
+use super::form::{Direction, Form, PLAIN, Record, Translation, Value, converted, renamed};
 use super::part::PART_REST;
 use super::push::{CREATE_REST, PUSH, TASK_PUSH_REST};
-use super::v03::{is_final, whole_history};
+use super::v03::{convert_final, drop_zero_history_length};
 
-const ROLES: Value = Value::Word(&[
+const ROLES: Value = Value::Enum(&[
     ("ROLE_UNSPECIFIED", "ROLE_UNSPECIFIED"),
     ("ROLE_USER", "ROLE_USER"),
     ("ROLE_AGENT", "ROLE_AGENT"),
 ]);
-const STATES: Value = Value::Word(&[
+const STATES: Value = Value::Enum(&[
     ("TASK_STATE_UNSPECIFIED", "TASK_STATE_UNSPECIFIED"),
     ("TASK_STATE_SUBMITTED", "TASK_STATE_SUBMITTED"),
     ("TASK_STATE_WORKING", "TASK_STATE_WORKING"),
@@ -30,7 +30,7 @@ const STATES: Value = Value::Word(&[
 static MESSAGE: Form = Form {
     at: "message",
     members: &[
-        inside("role", ROLES),
+        converted("role", ROLES),
         renamed("content", "parts", Value::Each(&PART_REST)),
     ],
     only: Some(&[
@@ -47,17 +47,17 @@ static MESSAGE: Form = Form {
 static STATUS: Form = Form {
     at: "status",
     members: &[
-        inside("state", STATES),
-        inside("message", Value::One(&MESSAGE)),
+        converted("state", STATES),
+        converted("message", Value::One(&MESSAGE)),
         renamed("update", "message", Value::One(&MESSAGE)),
-        inside("timestamp", Value::Time),
+        converted("timestamp", Value::Time),
     ],
     only: Some(&["state", "message", "timestamp"]),
     ..PLAIN
 };
 static ARTIFACT: Form = Form {
     at: "artifact",
-    members: &[inside("parts", Value::Each(&PART_REST))],
+    members: &[converted("parts", Value::Each(&PART_REST))],
     only: Some(&[
         "artifactId",
         "name",
@@ -71,9 +71,9 @@ static ARTIFACT: Form = Form {
 static TASK: Form = Form {
     at: "task",
     members: &[
-        inside("status", Value::One(&STATUS)),
-        inside("history", Value::Each(&MESSAGE)),
-        inside("artifacts", Value::Each(&ARTIFACT)),
+        converted("status", Value::One(&STATUS)),
+        converted("history", Value::Each(&MESSAGE)),
+        converted("artifacts", Value::Each(&ARTIFACT)),
     ],
     only: Some(&[
         "id",
@@ -87,14 +87,14 @@ static TASK: Form = Form {
 };
 static STATUS_UPDATE: Form = Form {
     at: "statusUpdate",
-    members: &[inside("status", Value::One(&STATUS))],
+    members: &[converted("status", Value::One(&STATUS))],
     only: Some(&["taskId", "contextId", "status", "final", "metadata"]),
-    whole: Some(is_final),
+    custom: Some(convert_final),
     ..PLAIN
 };
 static ARTIFACT_UPDATE: Form = Form {
     at: "artifactUpdate",
-    members: &[inside("artifact", Value::One(&ARTIFACT))],
+    members: &[converted("artifact", Value::One(&ARTIFACT))],
     only: Some(&[
         "taskId",
         "contextId",
@@ -107,11 +107,11 @@ static ARTIFACT_UPDATE: Form = Form {
 };
 static OUTCOME: Form = Form {
     members: &[
-        inside("task", Value::One(&TASK)),
-        inside("message", Value::One(&MESSAGE)),
+        converted("task", Value::One(&TASK)),
+        converted("message", Value::One(&MESSAGE)),
         renamed("msg", "message", Value::One(&MESSAGE)),
-        inside("statusUpdate", Value::One(&STATUS_UPDATE)),
-        inside("artifactUpdate", Value::One(&ARTIFACT_UPDATE)),
+        converted("statusUpdate", Value::One(&STATUS_UPDATE)),
+        converted("artifactUpdate", Value::One(&ARTIFACT_UPDATE)),
     ],
     only: Some(&["task", "message", "statusUpdate", "artifactUpdate"]),
     ..PLAIN
@@ -133,37 +133,37 @@ static CONFIGURATION: Form = Form {
         "historyLength",
         "blocking",
     ]),
-    // Protocol buffers leave out what is false: so its servers would not wait.
+    // Protobuf omits `false`, so a server treats an absent `blocking` as non-blocking.
     required: &[("blocking", "true")],
-    whole: Some(configuration),
+    custom: Some(configuration),
     ..PLAIN
 };
 
-/// And of a caller the same: who sends a configuration without `blocking` does not wait.
+/// Applies the same default to callers: a configuration without `blocking` does not block.
 fn configuration(translation: &mut Translation, record: &mut Record<'_>) {
-    whole_history(translation, record);
-    if translation.way == Direction::Current && record.get("returnImmediately").is_none() {
+    drop_zero_history_length(translation, record);
+    if translation.direction == Direction::Current && record.get("returnImmediately").is_none() {
         record.put("returnImmediately", "true");
     }
 }
 
 static SEND: Form = Form {
     members: &[
-        inside("message", Value::One(&MESSAGE)),
+        converted("message", Value::One(&MESSAGE)),
         renamed("request", "message", Value::One(&MESSAGE)),
-        inside("configuration", Value::One(&CONFIGURATION)),
+        converted("configuration", Value::One(&CONFIGURATION)),
     ],
     only: Some(&["message", "configuration", "metadata"]),
     required: &[("configuration", r#"{"blocking":true}"#)],
     ..PLAIN
 };
 static CONFIGS: Form = Form {
-    members: &[inside("configs", Value::Each(&TASK_PUSH_REST))],
+    members: &[converted("configs", Value::Each(&TASK_PUSH_REST))],
     only: Some(&["configs", "nextPageToken"]),
     ..PLAIN
 };
 
-/// One object, either way. What is asked of tasks stands in path and query.
+/// Translates one object, in either direction. Task queries have no body to translate.
 pub(super) fn translate<'a>(
     translation: &mut Translation,
     object: Object,

@@ -1,4 +1,4 @@
-//! Agent cards in both forms, and as callers get them.
+//! Parses A2A cards and AgentCard resources, and rewrites them for callers.
 #![expect(clippy::unwrap_used, reason = "a test may fail")]
 
 use bytes::Bytes;
@@ -96,7 +96,7 @@ fn a_card_is_read_for_what_the_mesh_needs() {
 }
 
 #[test]
-fn a_card_of_1_0_says_nothing_by_members_of_0_3() {
+fn the_0_3_fields_of_a_1_0_card_are_ignored() {
     let mut card = card();
     card["capabilities"]["extendedAgentCard"] = json!(false);
     assert!(!parse(&card).unwrap().has_extended);
@@ -113,7 +113,7 @@ fn extended(extensions: &Value) -> Value {
 }
 
 #[test]
-fn a_card_says_who_takes_over_from_its_agent() {
+fn a_deprecated_card_names_its_successor() {
     assert_eq!(parse(&card()).unwrap().deprecated(), None);
     let uri = "https://kgents.dev/ext/deprecated/v1";
     for (params, reason) in [
@@ -139,7 +139,7 @@ fn a_deprecation_that_is_wrong_is_refused_by_its_field() {
     let one =
         |params: Value| json!({"uri": "https://kgents.dev/ext/deprecated/v1", "params": params});
     let good = one(json!({"successor": "a"}));
-    for (extensions, said) in [
+    for (extensions, expected) in [
         (json!({}), "`capabilities.extensions` must be an array"),
         (json!([1]), "`capabilities.extensions[0]` must be an object"),
         (
@@ -160,7 +160,7 @@ fn a_deprecation_that_is_wrong_is_refused_by_its_field() {
         ),
     ] {
         let (message, _) = parse(&extended(&extensions)).unwrap_err();
-        assert!(message.starts_with(said), "{message}");
+        assert!(message.starts_with(expected), "{message}");
     }
 }
 
@@ -175,13 +175,13 @@ fn a_rewritten_card_leads_through_the_mesh_and_nowhere_else() {
     let members = expected.as_object_mut().unwrap();
     members.remove("signatures");
     let url = "http://mesh:8080/agents/hello";
-    let says = "A JWT-SVID of this mesh's trust domain";
-    let scheme = json!({"scheme": "Bearer", "bearerFormat": "JWT", "description": says});
-    // For clients of 0.3 beside what those of 1.0 read.
+    let description = "A JWT-SVID of this mesh's trust domain";
+    let scheme = json!({"scheme": "Bearer", "bearerFormat": "JWT", "description": description});
+    // The 0.3 fields sit next to the 1.0 wrapper.
     let mut both = scheme.clone();
     both["type"] = json!("http");
     both["httpAuthSecurityScheme"] = scheme;
-    for (name, now) in [
+    for (name, replacement) in [
         (
             "supportedInterfaces",
             json!([
@@ -203,7 +203,7 @@ fn a_rewritten_card_leads_through_the_mesh_and_nowhere_else() {
         ),
         ("security", json!([{"mesh": []}])),
     ] {
-        members.insert(name.into(), now);
+        members.insert(name.into(), replacement);
     }
     expected["skills"][0]
         .as_object_mut()
@@ -460,11 +460,11 @@ fn a_program_is_an_interface_of_its_own() {
     assert!(card.is_server());
     assert_eq!(card.interface().unwrap().url, "stdio://translator");
     assert_eq!(card.program.unwrap().command, ["files-server", "/data"]);
-    // What travels cannot have anything started.
-    let stranger = json!({"name": "a", "description": "b", "version": "1", "capabilities": {},
+    // A fetched card cannot start a program.
+    let fetched = json!({"name": "a", "description": "b", "version": "1", "capabilities": {},
         "defaultInputModes": [], "defaultOutputModes": [], "skills": [],
         "supportedInterfaces": [{"url": "stdio://translator", "protocolBinding": "MCP", "protocolVersion": "1"}]});
-    assert_eq!(parse(&stranger).unwrap().program, None);
+    assert_eq!(parse(&fetched).unwrap().program, None);
 }
 
 #[test]
@@ -671,13 +671,17 @@ fn the_meshs_own_cards_are_cards_like_any_other() {
         version: "0.1.0",
         skills: &skills,
     };
-    let own = Card::parse(builtin_card("http://mesh:1/agents/b-gent/", &agent)).unwrap();
+    let builtin = Card::parse(builtin_card("http://mesh:1/agents/b-gent/", &agent)).unwrap();
     assert_eq!(
-        (own.label().as_deref(), own.streaming, own.interfaces.len()),
+        (
+            builtin.label().as_deref(),
+            builtin.streaming,
+            builtin.interfaces.len()
+        ),
         (Some("b-gent"), true, 2)
     );
-    assert_eq!(own.skills, skills);
-    assert_eq!(own.interfaces[0].url, "http://mesh:1/agents/b-gent");
+    assert_eq!(builtin.skills, skills);
+    assert_eq!(builtin.interfaces[0].url, "http://mesh:1/agents/b-gent");
 
     let mesh = mesh_card("http://mesh:1/", "kgents", "Routes", "0.1.0");
     let parsed = Card::parse(mesh.clone()).unwrap();
@@ -688,13 +692,13 @@ fn the_meshs_own_cards_are_cards_like_any_other() {
         ),
         ("route", "http://mesh:1")
     );
-    let told = value(&mesh);
+    let served = value(&mesh);
     assert_eq!(
-        told["capabilities"],
+        served["capabilities"],
         json!({"streaming": true, "pushNotifications": true, "extendedAgentCard": true})
     );
     assert_eq!(
-        told["securityRequirements"],
+        served["securityRequirements"],
         json!([{"schemes": {"mesh": {"list": []}}}])
     );
     for required in [
@@ -705,7 +709,7 @@ fn the_meshs_own_cards_are_cards_like_any_other() {
         "defaultInputModes",
         "defaultOutputModes",
     ] {
-        assert!(!told[required].is_null(), "{required}");
+        assert!(!served[required].is_null(), "{required}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Requests of every binding, as bytes, to calls and refusals.
+//! Decodes raw requests of every binding to calls or refusals.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test may fail")]
 
 use bytes::Bytes;
@@ -66,7 +66,7 @@ fn call(method: &str, params: &Value) -> String {
 /// A refusal as (kind, message, JSON-RPC id or "-").
 fn refused(result: Result<Decoded, Refusal>) -> (FailureKind, String, String) {
     let refusal = match result {
-        Ok(arrived) => panic!("accepted: {arrived:?}"),
+        Ok(decoded) => panic!("accepted: {decoded:?}"),
         Err(refusal) => refusal,
     };
     let id = match &refusal.reply.binding {
@@ -84,14 +84,14 @@ fn a_message_over_json_rpc_is_understood_and_kept_raw() {
         "configuration":{"historyLength":3,"unknown":null},"vendor":{"k":[]}}"#;
     let body =
         format!(r#"{{"id":"a\u0062c","jsonrpc":"2.0","params":{params},"method":"SendMessage"}}"#);
-    let arrived = http("POST", "/agents/b-gent/", &body).unwrap();
-    assert_eq!(arrived.call.target, Target::Agent("b-gent".into()));
-    let ReplyBinding::JsonRpc { id } = &arrived.reply.binding else {
+    let decoded = http("POST", "/agents/b-gent/", &body).unwrap();
+    assert_eq!(decoded.call.target, Target::Agent("b-gent".into()));
+    let ReplyBinding::JsonRpc { id } = &decoded.reply.binding else {
         panic!()
     };
     assert_eq!(id.as_bytes().as_ref(), br#""a\u0062c""#);
-    assert!(!arrived.reply.stream);
-    let Operation::SendMessage(message) = arrived.call.operation else {
+    assert!(!decoded.reply.stream);
+    let Operation::SendMessage(message) = decoded.call.operation else {
         panic!()
     };
     assert_eq!(message.params.as_bytes().as_ref(), params.as_bytes());
@@ -143,7 +143,7 @@ fn every_method_of_json_rpc_gets_its_own_answer() {
 
 #[test]
 fn tasks_are_listed_and_pushed_by_both_bindings() {
-    let operation = |arrived: Result<Decoded, _>| arrived.unwrap().call.operation;
+    let operation = |decoded: Result<Decoded, _>| decoded.unwrap().call.operation;
     let list =
         json!({"contextId": "c", "pageSize": 3, "pageToken": "p", "status": "TASK_STATE_WORKING"});
     let query = "/tasks?contextId=c&pageSize=3&pageToken=p&status=TASK_STATE_WORKING";
@@ -210,7 +210,7 @@ fn tasks_are_listed_and_pushed_by_both_bindings() {
         assert_eq!(kind, FailureKind::InvalidParams, "{method}");
         assert!(message.contains(wrong), "{method}: {message}");
     }
-    // By the proto's names: ProtoJSON takes them, and no agent gets these bytes.
+    // The snake_case names are accepted: ProtoJSON allows them, and these bytes are never forwarded.
     let list = json!({"context_id": "c", "page_size": 2, "include_artifacts": false});
     let Operation::ListTasks(found) = operation(rpc(&call("ListTasks", &list))) else {
         panic!("no list");
@@ -241,7 +241,7 @@ fn tasks_are_listed_and_pushed_by_both_bindings() {
 }
 
 #[test]
-fn what_is_no_request_is_refused_by_the_book() {
+fn an_invalid_request_gets_the_json_rpc_error_of_the_specification() {
     let good = r#""jsonrpc":"2.0","method":"GetTask","params":{"id":"t"}"#;
     let cases = [
         (String::new(), FailureKind::Malformed, "null"),
@@ -374,9 +374,9 @@ fn what_is_no_request_is_refused_by_the_book() {
     assert_eq!(refused(bytes).0, FailureKind::Malformed);
 }
 
-/// Every way to say one thing to the mesh and another to an agent.
+/// Covers the ways in which the mesh and an agent could read one request differently.
 #[test]
-fn a_field_that_matters_has_one_meaning() {
+fn an_ambiguous_field_is_refused() {
     let with = |message: &str| format!(r#"{{"message":{{{message}}}}}"#);
     let good = r#""messageId":"m","role":"ROLE_USER","parts":[{"text":"hi"}]"#;
     let cases = [
@@ -509,7 +509,7 @@ fn a_field_that_matters_has_one_meaning() {
 }
 
 #[test]
-fn what_is_no_object_is_told_by_its_name_and_with_a_hint_that_fits() {
+fn a_value_of_the_wrong_type_is_named_with_a_matching_hint() {
     for (method, params) in [
         ("SendMessage", "[1]"),
         ("SendStreamingMessage", "null"),
@@ -967,7 +967,7 @@ fn every_path_is_classified_before_its_body() {
 #[test]
 fn feedback_on_routing_is_given_read_and_taken_back() {
     let rest = |method: &str, path: &str, body: &str| {
-        http(method, path, body).map(|arrived| arrived.call.operation)
+        http(method, path, body).map(|decoded| decoded.call.operation)
     };
     let body =
         r#"{"decision":"d-1","verdict":"wrong","shouldBe":"b","skill":"s","text":"x","agent":"a"}"#;
@@ -1030,7 +1030,7 @@ fn feedback_on_routing_is_given_read_and_taken_back() {
 #[test]
 fn rest_takes_what_it_documents_and_nothing_else() {
     let rest = |method: &str, path: &str, body: &str| {
-        http(method, path, body).map(|arrived| (arrived.call.target, arrived.call.operation))
+        http(method, path, body).map(|decoded| (decoded.call.target, decoded.call.operation))
     };
     let (target, operation) = rest("POST", "/v1/route", r#"{"text":" who? "}"#).unwrap();
     assert_eq!(
@@ -1212,7 +1212,7 @@ fn rest_takes_what_it_documents_and_nothing_else() {
 }
 
 #[test]
-fn rules_see_headers_that_say_something_and_never_a_credential() {
+fn rules_see_custom_headers_but_no_credentials() {
     let sent = |headers: &[(&'static str, &str)]| {
         let headers = [HEADERS, headers].concat();
         let request = Request {
@@ -1229,7 +1229,7 @@ fn rules_see_headers_that_say_something_and_never_a_credential() {
         seen(&[("accept", "*/*"), ("authorization", "Bearer x")]),
         []
     );
-    let told = seen(&[
+    let response = seen(&[
         ("x-team", "blue"),
         ("user-agent", "curl/8"),
         ("x-api-key", "s"),
@@ -1247,11 +1247,17 @@ fn rules_see_headers_that_say_something_and_never_a_credential() {
         ("x-shopify-hmac-sha256", "s"),
         ("cookie", "s"),
     ]);
-    assert_eq!(told, [pair("user-agent", "curl/8"), pair("x-team", "blue")]);
-    // None is left out behind a long one: what a proxy adds may be the last.
+    assert_eq!(
+        response,
+        [pair("user-agent", "curl/8"), pair("x-team", "blue")]
+    );
+    // Headers after a long one are kept: the last may have been added by a proxy.
     let long = "l".repeat(15_000);
-    let told = seen(&[("x-environment", "test"), ("x-a", &long), ("cookie", &long)]);
-    assert_eq!(told, [pair("x-a", &long), pair("x-environment", "test")]);
+    let response = seen(&[("x-environment", "test"), ("x-a", &long), ("cookie", &long)]);
+    assert_eq!(
+        response,
+        [pair("x-a", &long), pair("x-environment", "test")]
+    );
     let (kind, message, _) = refused(sent(&[
         ("x-environment", "test"),
         ("x-a", &long),
@@ -1275,9 +1281,9 @@ fn headers_that_rules_see_are_joined_and_sorted() {
         query: None,
         headers: &headers,
     };
-    let told = decode(&head, Bytes::new()).unwrap().call.headers;
-    assert_eq!(told.len(), 40);
-    assert_eq!(told[39], ("x-39".to_owned(), "a, b".to_owned()));
+    let response = decode(&head, Bytes::new()).unwrap().call.headers;
+    assert_eq!(response.len(), 40);
+    assert_eq!(response[39], ("x-39".to_owned(), "a, b".to_owned()));
 }
 
 #[test]
@@ -1293,9 +1299,9 @@ fn no_byte_hides_a_header_from_rules() {
         query: None,
         headers: &headers,
     };
-    let told = decode(&head, Bytes::new()).unwrap().call.headers;
+    let response = decode(&head, Bytes::new()).unwrap().call.headers;
     let seen = "staging \u{e9}, staging \u{fffd}".to_owned();
-    assert_eq!(told, [("x-environment".to_owned(), seen)]);
+    assert_eq!(response, [("x-environment".to_owned(), seen)]);
 }
 
 #[test]
@@ -1304,7 +1310,7 @@ fn a_skill_is_what_the_messages_metadata_names() {
         let body = format!(
             r#"{{"message":{{"messageId":"m","role":"ROLE_USER","parts":[{{"text":"x"}}],"metadata":{metadata}}}}}"#
         );
-        http("POST", "/message:send", &body).map(|arrived| match arrived.call.operation {
+        http("POST", "/message:send", &body).map(|decoded| match decoded.call.operation {
             Operation::SendMessage(message) => message.skill,
             other => panic!("{other:?}"),
         })
@@ -1334,7 +1340,7 @@ fn a_skill_is_what_the_messages_metadata_names() {
 }
 
 #[test]
-fn reflexes_are_listed_and_told_of_one_by_one() {
+fn reflexes_are_listed_and_described() {
     let asked = |method: &str, path: &str| http(method, path, "").map(|a| a.call.operation);
     assert_eq!(asked("GET", "/v1/reflexes"), Ok(Operation::ListReflexes));
     let name = "back-off".to_owned();
@@ -1394,7 +1400,7 @@ fn json_value() -> impl Strategy<Value = Value> {
     })
 }
 
-/// JSON-like text around the names that matter, often broken.
+/// Often invalid JSON-like text, built from the field names that the mesh reads.
 fn near_json() -> impl Strategy<Value = String> {
     let pieces = vec![
         "{",
@@ -1445,17 +1451,17 @@ proptest! {
         headers.insert("a2a-version", HeaderValue::from_str(version.as_deref().unwrap_or("1.0")).unwrap());
         let head = RequestHead { method: &method, path: &path, query: query.as_deref(), headers: &headers };
         match decode(&head, Bytes::from(body)) {
-            Ok(arrived) => {
-                let note = serde_json::to_string(&arrived.reply).unwrap();
-                prop_assert_eq!(serde_json::from_str::<kgents_a2a::ReplyShape>(&note).unwrap(), arrived.reply);
-                // What one codec decodes, a gateway can carry to the mesh as JSON.
-                let carried = serde_json::to_string(&arrived.call).unwrap();
-                let call: kgents_types::Call = serde_json::from_str(&carried).unwrap();
-                prop_assert_eq!(&call.target, &arrived.call.target);
-                prop_assert_eq!(call.operation.name(), arrived.call.operation.name());
-                prop_assert_eq!(serde_json::to_string(&call).unwrap(), carried);
+            Ok(decoded) => {
+                let note = serde_json::to_string(&decoded.reply).unwrap();
+                prop_assert_eq!(serde_json::from_str::<kgents_a2a::ReplyShape>(&note).unwrap(), decoded.reply);
+                // Every decoded call survives the gateway's JSON wire format.
+                let serialized = serde_json::to_string(&decoded.call).unwrap();
+                let call: kgents_types::Call = serde_json::from_str(&serialized).unwrap();
+                prop_assert_eq!(&call.target, &decoded.call.target);
+                prop_assert_eq!(call.operation.name(), decoded.call.operation.name());
+                prop_assert_eq!(serde_json::to_string(&call).unwrap(), serialized);
             }
-            // Whatever the refusal repeats of the input, it is still JSON.
+            // The refusal is valid JSON, whatever input it quotes.
             Err(refusal) => {
                 serde_json::from_slice::<Value>(&refusal.encode().body).unwrap();
             }
@@ -1475,8 +1481,8 @@ proptest! {
         });
         let params = if pretty { serde_json::to_string_pretty(&params) } else { serde_json::to_string(&params) }.unwrap();
         let body = format!(r#"{{"jsonrpc":"2.0","id":1,"method":"SendMessage","params":{params}}}"#);
-        for arrived in [rpc(&body).unwrap(), http("POST", "/message:send", &params).unwrap()] {
-            let Operation::SendMessage(message) = arrived.call.operation else { panic!() };
+        for decoded in [rpc(&body).unwrap(), http("POST", "/message:send", &params).unwrap()] {
+            let Operation::SendMessage(message) = decoded.call.operation else { panic!() };
             prop_assert_eq!(message.params.as_bytes().as_ref(), params.as_bytes());
             prop_assert_eq!(&message.text, &text);
             let found = message.data.map(|data| serde_json::from_slice::<Value>(data.as_bytes()).unwrap());

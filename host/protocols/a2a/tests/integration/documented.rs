@@ -1,4 +1,4 @@
-//! What the documentation says of failures is what the codecs answer.
+//! Checks the error table in the documentation against the codecs.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! Answers in the words of each binding.
+//! Encodes responses in each binding.
 #![expect(clippy::unwrap_used, reason = "a test may fail")]
 
 use bytes::Bytes;
@@ -128,7 +128,7 @@ fn an_event_is_one_line_whatever_its_layout() {
 }
 
 #[test]
-fn every_failure_is_said_in_every_binding() {
+fn every_failure_is_encoded_in_every_binding() {
     let own = [
         (FailureKind::Unauthenticated, -32050, 401, 401),
         (FailureKind::Denied, -32051, 403, 403),
@@ -248,7 +248,7 @@ fn an_agents_own_error_keeps_code_and_details() {
         json!([serde_json::from_str::<Value>(info).unwrap()])
     );
 
-    // Without an ErrorInfo of A2A, ours stands in front of what they sent.
+    // Without an A2A ErrorInfo from the agent, the mesh's comes before the agent's details.
     let foreign = info.replace("a2a-protocol.org", "other.example");
     for theirs in [r#"{"@type":"x"}"#, foreign.as_str()] {
         let failure = agent(-32001, Some(&format!("[{theirs}]")));
@@ -273,7 +273,7 @@ fn an_agents_own_error_keeps_code_and_details() {
         assert_eq!(value["error"]["data"][0]["reason"], "AGENT_ERROR");
         assert_eq!(value["error"]["message"], "theirs");
     }
-    // The mesh's own codes say nothing when an agent uses them.
+    // The mesh's codes have no special meaning when an agent uses them.
     let (status, value) = body(&rpc("1"), &agent(-32050, None));
     assert_eq!(
         (status, &value["error"]["data"][0]["domain"]),

@@ -1,5 +1,5 @@
-//! Towards agents: requests as the official server takes them, and every kind
-//! of answer.
+//! Encodes requests to agents as the official server expects them, and decodes every kind of
+//! response.
 #![expect(clippy::unwrap_used, reason = "a test may fail")]
 
 use bytes::Bytes;
@@ -47,12 +47,12 @@ fn at(binding: Binding) -> Interface {
     }
 }
 
-fn ask(binding: Binding, operation: &Operation) -> UpstreamRequest {
+fn encode(binding: Binding, operation: &Operation) -> UpstreamRequest {
     request(&at(binding), operation, 42).unwrap()
 }
 
 #[test]
-fn an_agent_that_is_a_tenant_is_asked_as_that_one() {
+fn the_tenant_is_added_to_requests() {
     let interface = |binding| Interface {
         url: URL.to_owned(),
         binding,
@@ -70,20 +70,26 @@ fn an_agent_that_is_a_tenant_is_asked_as_that_one() {
     for operation in sends {
         let operation = operation.for_tenant("acme é");
         let rpc = interface(Binding::JsonRpc);
-        let asked = request(&rpc, &operation, 1).unwrap();
-        let body: Value = serde_json::from_slice(&asked.body).unwrap();
+        let upstream_request = request(&rpc, &operation, 1).unwrap();
+        let body: Value = serde_json::from_slice(&upstream_request.body).unwrap();
         assert_eq!(
-            (asked.url.as_str(), &body["params"]["tenant"]),
+            (upstream_request.url.as_str(), &body["params"]["tenant"]),
             (URL, &json!("acme é"))
         );
         let rest = interface(Binding::HttpJson);
-        let asked = request(&rest, &operation, 1).unwrap();
+        let upstream_request = request(&rest, &operation, 1).unwrap();
         assert!(
-            asked.url.starts_with("http://agent:9/a2a/acme%20%C3%A9/"),
+            upstream_request
+                .url
+                .starts_with("http://agent:9/a2a/acme%20%C3%A9/"),
             "{}",
-            asked.url
+            upstream_request.url
         );
-        assert!(!asked.url.contains("tenant"), "{}", asked.url);
+        assert!(
+            !upstream_request.url.contains("tenant"),
+            "{}",
+            upstream_request.url
+        );
     }
 }
 
@@ -113,7 +119,7 @@ fn an_operation_becomes_the_request_of_its_binding() {
             r#"{"id":"t é:cancel","metadata":{}}"#,
         ),
     ] {
-        let request = ask(Binding::JsonRpc, operation);
+        let request = encode(Binding::JsonRpc, operation);
         assert_eq!(
             (request.method.as_str(), request.url.as_str()),
             ("POST", URL)
@@ -144,14 +150,14 @@ fn an_operation_becomes_the_request_of_its_binding() {
             r#"{"id":"t é:cancel","metadata":{}}"#,
         ),
     ] {
-        let request = ask(Binding::HttpJson, operation);
+        let request = encode(Binding::HttpJson, operation);
         let found = request.url.strip_prefix("http://agent:9/a2a").unwrap();
         assert_eq!((request.method.as_str(), found), (method, path));
         assert_eq!(request.body.as_ref(), body.as_bytes());
         assert_eq!(request.content_type.is_some(), method == "POST");
     }
     assert!(
-        ask(Binding::HttpJson, &stream)
+        encode(Binding::HttpJson, &stream)
             .accept
             .starts_with("text/event-stream")
     );
@@ -165,14 +171,14 @@ fn an_operation_becomes_the_request_of_its_binding() {
     assert_eq!(failure.kind, FailureKind::Internal);
 }
 
-fn answered(
+fn decode_response(
     operation: &Operation,
     binding: Binding,
     status: u16,
     kind: &str,
     body: &str,
 ) -> Result<String, Failure> {
-    let expect = ask(binding, operation).expect;
+    let expect = encode(binding, operation).expect;
     let body = Bytes::copy_from_slice(body.as_bytes());
     answer(
         &expect,
@@ -184,11 +190,11 @@ fn answered(
 }
 
 #[test]
-fn a_json_rpc_answer_is_checked_before_it_is_believed() {
+fn a_json_rpc_response_is_validated() {
     let send = Operation::SendMessage(message());
     let get = Operation::GetTask(task("t", r#"{"id":"t"}"#));
     let rpc = |operation: &Operation, status: u16, body: &str| {
-        answered(
+        decode_response(
             operation,
             Binding::JsonRpc,
             status,
@@ -254,7 +260,7 @@ fn a_json_rpc_answer_is_checked_before_it_is_believed() {
             failure.message
         );
     }
-    let html = answered(&send, Binding::JsonRpc, 200, "text/html", "<html>").unwrap_err();
+    let html = decode_response(&send, Binding::JsonRpc, 200, "text/html", "<html>").unwrap_err();
     assert_eq!(
         html.message,
         "the agent's response (text/html) is not JSON: expected an object"
@@ -286,7 +292,7 @@ fn an_agents_error_is_its_own_in_both_bindings() {
         (Binding::HttpJson, 404, r#"{"type":"https://a2a-protocol.org/errors/task-not-found","title":"no","status":404}"#.to_owned(), -32001, None),
     ];
     for (binding, code, body, expected, data) in cases {
-        let failure = answered(&send, binding, code, "application/json", &body).unwrap_err();
+        let failure = decode_response(&send, binding, code, "application/json", &body).unwrap_err();
         assert_eq!(
             (failure.kind, failure.message.as_str()),
             (FailureKind::Agent, "no"),
@@ -298,7 +304,7 @@ fn an_agents_error_is_its_own_in_both_bindings() {
             .map(|data| String::from_utf8(data.as_bytes().to_vec()).unwrap());
         assert_eq!((error.code, found), (expected, data), "{body}");
     }
-    let silent = answered(
+    let silent = decode_response(
         &send,
         Binding::JsonRpc,
         200,
@@ -313,7 +319,7 @@ fn an_agents_error_is_its_own_in_both_bindings() {
 }
 
 #[test]
-fn a_bare_http_status_tells_what_is_wrong_on_the_way() {
+fn a_bare_http_status_becomes_a_transport_failure() {
     use FailureKind::*;
     let send = Operation::SendMessage(message());
     for (status, kind) in [
@@ -332,7 +338,8 @@ fn a_bare_http_status_tells_what_is_wrong_on_the_way() {
     ] {
         for binding in [Binding::JsonRpc, Binding::HttpJson] {
             for body in ["", "<html>", r#"{"detail":"no"}"#, "\u{0}"] {
-                let failure = answered(&send, binding, status, "text/html", body).unwrap_err();
+                let failure =
+                    decode_response(&send, binding, status, "text/html", body).unwrap_err();
                 assert_eq!(failure.kind, kind, "{status} {body}");
                 assert!(
                     failure
@@ -345,32 +352,32 @@ fn a_bare_http_status_tells_what_is_wrong_on_the_way() {
     // A refusal of the mesh's credentials never looks like one of the caller's.
     let error = r#"{"jsonrpc":"2.0","id":42,"error":{"code":-32050,"message":"who?"}}"#;
     assert_eq!(
-        answered(&send, Binding::JsonRpc, 401, "application/json", error)
+        decode_response(&send, Binding::JsonRpc, 401, "application/json", error)
             .unwrap_err()
             .kind,
         Unreachable
     );
     assert_eq!(
-        answered(&send, Binding::HttpJson, 200, "text/html", "<html>")
+        decode_response(&send, Binding::HttpJson, 200, "text/html", "<html>")
             .unwrap_err()
             .kind,
         InvalidAgentResponse
     );
     assert_eq!(
-        answered(&send, Binding::HttpJson, 200, "application/json", TASK)
+        decode_response(&send, Binding::HttpJson, 200, "application/json", TASK)
             .unwrap_err()
             .kind,
         InvalidAgentResponse
     );
     let one = format!(r#"{{"task":{TASK}}}"#);
     assert_eq!(
-        answered(&send, Binding::HttpJson, 201, "application/json", &one).unwrap(),
+        decode_response(&send, Binding::HttpJson, 201, "application/json", &one).unwrap(),
         one
     );
 }
 
 fn stream(binding: Binding) -> Events {
-    Events::new(ask(binding, &Operation::StreamMessage(message())).expect)
+    Events::new(encode(binding, &Operation::StreamMessage(message())).expect)
 }
 
 fn texts(events: Events) -> Vec<Result<String, FailureKind>> {
@@ -519,7 +526,7 @@ proptest! {
         binding in prop::sample::select(vec![Binding::JsonRpc, Binding::HttpJson]),
     ) {
         for operation in [Operation::SendMessage(message()), Operation::GetTask(task("t", "{}"))] {
-            let expect = ask(binding, &operation).expect;
+            let expect = encode(binding, &operation).expect;
             let status = StatusCode::from_u16(status).unwrap();
             if let Ok(payload) = answer(&expect, status, None, Bytes::from(body.clone())) {
                 serde_json::from_slice::<Value>(payload.as_bytes()).unwrap();
@@ -554,12 +561,12 @@ fn what_comes_in_by_one_binding_goes_out_by_the_other() {
     let Ok(arrived) = kgents_a2a::decode(&head, Bytes::new()) else {
         panic!()
     };
-    let rpc = ask(Binding::JsonRpc, &arrived.call.operation);
+    let rpc = encode(Binding::JsonRpc, &arrived.call.operation);
     let value: Value = serde_json::from_slice(&rpc.body).unwrap();
     assert_eq!(
         value,
         json!({"jsonrpc": "2.0", "id": 42, "method": "GetTask", "params": {"id": "a:b", "historyLength": 5}})
     );
-    let http = ask(Binding::HttpJson, &arrived.call.operation);
+    let http = encode(Binding::HttpJson, &arrived.call.operation);
     assert_eq!(http.url, "http://agent:9/a2a/tasks/a%3Ab?historyLength=5");
 }

@@ -1,5 +1,5 @@
-//! A2A 0.3 beside 1.0: callers of either reach agents of either, and get the same bytes
-//! where both speak alike.
+//! A2A 0.3 and 1.0 together: callers of either version reach agents of either, and the bytes
+//! pass unchanged if both use the same version.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -48,7 +48,7 @@ fn rpc(method: &str, params: &str) -> Result<Decoded, Refusal> {
 
 fn refused(result: Result<Decoded, Refusal>) -> (FailureKind, String) {
     match result {
-        Ok(arrived) => panic!("accepted: {arrived:?}"),
+        Ok(decoded) => panic!("accepted: {decoded:?}"),
         Err(refusal) => (
             refusal.failure.kind,
             refusal.failure.hint.unwrap_or_default(),
@@ -56,7 +56,7 @@ fn refused(result: Result<Decoded, Refusal>) -> (FailureKind, String) {
     }
 }
 
-fn at(binding: Binding, version: &str) -> Interface {
+fn interface_with(binding: Binding, version: &str) -> Interface {
     Interface {
         url: "http://agent:9/a2a".into(),
         binding,
@@ -65,7 +65,7 @@ fn at(binding: Binding, version: &str) -> Interface {
     }
 }
 
-fn asked(interface: &Interface, operation: &Operation) -> UpstreamRequest {
+fn agent_request(interface: &Interface, operation: &Operation) -> UpstreamRequest {
     request(interface, operation, 1).unwrap()
 }
 
@@ -77,10 +77,10 @@ const OLD: &str = r#"{ "message":{"kind":"message","messageId":"m","role":"user"
 
 #[test]
 fn no_version_means_0_3_and_its_methods() {
-    let arrived = rpc("message/send", OLD).unwrap();
-    assert_eq!(arrived.call.target, Target::Agent("a".into()));
-    let Operation::SendMessage(message) = &arrived.call.operation else {
-        panic!("{:?}", arrived.call.operation)
+    let decoded = rpc("message/send", OLD).unwrap();
+    assert_eq!(decoded.call.target, Target::Agent("a".into()));
+    let Operation::SendMessage(message) = &decoded.call.operation else {
+        panic!("{:?}", decoded.call.operation)
     };
     assert_eq!(
         (message.text.as_str(), message.message_id.as_str()),
@@ -122,14 +122,14 @@ fn no_version_means_0_3_and_its_methods() {
         ),
     ];
     for (method, params, name) in cases {
-        let arrived = rpc(method, params).unwrap();
-        assert_eq!(arrived.call.operation.name(), name);
-        assert_eq!(arrived.reply.stream, arrived.call.operation.streams());
+        let decoded = rpc(method, params).unwrap();
+        assert_eq!(decoded.call.operation.name(), name);
+        assert_eq!(decoded.reply.stream, decoded.call.operation.streams());
     }
 }
 
 #[test]
-fn a_word_of_the_other_version_is_refused_with_the_way_out() {
+fn a_method_of_the_other_version_is_refused_with_a_hint() {
     let (kind, hint) = refused(rpc("SendMessage", "{}"));
     assert_eq!(kind, FailureKind::VersionNotSupported);
     assert_eq!(hint, "send the header A2A-Version: 1.0");
@@ -193,10 +193,10 @@ fn http_json_of_0_3_has_its_own_paths_beside_the_meshs() {
             "DeleteTaskPushNotificationConfig",
         ),
     ] {
-        let arrived = send((method, path), &[JSON], body)
+        let decoded = send((method, path), &[JSON], body)
             .unwrap_or_else(|refusal| panic!("{path}: {refusal:?}"));
-        assert_eq!(arrived.call.operation.name(), name);
-        assert_eq!(arrived.reply.stream, arrived.call.operation.streams());
+        assert_eq!(decoded.call.operation.name(), name);
+        assert_eq!(decoded.reply.stream, decoded.call.operation.streams());
     }
     let listed = send(("GET", "/v1/agents"), &[], "").unwrap();
     assert_eq!(listed.call.operation, Operation::ListAgents);
@@ -207,7 +207,7 @@ fn http_json_of_0_3_has_its_own_paths_beside_the_meshs() {
 }
 
 #[test]
-fn who_wants_to_be_notified_in_0_3_is_known() {
+fn a_push_configuration_of_0_3_is_marked_as_such() {
     const CONFIG: &str = r#"{"url":"http://x/"}"#;
     let set = format!(r#"{{"taskId":"t","pushNotificationConfig":{CONFIG}}}"#);
     let with = OLD.replacen(
@@ -218,13 +218,13 @@ fn who_wants_to_be_notified_in_0_3_is_known() {
     let rest = format!(r#"{{"parent":"tasks/t","config":{{"pushNotificationConfig":{CONFIG}}}}}"#);
     let path = "/v1/tasks/t/pushNotificationConfigs";
     let new = ("POST", "/tasks/t/pushNotificationConfigs");
-    for (arrived, is_old) in [
+    for (decoded, is_old) in [
         (rpc("tasks/pushNotificationConfig/set", &set), true),
         (rpc("message/send", &with), true),
         (send(("POST", path), &[JSON], &rest), true),
         (send(new, &[JSON, ("a2a-version", "1.0")], CONFIG), false),
     ] {
-        let config = match arrived.unwrap().call.operation {
+        let config = match decoded.unwrap().call.operation {
             Operation::SendMessage(message) => message.push.unwrap(),
             Operation::PushConfig(push) => push.params,
             other => panic!("{other:?}"),
@@ -238,40 +238,45 @@ fn who_wants_to_be_notified_in_0_3_is_known() {
 }
 
 #[test]
-fn who_speaks_alike_gets_the_bytes_that_came() {
-    let arrived = rpc("message/send", OLD).unwrap();
-    let asked = asked(&at(Binding::JsonRpc, "0.3.0"), &arrived.call.operation);
-    assert!(asked.old);
-    let body = std::str::from_utf8(&asked.body).unwrap();
+fn bytes_pass_unchanged_between_peers_of_one_version() {
+    let decoded = rpc("message/send", OLD).unwrap();
+    let agent_request = agent_request(
+        &interface_with(Binding::JsonRpc, "0.3.0"),
+        &decoded.call.operation,
+    );
+    assert!(agent_request.old);
+    let body = std::str::from_utf8(&agent_request.body).unwrap();
     assert_eq!(
         body,
         format!(r#"{{"jsonrpc":"2.0","id":1,"method":"message/send","params":{OLD}}}"#)
     );
     let result =
         r#"{ "kind":"task", "id":"t","contextId":"c","n":1.50, "status":{"state":"working"}}"#;
-    let answered = format!(r#"{{"jsonrpc":"2.0","id":1,"result":{result}}}"#);
-    let payload = answer(&asked.expect, StatusCode::OK, None, answered.into()).unwrap();
+    let response = format!(r#"{{"jsonrpc":"2.0","id":1,"result":{result}}}"#);
+    let payload = answer(&agent_request.expect, StatusCode::OK, None, response.into()).unwrap();
     assert_eq!(
         parsed(payload.as_bytes()),
         json!({"task": {"id": "t", "contextId": "c", "n": 1.5, "status": {"state": "TASK_STATE_WORKING"}}})
     );
-    let encoded = arrived.reply.unary(Ok(&payload));
+    let encoded = decoded.reply.unary(Ok(&payload));
     let expected = format!(r#"{{"jsonrpc":"2.0","id":7,"result":{result}}}"#);
     assert_eq!(encoded.body, expected);
 }
 
-/// What a caller of one version and binding gets from an agent of the other.
 #[test]
 fn a_new_agent_answers_an_old_caller_and_the_other_way_round() {
     let task = r#"{"task":{"id":"t","status":{"state":"TASK_STATE_COMPLETED"},"x":[1]}}"#;
-    let arrived = rpc("message/stream", OLD).unwrap();
-    let asked_new = asked(&at(Binding::HttpJson, "1.0"), &arrived.call.operation);
-    assert_eq!(asked_new.url, "http://agent:9/a2a/message:stream");
-    assert_eq!(parsed(&asked_new.body)["message"]["role"], "ROLE_USER");
-    let mut events = Events::new(asked_new.expect);
+    let decoded = rpc("message/stream", OLD).unwrap();
+    let new_request = agent_request(
+        &interface_with(Binding::HttpJson, "1.0"),
+        &decoded.call.operation,
+    );
+    assert_eq!(new_request.url, "http://agent:9/a2a/message:stream");
+    assert_eq!(parsed(&new_request.body)["message"]["role"], "ROLE_USER");
+    let mut events = Events::new(new_request.expect);
     events.feed(format!("data: {task}\n\n").as_bytes());
     let event = events.next().unwrap().unwrap();
-    let frame = arrived.reply.event(Ok(&event));
+    let frame = decoded.reply.event(Ok(&event));
     let frame = std::str::from_utf8(&frame).unwrap();
     let result = &parsed(frame.trim_start_matches("data: ").trim().as_bytes())["result"];
     assert_eq!(
@@ -281,29 +286,32 @@ fn a_new_agent_answers_an_old_caller_and_the_other_way_round() {
 
     let new = [JSON, ("a2a-version", "1.0")];
     let body = r#"{"message":{"messageId":"m","role":"ROLE_USER","referenceTaskIds":["r"],"parts":[{"text":"hi"}]}}"#;
-    let arrived = send(("POST", "/message:send"), &new, body).unwrap();
-    let asked_old = asked(&at(Binding::HttpJson, "0.3"), &arrived.call.operation);
-    assert_eq!(asked_old.url, "http://agent:9/a2a/v1/message:send");
+    let decoded = send(("POST", "/message:send"), &new, body).unwrap();
+    let old_request = agent_request(
+        &interface_with(Binding::HttpJson, "0.3"),
+        &decoded.call.operation,
+    );
+    assert_eq!(old_request.url, "http://agent:9/a2a/v1/message:send");
     assert_eq!(
-        parsed(&asked_old.body),
+        parsed(&old_request.body),
         json!({"message": {"messageId": "m", "role": "ROLE_USER", "content": [{"text": "hi"}]},
             "configuration": {"blocking": true}})
     );
-    let said = r#"{"message":{"messageId":"a","role":"ROLE_AGENT","content":[{"text":"so"}]}}"#;
-    let payload = answer(&asked_old.expect, StatusCode::OK, None, said.into()).unwrap();
+    let reply = r#"{"message":{"messageId":"a","role":"ROLE_AGENT","content":[{"text":"so"}]}}"#;
+    let payload = answer(&old_request.expect, StatusCode::OK, None, reply.into()).unwrap();
     assert_eq!(
-        parsed(&arrived.reply.unary(Ok(&payload)).body),
+        parsed(&decoded.reply.unary(Ok(&payload)).body),
         json!({"message": {"messageId": "a", "role": "ROLE_AGENT", "parts": [{"text": "so"}],
             "metadata": {"https://kgents.io/ext/translation/v1": {"lost": ["message.referenceTaskIds"]}}}})
     );
 }
 
 #[test]
-fn who_wants_no_history_gets_none_from_an_old_agent() {
+fn a_history_length_of_zero_is_applied_for_an_old_agent() {
     let new = [JSON, ("a2a-version", "1.0")];
     let message = r#"{"messageId":"m","role":"ROLE_USER","parts":[{"text":"hi"}]}"#;
-    let said = json!({"kind": "message", "messageId": "m", "role": "user", "parts": []});
-    let task = json!({"kind": "task", "id": "t", "contextId": "c", "status": {"state": "working"}, "history": [said]});
+    let reply = json!({"kind": "message", "messageId": "m", "role": "user", "parts": []});
+    let task = json!({"kind": "task", "id": "t", "contextId": "c", "status": {"state": "working"}, "history": [reply]});
     let in_rpc = json!({"jsonrpc": "2.0", "id": 1, "result": task});
     let in_rest = json!({"id": "t", "status": {"state": "TASK_STATE_WORKING"},
         "history": [{"messageId": "m", "role": "ROLE_USER"}]});
@@ -311,18 +319,18 @@ fn who_wants_no_history_gets_none_from_an_old_agent() {
         let body =
             format!(r#"{{"message":{message},"configuration":{{"historyLength":{length}}}}}"#);
         let path = format!("/tasks/t?historyLength={length}");
-        for (arrived, in_rest) in [
+        for (decoded, in_rest) in [
             (
                 send(("POST", "/message:send"), &new, &body),
                 json!({"task": in_rest}),
             ),
             (send(("GET", path.as_str()), &new, ""), in_rest.clone()),
         ] {
-            let operation = arrived.unwrap().call.operation;
-            for (binding, answered) in [(Binding::JsonRpc, &in_rpc), (Binding::HttpJson, &in_rest)]
+            let operation = decoded.unwrap().call.operation;
+            for (binding, response) in [(Binding::JsonRpc, &in_rpc), (Binding::HttpJson, &in_rest)]
             {
-                let expect = asked(&at(binding, "0.3"), &operation).expect;
-                let body = Bytes::from(answered.to_string());
+                let expect = agent_request(&interface_with(binding, "0.3"), &operation).expect;
+                let body = Bytes::from(response.to_string());
                 let payload = answer(&expect, StatusCode::OK, None, body).unwrap();
                 let object = parsed(payload.as_bytes());
                 let task = object.get("task").unwrap_or(&object);
@@ -331,18 +339,24 @@ fn who_wants_no_history_gets_none_from_an_old_agent() {
             }
         }
     }
-    // In 0.3 no length is all of it.
+    // In 0.3 a length of 0 means the whole history.
     let old = send(("GET", "/v1/tasks/t?historyLength=0"), &[], "").unwrap();
-    let asked = asked(&at(Binding::HttpJson, "1.0"), &old.call.operation);
-    assert_eq!(asked.url, "http://agent:9/a2a/tasks/t");
+    let agent_request = agent_request(
+        &interface_with(Binding::HttpJson, "1.0"),
+        &old.call.operation,
+    );
+    assert_eq!(agent_request.url, "http://agent:9/a2a/tasks/t");
 }
 
 #[test]
 fn an_old_agents_errors_are_understood_over_http() {
     let get = rpc("tasks/get", r#"{"id":"t"}"#).unwrap();
-    let asked = asked(&at(Binding::HttpJson, "0.3"), &get.call.operation);
+    let agent_request = agent_request(
+        &interface_with(Binding::HttpJson, "0.3"),
+        &get.call.operation,
+    );
     assert_eq!(
-        (asked.method.as_str(), asked.url.as_str()),
+        (agent_request.method.as_str(), agent_request.url.as_str()),
         ("GET", "http://agent:9/a2a/v1/tasks/t")
     );
     for (status, body, code) in [
@@ -352,10 +366,10 @@ fn an_old_agents_errors_are_understood_over_http() {
         (501, r#"{"message":"no"}"#, -32004),
     ] {
         let status = StatusCode::from_u16(status).unwrap();
-        let failure = answer(&asked.expect, status, None, body.into()).unwrap_err();
+        let failure = answer(&agent_request.expect, status, None, body.into()).unwrap_err();
         assert_eq!(failure.codes().rpc_code, code, "{body}");
-        let told = get.reply.unary(Err(&failure));
-        assert_eq!(parsed(&told.body)["error"]["code"], code);
+        let encoded = get.reply.unary(Err(&failure));
+        assert_eq!(parsed(&encoded.body)["error"]["code"], code);
     }
     let list = Operation::ListTasks(kgents_types::TaskList {
         context_id: None,
@@ -367,15 +381,15 @@ fn an_old_agents_errors_are_understood_over_http() {
         has_artifacts: false,
         params: kgents_types::Payload::of(&json!({})),
     });
-    let failure = request(&at(Binding::JsonRpc, "0.3"), &list, 1).unwrap_err();
+    let failure = request(&interface_with(Binding::JsonRpc, "0.3"), &list, 1).unwrap_err();
     assert_eq!(failure.kind, FailureKind::Unsupported);
 }
 
 #[test]
 fn a_failure_over_http_json_of_0_3_has_its_code() {
-    let arrived = send(("GET", "/v1/tasks/t"), &[], "").unwrap();
+    let decoded = send(("GET", "/v1/tasks/t"), &[], "").unwrap();
     let failure = Failure::new(FailureKind::TaskNotFound, "no such task");
-    let encoded = arrived.reply.unary(Err(&failure));
+    let encoded = decoded.reply.unary(Err(&failure));
     assert_eq!(encoded.status, StatusCode::NOT_FOUND);
     let body = parsed(&encoded.body);
     assert_eq!(
@@ -401,15 +415,15 @@ fn an_old_caller_who_asked_for_a_stream_reads_failures_as_an_event() {
             (&event["id"], &event["error"]["code"]),
             (&json!(7), &json!(-32001))
         );
-        // By its status a client knows it.
+        // A denial keeps its HTTP status, which is how a client recognizes it.
         let encoded = reply.unary(Err(&failure(FailureKind::Denied)));
         assert_eq!(
             (encoded.status, encoded.content_type),
             (StatusCode::FORBIDDEN, "application/json")
         );
     }
-    let whole = rpc("message/send", OLD).unwrap().reply;
-    let encoded = whole.unary(Err(&failure(FailureKind::TaskNotFound)));
+    let unary = rpc("message/send", OLD).unwrap().reply;
+    let encoded = unary.unary(Err(&failure(FailureKind::TaskNotFound)));
     assert_eq!(encoded.content_type, "application/json");
 }
 
@@ -464,7 +478,7 @@ fn a_card_of_0_3_is_a_card_and_is_shown_to_both() {
         shown["additionalInterfaces"][1],
         json!({"url": url, "transport": "HTTP+JSON"})
     );
-    // Who looks for the `type` reads the same of it as who looks for the member of 1.0.
+    // A 0.3 client (`type`) and a 1.0 client (the wrapper field) read the same scheme.
     let mut scheme = shown["securitySchemes"]["mesh"].clone();
     let members = scheme.as_object_mut().unwrap();
     let wrapped = members.remove("httpAuthSecurityScheme").unwrap();
@@ -475,7 +489,7 @@ fn a_card_of_0_3_is_a_card_and_is_shown_to_both() {
 }
 
 #[test]
-fn an_extended_card_of_0_3_is_told_of_and_found() {
+fn an_extended_card_of_0_3_is_advertised_and_fetched() {
     let mut old = old_card();
     assert!(!card(&old).has_extended);
     old["supportsAuthenticatedExtendedCard"] = json!(true);
@@ -485,13 +499,16 @@ fn an_extended_card_of_0_3_is_told_of_and_found() {
     assert_eq!(shown["capabilities"]["extendedAgentCard"], true);
     assert_eq!(shown["supportsAuthenticatedExtendedCard"], true);
     for (version, path) in [("0.3", "/v1/card"), ("1.0", "/extendedAgentCard")] {
-        let asked = asked(&at(Binding::HttpJson, version), &Operation::ExtendedCard);
-        assert_eq!(asked.url, format!("http://agent:9/a2a{path}"));
+        let agent_request = agent_request(
+            &interface_with(Binding::HttpJson, version),
+            &Operation::ExtendedCard,
+        );
+        assert_eq!(agent_request.url, format!("http://agent:9/a2a{path}"));
     }
 }
 
 #[test]
-fn an_agent_of_both_versions_is_asked_in_the_callers() {
+fn an_agent_with_both_versions_is_called_in_the_callers_version() {
     let mut both = old_card();
     both["supportedInterfaces"] = json!([
         {"url": "http://a:1/rpc", "protocolBinding": "JSONRPC", "protocolVersion": "0.3"},

@@ -65,7 +65,7 @@ pub struct Spec {
     /// What the agent does.
     pub description: String,
     /// The agent's version; default `1.0.0`.
-    #[serde(default = "first_version")]
+    #[serde(default = "default_version")]
     pub version: String,
     /// Its endpoints, in order of preference.
     #[serde(default)]
@@ -104,10 +104,10 @@ pub struct SpecInterface {
     /// An http or https URL.
     pub url: String,
     /// `JSONRPC` (default) or `HTTP+JSON`.
-    #[serde(default = "first_binding")]
+    #[serde(default = "default_binding")]
     pub binding: Binding,
     /// A2A version; default `1.0`.
-    #[serde(default = "first_protocol")]
+    #[serde(default = "default_protocol")]
     pub version: String,
 }
 
@@ -148,14 +148,14 @@ pub struct SpecSkill {
     pub examples: Vec<String>,
 }
 
-fn first_version() -> String {
+fn default_version() -> String {
     "1.0.0".to_owned()
 }
 
-fn first_binding() -> Binding {
+fn default_binding() -> Binding {
     Binding::JsonRpc
 }
 
-fn first_protocol() -> String {
+fn default_protocol() -> String {
     crate::A2A_VERSION.to_owned()
 }

@@ -32,7 +32,7 @@ pub enum CredentialList {
 }
 
 impl CredentialList {
-    /// All of them.
+    /// Returns the credentials as a slice.
     #[must_use]
     pub fn as_slice(&self) -> &[Credentials] {
         match self {
@@ -42,7 +42,7 @@ impl CredentialList {
     }
 }
 
-/// Derived, an untagged enum would not say which field is wrong.
+/// Not derived: the error for an untagged enum would not name the invalid field.
 impl<'de> Deserialize<'de> for CredentialList {
     fn deserialize<D: serde::Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
         let value = serde_json::Value::deserialize(source)?;
@@ -71,7 +71,7 @@ pub struct HeaderCredential {
     pub value: Option<String>,
 }
 
-/// The value may be a secret.
+/// Omits the value, which may be a secret.
 impl std::fmt::Debug for HeaderCredential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut fields = f.debug_struct("HeaderCredential");

@@ -39,7 +39,7 @@ pub enum EnvValue {
     },
 }
 
-/// Arguments may be secrets.
+/// Omits the arguments, which may be secrets.
 impl std::fmt::Debug for Program {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Program")
@@ -50,7 +50,7 @@ impl std::fmt::Debug for Program {
     }
 }
 
-/// The text may be a secret.
+/// Omits the text, which may be a secret.
 impl std::fmt::Debug for EnvValue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("…")

@@ -5,9 +5,9 @@ use serde_json::value::RawValue;
 
 use crate::json::members::{Fault, Members, Object};
 
-/// Every shape at once; which one it is shows in what it has.
+/// The union of all response shapes. The fields that are present determine the shape.
 #[derive(Default)]
-pub(crate) struct Answer<'de> {
+pub(crate) struct Response<'de> {
     pub has_task: bool,
     pub has_message: bool,
     pub has_status: bool,
@@ -16,10 +16,10 @@ pub(crate) struct Answer<'de> {
     pub message: Update<'de>,
     pub status: Update<'de>,
     pub artifact: Update<'de>,
-    pub bare: TaskMembers<'de>,
+    pub top_level_task: TaskMembers<'de>,
 }
 
-impl<'de> Members<'de> for Answer<'de> {
+impl<'de> Members<'de> for Response<'de> {
     const AT: &'static str = "";
     const NAMES: &'static [&'static str] = &[
         "task",
@@ -79,8 +79,8 @@ impl<'de> Members<'de> for Answer<'de> {
                 };
                 self.has_artifact = map.next_value_seed(seed)?;
             }
-            // The members of a bare task, in the order of its own names.
-            own => self.bare.take(own - 4, map, fault)?,
+            // The remaining names are those of a top-level task, in the order of `TaskMembers::NAMES`.
+            other => self.top_level_task.take(other - 4, map, fault)?,
         }
         Ok(())
     }
@@ -166,7 +166,7 @@ impl<'de> Members<'de> for Update<'de> {
 #[derive(Default)]
 pub(crate) struct Status<'de> {
     pub state: Option<&'de RawValue>,
-    /// Of the status' message.
+    /// The metadata of the status message.
     pub metadata: Option<&'de RawValue>,
 }
 

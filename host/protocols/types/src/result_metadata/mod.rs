@@ -10,13 +10,13 @@ use crate::json::{self, ReadError};
 use crate::payload::Payload;
 use crate::task::TaskState;
 use crate::validate::check_id;
-use members::Answer;
+use members::Response;
 
-/// The extension under whose URI an agent tells what an answer cost, as
+/// The URI of the extension with which an agent reports token usage, as
 /// `{"totalTokens": n}` in metadata.
 pub const USAGE_EXTENSION: &str = "https://kgents.io/ext/usage/v1";
 
-/// Facts of one answer or event; all absent where it is no such thing.
+/// The fields that the mesh extracts from a response or stream event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResultMetadata {
     /// The task it is about.
@@ -25,72 +25,71 @@ pub struct ResultMetadata {
     pub context_id: Option<String>,
     /// The task's state.
     pub state: Option<TaskState>,
-    /// Whether nothing more will come: a terminal state, or a plain message.
+    /// Whether this is the final event: a terminal state, or a plain message.
     pub terminal: bool,
-    /// Tokens it cost in all, as the agent tells: under [`USAGE_EXTENSION`], or
+    /// The total tokens that the agent reports: under [`USAGE_EXTENSION`], or
     /// else `usage` with `totalTokens` or `total_tokens`.
     pub tokens: Option<u64>,
 }
 
 impl ResultMetadata {
-    /// Reads the facts; none where the payload is ambiguous or something else.
-    /// What came through the A2A codec was checked there.
+    /// Extracts the metadata. An ambiguous or unrelated payload yields the default; the A2A codec
+    /// has already rejected such responses from agents.
     #[must_use]
     pub fn of(payload: &Payload) -> Self {
         let Ok(text) = std::str::from_utf8(payload.as_bytes()) else {
             return Self::default();
         };
-        read(text).map(|seen| seen.facts()).unwrap_or_default()
+        read(text)
+            .map(|response| response.summary())
+            .unwrap_or_default()
     }
 }
 
-/// What kind of answer a document is.
+/// The expected shape of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// One of task, message: the answer to SendMessage.
+    /// A task or a message: the response to SendMessage.
     Message,
-    /// One of four: an event of a stream.
+    /// A stream event: a task, a message, a status update or an artifact update.
     Stream,
     /// A task by itself.
     Task,
-    /// Anything: the mesh does not go by it.
+    /// Not checked, because the mesh reads nothing from it.
     Any,
 }
 
-/// Reads and checks an answer of that shape.
-///
-/// # Errors
-/// A sentence that says what is wrong with it.
+/// Checks that a response has the expected shape. The error is a message for the caller.
 pub fn check(text: &str, shape: Shape) -> Result<(), String> {
     if shape == Shape::Any {
         return Ok(());
     }
-    let seen = read(text).map_err(|broken| match broken {
+    let response = read(text).map_err(|error| match error {
         ReadError::Syntax(detail) => format!("the response is not valid JSON: {detail}"),
         ReadError::Fault(fault) => format!("in the response, {}", fault.sentence()),
     })?;
     let wrong = |what: &str| Err(format!("the response must {what}"));
-    let updates = usize::from(seen.has_status) + usize::from(seen.has_artifact);
-    let wholes = usize::from(seen.has_task) + usize::from(seen.has_message);
+    let updates = usize::from(response.has_status) + usize::from(response.has_artifact);
+    let results = usize::from(response.has_task) + usize::from(response.has_message);
     match shape {
-        Shape::Message if wholes != 1 || updates != 0 => {
+        Shape::Message if results != 1 || updates != 0 => {
             return wrong("contain exactly one of `task` and `message`");
         }
-        Shape::Stream if wholes + updates != 1 => {
+        Shape::Stream if results + updates != 1 => {
             return wrong(
                 "contain exactly one of `task`, `message`, `statusUpdate`, `artifactUpdate`",
             );
         }
-        Shape::Task if wholes + updates != 0 || !seen.bare.has_status => {
+        Shape::Task if results + updates != 0 || !response.top_level_task.has_status => {
             return wrong("be a task with `id` and `status`");
         }
         _ => {}
     }
     let id = match shape {
-        Shape::Task => Some(("id", seen.bare.id)),
-        _ if seen.has_task => Some(("task.id", seen.task.id)),
-        _ if seen.has_status => Some(("statusUpdate.taskId", seen.status.id)),
-        _ if seen.has_artifact => Some(("artifactUpdate.taskId", seen.artifact.id)),
+        Shape::Task => Some(("id", response.top_level_task.id)),
+        _ if response.has_task => Some(("task.id", response.task.id)),
+        _ if response.has_status => Some(("statusUpdate.taskId", response.status.id)),
+        _ if response.has_artifact => Some(("artifactUpdate.taskId", response.artifact.id)),
         _ => None,
     };
     let Some((field, raw)) = id else {
@@ -103,14 +102,14 @@ pub fn check(text: &str, shape: Shape) -> Result<(), String> {
     check_id(field, &id).map_err(|failure| failure.message)
 }
 
-fn read(text: &str) -> Result<Answer<'_>, ReadError> {
-    let mut seen = Answer::default();
-    json::read(text, &mut seen)?;
-    Ok(seen)
+fn read(text: &str) -> Result<Response<'_>, ReadError> {
+    let mut response = Response::default();
+    json::read(text, &mut response)?;
+    Ok(response)
 }
 
-impl<'de> Answer<'de> {
-    fn facts(&self) -> ResultMetadata {
+impl<'de> Response<'de> {
+    fn summary(&self) -> ResultMetadata {
         let (id, context, status, metadata) = if self.has_message {
             let message = &self.message;
             (message.id, message.context, None, message.metadata)
@@ -129,7 +128,7 @@ impl<'de> Answer<'de> {
             let task = if self.has_task {
                 &self.task
             } else {
-                &self.bare
+                &self.top_level_task
             };
             (task.id, task.context, Some(&task.status), task.metadata)
         };
@@ -154,7 +153,7 @@ fn owned(raw: Option<&RawValue>) -> Option<String> {
         .map(|text| text.into_owned())
 }
 
-/// Metadata is free-form: what is not understood there is no fault.
+/// Reads the token usage. Metadata is free-form, so an unexpected value is ignored.
 fn tokens(metadata: &RawValue) -> Option<u64> {
     #[derive(Deserialize)]
     struct Metadata<'a> {
@@ -174,7 +173,7 @@ fn tokens(metadata: &RawValue) -> Option<u64> {
         .flatten()
         .find_map(|raw| {
             let usage: Usage = serde_json::from_str(raw.get()).ok()?;
-            // A protobuf Value turns 42 into 42.0; beyond 2^53 it is no count.
+            // A protobuf Value turns 42 into 42.0. A double is exact only below 2^53.
             let count = usage.total_tokens;
             (count.fract() == 0.0 && (0.0..9_007_199_254_740_992.0).contains(&count))
                 .then_some(count as u64)
@@ -191,7 +190,7 @@ mod tests {
         ResultMetadata::of(&Payload::parse(Bytes::copy_from_slice(text.as_bytes())).unwrap())
     }
 
-    fn facts(
+    fn summary(
         task: &str,
         context: &str,
         state: Option<TaskState>,
@@ -214,46 +213,46 @@ mod tests {
             (
                 r#"{"task":{"id":"t","contextId":"c","status":{"state":"TASK_STATE_COMPLETED"},
                     "metadata":{"https://kgents.io/ext/usage/v1":{"totalTokens":42.0},"usage":{"total_tokens":1}}}}"#,
-                facts("t", "c", Some(Completed), Some(42)),
+                summary("t", "c", Some(Completed), Some(42)),
             ),
             (
                 r#"{"id":"t","contextId":"c","status":{"state":3,"message":{"messageId":"m",
                     "metadata":{"usage":{"total_tokens":7}}}},"history":[{"taskId":"other"}]}"#,
-                facts("t", "c", Some(Completed), Some(7)),
+                summary("t", "c", Some(Completed), Some(7)),
             ),
             (
                 r#"{"statusUpdate":{"taskId":"t","contextId":"c","status":{"state":"TASK_STATE_WORKING"},
                     "metadata":{"usage":{"totalTokens":9}}}}"#,
-                facts("t", "c", Some(Working), Some(9)),
+                summary("t", "c", Some(Working), Some(9)),
             ),
             (
                 r#"{"artifactUpdate":{"taskId":"t","contextId":"c","artifact":{"artifactId":"a","parts":[]}}}"#,
-                facts("t", "c", None, None),
+                summary("t", "c", None, None),
             ),
             (
                 r#"{"message":{"messageId":"m","role":"ROLE_AGENT","parts":[],"contextId":"c"}}"#,
                 ResultMetadata {
                     terminal: true,
-                    ..facts("", "c", None, None)
+                    ..summary("", "c", None, None)
                 },
             ),
             (
                 r#"{"task":{"id":"t","status":{"state":"TASK_STATE_INPUT_REQUIRED"},"metadata":{"usage":-1}}}"#,
-                facts("t", "", Some(InputRequired), None),
+                summary("t", "", Some(InputRequired), None),
             ),
             (
                 r#"{"task":{"id":"t","task_id":"x"}}"#,
-                facts("t", "", None, None),
+                summary("t", "", None, None),
             ),
             (r#"{"task":{"id":"t","id":"x"}}"#, ResultMetadata::default()),
             (r#"[1]"#, ResultMetadata::default()),
             (
                 r#"{"task":{"id":"t","status":{"state":"NEW"},"metadata":{"usage":{"totalTokens":-3}}}}"#,
-                facts("t", "", None, None),
+                summary("t", "", None, None),
             ),
             (
                 r#"{"task":{"id":"t","metadata":{"Usage":{"totalTokens":3}}}}"#,
-                facts("t", "", None, None),
+                summary("t", "", None, None),
             ),
         ];
         for (text, expected) in cases {

@@ -81,7 +81,7 @@ fn the_codec_takes_the_methods_that_are_described_and_no_others() {
         }
         for method in ["get", "post", "put", "patch", "delete"] {
             let asked: Method = method.to_uppercase().parse().unwrap();
-            let taken = accepts(&asked, &real(path)).map(|route| is_described(&route.what));
+            let taken = accepts(&asked, &real(path)).map(|route| is_described(&route.endpoint));
             let expected = match methods.get(method) {
                 Some(_) => Ok(true),
                 None => Err(FailureKind::MethodNotAllowed),
