@@ -1,11 +1,11 @@
 //! The four deciders behind one trait: composed into the component, or the pure
 //! crates in tests.
 
-use crate::records::{health, pheromone, policy, router};
-use crate::request::{
+use crate::ask::{
     HealthAnswer, HealthAsk, Judged, Loaded, PheromoneAnswer, PheromoneAsk, PolicyAnswer,
     PolicyAsk, RouterAnswer, RouterAsk,
 };
+use crate::records::{health, pheromone, policy, router};
 
 /// The functions of the deciders' WIT interfaces. The policy functions load their policies on
 /// every call, because the component is stateless.

@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_member_that_an_sdk_takes_for_another_is_refused() {
-        for (card, path_steps) in [
+        for (card, expected) in [
             (r#"{"supported_interfaces": []}"#, "supported_interfaces"),
             (
                 r#"{"skills": [{"id": "a", "input_modes": []}]}"#,
@@ -296,7 +296,7 @@ mod tests {
         ] {
             let card = read_json(card.as_bytes()).unwrap();
             for form in [Form::Spec, Form::Sdk] {
-                assert_eq!(signed(&card, form), Err(path_steps.to_owned()));
+                assert_eq!(signed(&card, form), Err(expected.to_owned()));
             }
         }
     }
