@@ -5,7 +5,7 @@ mod source;
 use std::path::Path;
 
 use kgents_card_signing::{
-    Form, Json, KeySet, PrivateKey, jwks, protected, sign, signed, with_signatures,
+    Form, KeySet, PrivateKey, jwks, protected, read_json, sign, signed, with_signatures,
 };
 use kgents_directory::{Signature, SignatureStatus};
 use kgents_registry::trust::{Signer, SignerKeys, Trust};
@@ -216,7 +216,7 @@ async fn show(args: &CardShowArgs, context: &Context) -> Result<Exit, Failure> {
 /// Describes a card and its unverified signature headers.
 fn describe(bytes: &[u8], from: &str) -> Result<Value, Failure> {
     let unreadable = |why: String| failed("CARD", format!("`{from}`: {why}"));
-    let json = Json::read(bytes).map_err(|error| unreadable(error.to_string()))?;
+    let json = read_json(bytes).map_err(|error| unreadable(error.to_string()))?;
     let signatures: Vec<Value> = protected(&json)
         .into_iter()
         .map(|header| match header {
@@ -233,11 +233,7 @@ fn describe(bytes: &[u8], from: &str) -> Result<Value, Failure> {
             "field `{member}` is ambiguous: it can be mistaken for another field"
         ))
     })?;
-    let original: Value =
-        serde_json::from_slice(bytes).map_err(|error| unreadable(error.to_string()))?;
-    Ok(
-        json!({ "signatures": signatures, "left_out_by_sdks": left_out.left_out, "card": original, }),
-    )
+    Ok(json!({ "signatures": signatures, "left_out_by_sdks": left_out.left_out, "card": json }))
 }
 
 /// Converts a resource or an older card to the A2A 1.0 fields that are shown. Returns `None` if
