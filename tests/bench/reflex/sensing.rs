@@ -101,7 +101,12 @@ impl Mesh {
         };
         std::fs::create_dir_all(folder)?;
         Ok(Self {
-            nucleus: Nucleus::open(parts, &deciders, &mut Default::default())?,
+            nucleus: Nucleus::open(
+                parts,
+                &deciders,
+                std::sync::Arc::new(kgents_exchange::clock::SystemClock),
+                &mut Default::default(),
+            )?,
             runtime: tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(1)
                 .enable_all()

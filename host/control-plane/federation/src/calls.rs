@@ -3,48 +3,52 @@
 use crate::exports::is_exportable;
 use crate::federation::Federation;
 use crate::messages::{self, ClusterCall};
-use crate::rounds::of_peer;
+use crate::rounds::with_peer_hint;
 use crate::view::Member;
 use futures_util::future::BoxFuture;
 use kgents_directory::{Agent, unknown};
 use kgents_exchange::exchange::Peer;
 use kgents_exchange::ports::{Action, Answer, CallContext};
+use kgents_exchange::primary::Primary;
 use kgents_exchange::principal::{HomeCluster, Principal};
-use kgents_nucleus::admin::Primary;
 use kgents_peer::call::{self, PeerCall};
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
 use kgents_upstream::dial::Detour;
-use std::sync::Weak;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 /// How often one trace may cross between clusters in a row.
 const HOPS_MAX: u32 = 8;
-/// Counts that in `tracestate`, which the mesh and traced agents pass on.
+/// The key of the hop count in `tracestate`, which the mesh and traced agents propagate.
 const HOPS_KEY: &str = "kgents-hops=";
 
-/// The nucleus's way to the federation. Weak, since the federation holds the nucleus.
-pub(crate) struct ToClusters {
-    pub federation: Weak<Federation>,
-    pub primary: String,
+/// Sends calls to other clusters. Weak, since the federation holds the client that holds this.
+pub(crate) struct ToClusters(pub Weak<Federation>);
+
+/// Forwards registrations to the primary cluster.
+struct ToPrimary {
+    clusters: ToClusters,
+    name: String,
 }
 
 impl ToClusters {
     async fn send(
         &self,
-        (cluster, target): (&str, Target),
+        cluster: &str,
+        target: Target,
         operation: &Operation,
         about: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
-        let absent = || {
+        let not_a_member = || {
             Failure::new(
                 FailureKind::Unreachable,
                 format!("`{cluster}` is not a member of the federation"),
             )
             .hint("see: kgents federation status")
         };
-        let federation = self.federation.upgrade().ok_or_else(absent)?;
+        let federation = self.0.upgrade().ok_or_else(not_a_member)?;
         let view = federation.view.load_full();
-        let member = view.named(cluster).ok_or_else(absent)?;
+        let member = view.named(cluster).ok_or_else(not_a_member)?;
         let who = about.who.filter(|who| {
             who.is_identified() && who.trust_domain() == federation.settings.trust_domain
         });
@@ -68,7 +72,7 @@ impl ToClusters {
         )
         .await;
         answer.map_err(|failure| match failure.kind {
-            // Whoever may see it here knows that it exists.
+            // The caller can already see the agent here, so a denial reveals nothing.
             FailureKind::UnknownAgent => Failure::new(
                 FailureKind::Denied,
                 format!("`{cluster}` does not let `{}` use that agent", who.svid()),
@@ -82,7 +86,7 @@ impl ToClusters {
                 "see the policies of `{cluster}`, where the caller is `{}`",
                 who.svid()
             )),
-            _ => of_peer(member, failure),
+            _ => with_peer_hint(member, failure),
         })
     }
 }
@@ -99,32 +103,27 @@ impl Detour for ToClusters {
         about: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>> {
         Box::pin(self.send(
-            (&agent.cluster, Target::Agent(agent.home_name().to_owned())),
+            &agent.cluster,
+            Target::Agent(agent.home_name().to_owned()),
             operation,
             about,
         ))
     }
 
     fn offer(&self, agent: &Agent) -> Option<Payload> {
-        self.federation
-            .upgrade()?
-            .offers
-            .0
-            .read()
-            .get(&agent.name)
-            .cloned()
+        self.0.upgrade()?.offers.0.read().get(&agent.name).cloned()
     }
 
     fn offers(&self) -> u64 {
-        self.federation
+        self.0
             .upgrade()
             .map_or(0, |federation| federation.offers.1.load(Ordering::Relaxed))
     }
 }
 
-impl Primary for ToClusters {
+impl Primary for ToPrimary {
     fn name(&self) -> &str {
-        &self.primary
+        &self.name
     }
 
     fn forward<'a>(
@@ -133,28 +132,32 @@ impl Primary for ToClusters {
         operation: &'a Operation,
         about: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>> {
-        Box::pin(self.send((&self.primary, target), operation, about))
+        Box::pin(self.clusters.send(&self.name, target, operation, about))
     }
 }
 
 impl Federation {
-    /// Has another cluster perform an operation for the caller, under its own policies.
-    ///
-    /// # Errors
-    /// When it cannot be reached, or refuses.
+    /// Forwards an operation to another cluster on behalf of the caller. That cluster applies its own
+    /// policies.
     pub async fn ask(
-        self: &std::sync::Arc<Self>,
+        self: &Arc<Self>,
         cluster: &str,
         operation: &Operation,
         about: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
-        let clusters = ToClusters {
-            federation: std::sync::Arc::downgrade(self),
-            primary: String::new(),
-        };
-        clusters
-            .send((cluster, Target::Mesh), operation, about)
-            .await
+        let clusters = ToClusters(Arc::downgrade(self));
+        clusters.send(cluster, Target::Mesh, operation, about).await
+    }
+
+    /// Returns the primary cluster, if this cluster is a replica.
+    pub fn primary(self: &Arc<Self>) -> Option<Arc<dyn Primary>> {
+        let name = self
+            .settings
+            .primary
+            .clone()
+            .filter(|_| !self.is_primary())?;
+        let clusters = ToClusters(Arc::downgrade(self));
+        Some(Arc::new(ToPrimary { clusters, name }))
     }
 
     /// Whether other clusters may call this agent.
@@ -162,14 +165,14 @@ impl Federation {
         Ok(is_exportable(agent) && self.permits(Action::Export, &[agent])? == [true])
     }
 
-    /// The caller and the call, if this member may make it.
+    /// Checks that a member may make this call, and decodes the caller and the call.
     pub(crate) fn check_call(
         &self,
         member: &Member,
         message: ClusterCall,
     ) -> Result<(Peer, Call), Failure> {
         let refuse = |svid: &str, target: &str, reason| {
-            self.nucleus.exchange.refuse_peer(
+            self.services.exchange.refuse_peer(
                 svid,
                 target,
                 &format!("a call from `{}`", member.name),
@@ -225,7 +228,7 @@ impl Federation {
             ) => name,
             _ => return Err(unsupported(&self.settings.cluster)),
         };
-        let directory = self.nucleus.registry.directory();
+        let directory = self.services.registry.directory();
         let agent = directory.agent(name).filter(|agent| is_exportable(agent));
         if !agent.map_or(Ok(false), |agent| self.exports(agent))? {
             refuse(

@@ -13,7 +13,7 @@ use kgents_replication::gossip::{CLUSTER_BYTES_MAX, Head, ITEM_BYTES_MAX, ITEMS_
 use kgents_svid::Credentials;
 use kgents_types::Failure;
 
-/// Health by its number in a listing.
+/// The health statuses, indexed by their number in a listing.
 pub(crate) const STATES: [Status; 4] = [
     Status::Unknown,
     Status::Healthy,
@@ -28,8 +28,8 @@ impl Federation {
         derived: &mut Derived,
         credentials: &Credentials,
     ) -> Result<(), Failure> {
-        let (nucleus, settings) = (&self.nucleus, &self.settings);
-        let (exchange, directory) = (&nucleus.exchange, nucleus.registry.directory());
+        let (services, settings) = (&self.services, &self.settings);
+        let (exchange, directory) = (&services.exchange, services.registry.directory());
         let details = json(&Details {
             region: settings.region.clone(),
             address: settings.address.clone(),
@@ -38,7 +38,7 @@ impl Federation {
                 .iter()
                 .map(|one| URL_SAFE_NO_PAD.encode(one))
                 .collect(),
-            log_key: nucleus.log.checkpoint().map(|(_, _, key)| key.to_string()),
+            log_key: services.log.checkpoint().map(|(_, _, key)| key.to_string()),
             witness_key: self.cosigner()?.verifier(),
         })
         .to_vec();
@@ -47,22 +47,22 @@ impl Federation {
                 directory.revision,
                 exchange.policy.generation(),
                 exchange.dial.offers(),
-                nucleus.health.changes(),
+                services.health.changes(),
             ],
             details.clone(),
         );
         if derived.is_leaving || derived.exported.as_ref() == Some(&inputs) {
             return Ok(());
         }
-        let own: Vec<&Agent> = directory
+        let exportable: Vec<&Agent> = directory
             .agents()
             .map(|agent| &**agent)
             .filter(|agent| is_exportable(agent))
             .collect();
-        let (mut items, mut left_out, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for (agent, _) in own
+        let (mut items, mut skipped, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (agent, _) in exportable
             .iter()
-            .zip(self.permits(Action::Export, &own)?)
+            .zip(self.permits(Action::Export, &exportable)?)
             .filter(|(_, is_permitted)| *is_permitted)
         {
             let mut item = AgentItem::of(agent, std::iter::empty(), exchange.dial.offer(agent));
@@ -75,7 +75,7 @@ impl Federation {
                 || bytes + item.len() > CLUSTER_BYTES_MAX
                 || items.len() == ITEMS_MAX
             {
-                left_out.push(agent.name.as_str());
+                skipped.push(agent.name.as_str());
                 continue;
             }
             bytes += item.len();
@@ -87,8 +87,8 @@ impl Federation {
                     .unwrap_or(0) as u8,
             ));
         }
-        self.note(Topic::Exports, left_out.first().map(|first| {
-            format!("{} agents are not exported, such as `{first}`: the limits are {ITEMS_MAX} agents, 1 MiB each and 16 MiB in all", left_out.len())
+        self.note(Topic::Exports, skipped.first().map(|first| {
+            format!("{} agents are not exported, such as `{first}`: the limits are {ITEMS_MAX} agents, 1 MiB each and 16 MiB in all", skipped.len())
         }));
         let head = Head {
             name: settings.cluster.clone(),

@@ -1,5 +1,6 @@
 //! The shared state, and the work that follows a change of it.
 
+use crate::services::Services;
 use crate::stored::{Checkpoints, Folder, Secrets, unavailable};
 use crate::view::View;
 use arc_swap::ArcSwap;
@@ -9,10 +10,8 @@ use kgents_directory::Agent;
 use kgents_exchange::exchange::Notice;
 use kgents_exchange::ports::{Action, Effects, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_nucleus::nucleus::Nucleus;
 use kgents_peer::Peers;
 use kgents_replication::gossip::{Digest, Id, Node, Timing};
-use kgents_sidecar_api::Sidecars;
 use kgents_svid::{Credentials, nucleus_id};
 use kgents_types::{Failure, Payload};
 use parking_lot::{Mutex, RwLock};
@@ -23,19 +22,19 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
-/// Agents that the policies are asked about at once, within their time limit.
+/// The number of agents in one policy evaluation, so that it stays within its time limit.
 const POLICY_BATCH: usize = 1000;
 
-/// `federation` of mesh.yaml, and what it needs of the rest.
+/// The federation settings from mesh.yaml.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// `cluster`.
+    /// This cluster's name.
     pub cluster: String,
-    /// `trust_domain`.
+    /// This cluster's trust domain, which is unique in the federation.
     pub trust_domain: String,
-    /// `region`.
+    /// This cluster's region.
     pub region: Option<String>,
-    /// Where it listens.
+    /// The address of the federation listener.
     pub listen: SocketAddr,
     /// The `HOST:PORT` that peers use.
     pub address: String,
@@ -49,8 +48,7 @@ pub struct Settings {
 
 /// One cluster's part in a federation.
 pub struct Federation {
-    pub(crate) nucleus: Arc<Nucleus>,
-    pub(crate) sidecars: Arc<Sidecars>,
+    pub(crate) services: Services,
     pub(crate) settings: Settings,
     pub(crate) folder: Folder,
     /// Locked before `node`.
@@ -61,7 +59,7 @@ pub struct Federation {
     pub(crate) checkpoints: Mutex<Checkpoints>,
     /// Locked before all others.
     pub(crate) derived: Mutex<Derived>,
-    /// What each imported MCP server offers, and how often that has changed.
+    /// The tool list of each imported MCP server, and a counter of changes to them.
     pub(crate) offers: (RwLock<HashMap<String, Payload>>, AtomicU64),
     pub(crate) problems: Mutex<BTreeMap<Topic, String>>,
     /// The principal of `export` and `import`.
@@ -69,7 +67,7 @@ pub struct Federation {
     began: Instant,
 }
 
-/// What a problem is about. Each has its last one, until that is solved.
+/// The subject of a problem. The last problem of each subject is kept until it is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
     Refresh,
@@ -80,20 +78,20 @@ pub(crate) enum Topic {
     Witness(Id),
 }
 
-/// What was last derived, and from which versions.
+/// State that is derived from the gossip table, with the versions of its inputs.
 #[derive(Default)]
 pub(crate) struct Derived {
     pub exported: Option<([u64; 4], Vec<u8>)>,
     pub imported: Option<([u64; 3], Vec<Id>)>,
     /// The parsed exports of each peer.
     pub candidates: HashMap<(Id, Digest), Result<Arc<Candidate>, String>>,
-    /// Those in the directory, with the state that their cluster reports.
+    /// The agents in the directory, each with the health that its cluster reports.
     pub mirrored: BTreeMap<String, (Arc<Candidate>, Id, u8)>,
     pub parsed: u64,
     pub is_leaving: bool,
     pub credentials: Option<Arc<Credentials>>,
     pub viewed: Option<u64>,
-    /// The changes that are stored, and when they were.
+    /// The table's change counter and the time at the last save.
     pub saved: (u64, u64),
 }
 
@@ -105,8 +103,7 @@ pub(crate) struct Candidate {
 
 impl Federation {
     pub(crate) fn load(
-        nucleus: Arc<Nucleus>,
-        sidecars: Arc<Sidecars>,
+        services: Services,
         data_dir: &Path,
         settings: Settings,
     ) -> Result<Self, Failure> {
@@ -116,8 +113,7 @@ impl Federation {
         let gateway = Principal::parse(&format!("spiffe://{home}/gateways/federation"), home)
             .map_err(unavailable)?;
         Ok(Self {
-            nucleus,
-            sidecars,
+            services,
             settings,
             folder,
             gateway,
@@ -139,7 +135,7 @@ impl Federation {
     }
 
     pub(crate) fn wall_ms(&self) -> u64 {
-        self.nucleus.exchange.clock.now_ms()
+        self.services.clock.now_ms()
     }
 
     pub(crate) fn is_primary(&self) -> bool {
@@ -155,13 +151,13 @@ impl Federation {
     /// For each agent, whether the policies permit its export or import.
     pub(crate) fn permits(&self, action: Action, agents: &[&Agent]) -> Result<Vec<bool>, Failure> {
         let mut permitted = Vec::new();
-        for some in agents.chunks(POLICY_BATCH) {
-            let asks: Vec<_> = some
+        for batch in agents.chunks(POLICY_BATCH) {
+            let asks: Vec<_> = batch
                 .iter()
                 .map(|agent| PolicyRequest::new(action, Resource::Agent(agent)))
                 .collect();
             permitted.extend(
-                self.nucleus
+                self.services
                     .exchange
                     .evaluate_all(&self.gateway, &asks)?
                     .iter()
@@ -185,7 +181,7 @@ impl Federation {
 
     /// Audits a change of the membership.
     pub(crate) fn record(&self, cluster: &str, operation: &str) {
-        let exchange = &self.nucleus.exchange;
+        let exchange = &self.services.exchange;
         let mut event = exchange.event(Notice {
             kind: "FEDERATION",
             svid: &nucleus_id(&self.settings.trust_domain),
@@ -196,7 +192,7 @@ impl Federation {
         });
         "Federation".clone_into(&mut event.spec.action.method);
         tracing::info!(cluster, operation, "federation");
-        // The adapter logs a failure, and the change has happened.
+        // The audit adapter logs a failure, and the change cannot be undone.
         let _ = exchange.audit.conclude(event, Effects::default());
     }
 }

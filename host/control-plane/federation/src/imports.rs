@@ -15,40 +15,40 @@ use std::sync::atomic::Ordering;
 type Wanted = BTreeMap<String, (Arc<Candidate>, Id, u8)>;
 
 impl Federation {
-    /// Brings the directory in line with the table. Blocks while cards are embedded.
+    /// Updates the directory from the gossip table. Blocks while cards are embedded.
     pub(crate) fn import(&self, derived: &mut Derived, view: &View) -> Result<(), Failure> {
-        let (registry, now_ms) = (&self.nucleus.registry, self.now_ms());
+        let (registry, now_ms) = (&self.services.registry, self.now_ms());
         let (changes, contacts): (u64, BTreeMap<Id, Contact>) = {
             let node = self.node.lock();
             (
                 node.changes(),
                 node.peers()
-                    .map(|(id, one)| (*id, one.contact.clone()))
+                    .map(|(id, entry)| (*id, entry.contact.clone()))
                     .collect(),
             )
         };
         let is_present = |id: &&Id| {
-            contacts.get(id).is_some_and(|one| {
-                one.reachability(self.settings.timing, now_ms) != Reachability::Expired
+            contacts.get(id).is_some_and(|entry| {
+                entry.reachability(self.settings.timing, now_ms) != Reachability::Expired
             })
         };
         let present: Vec<Id> = view.members.keys().filter(is_present).copied().collect();
         let inputs = (
             [
                 changes,
-                self.nucleus.exchange.policy.generation(),
+                self.services.exchange.policy.generation(),
                 registry.directory().revision,
             ],
             present,
         );
         if derived.imported.as_ref() != Some(&inputs) {
             let mut problems = BTreeMap::new();
-            let wanted = self.wanted(
+            let importable = self.importable(
                 derived,
                 inputs.1.iter().filter_map(|id| view.members.get(id)),
                 &mut problems,
             )?;
-            self.mirror(derived, wanted, &mut problems)?;
+            self.mirror(derived, importable, &mut problems)?;
             view.members
                 .keys()
                 .for_each(|id| self.note(Topic::Imports(*id), problems.remove(id)));
@@ -66,7 +66,7 @@ impl Federation {
                     .copied()
                     .unwrap_or(Status::Unknown);
                 let (status, reason) = self.health(&agent.cluster, reported, contact);
-                self.nucleus.health.report(agent, status, reason);
+                self.services.health.report(agent, status, reason);
             }
         }
         Ok(())
@@ -74,25 +74,25 @@ impl Federation {
 
     fn health(&self, cluster: &str, reported: Status, contact: &Contact) -> (Status, String) {
         let now_ms = self.now_ms();
-        let heard = contact.heard_ms.map_or_else(
+        let last_contact = contact.heard_ms.map_or_else(
             || "not heard since this mesh started".to_owned(),
             |at| format!("last heard {} s ago", now_ms.saturating_sub(at) / 1000),
         );
         match contact.reachability(self.settings.timing, now_ms) {
-            Reachability::Live => (reported, format!("as `{cluster}` reports; {heard}")),
+            Reachability::Live => (reported, format!("as `{cluster}` reports; {last_contact}")),
             Reachability::Stale if reported != Status::Failed => (
                 Status::Degraded,
-                format!("stale: `{cluster}` does not answer; {heard}"),
+                format!("stale: `{cluster}` does not answer; {last_contact}"),
             ),
             _ => (
                 Status::Failed,
-                format!("unavailable: `{cluster}` does not answer; {heard}"),
+                format!("unavailable: `{cluster}` does not answer; {last_contact}"),
             ),
         }
     }
 
-    /// The agents of these members that are valid and permitted.
-    fn wanted<'a>(
+    /// Returns the agents of these members that are valid and that policies import.
+    fn importable<'a>(
         &self,
         derived: &mut Derived,
         members: impl Iterator<Item = &'a Member>,
@@ -104,15 +104,16 @@ impl Federation {
                 .node
                 .lock()
                 .cluster(&member.id)
-                .and_then(|one| one.complete.clone());
+                .and_then(|entry| entry.complete.clone());
             for listed in complete
                 .iter()
                 .filter_map(|entry| entry.member())
                 .flat_map(|head| &head.listing)
             {
                 let key = (member.id, listed.digest);
-                let is_current = |one: &Arc<Candidate>| {
-                    *one.agent.cluster == member.name && one.agent.region == member.details.region
+                let is_current = |entry: &Arc<Candidate>| {
+                    *entry.agent.cluster == member.name
+                        && entry.agent.region == member.details.region
                 };
                 let known = derived
                     .candidates
@@ -138,61 +139,61 @@ impl Federation {
             }
         }
         derived.candidates = candidates;
-        let agents: Vec<&Agent> = offered.iter().map(|(one, ..)| &one.agent).collect();
+        let agents: Vec<&Agent> = offered.iter().map(|(entry, ..)| &entry.agent).collect();
         let permitted = self.permits(Action::Import, &agents)?;
-        let (directory, mut wanted) = (self.nucleus.registry.directory(), Wanted::new());
-        for (one, _) in offered
+        let (directory, mut importable) = (self.services.registry.directory(), Wanted::new());
+        for (entry, _) in offered
             .into_iter()
             .zip(permitted)
             .filter(|(_, is_permitted)| *is_permitted)
         {
-            let name = one.0.agent.name.clone();
+            let name = entry.0.agent.name.clone();
             if directory
                 .agent(&name)
                 .is_some_and(|agent| !agent.is_remote())
             {
                 problems.insert(
-                    one.1,
+                    entry.1,
                     format!("`{name}` is not imported: an agent of this cluster has that name"),
                 );
             } else {
-                wanted.insert(name, one);
+                importable.insert(name, entry);
             }
         }
-        Ok(wanted)
+        Ok(importable)
     }
 
     fn mirror(
         &self,
         derived: &mut Derived,
-        mut wanted: Wanted,
+        mut importable: Wanted,
         problems: &mut BTreeMap<Id, String>,
     ) -> Result<(), Failure> {
-        let registry = &self.nucleus.registry;
+        let registry = &self.services.registry;
         let removed: Vec<&str> = derived
             .mirrored
             .keys()
-            .filter(|name| !wanted.contains_key(*name))
+            .filter(|name| !importable.contains_key(*name))
             .map(String::as_str)
             .collect();
-        let is_new = |(name, (one, ..)): &(&String, &(Arc<Candidate>, Id, u8))| {
+        let is_new = |(name, (entry, ..)): &(&String, &(Arc<Candidate>, Id, u8))| {
             derived
                 .mirrored
                 .get(*name)
-                .is_none_or(|(known, ..)| !Arc::ptr_eq(known, one))
+                .is_none_or(|(known, ..)| !Arc::ptr_eq(known, entry))
         };
-        let added: Vec<_> = wanted
+        let added: Vec<_> = importable
             .iter()
             .filter(is_new)
-            .map(|(_, one)| one.clone())
+            .map(|(_, entry)| entry.clone())
             .collect();
         if !removed.is_empty() || !added.is_empty() {
-            let offers = wanted
+            let offers = importable
                 .iter()
-                .filter_map(|(name, (one, ..))| Some((name.clone(), one.offer.clone()?)));
+                .filter_map(|(name, (entry, ..))| Some((name.clone(), entry.offer.clone()?)));
             *self.offers.0.write() = offers.collect();
             self.offers.1.fetch_add(1, Ordering::Relaxed);
-            let agents: Vec<&Agent> = added.iter().map(|(one, ..)| &one.agent).collect();
+            let agents: Vec<&Agent> = added.iter().map(|(entry, ..)| &entry.agent).collect();
             if registry.mirror(&removed, &agents).is_err() {
                 // One card that the index refuses must not keep the others out.
                 let names = agents.iter().map(|agent| agent.name.as_str());
@@ -200,29 +201,31 @@ impl Federation {
                     &removed.iter().copied().chain(names).collect::<Vec<_>>(),
                     &[],
                 )?;
-                for (one, id, _) in &added {
-                    if let Err(failure) = registry.mirror(&[], &[&one.agent]) {
-                        let problem =
-                            format!("`{}` is not imported: {}", one.agent.name, failure.message);
+                for (entry, id, _) in &added {
+                    if let Err(failure) = registry.mirror(&[], &[&entry.agent]) {
+                        let problem = format!(
+                            "`{}` is not imported: {}",
+                            entry.agent.name, failure.message
+                        );
                         derived
                             .candidates
                             .values_mut()
                             .filter(|known| {
-                                known.as_ref().is_ok_and(|known| Arc::ptr_eq(known, one))
+                                known.as_ref().is_ok_and(|known| Arc::ptr_eq(known, entry))
                             })
                             .for_each(|known| *known = Err(problem.clone()));
                         problems.insert(*id, problem);
-                        wanted.remove(&one.agent.name);
+                        importable.remove(&entry.agent.name);
                     }
                 }
             }
         }
-        derived.mirrored = wanted;
+        derived.mirrored = importable;
         Ok(())
     }
 }
 
-/// Reads a peer's item. Its card gets no say in how it is reached.
+/// Parses a peer's exported agent. Addresses in its card are ignored.
 fn candidate(item: &[u8], member: &Member, revision: u64) -> Result<Candidate, String> {
     let export: Export = serde_json::from_slice(item)
         .map_err(|_| "one of its agents is not imported: this version cannot read it".to_owned())?;
@@ -238,7 +241,7 @@ fn candidate(item: &[u8], member: &Member, revision: u64) -> Result<Candidate, S
     let mut card = read
         .map_err(|failure| format!("`{name}` is not imported: {}", failure.message))?
         .card;
-    // The mesh then follows its tasks itself, instead of giving it a webhook.
+    // The mesh then polls the agent's tasks, instead of giving it a webhook.
     (card.pushes, card.has_extended, card.program) = (false, false, None);
     card.credentials.clear();
     let mut agent = Agent::new(

@@ -1,9 +1,9 @@
 //! Connects a nucleus to those of other clusters, over mutual TLS on a listener of its own.
 //!
-//! `rounds` drives the state machine of `kgents_replication::gossip`, and `view` is what calls need of
-//! its table. `exports` and `imports` connect it to the registry, and `calls` carries calls both
+//! `rounds` drives the state machine of `kgents_replication::gossip`, and `view` is a snapshot of its
+//! members. `exports` and `imports` connect it to the registry, and `calls` carries calls both
 //! ways. `membership` joins and leaves, `witnesses` cosigns audit checkpoints, [`operator`] has
-//! the commands, and `routes` answers all of these.
+//! the commands, and `routes` is the listener for all of these.
 //!
 //! Invariants:
 //! - A cluster speaks only for callers of its own trust domain, which no other member has.
@@ -19,11 +19,13 @@ pub mod messages;
 pub mod operator;
 mod rounds;
 mod routes;
+mod services;
 mod status;
 mod stored;
 mod view;
 mod witnesses;
 
 pub use federation::{Federation, Settings};
+pub use services::Services;
 pub use status::{PeerStatus, Status};
 pub use witnesses::Witnessed;

@@ -10,8 +10,8 @@ use kgents_replication::gossip::{Fault, Head, Node, Snapshot, Verified, digest};
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 
-/// Members that are told of leaving. They tell the others.
-const TOLD_MAX: usize = 16;
+/// How many members are notified when this cluster leaves. Gossip informs the rest.
+const NOTIFIED_MAX: usize = 16;
 
 impl Federation {
     pub(crate) fn invite(&self, ttl_ms: u64) -> Result<(String, u64), Failure> {
@@ -64,7 +64,7 @@ impl Federation {
             .clone()
             .accept(Arc::clone(&entry), 0)
             .map_err(|fault| not_admitted(head, fault))?;
-        let server = (
+        let (bundle, server_id) = (
             details.certificates(),
             kgents_svid::nucleus_id(&head.trust_domain),
         );
@@ -74,7 +74,8 @@ impl Federation {
         });
         post_anonymously(
             &format!("https://{address}{}", messages::JOIN),
-            (&server.0, &server.1),
+            &bundle,
+            &server_id,
             request,
         )
         .await?;
@@ -82,11 +83,11 @@ impl Federation {
             .lock()
             .accept(Arc::clone(&entry), self.now_ms())
             .map_err(|fault| not_admitted(head, fault))?;
-        self.settle().await?;
+        self.refresh_and_save().await?;
         if let Some(member) = self.view.load_full().members.get(&cluster) {
-            self.meet(member).await;
+            self.gossip_with(member).await;
         }
-        self.settle().await.map(|()| head.name.clone())
+        self.refresh_and_save().await.map(|()| head.name.clone())
     }
 
     /// The inviting side of [`Self::join`].
@@ -94,7 +95,7 @@ impl Federation {
         self.check_member()?;
         let (secret, now_ms) = (digest(&join.secret), self.wall_ms());
         let unusable = || {
-            self.nucleus.exchange.refuse_peer(
+            self.services.exchange.refuse_peer(
                 "",
                 "mesh",
                 "a cluster's request to join",
@@ -131,10 +132,10 @@ impl Federation {
                     .map_err(|fault| not_admitted(head, fault))
             })
         })?;
-        self.settle().await.map(|()| json(&()))
+        self.refresh_and_save().await.map(|()| json(&()))
     }
 
-    /// Tells the members, and starts again alone with a new key. Returns how many heard it.
+    /// Notifies the members, and starts again alone with a new key. Returns how many were reached.
     pub(crate) async fn leave(self: &Arc<Self>) -> Result<usize, Failure> {
         let view = self.view.load_full();
         // Its last head is signed with nothing exported, and stays until the key is replaced.
@@ -155,13 +156,13 @@ impl Federation {
                 Vec::new(),
             );
         });
-        let meetings: Vec<_> = view
+        let notifications: Vec<_> = view
             .members
             .values()
-            .take(TOLD_MAX)
-            .map(|member| self.meet(member))
+            .take(NOTIFIED_MAX)
+            .map(|member| self.gossip_with(member))
             .collect();
-        let heard = futures_util::future::join_all(meetings)
+        let reached = futures_util::future::join_all(notifications)
             .await
             .into_iter()
             .filter(|has_heard| *has_heard)
@@ -175,7 +176,7 @@ impl Federation {
                 derived.viewed,
             ) = (false, None, None, Some(u64::MAX));
             let fresh = Secrets::generate()?;
-            // The table first: a new key beside the old table would be a stranger to all in it.
+            // Save the table first: no member of the old table would recognize the new key.
             self.folder.save_table(&Snapshot::default())?;
             *self.node.lock() =
                 Node::restore(fresh.identity.clone(), Snapshot::default()).map_err(unavailable)?;
@@ -188,7 +189,7 @@ impl Federation {
                 Ok(())
             })
         })?;
-        self.settle().await.map(|()| heard)
+        self.refresh_and_save().await.map(|()| reached)
     }
 
     pub(crate) async fn evict(self: &Arc<Self>, name: &str) -> Result<(), Failure> {
@@ -205,11 +206,11 @@ impl Federation {
             })?;
             node.evict(id, name, self.now_ms()).map_err(unavailable)?;
         }
-        let settled = self.settle().await;
+        let settled = self.refresh_and_save().await;
         // Gossip alone needs more rounds the more members there are.
         for member in self.view.load().members.values() {
             let (federation, member) = (Arc::clone(self), member.clone());
-            tokio::spawn(async move { federation.meet(&member).await });
+            tokio::spawn(async move { federation.gossip_with(&member).await });
         }
         settled
     }
@@ -227,11 +228,11 @@ impl Federation {
             })?;
             self.node.lock().rotate(identity).map_err(unavailable)
         })?;
-        self.settle().await
+        self.refresh_and_save().await
     }
 
     /// Joins with each new token in `join_file`, until it works.
-    pub(crate) async fn keep_joining(self: &Arc<Self>) {
+    pub(crate) async fn join_loop(self: &Arc<Self>) {
         let Some(file) = &self.settings.join_file else {
             return;
         };
@@ -258,7 +259,7 @@ impl Federation {
         }
     }
 
-    /// This cluster's head.
+    /// Returns this cluster's head, or fails if the cluster was evicted.
     fn check_member(&self) -> Result<Arc<Verified>, Failure> {
         self.node
             .lock()

@@ -1,4 +1,4 @@
-//! The paths between clusters, and what is sent to them besides gossip and calls.
+//! The routes between clusters, and their messages other than gossip and calls.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -33,7 +33,7 @@ pub(crate) struct Details {
 }
 
 impl Details {
-    /// Those of a head; `None` unless they are valid.
+    /// Parses the details of a head; `None` if they are invalid.
     pub fn of(head: &Head) -> Option<Self> {
         let details: Self = serde_json::from_slice(&head.details).ok()?;
         let has_region = details.region.as_deref().is_none_or(kgents_types::is_label);
@@ -88,18 +88,18 @@ pub struct Greeting {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Greeted {
     pub time_ms: u64,
-    /// The eviction of the cluster that asked.
+    /// The eviction of the requesting cluster, if there is one.
     pub eviction: Option<Entry>,
 }
 
-/// Asks to be admitted.
+/// A request to join the federation.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Join {
     pub(crate) secret: [u8; 16],
     pub(crate) head: Entry,
 }
 
-/// What a token of `kgents federation invite` holds.
+/// The contents of an invitation token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
     pub(crate) cluster: Id,
@@ -108,7 +108,7 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// The token.
+    /// Encodes the invitation as a token.
     pub fn token(&self) -> String {
         format!(
             "{TOKEN_PREFIX}{}",
@@ -116,10 +116,7 @@ impl Invitation {
         )
     }
 
-    /// Reads a token.
-    ///
-    /// # Errors
-    /// When it is none.
+    /// Decodes a token of `kgents federation invite`.
     pub fn read(token: &str) -> Result<Self, Failure> {
         let encoded = token
             .trim_start_matches('\u{feff}')

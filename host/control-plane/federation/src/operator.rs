@@ -8,8 +8,7 @@ use crate::stored::unavailable;
 use bytes::Bytes;
 use kgents_peer::server::json;
 use kgents_peer::{Endpoint, Peers};
-use kgents_sidecar_api::keys::Keys;
-use kgents_svid::{Credentials, KeyRequest, Subject, nucleus_id};
+use kgents_svid::{Authorities, Credentials, KeyRequest, Subject, nucleus_id};
 use kgents_types::Failure;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -20,18 +19,18 @@ use std::time::Duration;
 
 /// Longer than any command takes, and the lifetime of its SVID.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The checkpoints of the largest federation.
+/// Fits the checkpoints of the largest federation.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// A command, with what it answers.
+/// An operator's command.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
-    /// Makes an invitation for so many milliseconds: its token, and when it expires.
+    /// Creates an invitation that lasts this many milliseconds. Returns its token and expiry.
     Invite(u64),
-    /// Joins with a token: the name of the inviting cluster.
+    /// Joins with a token. Returns the name of the inviting cluster.
     Join(String),
-    /// Leaves: the number of members that were told.
+    /// Leaves the federation. Returns the number of members that were notified.
     Leave,
     /// Evicts a member.
     Evict(String),
@@ -42,18 +41,13 @@ pub enum Command {
 }
 
 /// Sends a command to the nucleus of `data_dir`, whose federation listens at `listen`.
-///
-/// # Errors
-/// Its failure, or why it cannot be reached.
 pub async fn send<T: DeserializeOwned>(
     data_dir: &Path,
     mut listen: SocketAddr,
     command: &Command,
     now_ms: u64,
 ) -> Result<T, Failure> {
-    let authorities = Keys::in_data_folder(data_dir)
-        .stored_authorities()
-        .map_err(unavailable)?;
+    let authorities = Authorities::load(&data_dir.join("identity")).map_err(unavailable)?;
     let authorities = authorities.ok_or_else(|| unavailable("the data folder has no CA"))?;
     let id = nucleus_id(authorities.trust_domain());
     let KeyRequest { key, request } = KeyRequest::generate().map_err(unavailable)?;
@@ -88,7 +82,7 @@ pub async fn send<T: DeserializeOwned>(
         id,
         addresses: vec![listen.to_string()],
     };
-    let asking = async {
+    let pending = async {
         body(
             peers
                 .post(&nucleus, messages::COMMAND, json(command))
@@ -97,7 +91,7 @@ pub async fn send<T: DeserializeOwned>(
         )
         .await
     };
-    let answer = tokio::time::timeout(TIMEOUT, asking)
+    let answer = tokio::time::timeout(TIMEOUT, pending)
         .await
         .map_err(|_| unavailable("timed out waiting for the mesh"))??;
     serde_json::from_slice(&answer).map_err(unavailable)
@@ -105,21 +99,25 @@ pub async fn send<T: DeserializeOwned>(
 
 impl Federation {
     pub(crate) async fn perform(self: Arc<Self>, command: Command) -> Result<Bytes, Failure> {
-        let own = &self.settings.cluster;
+        let this_cluster = &self.settings.cluster;
         let (answer, cluster, done) = match &command {
             Command::Invite(ttl_ms) => (
                 json(&tokio::task::block_in_place(|| self.invite(*ttl_ms))?),
-                own,
+                this_cluster,
                 "made an invitation",
             ),
-            Command::Join(token) => (json(&self.join(token).await?), own, "joined"),
-            Command::Leave => (json(&self.leave().await?), own, "left"),
+            Command::Join(token) => (json(&self.join(token).await?), this_cluster, "joined"),
+            Command::Leave => (json(&self.leave().await?), this_cluster, "left"),
             Command::Evict(name) => (
                 json(&self.evict(name).await?),
                 name,
                 "was evicted by this cluster",
             ),
-            Command::RotateKey => (json(&self.rotate_key().await?), own, "rotated its key"),
+            Command::RotateKey => (
+                json(&self.rotate_key().await?),
+                this_cluster,
+                "rotated its key",
+            ),
             Command::Witnessed => return Ok(json(&self.witnessed().await)),
         };
         self.record(cluster, done);

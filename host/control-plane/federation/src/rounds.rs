@@ -1,4 +1,4 @@
-//! The work of each second: derives what follows from the table, and exchanges it with peers.
+//! The work of each second: updates the state derived from the gossip table, and gossips.
 
 use crate::federation::{Federation, Topic};
 use crate::messages::{self, Greet, Greeted, Greeting, SMALL_BYTES_MAX};
@@ -18,21 +18,19 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 pub(crate) const ROUND: Duration = Duration::from_secs(1);
-/// For the first answer of a peer. Later ones may carry megabytes.
+/// The timeout of a peer's first response. Later ones may carry megabytes.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// For a whole exchange.
+/// The timeout of a whole gossip exchange.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often changed cards are stored. A changed membership is stored at once.
 const SAVE_EVERY_MS: u64 = 10_000;
 
 impl Federation {
-    /// Exports, trusts, stores and imports what has changed. Blocks.
+    /// Updates the exports, the trusted CAs, the stored table and the imports. Blocks.
     pub(crate) fn refresh(&self, must_save: bool) -> Result<(), Failure> {
         let mut derived = self.derived.lock();
-        let credentials = self
-            .sidecars
-            .credentials()
-            .ok_or_else(|| unavailable("the nucleus has no SVID"))?;
+        let credentials =
+            (self.services.credentials)().ok_or_else(|| unavailable("the nucleus has no SVID"))?;
         // A failing policy must not delay an eviction.
         let exported = self.export(&mut derived, &credentials);
         let (changes, view) = {
@@ -43,7 +41,7 @@ impl Federation {
             )
         };
         let old = self.view.load_full();
-        // A cluster that leaves must trust the members until it has told them.
+        // A cluster that leaves must trust the members until it has notified them.
         let view = view
             .filter(|view| *view != *old && !derived.is_leaving)
             .map(Arc::new);
@@ -89,12 +87,12 @@ impl Federation {
     }
 
     /// [`Self::refresh`] for an async caller that needs the result stored.
-    pub(crate) async fn settle(self: &Arc<Self>) -> Result<(), Failure> {
+    pub(crate) async fn refresh_and_save(self: &Arc<Self>) -> Result<(), Failure> {
         let federation = Arc::clone(self);
         blocking(move || federation.refresh(true)).await
     }
 
-    pub(crate) async fn keep_refreshing(self: &Arc<Self>) {
+    pub(crate) async fn refresh_loop(self: &Arc<Self>) {
         loop {
             let federation = Arc::clone(self);
             let refreshed = blocking(move || federation.refresh(false)).await;
@@ -106,7 +104,7 @@ impl Federation {
         }
     }
 
-    pub(crate) async fn keep_gossiping(self: &Arc<Self>) {
+    pub(crate) async fn gossip_loop(self: &Arc<Self>) {
         let (mut exchanges, mut busy) = (JoinSet::new(), HashSet::new());
         loop {
             while let Some(ended) = exchanges.try_join_next() {
@@ -127,7 +125,7 @@ impl Federation {
             {
                 let (federation, member) = (Arc::clone(self), member.clone());
                 exchanges.spawn(async move {
-                    federation.meet(&member).await;
+                    federation.gossip_with(&member).await;
                     member.id
                 });
             }
@@ -135,8 +133,8 @@ impl Federation {
         }
     }
 
-    /// One exchange; false if it fails.
-    pub(crate) async fn meet(self: &Arc<Self>, member: &Member) -> bool {
+    /// Runs one gossip exchange with a member, and returns whether it succeeded.
+    pub(crate) async fn gossip_with(self: &Arc<Self>, member: &Member) -> bool {
         let began_ms = self.now_ms();
         let result = within(EXCHANGE_TIMEOUT, member, self.exchange(member)).await;
         let is_done = result.is_ok();
@@ -181,7 +179,9 @@ impl Federation {
                 EXCHANGE_TIMEOUT
             };
             let response = within(timeout, member, async {
-                posting.await.map_err(|failure| of_peer(member, failure))
+                posting
+                    .await
+                    .map_err(|failure| with_peer_hint(member, failure))
             })
             .await?;
             message = self
@@ -194,7 +194,7 @@ impl Federation {
         Ok(())
     }
 
-    /// Takes in a member's message, and returns the answer.
+    /// Handles a member's gossip message, and returns the reply.
     pub(crate) async fn receive(
         self: &Arc<Self>,
         from: Id,
@@ -246,7 +246,8 @@ impl Federation {
         };
         let answer = post_anonymously(
             &format!("http://{address}{}", messages::GREET),
-            (&[], ""),
+            &[],
+            "",
             json(&greet),
         )
         .await?;
@@ -267,7 +268,7 @@ impl Federation {
         })
     }
 
-    /// The answer to [`Self::greet`].
+    /// Builds the response to [`Self::greet`].
     pub(crate) fn greeting(&self, greet: &Greet) -> Result<Bytes, Failure> {
         let node = self.node.lock();
         let own = node.own().filter(|own| own.member().is_some());
@@ -301,7 +302,8 @@ const fn greeting_scope(nonce: &str) -> Scope<'_> {
 /// Posts without a client certificate, to the server with this bundle and SPIFFE ID.
 pub(crate) async fn post_anonymously(
     url: &str,
-    (bundle, id): (&[Vec<u8>], &str),
+    bundle: &[Vec<u8>],
+    id: &str,
     request: Bytes,
 ) -> Result<Bytes, Failure> {
     let client = MtlsClient::new(Credentials::anonymous_client(bundle, id).map_err(unavailable)?)
@@ -316,7 +318,7 @@ pub(crate) async fn post_anonymously(
         )
         .hint("check `federation.listen` and `federation.advertise` there, and the network")
     };
-    let asking = async {
+    let pending = async {
         let response = client.post(url.to_owned(), request).await;
         let response = response.map_err(|error| {
             unreachable(
@@ -326,12 +328,12 @@ pub(crate) async fn post_anonymously(
         })?;
         body(response, SMALL_BYTES_MAX).await
     };
-    tokio::time::timeout(2 * ANSWER_TIMEOUT, asking)
+    tokio::time::timeout(2 * ANSWER_TIMEOUT, pending)
         .await
         .map_err(|_| unreachable("timed out"))?
 }
 
-/// The body of a successful response, or the failure in another.
+/// Reads the body of a successful response, or the failure in an error response.
 pub(crate) async fn body(response: MtlsResponse, bytes_max: usize) -> Result<Bytes, Failure> {
     let status = response.status();
     let broken = |what| {
@@ -368,8 +370,8 @@ pub(crate) async fn within<T>(
         .map_err(timed_out)?
 }
 
-/// A failure of the connection to a member, with the right advice.
-pub(crate) fn of_peer(member: &Member, failure: Failure) -> Failure {
+/// Adds a suitable hint to a failure of the connection to a member.
+pub(crate) fn with_peer_hint(member: &Member, failure: Failure) -> Failure {
     match failure.message.contains(&member.endpoint.id) {
         true => Failure {
             message: failure.message.replace(&member.endpoint.id, &member.name),

@@ -1,8 +1,9 @@
-//! The listener for other clusters, and the start of all parts.
+//! Opens the federation, and serves the listener for other clusters.
 
 use crate::calls::ToClusters;
 use crate::federation::{Federation, Settings};
 use crate::messages::{self, SMALL_BYTES_MAX};
+use crate::services::Services;
 use crate::view::Member;
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header};
@@ -15,11 +16,9 @@ use kgents_listener::http_handler::peers::connection;
 use kgents_listener::http_handler::{Body, HttpHandler};
 use kgents_listener::serve::serve_with;
 use kgents_listener::tls::{Connection, Handshake, Tls};
-use kgents_nucleus::nucleus::Nucleus;
 use kgents_peer::call;
 use kgents_peer::server::{read, respond};
 use kgents_replication::gossip::{Fault, Id, MESSAGE_BYTES_MAX};
-use kgents_sidecar_api::Sidecars;
 use kgents_svid::{Certificate, Refusal, nucleus_id};
 use kgents_types::{Failure, FailureKind};
 use rustls::ServerConfig;
@@ -29,46 +28,24 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// A request for a greeting.
+/// The size limit of a greeting request.
 const GREET_BYTES_MAX: usize = 1024;
 
 impl Federation {
-    /// Opens the stored state, and puts the agents that were imported back. Blocks.
-    ///
-    /// # Errors
-    /// When a file cannot be used.
+    /// Opens the stored state, and restores the imported agents. Blocks.
     pub fn open(
-        nucleus: Arc<Nucleus>,
-        sidecars: Arc<Sidecars>,
+        services: Services,
         data_dir: &Path,
         settings: Settings,
     ) -> Result<Arc<Self>, Failure> {
-        let federation = Arc::new(Self::load(
-            Arc::clone(&nucleus),
-            sidecars,
-            data_dir,
-            settings,
-        )?);
-        let primary = federation
-            .settings
-            .primary
-            .clone()
-            .filter(|_| !federation.is_primary());
-        let to_clusters = Arc::new(ToClusters {
-            federation: Arc::downgrade(&federation),
-            primary: primary.clone().unwrap_or_default(),
-        });
-        if primary.is_some() {
-            let _ = nucleus
-                .admin
-                .services
-                .primary
-                .set(Arc::clone(&to_clusters) as _);
-        }
-        nucleus.upstream.divert(to_clusters);
+        let federation = Arc::new(Self::load(services, data_dir, settings)?);
+        let services = &federation.services;
+        services
+            .upstream
+            .divert(Arc::new(ToClusters(Arc::downgrade(&federation))));
         let weak = Arc::downgrade(&federation);
-        nucleus.exchange.add_stream_check(move |who, agent| {
-            match (who.home_cluster().and(agent), weak.upgrade()) {
+        services.exchange.add_stream_check(move |principal, agent| {
+            match (principal.home_cluster().and(agent), weak.upgrade()) {
                 (Some(agent), Some(federation)) if !federation.exports(agent)? => {
                     Err(unknown(&agent.name))
                 }
@@ -101,19 +78,19 @@ impl Federation {
                 }
             },
         );
-        let tending = async {
+        let background = async {
             tokio::join!(
-                self.keep_refreshing(),
-                self.keep_gossiping(),
-                self.keep_witnessed(),
-                self.keep_joining()
+                self.refresh_loop(),
+                self.gossip_loop(),
+                self.witness_loop(),
+                self.join_loop()
             )
         };
         tokio::select! {
             () = serving => {}
-            _ = tending => {}
+            _ = background => {}
         }
-        if let Err(failure) = self.settle().await {
+        if let Err(failure) = self.refresh_and_save().await {
             tracing::warn!(failure.message, "cannot store the federation's state");
         }
     }
@@ -132,27 +109,27 @@ impl Federation {
             }
             (messages::COMMAND, Connection::Mutual { expires_ms, .. }) if now_ms < expires_ms => {
                 let command = read(handler, request, SMALL_BYTES_MAX).await?;
-                // It ends even if the operator's command does not wait.
+                // Spawned, so that it finishes even if the operator's command disconnects.
                 tokio::spawn(self.perform(command))
                     .await
                     .map_err(|_| bug())?
             }
             (_, Connection::Cluster { id, expires_ms, .. }) if now_ms < expires_ms => {
                 let view = self.view.load_full();
-                let member = view.members.get(&Id::from(id)).ok_or_else(stranger)?;
+                let member = view.members.get(&Id::from(id)).ok_or_else(not_a_member)?;
                 return self.answer_member(member, handler, request).await;
             }
-            _ => Err(stranger()),
+            _ => Err(not_a_member()),
         };
         Ok(respond(answer))
     }
 
-    /// Fails once that cluster is no member.
+    /// Returns a check that fails once the cluster is no longer a member.
     pub(crate) fn membership_check(&self, id: Id) -> RevocationCheck {
         let view = Arc::clone(&self.view);
         RevocationCheck::new(move || match view.load().members.contains_key(&id) {
             true => Ok(()),
-            false => Err(stranger()),
+            false => Err(not_a_member()),
         })
     }
 
@@ -177,7 +154,7 @@ impl Federation {
             .node
             .lock()
             .contact(&member.id)
-            .ok_or_else(stranger)?
+            .ok_or_else(not_a_member)?
             .admit(self.now_ms())
         {
             return Err(Failure::new(
@@ -231,7 +208,7 @@ impl Tls for Federation {
 
     fn admit(&self, from: SocketAddr, handshake: Handshake<'_>) -> Option<Connection> {
         let refuse = |id: &str, refusal: Refusal| {
-            self.nucleus.exchange.refuse_peer(
+            self.services.exchange.refuse_peer(
                 id,
                 "federation",
                 &format!("from {}", from.ip()),
@@ -266,7 +243,7 @@ impl Tls for Federation {
     }
 }
 
-fn stranger() -> Failure {
+fn not_a_member() -> Failure {
     Failure::new(
         FailureKind::Denied,
         "this port serves only the members of its federation",

@@ -1,4 +1,4 @@
-//! What `kgents federation status` shows.
+//! The output of `kgents federation status`.
 
 use crate::federation::{Federation, Topic};
 use crate::messages::Details;
@@ -6,7 +6,7 @@ use kgents_replication::gossip::{Cluster, Content, Id, Node, Reachability, Verif
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// A clock that differs by more is named. At a minute, new certificates are refused.
+/// Larger clock skew is reported. At a minute, new certificates are refused.
 const SKEW_MS_MAX: u64 = 30_000;
 
 /// This cluster and its peers.
@@ -24,7 +24,7 @@ pub struct Status {
     pub key: Option<String>,
     /// The number of agents that it exports.
     pub exported: usize,
-    /// What is wrong with it.
+    /// Its current problems.
     pub problems: Vec<String>,
     /// The other clusters, by name.
     pub peers: Vec<PeerStatus>,
@@ -51,14 +51,14 @@ pub struct PeerStatus {
     pub exported: usize,
     /// How many of those this cluster imports.
     pub imported: usize,
-    /// What is wrong with it.
+    /// Its current problems.
     pub problems: Vec<String>,
 }
 
 impl Federation {
     /// The current status.
     pub fn status(&self) -> Status {
-        let (settings, directory) = (&self.settings, self.nucleus.registry.directory());
+        let (settings, directory) = (&self.settings, self.services.registry.directory());
         let mut imported = std::collections::HashMap::new();
         directory
             .agents()
@@ -72,7 +72,7 @@ impl Federation {
         for peer in peers.iter_mut().filter(|peer| peer.key.is_some()) {
             peer.imported = imported.get(peer.cluster.as_str()).copied().unwrap_or(0);
         }
-        // A name that is in use again stands for its present cluster.
+        // If a name was reused, show only the cluster that has it now.
         peers.sort_by(|a, b| (&a.cluster, a.key.is_none()).cmp(&(&b.cluster, b.key.is_none())));
         peers.dedup_by(|later, first| later.cluster == first.cluster);
         peers.retain(|peer| peer.key.is_some() || peer.cluster != settings.cluster);

@@ -11,7 +11,7 @@ const SECRETS: &str = "keys.json";
 const TABLE: &str = "clusters.bin";
 const WITNESSED: &str = "witnessed.json";
 
-/// What only this cluster knows.
+/// This cluster's private keys and invitations.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Secrets {
     pub identity: Identity,
@@ -24,10 +24,10 @@ pub(crate) struct Secrets {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Invited {
-    /// Of its secret.
+    /// The digest of its secret.
     pub digest: Digest,
     pub expires_ms: u64,
-    /// That cluster may repeat its request.
+    /// The cluster that used it, which may repeat its request.
     pub used_by: Option<Id>,
 }
 

@@ -1,4 +1,4 @@
-//! The other members, as calls and handshakes need them. Immutable, so they take no lock.
+//! An immutable snapshot of the other members, so that calls and handshakes take no lock.
 
 use crate::messages::Details;
 use kgents_peer::Endpoint;
@@ -27,7 +27,7 @@ impl View {
         let mut view = Self::default();
         let own = node.own().and_then(|own| own.member());
         for (id, cluster) in node.peers() {
-            // This cluster may have been renamed since it took the other in.
+            // This cluster may have been renamed since it admitted the other.
             let head = cluster.entry.member().filter(|head| {
                 own.is_some_and(|own| {
                     own.name != head.name && own.trust_domain != head.trust_domain

@@ -2,7 +2,7 @@
 
 use crate::federation::{Federation, Topic};
 use crate::messages;
-use crate::rounds::{ANSWER_TIMEOUT, body, of_peer, within};
+use crate::rounds::{ANSWER_TIMEOUT, body, with_peer_hint, within};
 use crate::stored::unavailable;
 use crate::view::Member;
 use bytes::Bytes;
@@ -18,32 +18,32 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The reachable members that get each checkpoint.
+/// How many reachable members receive each checkpoint.
 const WITNESSES: usize = 3;
-/// Members that are asked at once.
+/// How many members are queried concurrently.
 const AT_ONCE: usize = 64;
 
-/// What one member holds of this cluster's log.
+/// One member's record of this cluster's audit log.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Witnessed {
     /// The member.
     pub cluster: String,
     /// The verifier key of its cosignatures.
     pub key: String,
-    /// The last checkpoint that it cosigned, if any; or why it cannot be asked.
+    /// The last checkpoint that it cosigned, if any; or why the request failed.
     pub note: Result<Option<String>, String>,
 }
 
 impl Federation {
-    pub(crate) async fn keep_witnessed(self: &Arc<Self>) {
-        // What each witness has cosigned.
+    pub(crate) async fn witness_loop(self: &Arc<Self>) {
+        // The log size that each witness has cosigned.
         let mut sizes: HashMap<Id, u64> = HashMap::new();
         loop {
             tokio::time::sleep(Duration::from_millis(
                 self.settings.timing.stale_ms.min(10_000),
             ))
             .await;
-            let Some((head, note, _)) = self.nucleus.log.checkpoint() else {
+            let Some((head, note, _)) = self.services.log.checkpoint() else {
                 continue;
             };
             for member in self.witnesses() {
@@ -54,7 +54,7 @@ impl Federation {
                 let result = within(
                     2 * ANSWER_TIMEOUT,
                     &member,
-                    self.submit(&member, old, (&head, &note)),
+                    self.submit(&member, old, &head, &note),
                 )
                 .await;
                 sizes.extend(result.is_ok().then_some((member.id, head.size)));
@@ -69,7 +69,7 @@ impl Federation {
         }
     }
 
-    /// The next ones on the ring of ids, so that each member witnesses about as many.
+    /// Picks the next members on the ring of IDs, which spreads the load of witnessing evenly.
     fn witnesses(&self) -> Vec<Member> {
         let (view, node) = (self.view.load(), self.node.lock());
         let own = node.identity().id();
@@ -91,7 +91,8 @@ impl Federation {
         &self,
         member: &Member,
         mut old: u64,
-        (head, note): (&Head, &str),
+        head: &Head,
+        note: &str,
     ) -> Result<(), Failure> {
         let contradicted = || {
             let message = format!(
@@ -102,7 +103,7 @@ impl Federation {
         };
         // The second attempt knows the witness's size.
         for _ in 0..2 {
-            let (log, new) = (self.nucleus.log.clone(), head.size);
+            let (log, new) = (self.services.log.clone(), head.size);
             let proof =
                 blocking(move || consistency::prove(log.disk(), old, new).map_err(unavailable))
                     .await?;
@@ -199,7 +200,7 @@ impl Federation {
     pub(crate) async fn witnessed(&self) -> Vec<Witnessed> {
         let members: Vec<Member> = self.view.load().members.values().cloned().collect();
         let ask = |member: Member| async move {
-            let asking = async {
+            let pending = async {
                 body(
                     self.peers
                         .post(&member.endpoint, messages::CHECKPOINT, Bytes::new())
@@ -208,9 +209,9 @@ impl Federation {
                 )
                 .await
             };
-            let note = within(ANSWER_TIMEOUT, &member, asking)
+            let note = within(ANSWER_TIMEOUT, &member, pending)
                 .await
-                .map_err(|failure| of_peer(&member, failure).message);
+                .map_err(|failure| with_peer_hint(&member, failure).message);
             let note = note.map(|note| {
                 (!note.is_empty()).then(|| String::from_utf8_lossy(&note).into_owned())
             });

@@ -10,7 +10,7 @@ use kgents_store::tasks::Tasks;
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 
-/// What this nucleus knows of agents, conversations and tasks.
+/// The agents, conversations and tasks of this nucleus.
 pub struct LocalCatalog {
     registry: Arc<Registry>,
     tasks: Arc<Tasks>,
@@ -19,7 +19,7 @@ pub struct LocalCatalog {
 }
 
 impl LocalCatalog {
-    /// `fallback` is the agent for what nobody else takes.
+    /// `fallback` names the agent for queries that match no other.
     pub fn new(registry: Arc<Registry>, tasks: Arc<Tasks>, fallback: Option<String>) -> Self {
         Self {
             registry,

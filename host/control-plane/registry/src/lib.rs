@@ -12,5 +12,6 @@
 pub mod cards;
 pub mod health;
 pub mod metrics;
+pub mod registrar;
 pub mod registry;
 pub mod trust;

@@ -1,4 +1,4 @@
-//! Takes in what sidecars spent and recorded. A sidecar speaks only for its own agent.
+//! Accepts the spending and audit records of sidecars. A sidecar may report only for its own agent.
 
 use crate::quota::Quota;
 use crate::shipped::{Evidence, Sender, Served, is_at, unverified};
@@ -23,42 +23,42 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// The permits of one request, for all of its limits. Each is taken under the lock of all limits.
+/// The most permits in one request, over all its limits. Each is taken under the global lock.
 const PERMITS_MAX: u32 = 100_000;
 /// The longest name of a caller: the SPIFFE ID of another trust domain.
 const CALLER_BYTES_MAX: usize = 300;
 
-/// An identity with a turn of its quota, which lasts as long as the work does.
+/// An identity and a permit of its quota, which is held until the work ends.
 type Turn = (Principal, OwnedSemaphorePermit);
 
 impl Sidecars {
     pub(crate) async fn lease(
         self: Arc<Self>,
         who: Principal,
-        asked: LeaseRequest,
+        query: LeaseRequest,
     ) -> Result<Bytes, Failure> {
-        let LeaseRequest { id, report } = asked;
+        let LeaseRequest { id, report } = query;
         let holders = {
             let mut members = self.members.lock();
             members.own(&who, &id)?;
             members.neighbours(&who)
         };
         to_completion(async move {
-            let journal = &self.nucleus.journal;
+            let journal = &self.services.journal;
             let event = |renewal: &Renewal| {
-                let described = described(&renewal.entries);
-                let mut event = self.event("LEASE", (who.svid(), &id), &described, None);
+                let description = describe_entries(&renewal.entries);
+                let mut event = self.event("LEASE", who.svid(), &id, &description, None);
                 event.spec.processing.claimed_tokens = renewal.claimed_tokens;
                 event
             };
             let limits = LeaseLimits {
                 holders,
-                claim_tokens_max: self.nucleus.exchange.limits.claim_tokens_max,
+                claim_tokens_max: self.services.exchange.limits.claim_tokens_max,
             };
             let answer = journal
                 .renew_lease(&id, (&who, report), limits, event)
                 .await?;
-            let now_ms = self.nucleus.exchange.clock.now_ms();
+            let now_ms = self.services.clock.now_ms();
             Ok(journal.ledger(|ledger| {
                 let account = ledger.payer(&who);
                 let retry_after_seconds =
@@ -85,12 +85,12 @@ impl Sidecars {
         let view = view.lock_owned().await;
         blocking(move || {
             let (_turn, quota, mut left) = (turn, self.quotas.of(&who), PERMITS_MAX);
-            let directory = self.nucleus.registry.directory();
+            let directory = self.services.registry.directory();
             // A caller that may not invoke an agent must not use up the limits on it.
             let may_call = |agent: &String| {
                 Some(&**agent) == self.served(&who)
                     || matches!(
-                        self.denial(&directory, (&who, Action::Invoke, agent)),
+                        self.denial(&directory, &who, Action::Invoke, agent),
                         Ok(None)
                     )
             };
@@ -107,7 +107,7 @@ impl Sidecars {
                     return None;
                 }
                 request.permits = request.permits.min(left);
-                let lent = self.nucleus.reflexes.lend_permits(&request)?;
+                let lent = self.services.reflexes.lend_permits(&request)?;
                 left = left.saturating_sub(lent.permits);
                 Some(lent)
             };
@@ -131,15 +131,15 @@ impl Sidecars {
         to_completion(async move {
             let (_turn, mut view) = (turn, self.view(&who).lock_owned().await);
             let known = self
-                .nucleus
+                .services
                 .journal
                 .sidecar(&id)
                 .map(|account| account.shipped);
             records.retain(|(index, _)| known.is_none_or(|known| from <= known && known <= *index));
             let (sidecars, sidecar) = (Arc::clone(&self), id.clone());
             let records = blocking(move || {
-                let exchange = &sidecars.nucleus.exchange;
-                let directory = sidecars.nucleus.registry.directory();
+                let exchange = &sidecars.services.exchange;
+                let directory = sidecars.services.registry.directory();
                 let sender = Sender {
                     id: &sidecar,
                     who: &who,
@@ -167,32 +167,32 @@ impl Sidecars {
             });
             let records = records.await?;
             Ok(json(
-                &self.nucleus.journal.ingest(&id, from, records).await?,
+                &self.services.journal.ingest(&id, from, records).await?,
             ))
         })
         .await
     }
 
-    /// A sidecar learns of its agent's own tasks, and of the tasks and conversations at its agent.
+    /// Looks up task owners. A sidecar may see its agent's tasks, and those that its agent serves.
     pub(crate) async fn owners(
         &self,
         (who, turn): Turn,
-        asked: OwnersRequest,
+        query: OwnersRequest,
     ) -> Result<Bytes, Failure> {
         let served = self.served(&who).map(str::to_owned);
-        let catalog = Arc::clone(&self.nucleus.exchange.evidence);
+        let catalog = Arc::clone(&self.services.exchange.evidence);
         blocking(move || {
             let _turn = turn;
             let owner = |agent: &str, task: &str| TaskOwner {
                 agent: agent.to_owned(),
                 task: task.to_owned(),
-                caller: asked.caller.clone(),
+                caller: query.caller.clone(),
             };
-            let is_own = asked.caller == caller(&who);
+            let is_own = query.caller == caller(&who);
             let mut owners = Vec::new();
-            for (name, is_own) in [(&asked.caller, is_own), (&unverified(&asked.caller), false)] {
+            for (name, is_own) in [(&query.caller, is_own), (&unverified(&query.caller), false)] {
                 let mut found = Vec::new();
-                match &asked.task {
+                match &query.task {
                     _ if !is_own && served.is_none() => {}
                     Some(task) => {
                         let agents = catalog.owners(name, task)?;
@@ -204,7 +204,9 @@ impl Sidecars {
                         }
                     }
                 }
-                found.retain(|it| is_own || served.as_ref().is_some_and(|agent| is_at(it, agent)));
+                found.retain(|action| {
+                    is_own || served.as_ref().is_some_and(|agent| is_at(action, agent))
+                });
                 owners.append(&mut found);
             }
             Ok(json(&owners))
@@ -212,26 +214,32 @@ impl Sidecars {
         .await
     }
 
-    /// The agent that `who` is the identity of, if it is registered.
+    /// Returns the registered agent that this identity belongs to.
     fn served<'a>(&self, who: &'a Principal) -> Option<&'a str> {
-        let (name, directory) = (identity::agent_name(who), self.nucleus.registry.directory());
+        let (name, directory) = (
+            identity::agent_name(who),
+            self.services.registry.directory(),
+        );
         directory
             .agent(name)
             .is_some_and(|agent| identity::serves(who, agent))
             .then_some(name)
     }
 
-    /// The decision that keeps `who` from listing a registered agent, or from this action on it.
+    /// Returns the decision that denies `who` the listing of a registered agent, or this action on it.
     fn denial(
         &self,
         directory: &Directory,
-        (who, action, agent): (&Principal, Action, &str),
+        who: &Principal,
+        action: Action,
+        agent: &str,
     ) -> Result<Option<PolicyDecision>, Failure> {
         let Some(agent) = directory.agent(agent) else {
             return Ok(None);
         };
-        let asks = [Action::List, action].map(|it| PolicyRequest::new(it, Resource::Agent(agent)));
-        let decisions = self.nucleus.policies.judge(who, &asks)?;
+        let asks =
+            [Action::List, action].map(|action| PolicyRequest::new(action, Resource::Agent(agent)));
+        let decisions = self.services.policies.judge(who, &asks)?;
         Ok(decisions.into_iter().find(|decision| !decision.allowed))
     }
 }
@@ -263,7 +271,7 @@ impl Evidence for Facts<'_> {
         } else {
             Action::List
         };
-        let ask = |who| self.sidecars.denial(self.directory, (who, action, target));
+        let ask = |who| self.sidecars.denial(self.directory, who, action, target);
         // An event's class may be the caller's declaration or the card's.
         let declaring = data_class.map(|class| self.sender.who.clone().declaring(class));
         let denial = match (ask(self.sender.who), &declaring) {
@@ -300,16 +308,16 @@ impl Evidence for Facts<'_> {
     }
 
     fn rejection(&mut self, what: &str) -> AgentAuditEvent {
-        let sender = (self.sender.who.svid(), self.sender.id);
+        let (svid, id) = (self.sender.who.svid(), self.sender.id);
         let mut event = self
             .sidecars
-            .event("SIDECAR", sender, what, Some("RECORD_REJECTED"));
+            .event("SIDECAR", svid, id, what, Some("RECORD_REJECTED"));
         event.spec.decision.outcome = DecisionOutcome::Denied;
         event
     }
 }
 
-fn described(entries: &[Entry]) -> String {
+fn describe_entries(entries: &[Entry]) -> String {
     let phrase = |entry: &Entry| match entry {
         Entry::Reserve(reserved) => Some(format!(
             "granted {} of {}",
@@ -328,7 +336,7 @@ fn described(entries: &[Entry]) -> String {
         .join("; ")
 }
 
-/// Runs `work` to its end, also if the sidecar disconnects.
+/// Runs `work` to completion, even if the sidecar disconnects.
 async fn to_completion(
     work: impl Future<Output = Result<Bytes, Failure>> + Send + 'static,
 ) -> Result<Bytes, Failure> {

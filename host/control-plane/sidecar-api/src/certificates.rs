@@ -1,12 +1,12 @@
 //! Keeps the CAs, the revocations, the nucleus's own SVID and the listener's certificate current.
 
 use crate::keys::Keys;
+use crate::services::Services;
 use crate::settings::Settings;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use kgents_exchange::exchange::Exchange;
 use kgents_identity::kubernetes::ServiceAccounts;
 use kgents_listener::tls::{Connection, Handshake, Tls};
-use kgents_nucleus::nucleus::Nucleus;
 use kgents_peer::Peers;
 use kgents_peer::server::mutual;
 use kgents_svid::{Authorities, Credentials, Error, KeyRequest, Subject, files, nucleus_id};
@@ -34,9 +34,9 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// Fails if a configured file is unusable. Later its last good contents stay in force.
-    pub fn open(keys: Keys, settings: Settings, nucleus: &Nucleus) -> Result<Self, Error> {
-        let exchange = nucleus.exchange.clone();
+    /// Fails if a configured file is unusable. After later errors, its last good contents stay active.
+    pub fn open(keys: Keys, settings: Settings, services: &Services) -> Result<Self, Error> {
+        let exchange = services.exchange.clone();
         let now_ms = exchange.clock.now_ms();
         let certificates = Self {
             authorities: ArcSwap::from_pointee(keys.authorities(&settings.trust_domain, now_ms)?),
@@ -47,7 +47,7 @@ impl Certificates {
             from_files: ArcSwapOption::default(),
             problems: Mutex::default(),
             exchange,
-            pods: Mutex::new(Arc::clone(&nucleus.service_accounts)),
+            pods: Mutex::new(Arc::clone(&services.service_accounts)),
         };
         certificates.read_revoked()?;
         certificates.read_foreign()?;
@@ -95,7 +95,8 @@ impl Certificates {
     pub fn issue(
         &self,
         request: &[u8],
-        (id, granted_ms): (&str, u64),
+        id: &str,
+        granted_ms: u64,
         hosts: &[String],
     ) -> Result<Vec<u8>, Error> {
         let subject = Subject {
@@ -125,7 +126,7 @@ impl Certificates {
         Ok(())
     }
 
-    /// Puts the revocations in force. Blocks.
+    /// Reads and applies the revocations. Blocks.
     pub fn read_revoked(&self) -> Result<(), Error> {
         let pods = self.pods.lock();
         let (revoked, domain) = (self.keys.revoked()?, &self.settings.trust_domain);
@@ -166,7 +167,8 @@ impl Certificates {
             let KeyRequest { key, request } = KeyRequest::generate()?;
             let svid = self.issue(
                 &request,
-                (&nucleus_id(&self.settings.trust_domain), now_ms),
+                &nucleus_id(&self.settings.trust_domain),
+                now_ms,
                 &self.settings.hosts,
             )?;
             self.peers

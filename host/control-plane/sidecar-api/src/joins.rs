@@ -26,12 +26,13 @@ impl Joins {
         Ok(Self { keys, grants })
     }
 
-    /// The grant that a secret stands for, and whether `token` has just bound it. Blocks.
+    /// Returns the grant of a secret, and whether `token` has just bound it. Blocks.
     pub fn grant(
         &mut self,
         secret: &str,
         token: Option<&str>,
-        (key, now_ms): (PublicKey, u64),
+        key: PublicKey,
+        now_ms: u64,
     ) -> Result<(JoinGrant, bool), Failure> {
         let revoked = self.keys.revoked().map_err(|error| unavailable(&error))?;
         let is_revoked = |grant: &JoinGrant| {

@@ -13,20 +13,17 @@ const MESH_KEY: &str = "mesh-key.json";
 const REVOKED: &str = "revoked.json";
 const LOCK: &str = "lock";
 
-/// The folder.
+/// The `identity/` folder.
 #[derive(Clone, Debug)]
 pub struct Keys(PathBuf);
 
 impl Keys {
-    /// That of a data folder.
+    /// Locates the folder inside a data folder.
     pub fn in_data_folder(data_dir: &Path) -> Self {
         Self(data_dir.join("identity"))
     }
 
-    /// The key that signs join tokens and what sidecars replicate. It is created on first use.
-    ///
-    /// # Errors
-    /// When its file cannot be read or written.
+    /// Loads the key that signs join tokens and replicated state. It is created on first use.
     pub fn signer(&self) -> Result<Signer, Error> {
         let (_lock, path) = (self.lock()?, self.0.join(MESH_KEY));
         let invalid = |why: String| Error::File {
@@ -45,27 +42,18 @@ impl Keys {
         Signer::from_seed(&seed).map_err(|error| invalid(error.to_string()))
     }
 
-    /// The CAs. They are created on first use, and when the trust domain has changed.
-    ///
-    /// # Errors
-    /// When their file cannot be read or written.
+    /// Loads the CAs. They are created on first use, and when the trust domain has changed.
     pub fn authorities(&self, trust_domain: &str, now_ms: u64) -> Result<Authorities, Error> {
         let _lock = self.lock()?;
         self.load_or_create(trust_domain, now_ms)
     }
 
-    /// The CAs, if a mesh has created them.
-    ///
-    /// # Errors
-    /// When their file cannot be read.
+    /// Loads the CAs, if a mesh has created them.
     pub fn stored_authorities(&self) -> Result<Option<Authorities>, Error> {
         Authorities::load(&self.0)
     }
 
-    /// Adds a CA that signs after `delay`.
-    ///
-    /// # Errors
-    /// When their file cannot be read or written.
+    /// Adds a CA that starts signing after `delay`.
     pub fn rotate(
         &self,
         trust_domain: &str,
@@ -79,18 +67,12 @@ impl Keys {
         Ok(authorities)
     }
 
-    /// For each revoked agent, or `ACCOUNT.NAMESPACE`, the time up to which its tokens are void.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
+    /// Returns, for each revoked agent or `ACCOUNT.NAMESPACE`, the time up to which its tokens are void.
     pub fn revoked(&self) -> Result<BTreeMap<String, u64>, Error> {
         Ok(files::read_json(&self.0.join(REVOKED))?.unwrap_or_default())
     }
 
-    /// Voids an identity's tokens so far, and the SVIDs that were issued for them.
-    ///
-    /// # Errors
-    /// When the file cannot be read or written.
+    /// Revokes an identity's existing tokens, and the SVIDs that were issued for them.
     pub fn revoke(&self, agent: &str, now_ms: u64) -> Result<(), Error> {
         let _lock = self.lock()?;
         let mut revoked = self.revoked()?;

@@ -1,5 +1,5 @@
-//! The nucleus's side of sidecars: it issues their SVIDs, publishes its state to them, grants
-//! their leases and takes in their audit records. It also has the TLS of the nucleus's listener.
+//! The nucleus's API for sidecars: it issues their SVIDs, publishes its state to them, grants
+//! their leases and accepts their audit records. It also provides TLS for the nucleus's listener.
 //!
 //! [`keys`] are the files that commands share with it. `certificates` keeps the CA and the
 //! listener current, `joins` and `members` know the sidecars, and `detour` calls them.
@@ -20,6 +20,7 @@ mod model;
 mod publish;
 mod quota;
 mod routes;
+mod services;
 mod settings;
 mod shipped;
 mod sidecars;
@@ -27,5 +28,6 @@ mod statements;
 mod view;
 
 pub use members::SidecarView;
+pub use services::Services;
 pub use settings::Settings;
 pub use sidecars::Sidecars;

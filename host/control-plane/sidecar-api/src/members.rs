@@ -16,11 +16,11 @@ use std::time::{Duration, Instant};
 const SILENT_AFTER: Duration = Duration::from_secs(10);
 /// How long a stopped or lost sidecar stays in the list.
 const LISTED_FOR_MS: u64 = 24 * 60 * 60 * 1000;
-/// Running sidecars of one identity.
+/// The most running sidecars of one identity.
 const REPLICAS_MAX: usize = 1024;
-/// Running sidecars of one namespace. As many more stay listed after they have stopped.
+/// The most running sidecars of one namespace. As many more stay listed after they have stopped.
 const NAMESPACE_SIDECARS_MAX: usize = 4096;
-/// Identities of one namespace with a running sidecar. The nucleus keeps a view for each.
+/// The most identities of one namespace with a running sidecar. The nucleus keeps a view for each.
 const NAMESPACE_IDENTITIES_MAX: usize = 512;
 /// The longest host name, with a port.
 const ADDRESS_BYTES_MAX: usize = 260;
@@ -51,9 +51,9 @@ pub(crate) struct Member {
     address: Option<String>,
     /// Stored only along with other changes.
     pub seen_ms: u64,
-    /// The records in its log, as far as it has told.
+    /// The number of records in its log, as last reported.
     pub records: u64,
-    /// Since the start of the nucleus at the earliest, whose own absence is no sidecar's fault.
+    /// The last contact, or the start of the nucleus if later: its downtime must not count as silence.
     #[serde(skip, default = "Instant::now")]
     seen: Instant,
     /// The number of the last snapshot that it is known to have.
@@ -108,7 +108,8 @@ impl Member {
     pub fn view(
         &self,
         id: &str,
-        (published, now_ms): (u64, u64),
+        published: u64,
+        now_ms: u64,
         account: &kgents_store::store::SidecarAccount,
     ) -> SidecarView {
         let state = match self.state {
@@ -143,10 +144,11 @@ impl Members {
         })
     }
 
-    /// Notes a sidecar's status, and returns its state before.
+    /// Records a sidecar's status, and returns its previous state.
     pub fn report(
         &mut self,
-        (who, granted_ms): (&Principal, u64),
+        principal: &Principal,
+        granted_ms: u64,
         status: &Status,
         now_ms: u64,
     ) -> Result<Option<State>, Failure> {
@@ -154,12 +156,12 @@ impl Members {
             address.len() <= ADDRESS_BYTES_MAX
                 && address
                     .parse::<http::uri::Authority>()
-                    .is_ok_and(|it| it.port().is_some() && !address.contains('@'))
+                    .is_ok_and(|member| member.port().is_some() && !address.contains('@'))
         };
         let is_segment = kgents_exchange::principal::is_segment;
         let is_own = status
             .id
-            .strip_prefix(who.name())
+            .strip_prefix(principal.name())
             .is_some_and(|rest| rest.len() == 9 && rest.starts_with('-'));
         if !is_own
             || !is_segment(&status.id)
@@ -172,13 +174,13 @@ impl Members {
             ));
         }
         if !self.all.get(&status.id).is_some_and(Member::is_active) {
-            self.make_room(who)?;
+            self.make_room(principal)?;
         }
         let before = self.all.get(&status.id);
         let state = before.map(|before| before.state);
         let member = Member {
-            svid: who.svid().to_owned(),
-            namespace: who.namespace().map(str::to_owned),
+            svid: principal.svid().to_owned(),
+            namespace: principal.namespace().map(str::to_owned),
             granted_ms: Some(granted_ms),
             sends_receipts: status.sends_receipts,
             state: State::Running,
@@ -197,23 +199,23 @@ impl Members {
         Ok(state)
     }
 
-    /// Makes room for another running sidecar of `who`, if there may be one.
-    fn make_room(&mut self, who: &Principal) -> Result<(), Failure> {
-        let namespace = who.namespace();
+    /// Checks the limits for another running sidecar of `principal`, and evicts an old entry if needed.
+    fn make_room(&mut self, principal: &Principal) -> Result<(), Failure> {
+        let namespace = principal.namespace();
         let is_neighbour = |(_, other): &(&String, &Member)| {
-            other.svid == who.svid()
+            other.svid == principal.svid()
                 || (namespace.is_some() && other.namespace.as_deref() == namespace)
         };
-        let (active, gone): (Vec<_>, Vec<_>) = self
+        let (active, ended): (Vec<_>, Vec<_>) = self
             .all
             .iter()
             .filter(is_neighbour)
-            .partition(|(_, it)| it.is_active());
+            .partition(|(_, member)| member.is_active());
         let replicas = active
             .iter()
-            .filter(|(_, it)| it.svid == who.svid())
+            .filter(|(_, member)| member.svid == principal.svid())
             .count();
-        let identities: HashSet<_> = active.iter().map(|(_, it)| &it.svid).collect();
+        let identities: HashSet<_> = active.iter().map(|(_, member)| &member.svid).collect();
         if replicas >= REPLICAS_MAX
             || active.len() >= NAMESPACE_SIDECARS_MAX
             || (replicas == 0 && identities.len() >= NAMESPACE_IDENTITIES_MAX)
@@ -221,12 +223,12 @@ impl Members {
             let message = format!(
                 "`{}` cannot have another sidecar; the limits are {REPLICAS_MAX} for an identity, and \
                  {NAMESPACE_SIDECARS_MAX} sidecars and {NAMESPACE_IDENTITIES_MAX} identities for a namespace",
-                who.name()
+                principal.name()
             );
             return Err(Failure::new(FailureKind::Refused, message));
         }
-        let oldest = gone.iter().min_by_key(|(_, it)| it.seen_ms);
-        let oldest = oldest.filter(|_| gone.len() >= NAMESPACE_SIDECARS_MAX);
+        let oldest = ended.iter().min_by_key(|(_, member)| member.seen_ms);
+        let oldest = oldest.filter(|_| ended.len() >= NAMESPACE_SIDECARS_MAX);
         if let Some(id) = oldest.map(|(id, _)| (*id).clone()) {
             self.all.remove(&id);
         }
@@ -236,7 +238,7 @@ impl Members {
     pub fn is_running(&self, id: &str) -> bool {
         self.all
             .get(id)
-            .is_some_and(|it| it.state == State::Running)
+            .is_some_and(|member| member.state == State::Running)
     }
 
     /// Notes that a sidecar has the snapshot with this number.
@@ -246,11 +248,11 @@ impl Members {
         }
     }
 
-    /// The number of active sidecars in the namespace of `who`, or else outside Kubernetes.
-    pub fn neighbours(&self, who: &Principal) -> usize {
+    /// The number of active sidecars in the namespace of `principal`, or else outside Kubernetes.
+    pub fn neighbours(&self, principal: &Principal) -> usize {
         let active = self.all.values().filter(|member| member.is_active());
         active
-            .filter(|it| it.namespace.as_deref() == who.namespace())
+            .filter(|member| member.namespace.as_deref() == principal.namespace())
             .count()
     }
 
@@ -259,16 +261,16 @@ impl Members {
         let old = self
             .all
             .values()
-            .filter(|it| it.is_active() && !it.sends_receipts);
+            .filter(|member| member.is_active() && !member.sends_receipts);
         old.map(|member| member.svid.clone()).collect()
     }
 
-    /// The sidecar with this id, if it is `who`'s. It counts as heard from.
-    pub fn own(&mut self, who: &Principal, id: &str) -> Result<&mut Member, Failure> {
+    /// Returns the sidecar with this ID if it belongs to `principal`, and records the contact.
+    pub fn own(&mut self, principal: &Principal, id: &str) -> Result<&mut Member, Failure> {
         let member = self
             .all
             .get_mut(id)
-            .filter(|member| member.svid == who.svid() && member.is_active());
+            .filter(|member| member.svid == principal.svid() && member.is_active());
         let member = member.ok_or_else(|| {
             Failure::new(FailureKind::Unavailable, "this sidecar has not synced yet")
         })?;
@@ -290,7 +292,7 @@ impl Members {
             .count()
     }
 
-    /// Forgets those that are long gone, and stores the rest if it changed. Blocks.
+    /// Drops sidecars that ended long ago, and saves the list if it changed. Blocks.
     pub fn save(&mut self, now_ms: u64) -> Result<(), Error> {
         self.all.retain(|_, member| {
             member.is_active() || now_ms.saturating_sub(member.seen_ms) < LISTED_FOR_MS
@@ -317,10 +319,10 @@ impl Members {
             by_svid.entry(&member.svid).or_default().push(member);
         }
         let item = |(svid, members): (&str, Vec<&Member>)| {
-            let who = identity::principal(svid, trust_domain)?;
+            let principal = identity::principal(svid, trust_domain)?;
             let agent = directory
-                .agent(identity::agent_name(&who))
-                .filter(|agent| identity::serves(&who, agent))?;
+                .agent(identity::agent_name(&principal))
+                .filter(|agent| identity::serves(&principal, agent))?;
             let endpoint = Endpoint {
                 id: svid.to_owned(),
                 addresses: addresses(agent, &members),
@@ -342,7 +344,7 @@ impl Members {
     }
 }
 
-/// In Kubernetes the agent's Service leads to its sidecars. Elsewhere they say where they are.
+/// In Kubernetes, an agent's Service reaches its sidecars. Elsewhere they report their addresses.
 fn addresses(agent: &Agent, members: &[&Member]) -> Vec<String> {
     if agent.origin.namespace().is_some() {
         let service = agent
@@ -350,7 +352,7 @@ fn addresses(agent: &Agent, members: &[&Member]) -> Vec<String> {
             .interface()
             .and_then(|first| first.url.parse::<http::Uri>().ok());
         let address = |uri: http::Uri| {
-            let usual = if uri.scheme_str() == Some("https") {
+            let default_port = if uri.scheme_str() == Some("https") {
                 443
             } else {
                 80
@@ -358,19 +360,19 @@ fn addresses(agent: &Agent, members: &[&Member]) -> Vec<String> {
             Some(format!(
                 "{}:{}",
                 uri.host()?,
-                uri.port_u16().unwrap_or(usual)
+                uri.port_u16().unwrap_or(default_port)
             ))
         };
         return service.and_then(address).into_iter().collect();
     }
-    let is_heard = |member: &Member| member.silence() <= SILENT_AFTER;
+    let is_responsive = |member: &Member| member.silence() <= SILENT_AFTER;
     let running = || {
         members
             .iter()
             .filter(|member| member.state == State::Running)
     };
-    let has_heard = running().any(|member| is_heard(member));
-    let usable = running().filter(|member| is_heard(member) || !has_heard);
+    let any_responsive = running().any(|member| is_responsive(member));
+    let usable = running().filter(|member| is_responsive(member) || !any_responsive);
     usable.filter_map(|member| member.address.clone()).collect()
 }
 
@@ -381,7 +383,7 @@ mod tests {
     #[test]
     fn a_namespace_has_a_limited_number_of_identities_and_counts_only_its_own_sidecars() {
         let mut members = Members::open("/nonexistent/sidecars.json".into()).unwrap();
-        let who = |name: &str| {
+        let principal = |name: &str| {
             identity::principal(&format!("spiffe://mesh.local/agents/{name}"), "mesh.local")
                 .unwrap()
         };
@@ -391,11 +393,11 @@ mod tests {
                 version: "1".to_owned(),
                 ..Status::default()
             };
-            members.report((&who(name), 0), &status, 0).is_ok()
+            members.report(&principal(name), 0, &status, 0).is_ok()
         };
         assert!((0..NAMESPACE_IDENTITIES_MAX).all(|n| starts(&format!("{n}.a"), 0)));
         assert!(!starts("more.a", 0));
         assert!(starts("0.a", 1) && starts("more.b", 0));
-        assert_eq!(members.neighbours(&who("more.b")), 1);
+        assert_eq!(members.neighbours(&principal("more.b")), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! The part of the routing model and of the feedback that is about some agents.
+//! Restricts the routing model and the feedback to a subset of the agents.
 
 use bytes::Bytes;
 use kgents_classifier::tables::{Examples, Head, Sentences};
@@ -31,7 +31,7 @@ impl Model {
         routes.map(|route| has_agent(&route.agent)).collect()
     }
 
-    /// The item with these routes. Only the whole one is kept, since each may have megabytes.
+    /// Encodes the model with these routes. Only the full model is cached, since each may take megabytes.
     pub fn item(&self, routes: &[bool]) -> Option<Bytes> {
         let encode = || {
             let report = Report {
@@ -81,14 +81,14 @@ fn tables(all: &Tables, routes: &[bool]) -> Tables {
     }
 }
 
-/// Some rows of a matrix that has one row for each of `keep`.
+/// Selects the rows of a matrix for which `keep` is true.
 fn rows<T: Clone>(matrix: &[T], keep: &[bool]) -> Vec<T> {
     let width = matrix.len().checked_div(keep.len()).unwrap_or(0).max(1);
     let kept = matrix.chunks(width).zip(keep).filter(|(_, keep)| **keep);
     kept.flat_map(|(row, _)| row).cloned().collect()
 }
 
-/// The overrides about the accepted agents, and the feedback of the caller `svid` alone.
+/// Selects the overrides for the accepted agents, and only the feedback of the caller `svid`.
 pub(crate) fn overrides(
     all: &Overrides,
     svid: &str,

@@ -2,6 +2,7 @@
 //! A part that has not changed is the same `Arc` as before.
 
 use crate::model::{Model, binary};
+use crate::services::Services;
 use crate::statements::Statement;
 use bytes::Bytes;
 use kgents_authorization::{PolicySources, PolicyStore};
@@ -9,7 +10,7 @@ use kgents_directory::{Agent, Directory, Embeddings as _, Status, all_texts};
 use kgents_engine::LoadError;
 use kgents_engine::reflexes::Trigger;
 use kgents_exchange::ports::Policy as _;
-use kgents_nucleus::nucleus::Nucleus;
+use kgents_exchange::ports::Upstream as _;
 use kgents_peer::items::{self, AgentItem, EndpointItem, ModelState, ReflexItem};
 use kgents_peer::server::json;
 use kgents_reflex_host::reflexes::{LimitSpec, Owner, Reflexes, Rule};
@@ -18,8 +19,8 @@ use kgents_svid::Revocations;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What does not come from the nucleus itself.
-pub(crate) struct Surroundings<'a> {
+/// The inputs of a snapshot that come from this crate instead of from [`Services`].
+pub(crate) struct SidecarState<'a> {
     pub settings: items::Settings,
     pub bundle: Vec<Vec<u8>>,
     pub revoked: &'a Revocations,
@@ -38,7 +39,7 @@ pub(crate) struct Snapshot {
     pub whitening: Option<Bytes>,
     pub agents: Arc<BTreeMap<Arc<str>, Arc<AgentEntry>>>,
     pub endpoints: Arc<BTreeMap<String, EndpointItem>>,
-    pub ailing: Arc<BTreeMap<String, Status>>,
+    pub unhealthy: Arc<BTreeMap<String, Status>>,
     /// By namespace; that of the mesh folder is empty.
     pub policies: Arc<BTreeMap<String, Arc<PolicySet>>>,
     /// Evaluates exactly `policies`.
@@ -85,27 +86,27 @@ impl Published {
     /// The current snapshot. Blocks.
     pub fn refresh(
         &mut self,
-        nucleus: &Nucleus,
-        around: Surroundings<'_>,
+        services: &Services,
+        sidecar_state: SidecarState<'_>,
     ) -> Result<Arc<Snapshot>, LoadError> {
-        // Before the policies: an agent must not be published ahead of those that were meant for it.
-        self.agents(nucleus);
-        self.policies(nucleus)?;
-        self.reflexes(nucleus);
-        self.model(nucleus);
-        let bundle = binary(&around.bundle).unwrap_or_default();
+        // Read before the policies, so that an agent is never published ahead of its policies.
+        self.agents(services);
+        self.policies(services)?;
+        self.reflexes(services);
+        self.model(services);
+        let bundle = binary(&sidecar_state.bundle).unwrap_or_default();
         for (key, value) in [
-            (items::PROCESSES, json(&around.processes)),
+            (items::PROCESSES, json(&sidecar_state.processes)),
             (items::BUNDLE, bundle),
-            (items::REVOKED, json(around.revoked)),
+            (items::REVOKED, json(sidecar_state.revoked)),
         ] {
             self.next.common.insert(key, value);
         }
-        if self.next.endpoints != around.endpoints {
-            self.next.endpoints = around.endpoints;
+        if self.next.endpoints != sidecar_state.endpoints {
+            self.next.endpoints = sidecar_state.endpoints;
             self.next.number += 1;
         }
-        self.next.settings = Some(around.settings);
+        self.next.settings = Some(sidecar_state.settings);
         if (&self.next.settings, &self.next.common)
             != (&self.current.settings, &self.current.common)
         {
@@ -118,12 +119,12 @@ impl Published {
         Ok(Arc::clone(&self.current))
     }
 
-    fn policies(&mut self, nucleus: &Nucleus) -> Result<(), LoadError> {
-        let generation = nucleus.policies.generation();
+    fn policies(&mut self, services: &Services) -> Result<(), LoadError> {
+        let generation = services.policies.generation();
         if self.policies == Some(generation) {
             return Ok(());
         }
-        let store = nucleus.policies.with_changed(&[])?;
+        let store = services.policies.with_changed(&[])?;
         let set = |whole: PolicySources| {
             let name = whole.namespace.as_ref().map_or("", |(_, name)| name);
             let (name, known) = (name.to_owned(), self.next.policies.get(name));
@@ -140,39 +141,39 @@ impl Published {
         Ok(())
     }
 
-    fn agents(&mut self, nucleus: &Nucleus) {
-        let (directory, offers) = (nucleus.registry.directory(), nucleus.exchange.dial.offers());
-        let health = (directory.revision, nucleus.health.changes());
+    fn agents(&mut self, services: &Services) {
+        let (directory, offers) = (services.registry.directory(), services.upstream.offers());
+        let health = (directory.revision, services.health.changes());
         if self.health.replace(health) != Some(health) {
-            let is_ailing =
+            let is_unhealthy =
                 |agent: &&Arc<Agent>| matches!(agent.status(), Status::Failed | Status::Degraded);
-            let ailing = directory.agents().filter(is_ailing);
-            let ailing = ailing.map(|agent| (agent.name.clone(), agent.status()));
-            self.next.ailing = Arc::new(ailing.collect());
+            let unhealthy = directory.agents().filter(is_unhealthy);
+            let unhealthy = unhealthy.map(|agent| (agent.name.clone(), agent.status()));
+            self.next.unhealthy = Arc::new(unhealthy.collect());
             self.next.number += 1;
         }
         let before = self.directory.replace((Arc::clone(&directory), offers));
         if before.is_some_and(|before| Arc::ptr_eq(&before.0, &directory) && before.1 == offers) {
             return;
         }
-        let whitening = nucleus.registry.embedder().whitening();
+        let whitening = services.registry.embedder().whitening();
         let whitening = whitening.map(|whitening| Bytes::from(whitening.to_bytes()));
         if self.next.whitening != whitening {
             self.next.whitening = whitening;
         }
         let entry = |agent: &Arc<Agent>| match self.next.agents.get_key_value(&*agent.name) {
-            Some((name, known)) => (Arc::clone(name), agent_entry(nucleus, agent, Some(known))),
+            Some((name, known)) => (Arc::clone(name), agent_entry(services, agent, Some(known))),
             None => (
                 agent.name.as_str().into(),
-                agent_entry(nucleus, agent, None),
+                agent_entry(services, agent, None),
             ),
         };
         self.next.agents = Arc::new(directory.agents().map(entry).collect());
         self.next.number += 1;
     }
 
-    fn model(&mut self, nucleus: &Nucleus) {
-        let trainer = &nucleus.trainer;
+    fn model(&mut self, services: &Services) {
+        let trainer = &services.trainer;
         let (is_settled, says) = (trainer.is_settled(), *trainer.says());
         let (model, overrides) = (trainer.learnt(), trainer.rejections());
         let revision = model.as_ref().map_or(0, |model| {
@@ -196,13 +197,13 @@ impl Published {
         }
     }
 
-    fn reflexes(&mut self, nucleus: &Nucleus) {
-        let limits = nucleus.reflexes.published_limits();
+    fn reflexes(&mut self, services: &Services) {
+        let limits = services.reflexes.published_limits();
         if *self.next.limits != limits {
             self.next.limits = Arc::new(limits);
             self.next.number += 1;
         }
-        let (rules, before) = (nucleus.reflexes.request_rules(), &self.next.reflexes);
+        let (rules, before) = (services.reflexes.request_rules(), &self.next.reflexes);
         let known = |rule: &Arc<dyn Rule>| {
             let known = before.get(&rule.manifest().name);
             known.filter(|known| Arc::ptr_eq(&known.rule, rule))
@@ -220,7 +221,7 @@ impl Published {
 }
 
 fn agent_entry(
-    nucleus: &Nucleus,
+    services: &Services,
     agent: &Arc<Agent>,
     known: Option<&Arc<AgentEntry>>,
 ) -> Arc<AgentEntry> {
@@ -229,12 +230,12 @@ fn agent_entry(
         return Arc::clone(known);
     }
     let vector = |text| {
-        let cached = nucleus.registry.embedder().cached(&[text])?;
+        let cached = services.registry.embedder().cached(&[text])?;
         Some(cached.iter().flat_map(|one| one.to_bytes()).collect())
     };
     let vectors: Vec<Option<Vec<u8>>> = all_texts(&agent.card).map(vector).collect();
     let is_final = vectors.iter().all(Option::is_some) && !agent.card.is_server();
-    let offer = nucleus.exchange.dial.offer(agent);
+    let offer = services.upstream.offer(agent);
     let item = json(&AgentItem::of(agent, vectors.into_iter(), offer));
     let known = known.filter(|known| known.item == item).cloned();
     known.unwrap_or_else(|| {

@@ -1,6 +1,6 @@
-//! Bounds what the sidecars of one namespace can take of the nucleus. A tenant can make up any
-//! number of identities, so a limit for each would be none. Outside Kubernetes an agent has a quota
-//! of its own.
+//! Limits the load that the sidecars of one namespace can put on the nucleus. A tenant can create
+//! any number of identities, so a limit for each would not help. Outside Kubernetes, each agent has
+//! its own quota.
 
 use kgents_a2a::reply::RETRY_AFTER_FACT;
 use kgents_audit::Record;
@@ -17,15 +17,15 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Requests that are worked on at once; an eighth of the blocking pool. Others wait.
+/// The most concurrent requests: an eighth of the blocking pool. Others wait.
 const REQUESTS_MAX: usize = 64;
-/// Embeddings a second and at once for one identity: about a tenth of a core.
+/// The rate per second and the burst of embeddings for one identity: about a tenth of a core.
 const EMBEDDINGS: (u32, u32) = (20, 100);
 /// A namespace gets as many embeddings as this many identities.
 const EMBEDDING_SHARES: u32 = 5;
-/// New sidecars a second and at once. Each costs a write to the disk.
+/// The rate per second and the burst of new sidecars. Each costs a disk write.
 const STARTS: (u32, u32) = (20, 1024);
-/// Buckets of rate limits that are kept for its sidecars; a sixteenth of all.
+/// The most rate limit buckets that are kept for a namespace: a sixteenth of the total.
 const BUCKETS_MAX: usize = 1024;
 /// Shipped intents without an outcome. The audit log keeps those in memory.
 const OPEN_INTENTS_MAX: usize = 16_384;
@@ -48,8 +48,8 @@ pub(crate) struct Quota {
 }
 
 impl Quotas {
-    pub fn of(&self, who: &Principal) -> Arc<Quota> {
-        let owner = who.namespace().unwrap_or(who.svid());
+    pub fn of(&self, principal: &Principal) -> Arc<Quota> {
+        let owner = principal.namespace().unwrap_or(principal.svid());
         Arc::clone(self.0.lock().entry(owner.to_owned()).or_default())
     }
 }
@@ -71,12 +71,12 @@ impl Default for Quota {
 }
 
 impl Quota {
-    /// The time that the other methods take.
+    /// Returns the `now` argument for the other methods.
     pub fn now(&self) -> Duration {
         self.began.elapsed()
     }
 
-    /// Waits for a turn.
+    /// Waits for a request permit.
     pub async fn enter(&self) -> Result<OwnedSemaphorePermit, Failure> {
         let acquired = Arc::clone(&self.requests).acquire_owned().await;
         acquired.map_err(|_| bug())
@@ -139,8 +139,8 @@ mod tests {
         let quotas = Quotas::default();
         let granted = |name: &str, now| {
             let id = format!("spiffe://mesh.local/agents/{name}");
-            let who = kgents_peer::identity::principal(&id, "mesh.local").unwrap();
-            let tries = (0..1000).map(|_| quotas.of(&who).embed(&id, now));
+            let principal = kgents_peer::identity::principal(&id, "mesh.local").unwrap();
+            let tries = (0..1000).map(|_| quotas.of(&principal).embed(&id, now));
             tries.filter(Result::is_ok).count()
         };
         let of_one_tenant: Vec<_> = (0..6).map(|n| granted(&format!("{n}.a"), SECOND)).collect();

@@ -27,15 +27,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Requests other than cards, texts and audit records.
+/// The size limit of requests other than cards, texts and audit records.
 const SMALL_BYTES_MAX: usize = 64 * 1024;
 const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Some thousands of rate limits.
 const PERMITS_BYTES_MAX: usize = 1024 * 1024;
-/// How long a request for changes waits for some, unless `max_age` is short.
+/// The duration of a long poll for changes, unless `max_age` is short.
 const HOLD: Duration = Duration::from_secs(2);
 
-/// A body that keeps a turn of its quota until it is sent, so that slow readers hold few.
+/// A body that holds a request permit until it is sent, which bounds the memory of slow readers.
 struct Sending {
     body: Vec<u8>,
     _turn: OwnedSemaphorePermit,
@@ -83,7 +83,7 @@ impl Sidecars {
             }
             (messages::SYNC, Some(peer)) => {
                 let status = read(handler, request, small).await?;
-                return self.sync((peer, granted_ms), status).await;
+                return self.sync(peer, granted_ms, status).await;
             }
             (_, Some(peer)) => peer.who,
             (_, None) => {
@@ -114,7 +114,7 @@ impl Sidecars {
                     .await
             }
             messages::EMBED => {
-                // JSON needs up to six bytes for one.
+                // JSON escapes take up to six bytes for each byte of text.
                 let text = read(handler, request, 6 * messages::EMBED_BYTES_MAX + 2).await?;
                 self.embed(&who, text).await
             }
@@ -133,16 +133,19 @@ impl Sidecars {
             .map_err(|_| bug())
     }
 
-    async fn svid(self: Arc<Self>, asked: SvidRequest) -> Result<Bytes, Failure> {
-        let exchange = &self.nucleus.exchange;
-        let (id, granted_ms) = self.prove(asked.proof).await.inspect_err(|failure| {
-            if failure.kind == FailureKind::Unauthenticated {
-                exchange.refuse_peer("", "mesh", &failure.message, failure.kind.code());
-            }
-        })?;
+    async fn svid(self: Arc<Self>, svid_request: SvidRequest) -> Result<Bytes, Failure> {
+        let exchange = &self.services.exchange;
+        let (id, granted_ms) = self
+            .prove(svid_request.proof)
+            .await
+            .inspect_err(|failure| {
+                if failure.kind == FailureKind::Unauthenticated {
+                    exchange.refuse_peer("", "mesh", &failure.message, failure.kind.code());
+                }
+            })?;
         let svid = self
             .certificates
-            .issue(&asked.request, (&id, granted_ms), &[]);
+            .issue(&svid_request.request, &id, granted_ms, &[]);
         let svid =
             svid.map_err(|error| Failure::new(FailureKind::InvalidParams, error.to_string()))?;
         Ok(json(&[svid]))
@@ -150,12 +153,12 @@ impl Sidecars {
 
     /// The SPIFFE ID that a proof stands for, and when its token was issued.
     async fn prove(self: &Arc<Self>, proof: Proof) -> Result<(String, u64), Failure> {
-        let now_ms = self.nucleus.exchange.clock.now_ms();
+        let now_ms = self.services.clock.now_ms();
         let (secret, join) = match proof {
             Proof::Secret { secret, join } => (secret, join),
             Proof::ServiceAccount(token) => {
                 let pod = self
-                    .nucleus
+                    .services
                     .service_accounts
                     .verify(&token, now_ms)
                     .unwrap_or_else(|| {
@@ -166,16 +169,22 @@ impl Sidecars {
                 return Ok((pod?.svid().to_owned(), issued_ms(&token)));
             }
         };
-        let (sidecars, now) = (Arc::clone(self), (self.mesh_key(), now_ms));
+        let (sidecars, key) = (Arc::clone(self), self.mesh_key());
         let (
             JoinGrant {
                 agent, issued_ms, ..
             },
             is_new,
-        ) = blocking(move || sidecars.joins.lock().grant(&secret, join.as_deref(), now)).await?;
+        ) = blocking(move || {
+            sidecars
+                .joins
+                .lock()
+                .grant(&secret, join.as_deref(), key, now_ms)
+        })
+        .await?;
         let id = format!("spiffe://{}/agents/{agent}", self.settings().trust_domain);
         if is_new {
-            self.record(self.event("JOIN", (&id, &agent), "with a join token", None))
+            self.record(self.event("JOIN", &id, &agent, "with a join token", None))
                 .await?;
         }
         Ok((id, issued_ms))
@@ -184,17 +193,18 @@ impl Sidecars {
     /// Notes a sidecar's status, and audits its start.
     async fn report(
         self: &Arc<Self>,
-        (who, granted_ms): (&Principal, u64),
+        who: &Principal,
+        granted_ms: u64,
         status: &Status,
     ) -> Result<(), Failure> {
-        let (quota, now_ms) = (self.quotas.of(who), self.nucleus.exchange.clock.now_ms());
+        let (quota, now_ms) = (self.quotas.of(who), self.services.clock.now_ms());
         if !self.members.lock().is_running(&status.id) {
             quota.start_sidecar(quota.now())?;
         }
         let before = self
             .members
             .lock()
-            .report((who, granted_ms), status, now_ms)?;
+            .report(who, granted_ms, status, now_ms)?;
         if before != Some(State::Running) {
             let (sidecars, turn) = (Arc::clone(self), quota.enter().await?);
             blocking(move || {
@@ -212,7 +222,7 @@ impl Sidecars {
                 }
                 _ => "started",
             };
-            self.record(self.event("SIDECAR", (who.svid(), &status.id), what, None))
+            self.record(self.event("SIDECAR", who.svid(), &status.id, what, None))
                 .await?;
             self.wake.notify_one();
         }
@@ -221,11 +231,12 @@ impl Sidecars {
 
     async fn sync(
         self: Arc<Self>,
-        (peer, granted_ms): (Peer, u64),
+        peer: Peer,
+        granted_ms: u64,
         status: Status,
     ) -> Result<Bytes, Failure> {
         let arrived = Instant::now();
-        self.report((&peer.who, granted_ms), &status).await?;
+        self.report(&peer.who, granted_ms, &status).await?;
         let until = arrived + HOLD.min(self.settings().age_max / 4);
         let (view, quota) = (self.view(&peer.who), self.quotas.of(&peer.who));
         let mut progress = self.progress.subscribe();
@@ -257,8 +268,10 @@ impl Sidecars {
         }
         let (_turn, view) = (quota.enter().await?, view.lock_owned().await);
         blocking(move || {
-            let signing = (&self.signer, messages::sync_scope(&status.nonce));
-            let body = view.update(status.cursor, signing).map_err(|_| bug())?;
+            let scope = messages::sync_scope(&status.nonce);
+            let body = view
+                .update(status.cursor, &self.signer, scope)
+                .map_err(|_| bug())?;
             Ok(Bytes::from_owner(Sending { body, _turn }))
         })
         .await
@@ -268,7 +281,7 @@ impl Sidecars {
     async fn register(&self, who: &Principal, card: Payload) -> Result<Bytes, Failure> {
         let (name, card) = (who.name().to_owned(), Card::parse(card)?);
         let is_taken = self
-            .nucleus
+            .services
             .registry
             .directory()
             .agent(&name)
@@ -281,12 +294,12 @@ impl Sidecars {
             let message = "the agent must serve an A2A card, not an AgentCard resource";
             return Err(Failure::new(FailureKind::Refused, message));
         }
-        self.nucleus.admin.services.cards.admit(&card).await?;
-        let mut event = self.event("REGISTER", (who.svid(), &name), "by its sidecar", None);
+        self.services.cards.admit(&card).await?;
+        let mut event = self.event("REGISTER", who.svid(), &name, "by its sidecar", None);
         event.spec.action.target.clone_from(&name);
-        let nucleus = Arc::clone(&self.nucleus);
+        let registrar = self.services.registrar.clone();
         blocking(move || {
-            nucleus.register(vec![Entry {
+            registrar.register(vec![Entry {
                 name,
                 card,
                 source: SIDECAR_SOURCE.to_owned(),
@@ -314,9 +327,9 @@ impl Sidecars {
         self.find_endpoints();
         self.wake.notify_one();
         if *is_drained {
-            let event = |_: &_| self.event("SIDECAR", (who.svid(), id), "stopped", None);
-            let place = self.nucleus.journal.forfeit_lease(id, event)?;
-            self.nucleus.exchange.audit.durable(place).await?;
+            let event = |_: &_| self.event("SIDECAR", who.svid(), id, "stopped", None);
+            let place = self.services.journal.forfeit_lease(id, event)?;
+            self.services.exchange.audit.durable(place).await?;
         }
         Ok(json(&()))
     }
@@ -327,7 +340,7 @@ impl Sidecars {
         }
         let quota = self.quotas.of(who);
         quota.embed(who.svid(), quota.now())?;
-        let catalog = Arc::clone(&self.nucleus.exchange.evidence);
+        let catalog = Arc::clone(&self.services.exchange.evidence);
         let question = blocking(move || Ok(catalog.question(&text))).await?;
         let missing = || {
             Failure::new(
@@ -344,7 +357,7 @@ impl Sidecars {
     }
 
     async fn record(&self, event: AgentAuditEvent) -> Result<(), Failure> {
-        let audit = &self.nucleus.exchange.audit;
+        let audit = &self.services.exchange.audit;
         audit
             .durable(audit.conclude(event, Effects::default())?)
             .await

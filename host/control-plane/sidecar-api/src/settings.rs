@@ -4,7 +4,7 @@ use kgents_peer::items;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// `tls` and `sidecars` of mesh.yaml, and what sidecars follow of the rest.
+/// The `tls` and `sidecars` settings of mesh.yaml, and the other settings that sidecars need.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The trust domain.
@@ -21,6 +21,6 @@ pub struct Settings {
     pub svid_ttl: Duration,
     /// How long a sidecar works without the nucleus.
     pub age_max: Duration,
-    /// What is published.
+    /// The settings that are published to sidecars.
     pub published: items::Settings,
 }

@@ -42,7 +42,7 @@ pub(crate) struct Sender<'a> {
     pub claim_tokens_max: u64,
 }
 
-/// Whose the agent is that has the name of a sidecar's identity.
+/// Who owns the agent that has the same name as a sidecar's identity.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Served {
     Own,
@@ -67,7 +67,7 @@ pub(crate) trait Evidence {
 }
 
 impl Sender<'_> {
-    /// The records as they enter the trail. Neighbours that are rejected share one event.
+    /// Converts records for the trail. Consecutive rejected records share one event.
     pub fn admit(&self, records: Vec<(u64, Record)>, evidence: &mut impl Evidence) -> Vec<Shipped> {
         let (mut admitted, mut run) = (Vec::<Shipped>::new(), None);
         for (index, mut record) in records {
@@ -120,7 +120,7 @@ impl Sender<'_> {
         let owners = match record {
             Record::Intent(_) if !is_inbound && !is_outbound => return Err(OF_OTHERS),
             Record::Intent(intent) => {
-                // Asked now, since the policies may change before a stream ends.
+                // Evaluated now, since the policies may change before a stream ends.
                 evidence.denial(&intent.target, intent.action == "INVOKE", None);
                 Carried::new()
             }
@@ -145,7 +145,7 @@ impl Sender<'_> {
         evidence.has_room(record).then_some(owners).ok_or(TOO_MANY)
     }
 
-    /// Sets what the nucleus knows better, and refuses what only it can record.
+    /// Overwrites the fields that the nucleus knows, and rejects events that only it may record.
     fn stamp(&self, event: &mut AgentAuditEvent) -> Result<(), &'static str> {
         let (metadata, spec) = (&mut event.metadata, &mut event.spec);
         let name = spec.agent.svid.rsplit_once('/');
@@ -204,7 +204,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// The owners that an event carries, if they are its caller's at the sidecar's agent.
+    /// Returns the task owners in an event, if they belong to its caller at the sidecar's agent.
     fn owners(
         &self,
         event: &AgentAuditEvent,

@@ -5,15 +5,15 @@ use crate::detour::ToSidecars;
 use crate::joins::Joins;
 use crate::keys::Keys;
 use crate::members::{Members, SidecarView, State};
-use crate::publish::{Published, Snapshot, Surroundings};
+use crate::publish::{Published, SidecarState, Snapshot};
 use crate::quota::Quotas;
+use crate::services::Services;
 use crate::settings::Settings;
 use crate::view::View;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, timestamp};
 use kgents_exchange::exchange::Notice;
 use kgents_exchange::principal::Principal;
 use kgents_listener::tls::Tls;
-use kgents_nucleus::nucleus::Nucleus;
 use kgents_peer::items;
 use kgents_peer::receipt::ReceiptKey;
 use kgents_replication::signing::{PublicKey, Scope, Signer};
@@ -25,14 +25,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
-/// How often changes are looked for while a sidecar runs.
+/// How often changes are checked for while a sidecar runs.
 const PUBLISH_EVERY: Duration = Duration::from_millis(100);
-const TEND_EVERY: Duration = Duration::from_secs(1);
+const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
 /// A silent sidecar has stopped spending after `max_age`; this much later it counts as lost.
 const LOST_MARGIN: Duration = Duration::from_secs(2);
 /// Receipts that are remembered, so that one call cannot be reported twice; about 4 MB.
 const RECEIPTS_MAX: usize = 65_536;
-/// The mesh key's signature for this purpose is secret, and the key of all receipts.
+/// The mesh key's signature for this scope is kept secret, and is the root key of all receipts.
 const RECEIPTS: Scope<'static> = Scope {
     purpose: "kgents receipts v1",
     nonce: "",
@@ -42,7 +42,7 @@ pub(crate) type SharedView = Arc<tokio::sync::Mutex<View>>;
 
 /// The nucleus's service for sidecars.
 pub struct Sidecars {
-    pub(crate) nucleus: Arc<Nucleus>,
+    pub(crate) services: Services,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) signer: Signer,
     pub(crate) joins: Mutex<Joins>,
@@ -56,25 +56,23 @@ pub struct Sidecars {
     pub(crate) receipt_key: ReceiptKey,
     /// The hash of each recent receipt, with that of the record that had it.
     pub(crate) receipts: quick_cache::sync::Cache<u64, u64>,
-    /// Asks for a look at once.
+    /// Triggers an immediate check for changes.
     pub(crate) wake: Notify,
     detour: Arc<ToSidecars>,
 }
 
 impl Sidecars {
-    /// Opens the keys and the list of sidecars, and has the nucleus call agents through theirs.
-    ///
-    /// # Errors
-    /// When a file cannot be used.
+    /// Opens the keys and the list of sidecars, and routes the nucleus's calls to agents through their
+    /// sidecars.
     pub fn open(
-        nucleus: Arc<Nucleus>,
+        services: Services,
         data_dir: &Path,
         settings: Settings,
     ) -> Result<Arc<Self>, Error> {
         let keys = Keys::in_data_folder(data_dir);
-        let certificates = Arc::new(Certificates::open(keys.clone(), settings, &nucleus)?);
+        let certificates = Arc::new(Certificates::open(keys.clone(), settings, &services)?);
         let detour = Arc::new(ToSidecars::new(&certificates));
-        nucleus.upstream.divert(Arc::clone(&detour) as _);
+        services.upstream.divert(Arc::clone(&detour) as _);
         let signer = keys.signer()?;
         let secret = signer.sign(RECEIPTS, &());
         let secret = secret.map_err(|error| Error::Svid(error.to_string()))?;
@@ -89,7 +87,7 @@ impl Sidecars {
             receipt_key: ReceiptKey::new(&secret),
             receipts: quick_cache::sync::Cache::new(RECEIPTS_MAX),
             wake: Notify::new(),
-            nucleus,
+            services,
             certificates,
             detour,
         };
@@ -114,21 +112,21 @@ impl Sidecars {
 
     /// The sidecars, by id.
     pub fn list(&self) -> Vec<SidecarView> {
-        let now = (
+        let (published, now_ms) = (
             self.progress.borrow().0.number,
-            self.nucleus.exchange.clock.now_ms(),
+            self.services.clock.now_ms(),
         );
         let members = self.members.lock().all.clone();
-        let account = |id| self.nucleus.journal.sidecar(id).unwrap_or_default();
+        let account = |id| self.services.journal.sidecar(id).unwrap_or_default();
         members
             .iter()
-            .map(|(id, member)| member.view(id, now, &account(id)))
+            .map(|(id, member)| member.view(id, published, now_ms, &account(id)))
             .collect()
     }
 
-    /// Runs for as long as the mesh does. May be dropped at any moment.
-    pub async fn tend(self: Arc<Self>) {
-        let run = |work: fn(&Self)| {
+    /// Publishes changes and expires lost sidecars until the future is dropped.
+    pub async fn run(self: Arc<Self>) {
+        let spawn = |work: fn(&Self)| {
             let sidecars = Arc::clone(&self);
             tokio::task::spawn_blocking(move || work(&sidecars))
         };
@@ -137,17 +135,17 @@ impl Sidecars {
                 if self.members.lock().active() == 0 {
                     self.wake.notified().await;
                 }
-                let _ = run(Self::publish).await;
+                let _ = spawn(Self::publish).await;
                 let _ = tokio::time::timeout(PUBLISH_EVERY, self.wake.notified()).await;
             }
         };
-        let tending = async {
+        let maintenance = async {
             loop {
-                tokio::time::sleep(TEND_EVERY).await;
-                let _ = run(Self::maintain).await;
+                tokio::time::sleep(MAINTAIN_EVERY).await;
+                let _ = spawn(Self::maintain).await;
             }
         };
-        tokio::join!(publishing, tending);
+        tokio::join!(publishing, maintenance);
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -155,28 +153,29 @@ impl Sidecars {
     }
 
     /// The view of an identity that has an active sidecar.
-    pub(crate) fn view(&self, who: &Principal) -> SharedView {
+    pub(crate) fn view(&self, principal: &Principal) -> SharedView {
         let new = || {
             let mut epoch = [0; 8];
-            self.nucleus.exchange.random.fill(&mut epoch);
-            let key = self.receipt_key.derive(who.svid());
-            Arc::new(View::new(who.clone(), u64::from_le_bytes(epoch), key).into())
+            self.services.exchange.random.fill(&mut epoch);
+            let key = self.receipt_key.derive(principal.svid());
+            Arc::new(View::new(principal.clone(), u64::from_le_bytes(epoch), key).into())
         };
         let mut views = self.views.lock();
-        Arc::clone(views.entry(who.svid().to_owned()).or_insert_with(new))
+        Arc::clone(views.entry(principal.svid().to_owned()).or_insert_with(new))
     }
 
     /// The event of something that a sidecar did, or failed to do if there is a `reason`.
     pub(crate) fn event(
         &self,
         kind: &'static str,
-        (svid, id): (&str, &str),
+        svid: &str,
+        id: &str,
         operation: &str,
         reason: Option<&str>,
     ) -> AgentAuditEvent {
         let outcome = reason.map_or(DecisionOutcome::Allowed, |_| DecisionOutcome::Failed);
         let target = &format!("sidecar:{id}");
-        self.nucleus.exchange.event(Notice {
+        self.services.exchange.event(Notice {
             kind,
             svid,
             target,
@@ -187,7 +186,7 @@ impl Sidecars {
     }
 
     pub(crate) fn find_endpoints(&self) {
-        let (members, directory) = (self.members.lock(), self.nucleus.registry.directory());
+        let (members, directory) = (self.members.lock(), self.services.registry.directory());
         let endpoints = members.endpoints(&directory, &self.settings().trust_domain);
         self.detour.endpoints.store(Arc::new(endpoints));
     }
@@ -197,8 +196,8 @@ impl Sidecars {
         // `maintain` logs a failure.
         let _ = self.certificates.read_revoked();
         self.find_endpoints();
-        let encoder = self.nucleus.registry.embedder().name().map(str::to_owned);
-        let around = Surroundings {
+        let encoder = self.services.registry.embedder().name().map(str::to_owned);
+        let sidecar_state = SidecarState {
             settings: items::Settings {
                 encoder,
                 ..self.settings().published.clone()
@@ -208,7 +207,7 @@ impl Sidecars {
             revoked: &self.certificates.peers.revoked(),
             endpoints: self.detour.endpoints.load_full(),
         };
-        match self.published.lock().refresh(&self.nucleus, around) {
+        match self.published.lock().refresh(&self.services, sidecar_state) {
             Ok(snapshot) => drop(self.progress.send_replace((snapshot, began))),
             Err(error) => tracing::error!(%error, "cannot publish the policies to sidecars"),
         }
@@ -230,7 +229,7 @@ impl Sidecars {
                 true => (State::Revoked, "SIDECAR_REVOKED"),
                 false => (State::Lost, "SIDECAR_LOST"),
             };
-            let written_off = self.nucleus.journal.forfeit_lease(&id, |account| {
+            let written_off = self.services.journal.forfeit_lease(&id, |account| {
                 let (shipped, held, seen) = (account.shipped, account.grant.held(), timestamp(member.seen_ms));
                 let known = member.records.saturating_sub(shipped);
                 let gap = format!(
@@ -238,17 +237,17 @@ impl Sidecars {
                      {held} leased tokens count as spent"
                 );
                 tracing::warn!(sidecar = id, gap, reason, "a sidecar is lost");
-                self.event("GAP", (&member.svid, &id), &gap, Some(reason))
+                self.event("GAP", &member.svid, &id, &gap, Some(reason))
             });
             if written_off.is_ok() {
                 members.set_state(&id, state);
                 self.wake.notify_one();
             }
         }
-        if let Err(error) = members.save(self.nucleus.exchange.clock.now_ms()) {
+        if let Err(error) = members.save(self.services.clock.now_ms()) {
             tracing::error!(%error, "cannot store the list of sidecars");
         }
-        self.nucleus
+        self.services
             .journal
             .retain_sidecars(|id| members.all.contains_key(id));
         let active = members.all.values().filter(|member| member.is_active());

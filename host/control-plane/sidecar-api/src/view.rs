@@ -20,7 +20,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Agents that the policies are asked about at once, within their time limit.
+/// The number of agents in one policy evaluation, so that it stays within its time limit.
 const POLICY_BATCH: usize = 1000;
 /// Agents whose policies could not be evaluated are hidden, and tried again after this.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
@@ -31,8 +31,8 @@ pub(crate) struct View {
     publisher: Publisher,
     visible: HashSet<Arc<str>>,
     undecided: (HashSet<Arc<str>>, Instant),
-    /// The agents that the identity was seen to be allowed to call. Its records about them are
-    /// accepted after a policy has changed, too.
+    /// The agents that the identity has been allowed to call. Its records about them are still accepted
+    /// after a policy change.
     pub called: HashSet<String>,
 }
 
@@ -63,14 +63,16 @@ impl View {
     pub fn update(
         &self,
         cursor: Cursor,
-        (signer, scope): (&Signer, signing::Scope<'_>),
+        signer: &Signer,
+        scope: signing::Scope<'_>,
     ) -> Result<Vec<u8>, signing::Error> {
         let model;
         let mut update = self.publisher.since(cursor);
-        if let Some((_, value @ Some(_))) = update.items.iter_mut().find(|it| it.0 == items::MODEL)
+        if let Some((_, value @ Some(_))) =
+            update.items.iter_mut().find(|item| item.0 == items::MODEL)
         {
             let whole = self.snapshot.model.as_ref();
-            model = whole.and_then(|it| it.item(&it.routes_of(|name| self.has_agent(name))));
+            model = whole.and_then(|item| item.item(&item.routes_of(|name| self.has_agent(name))));
             *value = model.as_deref();
         }
         signer.sign(scope, &update)
@@ -88,47 +90,57 @@ impl View {
         }
     }
 
-    /// Follows a snapshot, unless it has a newer one. Blocks.
+    /// Applies a snapshot, unless the view has a newer one. Blocks.
     pub fn refresh(&mut self, snapshot: Arc<Snapshot>) {
         let before = Arc::clone(&self.snapshot);
         if before.number < snapshot.number {
             self.snapshot = snapshot;
         }
-        let now = Arc::clone(&self.snapshot);
+        let current = Arc::clone(&self.snapshot);
         let is_new = self.refresh_agents(&before) || before.number == 0;
-        for (key, value) in &now.common {
+        for (key, value) in &current.common {
             self.publisher.set(key, Some(value.clone()));
         }
-        let settings = now.settings.clone().map(|mut settings| {
+        let settings = current.settings.clone().map(|mut settings| {
             settings.fallback.take_if(|name| !self.has_agent(name));
             json(&settings)
         });
         self.publisher.set(items::SETTINGS, settings);
-        if !Arc::ptr_eq(&before.agents, &now.agents) {
-            self.publisher.set(items::WHITENING, now.whitening.clone());
+        if !Arc::ptr_eq(&before.agents, &current.agents) {
+            self.publisher
+                .set(items::WHITENING, current.whitening.clone());
         }
-        if is_new || !Arc::ptr_eq(&before.endpoints, &now.endpoints) {
-            let endpoints = now.endpoints.iter().filter(|it| self.has_agent(it.0));
+        if is_new || !Arc::ptr_eq(&before.endpoints, &current.endpoints) {
+            let endpoints = current
+                .endpoints
+                .iter()
+                .filter(|item| self.has_agent(item.0));
             let endpoints = endpoints.map(|(name, item)| (name.as_str(), json(item)));
             self.replace(items::ENDPOINT, endpoints.collect());
         }
-        if is_new || !Arc::ptr_eq(&before.ailing, &now.ailing) {
-            let ailing = now.ailing.iter().filter(|it| self.has_agent(it.0));
-            let ailing = json(&ailing.collect::<BTreeMap<_, _>>());
-            self.publisher.set(items::HEALTH, Some(ailing));
+        if is_new || !Arc::ptr_eq(&before.unhealthy, &current.unhealthy) {
+            let unhealthy = current
+                .unhealthy
+                .iter()
+                .filter(|item| self.has_agent(item.0));
+            let unhealthy = json(&unhealthy.collect::<BTreeMap<_, _>>());
+            self.publisher.set(items::HEALTH, Some(unhealthy));
         }
-        if is_new || !Arc::ptr_eq(&before.limits, &now.limits) {
-            let limits = now.limits.iter().filter(|limit| self.is_outbound(limit));
+        if is_new || !Arc::ptr_eq(&before.limits, &current.limits) {
+            let limits = current
+                .limits
+                .iter()
+                .filter(|limit| self.is_outbound(limit));
             let limits = json(&limits.collect::<Vec<_>>());
             self.publisher.set(items::LIMITS, Some(limits));
         }
-        let has_new_reflexes = is_new || !Arc::ptr_eq(&before.reflexes, &now.reflexes);
+        let has_new_reflexes = is_new || !Arc::ptr_eq(&before.reflexes, &current.reflexes);
         if has_new_reflexes {
-            let reflexes = now.reflexes.iter().filter(|it| self.needs(it.1));
-            let reflexes = reflexes.filter_map(|(name, it)| Some((&**name, it.item.clone()?)));
+            let reflexes = current.reflexes.iter().filter(|item| self.needs(item.1));
+            let reflexes = reflexes.filter_map(|(name, item)| Some((&**name, item.item.clone()?)));
             self.replace(items::REFLEX, reflexes.collect());
         }
-        if has_new_reflexes || !Arc::ptr_eq(&before.policies, &now.policies) {
+        if has_new_reflexes || !Arc::ptr_eq(&before.policies, &current.policies) {
             self.refresh_policies((!has_new_reflexes).then_some(&before));
         }
         self.refresh_routing((!is_new).then_some(&before));
@@ -136,23 +148,24 @@ impl View {
 
     /// Returns whether an agent has appeared, disappeared or changed its origin.
     fn refresh_agents(&mut self, before: &Snapshot) -> bool {
-        let (now, mut is_new) = (Arc::clone(&self.snapshot), false);
+        let (current, mut is_new) = (Arc::clone(&self.snapshot), false);
         let changed = self.changed_scopes(before);
         let retried = match self.is_retry_due() {
             true => std::mem::take(&mut self.undecided.0),
             false => HashSet::new(),
         };
-        if Arc::ptr_eq(&before.agents, &now.agents) && changed.is_empty() && retried.is_empty() {
+        if Arc::ptr_eq(&before.agents, &current.agents) && changed.is_empty() && retried.is_empty()
+        {
             return false;
         }
         for name in before.agents.keys() {
-            if !now.agents.contains_key(name) {
+            if !current.agents.contains_key(name) {
                 is_new |= self.show(name, None);
             }
         }
         // By namespace, so that policies that fail to evaluate hide only their own agents.
         let mut due = BTreeMap::<_, Vec<_>>::new();
-        for (name, entry) in now.agents.iter() {
+        for (name, entry) in current.agents.iter() {
             let (namespace, known) = (entry.agent.origin.namespace(), before.agents.get(name));
             if !known.is_some_and(|known| Arc::ptr_eq(known, entry))
                 || changed.contains(&None)
@@ -166,9 +179,9 @@ impl View {
         for batch in due.values().flat_map(|all| all.chunks(POLICY_BATCH)) {
             let asks = batch.iter().map(|(_, entry)| Resource::Agent(&entry.agent));
             let asks: Vec<_> = asks
-                .map(|it| PolicyRequest::new(Action::List, it))
+                .map(|item| PolicyRequest::new(Action::List, item))
                 .collect();
-            let store = now.store.as_ref();
+            let store = current.store.as_ref();
             let answers = store.and_then(|store| store.judge(&self.who, &asks).ok());
             if answers.is_none() {
                 let names = batch.iter().map(|(name, _)| Arc::clone(name));
@@ -217,13 +230,16 @@ impl View {
 
     /// With `before`, only the sets that have changed since.
     fn refresh_policies(&mut self, before: Option<&Snapshot>) {
-        let now = Arc::clone(&self.snapshot);
-        let agents = self.visible.iter().filter_map(|name| now.agents.get(name));
-        let namespaces: HashSet<_> = agents.map(|it| it.agent.origin.namespace()).collect();
-        let reflexes = now.reflexes.iter().filter(|it| self.runs(it.1));
+        let current = Arc::clone(&self.snapshot);
+        let agents = self
+            .visible
+            .iter()
+            .filter_map(|name| current.agents.get(name));
+        let namespaces: HashSet<_> = agents.map(|item| item.agent.origin.namespace()).collect();
+        let reflexes = current.reflexes.iter().filter(|item| self.runs(item.1));
         let reflexes: Vec<&str> = reflexes.map(|(name, _)| name.as_str()).collect();
-        let served = self.served_in(&now);
-        for (name, set) in now.policies.iter() {
+        let served = self.served_in(&current);
+        for (name, set) in current.policies.iter() {
             let known = before.and_then(|before| before.policies.get(name));
             if known.is_some_and(|known| Arc::ptr_eq(known, set)) {
                 continue;
@@ -233,42 +249,46 @@ impl View {
             };
             let audience = Audience {
                 who: &self.who,
-                served: served.filter(|it| governs(it)).map(|it| &*it.agent.name),
+                served: served
+                    .filter(|item| governs(item))
+                    .map(|item| &*item.agent.name),
                 has_agent: &|name| {
-                    self.has_agent(name) && now.agents.get(name).is_some_and(|it| governs(it))
+                    self.has_agent(name)
+                        && current.agents.get(name).is_some_and(|item| governs(item))
                 },
                 reflexes: &reflexes,
             };
             let is_relevant = tenant(set).is_none() || namespaces.contains(&tenant(set));
             let statements = is_relevant.then_some(&set.statements).into_iter().flatten();
             let applying = statements.filter(|one| one.applies(&audience));
-            let some = PolicySources {
+            let subset = PolicySources {
                 namespace: set.whole.namespace.clone(),
                 sources: applying.map(|one| one.source.clone()).collect(),
             };
             // A sidecar keeps the mesh folder's set until it gets another.
-            let item = (some.namespace.is_none() || !some.sources.is_empty()).then(|| json(&some));
+            let item =
+                (subset.namespace.is_none() || !subset.sources.is_empty()).then(|| json(&subset));
             self.publisher
                 .set(&format!("{}{name}", items::POLICIES), item);
         }
         self.publisher
-            .retain(items::POLICIES, |name| now.policies.contains_key(name));
+            .retain(items::POLICIES, |name| current.policies.contains_key(name));
     }
 
     /// With `before`, only the parts that have changed since.
     fn refresh_routing(&mut self, before: Option<&Snapshot>) {
-        let now = Arc::clone(&self.snapshot);
-        if before.is_none_or(|before| !Arc::ptr_eq(&before.overrides, &now.overrides)) {
+        let current = Arc::clone(&self.snapshot);
+        if before.is_none_or(|before| !Arc::ptr_eq(&before.overrides, &current.overrides)) {
             let has_agent = |name: &str| self.has_agent(name);
-            let some = crate::model::overrides(&now.overrides, self.who.svid(), has_agent);
-            self.publisher.set(items::OVERRIDES, Some(json(&some)));
+            let subset = crate::model::overrides(&current.overrides, self.who.svid(), has_agent);
+            self.publisher.set(items::OVERRIDES, Some(json(&subset)));
         }
-        let number = |snapshot: &Snapshot| snapshot.model.as_ref().map(|it| it.trained.number);
-        if before.is_some_and(|before| number(before) == number(&now)) {
+        let number = |snapshot: &Snapshot| snapshot.model.as_ref().map(|item| item.trained.number);
+        if before.is_some_and(|before| number(before) == number(&current)) {
             return;
         }
-        let model = now.model.as_ref();
-        let model = model.map(|it| (it, it.routes_of(|name| self.has_agent(name))));
+        let model = current.model.as_ref();
+        let model = model.map(|item| (item, item.routes_of(|name| self.has_agent(name))));
         let model = model.filter(|(_, routes)| routes.contains(&true));
         // A fingerprint stands for the tables until `update` sends them.
         let fingerprint = model.as_ref().map(|(model, routes)| {
@@ -319,7 +339,7 @@ impl View {
         reflex.runs_in_sidecars && self.needs(reflex)
     }
 
-    /// A sidecar must also know which of its calls only the nucleus can screen.
+    /// Whether the view needs a reflex. A sidecar must also know which calls only the nucleus can check.
     fn needs(&self, reflex: &ReflexEntry) -> bool {
         let is_caller = self.is_caller(reflex.from.as_ref());
         match reflex.to.as_deref() {
@@ -330,7 +350,7 @@ impl View {
     }
 }
 
-/// The tenant whose agents alone a set governs.
+/// Returns the tenant that a policy set belongs to; `None` for the mesh's.
 fn tenant(set: &PolicySet) -> Option<&str> {
     match &set.whole.namespace {
         Some((Scope::Tenant(name), _)) => Some(name),

@@ -12,6 +12,7 @@ pub mod lineage;
 pub mod metrics;
 pub mod ownership;
 pub mod ports;
+pub mod primary;
 pub mod principal;
 pub mod resilience;
 pub mod spans;

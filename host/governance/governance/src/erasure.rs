@@ -41,7 +41,7 @@ pub(crate) async fn erase(
 ) -> Result<Payload, Failure> {
     let subject = asked.subject.trim().to_owned();
     // Cards of earlier releases could name a subject that no header can.
-    let subjects = &mesh.nucleus.admin.services.subjects;
+    let subjects = &mesh.nucleus.subjects;
     let is_checked = who.home_cluster().is_some() || is_subject(&subject);
     if !is_checked && subjects.get(&subject).map_err(unavailable)?.is_none() {
         return Err(invalid(format!("`subject` {SUBJECT_RULE}")));

@@ -55,7 +55,7 @@ pub(crate) async fn search(
         return Err(invalid(format!("`subject` {SUBJECT_RULE}")));
     }
     let key = get("subject")
-        .map(|subject| mesh.nucleus.admin.services.subjects.get(subject.trim()))
+        .map(|subject| mesh.nucleus.subjects.get(subject.trim()))
         .transpose()
         .map_err(unavailable)?;
     let filter = Filter {

@@ -158,7 +158,7 @@ impl Follower {
                 ttl_seconds: None,
                 payload: Some(payload),
             };
-            if let Err(failure) = self.mesh.nucleus.admin.services.pheromones.emit(
+            if let Err(failure) = self.mesh.nucleus.pheromones.emit(
                 "n-gent",
                 &draft,
                 (Lineage::default(), None),

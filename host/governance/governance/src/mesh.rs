@@ -34,6 +34,8 @@ pub trait MeshFolder: Send + Sync {
 
 /// The parts of the configuration that this crate needs.
 pub struct Settings {
+    /// Rates the risk of proposals.
+    pub risk_decider: kgents_engine::Agents,
     /// The data folder.
     pub data_dir: PathBuf,
     /// `audit` of mesh.yaml.

@@ -121,11 +121,8 @@ impl World for Reviewer {
         };
         let found = self
             .mesh
-            .nucleus
-            .admin
-            .services
-            .own
-            .agents
+            .settings
+            .risk_decider
             .assess(&change)
             .map_err(|error| error.to_string())?;
         let terms = found

@@ -16,7 +16,7 @@ const PROPOSALS_EVERY: Duration = Duration::from_secs(2);
 pub struct Governance(Arc<Service>);
 
 impl Governance {
-    /// Opens the stored proposals, and has the nucleus send its requests here.
+    /// Opens the stored proposals.
     ///
     /// # Errors
     /// When a stored proposal is unreadable, or a setting is invalid.
@@ -27,18 +27,18 @@ impl Governance {
     ) -> Result<Self, String> {
         let service = Arc::new(
             Service::open(Arc::new(Mesh {
-                nucleus: Arc::clone(&nucleus),
+                nucleus,
                 federation,
                 settings,
             }))
             .await?,
         );
-        let _ = nucleus
-            .admin
-            .services
-            .governance
-            .set(Arc::clone(&service) as _);
         Ok(Self(service))
+    }
+
+    /// Returns the port through which the nucleus sends its requests.
+    pub fn port(&self) -> Arc<dyn kgents_nucleus::admin::Governance> {
+        Arc::clone(&self.0) as _
     }
 
     /// Registers the status gauges and the anomaly counter.

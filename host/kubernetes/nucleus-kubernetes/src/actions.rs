@@ -5,7 +5,7 @@ use kgents_client::sync::Kind;
 use kgents_engine::reflexes::kubernetes::Operation;
 use kgents_kubernetes_api::events::{Events, Report, reference};
 use kgents_kubernetes_api::{Client, Error, kinds, request};
-use kgents_nucleus::admin::{ClusterAction, ClusterActions};
+use kgents_reflex_host::cluster::{ClusterAction, ClusterActions};
 use kgents_types::{Failure, FailureKind};
 use kube::Api;
 use kube::api::{DynamicObject, Patch, PatchParams};

@@ -16,7 +16,7 @@ use kgents_identity::Grant;
 use kgents_identity::kubernetes::{PREFIX, user_path};
 use kgents_kubernetes_api::{Client, injection, login};
 use kgents_listener::http_handler::{self, Body};
-use kgents_nucleus::nucleus::Nucleus;
+use kgents_reflex_host::cluster::ClusterActions;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -26,6 +26,7 @@ use tokio::sync::Semaphore;
 use crate::actions::Actions;
 use crate::keys::Keys;
 use crate::resources::{Folder, Resources};
+use crate::services::Services;
 
 /// A user keeps access for this long after losing it in Kubernetes.
 const LOGIN_TTL: Duration = Duration::from_secs(3600);
@@ -41,7 +42,7 @@ const PUBLISH_EVERY: Duration = Duration::from_secs(60);
 /// The nucleus's connection to its cluster.
 pub struct Cluster {
     resources: Arc<Mutex<Resources>>,
-    nucleus: Arc<Nucleus>,
+    services: Arc<Services>,
     client: Client,
     settings: Kubernetes,
     keys: Keys,
@@ -51,13 +52,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts to accept the cluster's identities and to act in it. An API server that is away
-    /// is no error.
+    /// Connects to the API server and loads its token keys. An unreachable server is not an error.
     ///
     /// # Errors
     /// When the process has no credentials for a cluster.
     pub async fn connect(
-        nucleus: Arc<Nucleus>,
+        services: Arc<Services>,
         resources: Resources,
         settings: Kubernetes,
         data_dir: &Path,
@@ -67,18 +67,16 @@ impl Cluster {
         let keys = Keys {
             file: data_dir.join("identity/kubernetes-keys.json"),
         };
-        keys.restore(&nucleus);
+        keys.restore(&services);
         if !keys.file.exists()
-            && let Err(why) = keys.refresh(&client, &nucleus).await
+            && let Err(why) = keys.refresh(&client, &services).await
         {
             tracing::warn!(why, "pods cannot authenticate yet");
         }
-        let actions = Box::new(Actions::new(client.clone()));
-        let _ = nucleus.admin.services.cluster.set(actions);
         Ok(Self {
             resources: Arc::new(Mutex::new(resources)),
-            started_ms: nucleus.exchange.clock.now_ms(),
-            nucleus,
+            started_ms: services.clock.now_ms(),
+            services,
             client,
             settings,
             keys,
@@ -87,13 +85,18 @@ impl Cluster {
         })
     }
 
+    /// Returns the executor for the Kubernetes actions of reflexes.
+    pub fn actions(&self) -> Arc<dyn ClusterActions> {
+        Arc::new(Actions::new(self.client.clone()))
+    }
+
     /// Changes what the mesh folder contributes. Blocks.
     pub fn update_folder(&self, update: impl FnOnce(&mut Folder)) {
         self.resources.lock().update_folder(update);
     }
 
-    /// Keeps keys current and probes SpinApps; may be dropped at any moment.
-    pub async fn tend(&self, mesh_key: &str) {
+    /// Refreshes the token keys, probes SpinApps and publishes the mesh key until the future is dropped.
+    pub async fn run(&self, mesh_key: &str) {
         let probe = async {
             loop {
                 let resources = Arc::clone(&self.resources);
@@ -122,7 +125,7 @@ impl Cluster {
             }
         };
         tokio::join!(
-            self.keys.keep_current(&self.client, &self.nucleus),
+            self.keys.keep_current(&self.client, &self.services),
             probe,
             publish
         );
@@ -147,7 +150,7 @@ impl Cluster {
             (&Method::GET, sync::RESOURCES_PATH) => {
                 let since = head.uri.query().and_then(|all| all.strip_prefix("since="));
                 let since = since.map(str::to_owned);
-                let key_id = self.nucleus.authority.key_id().to_owned();
+                let key_id = self.services.authority.key_id().to_owned();
                 let period = self.now_ms() / 1000 / PROBE_EVERY.as_secs();
                 let started_ms = self.started_ms;
                 blocking(move || {
@@ -180,13 +183,16 @@ impl Cluster {
 
     fn admit_controller(&self, headers: &http::HeaderMap) -> Result<(), Failure> {
         let token = kgents_a2a::ingress::bearer(headers);
-        let identity = &self.nucleus.exchange.identity;
-        let who = identity.identify(token.as_deref(), self.now_ms())?;
+        let identity = &self.services.identity;
+        let principal = identity.identify(token.as_deref(), self.now_ms())?;
         let controller = format!("{}.{}", self.settings.controller, self.settings.namespace);
-        if who.kind() == PrincipalKind::Agent && who.entity() == controller {
+        if principal.kind() == PrincipalKind::Agent && principal.entity() == controller {
             return Ok(());
         }
-        let message = format!("`{}` is not the controller, `{controller}`", who.name());
+        let message = format!(
+            "`{}` is not the controller, `{controller}`",
+            principal.name()
+        );
         Err(Failure::new(FailureKind::Denied, message))
     }
 
@@ -208,13 +214,13 @@ impl Cluster {
         Ok(Login {
             user: self.issue(&user_path(&user.name), groups.collect(), LOGIN_TTL)?,
             gateway: gateway.transpose()?.map(|issued| issued.token),
-            trust_domain: self.nucleus.authority.trust_domain().to_owned(),
+            trust_domain: self.services.authority.trust_domain().to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         })
     }
 
     fn issue(&self, path: &str, groups: Vec<String>, ttl: Duration) -> Result<Token, Failure> {
-        let authority = &self.nucleus.authority;
+        let authority = &self.services.authority;
         let grant = Grant {
             path: path.to_owned(),
             audience: authority.trust_domain().to_owned(),
@@ -230,7 +236,7 @@ impl Cluster {
     }
 
     fn now_ms(&self) -> u64 {
-        self.nucleus.exchange.clock.now_ms()
+        self.services.clock.now_ms()
     }
 }
 

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use kgents_client::sync::{Key, Kind, Problem};
 use kgents_config::kubernetes::Kubernetes;
 use kgents_directory::{Directory, Origin};
-use kgents_nucleus::nucleus::Nucleus;
-use kgents_registry::registry::Entry;
+use kgents_registry::registry::{Entry, Registry};
 
 use crate::parse;
+use crate::services::Services;
 use crate::store::Record;
 use crate::tenancy::Tenancy;
 
@@ -20,13 +20,13 @@ pub(crate) fn is_held(directory: &Directory, key: &Key) -> bool {
 }
 
 /// Removes every agent that came from Kubernetes.
-pub fn withdraw_all(nucleus: &Nucleus) {
-    withdraw_orphans(nucleus, &BTreeMap::new());
+pub fn withdraw_all(registry: &Registry) {
+    withdraw_orphans(registry, &BTreeMap::new());
 }
 
 /// Removes the agents whose resource is gone.
-pub(crate) fn withdraw_orphans(nucleus: &Nucleus, records: &BTreeMap<Key, Record>) {
-    for agent in nucleus.registry.directory().agents() {
+pub(crate) fn withdraw_orphans(registry: &Registry, records: &BTreeMap<Key, Record>) {
+    for agent in registry.directory().agents() {
         let Some(namespace) = agent.origin.namespace() else {
             continue;
         };
@@ -36,7 +36,7 @@ pub(crate) fn withdraw_orphans(nucleus: &Nucleus, records: &BTreeMap<Key, Record
             name: agent.name.clone(),
         };
         if records.get(&key).is_none_or(|record| record.good.is_none())
-            && let Err(failure) = nucleus.registry.withdraw(&agent.name)
+            && let Err(failure) = registry.withdraw(&agent.name)
         {
             tracing::error!(
                 agent = agent.name,
@@ -50,12 +50,12 @@ pub(crate) fn withdraw_orphans(nucleus: &Nucleus, records: &BTreeMap<Key, Record
 /// Registers the cards that changed or are not registered. `records` are oldest first. Returns
 /// the problems of those that cannot be.
 pub(crate) fn register(
-    nucleus: &Nucleus,
+    services: &Services,
     settings: &Kubernetes,
     records: &[&Record],
     changed: &BTreeSet<Key>,
 ) -> BTreeMap<Key, Problem> {
-    let directory = nucleus.registry.directory();
+    let directory = services.registry.directory();
     let mut problems = BTreeMap::new();
     let mut entries: BTreeMap<&str, (&Key, Entry)> = BTreeMap::new();
     for Record { key, good, .. } in records {
@@ -87,10 +87,10 @@ pub(crate) fn register(
         }
     }
     let all = entries.values().map(|(_, entry)| entry.clone()).collect();
-    if nucleus.register(all).is_err() {
-        // One card must not hold the others up.
+    if services.registrar.register(all).is_err() {
+        // One refused card must not block the others.
         for (key, entry) in entries.into_values() {
-            if let Err(failure) = nucleus.register(vec![entry]) {
+            if let Err(failure) = services.registrar.register(vec![entry]) {
                 let message = parse::invalid(&failure).message;
                 problems.insert(key.clone(), Problem::new("NotRegistered", message));
             }
@@ -99,7 +99,7 @@ pub(crate) fn register(
     problems
 }
 
-/// Does not say which namespace has the name: that is not this tenant's business.
+/// Reports a name conflict without revealing the other namespace to the tenant.
 fn conflict(key: &Key, holder: Option<&Origin>) -> Problem {
     let holder = match holder {
         Some(Origin::Own) => "a built-in agent",

@@ -1,11 +1,11 @@
 //! The part of the nucleus that runs in Kubernetes. It stores the resources that the controller
-//! sends, puts them in force, authenticates pods and users, and performs the Kubernetes actions
+//! sends, applies them, authenticates pods and users, and performs the Kubernetes actions
 //! of reflexes.
 //!
 //! Invariants:
 //! - Resources are stored before they take effect. A nucleus starts and serves without the
 //!   controller and without the API server.
-//! - A version that cannot be used leaves the last good one in force.
+//! - After an invalid version, the last good one stays active.
 //! - A tenant's resources affect only its own agents. `tenancy` has the rules; the nucleus
 //!   enforces them, whatever the controller sends.
 //!
@@ -21,6 +21,7 @@ mod parse;
 mod policies;
 mod reflexes;
 mod resources;
+mod services;
 mod store;
 mod tenancy;
 
@@ -28,4 +29,5 @@ pub use api::Cluster;
 pub use cards::withdraw_all;
 pub use offload::Connect;
 pub use resources::{Folder, Resources, Stored};
+pub use services::Services;
 pub use store::{Error, FILE};

@@ -24,7 +24,7 @@ pub(crate) fn card(content: &Content, tenancy: Tenancy<'_>) -> Result<Card, Prob
 }
 
 pub(crate) fn policy(key: &Key, content: &Content) -> Result<Source, Problem> {
-    let policy: resources::Policy = parse_node(node(content)?).map_err(mistaken)?;
+    let policy: resources::Policy = parse_node(node(content)?).map_err(invalid_fields)?;
     Ok(Source {
         name: key.name.clone(),
         text: policy.spec.cedar,
@@ -32,7 +32,7 @@ pub(crate) fn policy(key: &Key, content: &Content) -> Result<Source, Problem> {
 }
 
 pub(crate) fn budget(content: &Content, tenancy: Tenancy<'_>) -> Result<Budget, Problem> {
-    let budget: resources::Budget = parse_node(node(content)?).map_err(mistaken)?;
+    let budget: resources::Budget = parse_node(node(content)?).map_err(invalid_fields)?;
     let account = budget.spec.account.get();
     tenancy.check_account(account)?;
     budget
@@ -51,7 +51,7 @@ pub(crate) fn budget(content: &Content, tenancy: Tenancy<'_>) -> Result<Budget, 
 }
 
 pub(crate) fn examples(key: &Key, content: &Content) -> Result<ExampleFile, Problem> {
-    kgents_config::examples::taught_by(&key.to_string(), node(content)?).map_err(mistaken)
+    kgents_config::examples::taught_by(&key.to_string(), node(content)?).map_err(invalid_fields)
 }
 
 pub(crate) fn pheromone(
@@ -59,7 +59,7 @@ pub(crate) fn pheromone(
     created_ms: u64,
     tenancy: Tenancy<'_>,
 ) -> Result<Declared, Problem> {
-    let pheromone: resources::Pheromone = parse_node(node(content)?).map_err(mistaken)?;
+    let pheromone: resources::Pheromone = parse_node(node(content)?).map_err(invalid_fields)?;
     let declared = pheromone.declared(created_ms).map_err(Problem::invalid)?;
     Ok(Declared {
         source: tenancy.qualify(&declared.source),
@@ -78,7 +78,7 @@ pub(crate) fn invalid(failure: &Failure) -> Problem {
 fn node(content: &Content) -> Result<Node, Problem> {
     match content {
         Content::Document(document) => {
-            Node::parse(&document.to_string()).map_err(|mistake| mistaken(vec![mistake]))
+            Node::parse(&document.to_string()).map_err(|mistake| invalid_fields(vec![mistake]))
         }
         Content::Reflex { .. } => Err(not_a_document()),
     }
@@ -88,8 +88,8 @@ fn not_a_document() -> Problem {
     Problem::invalid("the controller sent a compiled reflex for another kind")
 }
 
-/// Lines would be those of our own JSON, so only the fields are named.
-fn mistaken(mistakes: Vec<Mistake>) -> Problem {
+/// Reports only the fields: line numbers would refer to JSON that the user never wrote.
+fn invalid_fields(mistakes: Vec<Mistake>) -> Problem {
     let line = |mistake: Mistake| Mistake { line: 0, ..mistake }.to_string();
     let lines: Vec<String> = mistakes.into_iter().map(line).collect();
     Problem::invalid(lines.join("; "))

@@ -12,7 +12,7 @@ use crate::store::Record;
 /// notes the problem of each that does not. Returns the set of good versions, if there are any.
 ///
 /// INVARIANT: the good versions of a namespace always load together, so a change to one Policy
-/// cannot take another out of force.
+/// cannot deactivate another.
 pub(crate) fn settle(
     store: &PolicyStore,
     namespace: &str,
@@ -23,7 +23,7 @@ pub(crate) fn settle(
             let pending = record.pending.as_ref().filter(|_| is_tried(&record.key));
             parse::policy(&record.key, pending.or(record.good.as_ref())?).ok()
         };
-        // Those that are tried come last, and so get the blame for a duplicate id.
+        // The pending versions come last, so that a duplicate ID is reported against them.
         let (tried, others): (Vec<&Record>, Vec<&Record>) = records
             .iter()
             .partition(|record| record.pending.is_some() && is_tried(&record.key));

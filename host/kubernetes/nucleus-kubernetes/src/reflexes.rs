@@ -13,10 +13,10 @@ use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::{
     self, ComponentCache, ComponentCacheConfig, Deployed, ReflexConfig, ReflexEngine, Trigger,
 };
-use kgents_nucleus::nucleus::Nucleus;
 use kgents_reflex_host::reflexes::{Owner, Rule};
 
 use crate::offload::{Connect, Offloaded};
+use crate::services::Services;
 use crate::store::Record;
 use crate::tenancy::Tenancy;
 
@@ -71,16 +71,16 @@ impl Reflexes {
         Ok((rule, app.clone()))
     }
 
-    /// Deploys and withdraws reflexes; returns the problems of those that are not in force.
+    /// Deploys and withdraws reflexes. Returns the problems of those that are not active.
     pub fn activate(
         &mut self,
-        nucleus: &Nucleus,
+        services: &Services,
         settings: &Kubernetes,
         records: &[&Record],
     ) -> BTreeMap<Key, Problem> {
         let mut problems = BTreeMap::new();
         let mut before = std::mem::take(&mut self.active);
-        let directory = nucleus.registry.directory();
+        let directory = services.registry.directory();
         for Record { key, good, .. } in records {
             let Some(content) = good else {
                 continue;
@@ -99,7 +99,7 @@ impl Reflexes {
                 if let Some((field, agent)) = named {
                     tenancy.check_agent(field, agent.as_deref(), &directory)?;
                 }
-                self.deploy(nucleus, (rule, tenancy.owner()), app, before.get(key))
+                self.deploy(services, rule, tenancy.owner(), app, before.get(key))
             });
             match deployed {
                 Ok(active) => {
@@ -112,15 +112,15 @@ impl Reflexes {
         }
         for gone in before.into_values() {
             // The mesh folder may have taken the name.
-            if nucleus.reflexes.owner(&gone.name) == Some(gone.owner) {
-                nucleus.reflexes.withdraw(&gone.name);
+            if services.reflexes.owner(&gone.name) == Some(gone.owner) {
+                services.reflexes.withdraw(&gone.name);
             }
         }
         let is_failing = records.iter().any(|Record { key, problem, .. }| {
             key.namespace == settings.namespace.get()
                 && (problem.is_some() || problems.contains_key(key))
         });
-        nucleus
+        services
             .reflexes
             .set_failing("the mesh's namespace", is_failing);
         problems
@@ -133,11 +133,12 @@ impl Reflexes {
         self.cache.retain(is_used)
     }
 
-    /// `None` if `current` is this version already.
+    /// Deploys a version. Returns `None` if `current` is already that version.
     fn deploy(
         &self,
-        nucleus: &Nucleus,
-        (rule, owner): (Deployed, Owner),
+        services: &Services,
+        rule: Deployed,
+        owner: Owner,
         app: Option<App>,
         current: Option<&Active>,
     ) -> Result<Option<Active>, Problem> {
@@ -146,7 +147,7 @@ impl Reflexes {
             rule.manifest().version.clone(),
         );
         let component = *rule.digest();
-        let holder = nucleus.reflexes.owner(&name);
+        let holder = services.reflexes.owner(&name);
         let is_built_in = Shipped::ALL.iter().any(|one| one.name() == name);
         if is_built_in || holder.as_ref().is_some_and(|holder| *holder != owner) {
             let message = format!("the name `{name}` is taken by a built-in or mesh-folder reflex");
@@ -166,9 +167,9 @@ impl Reflexes {
             None => (Arc::new(rule), None),
         };
         let deployed = match same_version {
-            // Only its runtime changes, which deploying would take for no change.
-            Some(_) => nucleus.reflexes.redeploy(rule, owner.clone()),
-            None => nucleus.reflexes.deploy(rule, owner.clone()),
+            // Only its runtime changes, which `deploy` would ignore.
+            Some(_) => services.reflexes.redeploy(rule, owner.clone()),
+            None => services.reflexes.deploy(rule, owner.clone()),
         };
         deployed.map_err(|error| failed(error.to_string()))?;
         Ok(Some(Active {
@@ -187,8 +188,8 @@ impl Reflexes {
         all.filter_map(|active| active.offloaded.clone()).collect()
     }
 
-    /// Adds what is known of a deployed reflex.
-    pub fn observe(&self, nucleus: &Nucleus, key: &Key, to: &mut kgents_client::sync::Observed) {
+    /// Adds a deployed reflex's status to `to`.
+    pub fn observe(&self, services: &Services, key: &Key, to: &mut kgents_client::sync::Observed) {
         let Some(active) = self.active.get(key) else {
             return;
         };
@@ -198,7 +199,7 @@ impl Reflexes {
         to.app.clone_from(&active.app);
         to.details.insert("name".to_owned(), active.name.clone());
         to.details.insert("runtime".to_owned(), runtime.to_owned());
-        let missing = nucleus.reflexes.unpermitted_actions(&active.name);
+        let missing = services.reflexes.unpermitted_actions(&active.name);
         if !missing.is_empty() && to.problem.is_none() {
             let (name, missing) = (&active.name, missing.join("`, `"));
             let message = format!(
@@ -207,7 +208,7 @@ impl Reflexes {
             to.problem = Some(Problem::new("NotPermitted", message));
             to.is_active = false;
         }
-        if nucleus.reflexes.version(&active.name).as_ref() != Some(&active.version) {
+        if services.reflexes.version(&active.name).as_ref() != Some(&active.version) {
             let message = format!(
                 "this version failed and was rolled back; see `kgents reflex explain {}`",
                 active.name

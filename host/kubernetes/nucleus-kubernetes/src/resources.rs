@@ -1,4 +1,4 @@
-//! All resources of the cluster: accepts changes, stores them, and puts them in force.
+//! All resources of the cluster: accepts, stores and applies changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,11 +12,11 @@ use kgents_client::sync::{
 use kgents_config::kubernetes::Kubernetes;
 use kgents_directory::BUILTIN_AGENTS;
 use kgents_learning::learning::ExampleFile;
-use kgents_nucleus::nucleus::Nucleus;
 use kgents_pheromone_store::DeclaredBy;
 
 use crate::offload::{Connect, Offloaded};
 use crate::reflexes::Reflexes;
+use crate::services::Services;
 use crate::store::{self, Record, Store};
 use crate::tenancy::{Tenancy, check_owner};
 use crate::{cards, parse, policies};
@@ -44,9 +44,9 @@ pub struct Stored {
 /// The resources of a running nucleus. Every method may block.
 pub struct Resources {
     stored: Stored,
-    nucleus: Arc<Nucleus>,
+    services: Arc<Services>,
     reflexes: Reflexes,
-    /// Why resources that are valid are not in force, by kind.
+    /// Why valid resources are not active, by kind.
     problems: BTreeMap<Kind, Problems>,
     /// The registry's revision that the resources were last checked against.
     revision: u64,
@@ -55,9 +55,6 @@ pub struct Resources {
 
 impl Stored {
     /// Opens the resources in a data folder.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn open(
         data_dir: &Path,
         settings: Kubernetes,
@@ -138,13 +135,13 @@ impl Stored {
         (values, problems)
     }
 
-    /// Puts all of them in force.
+    /// Applies all stored resources.
     ///
     /// # Errors
     /// When stored policies no longer load: starting without their `forbid`s would fail open.
     pub fn start(
         self,
-        nucleus: Arc<Nucleus>,
+        services: Arc<Services>,
         data_dir: &Path,
         connect: Connect,
     ) -> Result<Resources, Cause> {
@@ -153,7 +150,7 @@ impl Stored {
         let everything = everything.collect();
         let mut resources = Resources {
             stored: self,
-            nucleus,
+            services,
             reflexes: Reflexes::open(data_dir, connect)?,
             problems: BTreeMap::new(),
             revision: 0,
@@ -166,7 +163,7 @@ impl Stored {
 }
 
 impl Resources {
-    /// Stores changes and puts them in force.
+    /// Stores and applies changes.
     ///
     /// # Errors
     /// When they cannot be stored; nothing is changed then.
@@ -189,7 +186,7 @@ impl Resources {
         self.activate(&BTreeSet::new());
     }
 
-    /// The record of a resource after this version arrived.
+    /// Returns a resource's record, updated with a new version.
     fn accept(&self, desired: Desired) -> Record {
         let known = self.stored.records.get(&desired.key);
         // The Service behind the last good version may be the one that is forbidden.
@@ -229,17 +226,17 @@ impl Resources {
                 )))
             }
             Kind::AgentCard => {
-                let dial = &self.nucleus.exchange.dial;
+                let upstream = &self.services.upstream;
                 let card = parse::card(content, tenancy)?;
                 let admitted = card
                     .interfaces
                     .iter()
-                    .try_for_each(|one| dial.admits(&one.url).map(drop));
+                    .try_for_each(|one| upstream.admits(&one.url).map(drop));
                 admitted.map_err(|failure| parse::invalid(&failure))
             }
             Kind::Pheromone => {
                 let one = parse::pheromone(content, record.created_ms, tenancy)?;
-                let pheromones = &self.nucleus.admin.services.pheromones;
+                let pheromones = &self.services.pheromones;
                 let accepted = pheromones.accept(&one.source, &one.draft, one.emitted_at_ms);
                 accepted
                     .map(drop)
@@ -262,7 +259,7 @@ impl Resources {
             };
             let mut records: Vec<Record> = keys.into_iter().filter_map(latest).collect();
             records.sort_by_key(|record| record.created_ms);
-            let set = policies::settle(&self.nucleus.policies, &namespace, &mut records)
+            let set = policies::settle(&self.services.policies, &namespace, &mut records)
                 .map_err(|error| format!("cannot load the policies of `{namespace}`: {error}"))?;
             changes.extend(records.into_iter().map(|one| (one.key.clone(), Some(one))));
             sets.push(match self.stored.tenancy(&namespace).is_tenant() {
@@ -272,7 +269,7 @@ impl Resources {
         }
         self.stored.store.change(&changes)?;
         for (scope, set) in sets {
-            self.nucleus.policies.install(scope, set);
+            self.services.policies.install(scope, set);
         }
         let changed = changes.keys().cloned().collect();
         for (key, record) in changes {
@@ -288,37 +285,37 @@ impl Resources {
     fn activate(&mut self, changed: &BTreeSet<Key>) {
         let keys = self.stored.records.keys();
         let namespaces: Vec<&str> = keys.map(|key| key.namespace.as_str()).collect();
-        let journal = &self.nucleus.journal;
+        let journal = &self.services.journal;
         journal.configure(&self.stored.budgets(), &namespaces);
         let (_, problems) = self
             .stored
             .merged_budgets(|budget| journal.ledger(|ledger| check_owner(budget, ledger)));
         self.problems.insert(Kind::Budget, problems);
-        let agents = self.nucleus.registry.directory().len();
-        cards::withdraw_orphans(&self.nucleus, &self.stored.records);
-        if self.nucleus.registry.directory().len() < agents {
-            // Before a name passes to another tenant, whatever the last one attached to it ends.
+        let agents = self.services.registry.directory().len();
+        cards::withdraw_orphans(&self.services.registry, &self.stored.records);
+        if self.services.registry.directory().len() < agents {
+            // Before a name passes to another tenant, remove what the previous one attached to it.
             self.activate_dependents();
         }
         let records = self.stored.of_kind(Kind::AgentCard);
-        let problems = cards::register(&self.nucleus, &self.stored.settings, &records, changed);
+        let problems = cards::register(&self.services, &self.stored.settings, &records, changed);
         self.problems.insert(Kind::AgentCard, problems);
-        self.revision = self.nucleus.registry.directory().revision;
+        self.revision = self.services.registry.directory().revision;
         self.activate_dependents();
         self.changes += 1;
     }
 
     /// Activates the kinds whose tenants must own the agent that they name.
     fn activate_dependents(&mut self) {
-        let (stored, nucleus) = (&self.stored, &self.nucleus);
-        let directory = nucleus.registry.directory();
+        let (stored, services) = (&self.stored, &self.services);
+        let directory = services.registry.directory();
         let (examples, problems) =
             stored.collect(Kind::RoutingExamples, |record, content, tenancy| {
                 let examples = parse::examples(&record.key, content)?;
                 tenancy.check_agent("spec.agent", Some(&examples.agent), &directory)?;
                 Ok(examples)
             });
-        nucleus
+        services
             .trainer
             .teach([stored.folder.examples.clone(), examples].concat());
         self.problems.insert(Kind::RoutingExamples, problems);
@@ -327,23 +324,23 @@ impl Resources {
             tenancy.check_agent("spec.target", declared.draft.target.as_deref(), &directory)?;
             Ok(declared)
         });
-        let pheromones = &nucleus.admin.services.pheromones;
+        let pheromones = &services.pheromones;
         if let Err(failure) = pheromones.declare(DeclaredBy::Kubernetes, &declared) {
             tracing::error!(failure.message, "cannot apply the Pheromone resources");
         }
         self.problems.insert(Kind::Pheromone, problems);
         let records = stored.of_kind(Kind::Reflex);
-        let problems = self.reflexes.activate(nucleus, &stored.settings, &records);
+        let problems = self.reflexes.activate(services, &stored.settings, &records);
         self.problems.insert(Kind::Reflex, problems);
     }
 
     /// A number that changes whenever [`Self::observe`] may, except for the state of reflexes.
     pub(crate) fn version(&mut self) -> u64 {
-        // An agent from elsewhere may have freed a name.
-        if self.revision != self.nucleus.registry.directory().revision {
+        // An agent from outside Kubernetes may have been removed, freeing a name.
+        if self.revision != self.services.registry.directory().revision {
             self.activate(&BTreeSet::new());
         }
-        self.changes + self.nucleus.health.changes()
+        self.changes + self.services.health.changes()
     }
 
     pub(crate) fn offloaded(&self) -> Vec<Arc<Offloaded>> {
@@ -352,7 +349,7 @@ impl Resources {
 
     /// The state of every resource.
     pub(crate) fn observe(&self) -> Vec<(Key, Observed)> {
-        let directory = self.nucleus.registry.directory();
+        let directory = self.services.registry.directory();
         let observe = |record: &Record| {
             let key = &record.key;
             let inactive = self.problems.get(&key.kind).and_then(|all| all.get(key));
@@ -380,7 +377,7 @@ impl Resources {
                         detail("account", &budget.account);
                     }
                 }
-                (Kind::Reflex, _) => self.reflexes.observe(&self.nucleus, key, &mut observed),
+                (Kind::Reflex, _) => self.reflexes.observe(&self.services, key, &mut observed),
                 _ => {}
             }
             (key.clone(), observed)

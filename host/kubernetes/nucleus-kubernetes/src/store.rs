@@ -23,17 +23,17 @@ pub struct Error {
     why: String,
 }
 
-/// What is known of one resource.
+/// The stored state of one resource.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub key: Key,
     pub uid: String,
     pub created_ms: u64,
-    /// Of the latest version.
+    /// The digest of the latest version.
     pub digest: String,
     /// The last version that was accepted.
     pub good: Option<Content>,
-    /// Why that is not the latest.
+    /// Why the latest version was rejected.
     pub problem: Option<Problem>,
     /// A Policy's latest version, until it loads together with the others of its namespace.
     pub pending: Option<Content>,

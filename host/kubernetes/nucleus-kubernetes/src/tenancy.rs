@@ -79,7 +79,7 @@ impl Tenancy<'_> {
         }
     }
 
-    /// Otherwise a tenant could put another's backend under its own name and policies. Any
+    /// Restricts a tenant's URLs, so that it cannot put another's backend under its own policies. Any
     /// name may resolve into the cluster, but a backend there has no public certificate for it.
     /// The controller, which knows the Services, checks where they lead.
     fn may_call(self, url: &str) -> bool {

@@ -7,5 +7,6 @@
 //! - Cycles are detected by reflex name. A hop count would also cut off reflexes that only
 //!   listen.
 
+pub mod cluster;
 pub mod metrics;
 pub mod reflexes;

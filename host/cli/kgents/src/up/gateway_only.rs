@@ -13,23 +13,23 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// The gateway that a token is made for.
+/// The gateway's name in its token.
 const GATEWAY: &str = "spin";
-/// What Spin's own provider of variables reads from the environment.
+/// The prefix of the environment variables that Spin reads.
 const PREFIX: &str = "SPIN_VARIABLE_";
 
-/// What a gateway needs to know of its mesh. Holds a token.
+/// The settings that a gateway needs to reach its mesh, including a secret token.
 #[derive(Serialize)]
 pub struct GatewayEnv {
-    /// By name in the environment.
+    /// The environment variables, by name.
     variables: BTreeMap<String, String>,
-    /// Until when the gateway's token is good, RFC 3339.
+    /// When the token expires, in RFC 3339.
     token_expires_at: String,
-    /// A file with the token, for its owner alone.
+    /// A file with the token, readable only by its owner.
     token_file: PathBuf,
 }
 
-/// What a program is told.
+/// The JSON and YAML output.
 #[derive(Serialize)]
 struct Announcement<'a> {
     #[serde(flatten)]
@@ -39,10 +39,7 @@ struct Announcement<'a> {
 }
 
 impl GatewayEnv {
-    /// The variables of a gateway that reaches the mesh at `listen`.
-    ///
-    /// # Errors
-    /// When no token can be made, or its file cannot be written.
+    /// Issues a token for a gateway that reaches the mesh at `listen`, and writes it to a file.
     pub fn new(
         config: &Config,
         listen: SocketAddr,
@@ -52,7 +49,7 @@ impl GatewayEnv {
         let grant = Grant {
             path: format!("/gateways/{GATEWAY}"),
             audience: config.mesh.trust_domain.get().to_owned(),
-            // The longest there is: it has to be pasted anew when it ends.
+            // The maximum, since the token has to be replaced by hand when it expires.
             ttl: TTL_MAX,
         };
         let token = authority.issue(&grant, now_ms)?;
@@ -75,7 +72,7 @@ impl GatewayEnv {
         })
     }
 
-    /// Says them: the lines alone on stdout, the words around them on stderr.
+    /// Prints the `export` lines to stdout, and the instructions to stderr.
     pub fn announce(&self, run: &Run, output: Output, invocation: &str) {
         let gateway = self;
         output.show_next(&Announcement { run, gateway }, |_| {
@@ -102,8 +99,7 @@ impl GatewayEnv {
     }
 }
 
-/// An address that can be connected to: whoever listens on all of them is
-/// reached on loopback.
+/// Replaces a wildcard address by loopback, so that a client can connect to it.
 fn reachable(mut listen: SocketAddr) -> SocketAddr {
     match listen.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => listen.set_ip(Ipv4Addr::LOCALHOST.into()),
@@ -129,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_is_told_all_it_needs_in_lines_for_a_shell() {
+    fn the_gateway_settings_are_printed_as_shell_exports() {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::open(dir.path(), "mesh.local").unwrap();
         let listen = "0.0.0.0:8420".parse().unwrap();
@@ -142,17 +138,17 @@ mod tests {
         assert_eq!(lines[0], "export SPIN_VARIABLE_BODY_MAX='4194304'");
         let token = lines[1].strip_prefix("export SPIN_VARIABLE_GATEWAY_TOKEN='");
         let token = token.unwrap().trim_end_matches('\'');
-        let who = authority.verify(token, 2_000).unwrap();
-        assert_eq!(who.name(), "spin");
-        let for_a_log = gateway.lines(false);
-        assert!(!for_a_log.contains(token));
-        let script = for_a_log + "printf %s \"$SPIN_VARIABLE_GATEWAY_TOKEN\"";
+        let principal = authority.verify(token, 2_000).unwrap();
+        assert_eq!(principal.name(), "spin");
+        let redacted = gateway.lines(false);
+        assert!(!redacted.contains(token));
+        let script = redacted + "printf %s \"$SPIN_VARIABLE_GATEWAY_TOKEN\"";
         let shell = std::process::Command::new("sh")
             .args(["-c", &script])
             .output();
         assert_eq!(shell.unwrap().stdout, token.as_bytes());
         assert_eq!(
-            who.kind(),
+            principal.kind(),
             kgents_exchange::principal::PrincipalKind::Gateway
         );
         assert_eq!(

@@ -5,14 +5,14 @@ use std::io::IsTerminal as _;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::FmtSpan;
 
-/// What is logged when nothing is said: what an operator has to know.
+/// The filter without `-v`.
 const DEFAULT: &str = "info";
 /// With `-v`.
 const VERBOSE: &str = "info,kgents=debug,kgents_engine=debug,kgents_audit=debug";
 /// With `-vv`.
 const ALL: &str = "debug,kgents=trace,hyper=info,h2=info";
 
-/// Starts logging; `KGENTS_LOG` overrides what `-v` says.
+/// Starts logging. `KGENTS_LOG` overrides `-v`.
 pub fn start(format: LogFormat, verbosity: u8, coloured: bool) {
     let default = match verbosity {
         0 => DEFAULT,
@@ -25,7 +25,7 @@ pub fn start(format: LogFormat, verbosity: u8, coloured: bool) {
         LogFormat::Json => false,
         LogFormat::Auto => std::io::stderr().is_terminal(),
     };
-    // With -v each step says how long it took as it ends.
+    // With `-v`, each span logs its duration when it closes.
     let spans = if verbosity > 0 {
         FmtSpan::CLOSE
     } else {

@@ -2,7 +2,7 @@
 //! that, and formats the reply.
 
 use super::Admin;
-use crate::builtin_agents::{Address, Performed, ask, subject};
+use crate::builtin_agents::{Performed, ReplyTo, policy_request, subject};
 use kgents_audit::DecisionOutcome;
 use kgents_engine::deciders::agents::Operation;
 use kgents_exchange::exchange::Done;
@@ -14,30 +14,38 @@ use kgents_types::{Failure, FailureKind, Message};
 use std::sync::Arc;
 
 impl Admin {
-    pub(super) async fn own(
+    pub(super) async fn handle_builtin(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         agent: &str,
         message: &Message,
     ) -> Result<Done, Failure> {
-        let event = it.event.clone();
-        let to = Address {
+        let event = interaction.event.clone();
+        let reply_to = ReplyTo {
             event: &event,
             message,
         };
         if matches!(agent, "n-gent" | "t-gent") {
-            return self.inquire(it, who, agent, to).await.map(Done::Once);
+            return self
+                .inquire(interaction, principal, agent, reply_to)
+                .await
+                .map(Done::Once);
         }
-        let asked = self.services.own.plan(agent, message)?;
-        let Some(operation) = asked.operation() else {
-            return Ok(Done::Once(asked.unclear(to)));
+        let plan = self.services.builtin_agents.plan(agent, message)?;
+        let Some(operation) = plan.operation() else {
+            return Ok(Done::Once(plan.unclear(reply_to)));
         };
-        if let Some(ask) = ask(operation) {
-            let action = ask.action;
-            it.operation = Some(format!("{} {}", action.name(), subject(operation)));
-            if !self.judge(it, who, ask)? {
-                let failure = denied(who, action, subject(operation), it.judgement.as_ref());
+        if let Some(request) = policy_request(operation) {
+            let action = request.action;
+            interaction.operation = Some(format!("{} {}", action.name(), subject(operation)));
+            if !self.judge(interaction, principal, request)? {
+                let failure = denied(
+                    principal,
+                    action,
+                    subject(operation),
+                    interaction.judgement.as_ref(),
+                );
                 return Err(match operation {
                     Operation::Allocate(_) => failure.hint(
                         "policies must permit `allocate` on this account and on its source, \
@@ -48,10 +56,10 @@ impl Admin {
             }
         }
         if let Operation::Settle(amount) = operation {
-            let believed = it.bound_claim(amount.tokens);
-            if believed < amount.tokens {
+            let accepted = interaction.bound_claim(amount.tokens);
+            if accepted < amount.tokens {
                 let message = format!(
-                    "one call may claim {believed} tokens, but {} were reported",
+                    "one call may claim {accepted} tokens, but {} were reported",
                     amount.tokens
                 );
                 return Err(Failure::new(FailureKind::Refused, message)
@@ -59,30 +67,42 @@ impl Admin {
             }
         }
         if let Operation::Find(text) = operation {
-            let asking = RouteRequest {
+            let request = RouteRequest {
                 text,
-                // The question that was routed to l-gent would find l-gent again.
+                // Otherwise a query that was routed to l-gent would find l-gent again.
                 without: Some("l-gent"),
                 ..RouteRequest::default()
             };
             let routed = Arc::clone(&self.services.routing)
-                .resolve(who, &asking)
+                .resolve(principal, &request)
                 .await?;
             self.metrics.count_decision(routed.method());
-            let found = self.services.own.found(&routed);
-            return Ok(Done::Once(self.services.own.phrase(&found, to)?));
+            let found = self.services.builtin_agents.found(&routed);
+            return Ok(Done::Once(
+                self.services.builtin_agents.phrase(&found, reply_to)?,
+            ));
         }
-        let outcome = || it.outcome(&self.cluster, DecisionOutcome::Allowed, None);
+        let outcome = || interaction.outcome(&self.cluster, DecisionOutcome::Allowed, None);
         let now_ms = self.clock.now_ms();
-        match self.services.own.perform(who, operation, now_ms, outcome)? {
-            Performed::Told(told) => Ok(Done::Once(self.services.own.phrase(&told, to)?)),
-            Performed::Changed(told, changed) => {
-                it.recorded();
-                self.services.own.keep(*changed).await?;
-                let said = self.services.own.phrase(&told, to).map_err(|failure| {
-                    failure.hint("the operation succeeded and was recorded; do not repeat it")
-                })?;
-                Ok(Done::Recorded(said))
+        match self
+            .services
+            .builtin_agents
+            .perform(principal, operation, now_ms, outcome)?
+        {
+            Performed::Unchanged(result) => Ok(Done::Once(
+                self.services.builtin_agents.phrase(&result, reply_to)?,
+            )),
+            Performed::Changed(result, changed) => {
+                interaction.recorded();
+                self.services.builtin_agents.commit(*changed).await?;
+                let reply = self
+                    .services
+                    .builtin_agents
+                    .phrase(&result, reply_to)
+                    .map_err(|failure| {
+                        failure.hint("the operation succeeded and was recorded; do not repeat it")
+                    })?;
+                Ok(Done::Recorded(reply))
             }
         }
     }

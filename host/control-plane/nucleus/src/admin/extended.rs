@@ -13,46 +13,48 @@ use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
 impl Admin {
     pub(super) async fn extended_card(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
         base_url: &Address,
     ) -> Result<Payload, Failure> {
         if call.target == Target::Mesh {
-            return self.mesh_card_for(it, who, base_url);
+            return self.mesh_card_for(interaction, principal, base_url);
         }
-        let agent = self.visible(it, who, &call.target)?;
+        let agent = self.visible(interaction, principal, &call.target)?;
         if !agent.card.has_extended {
             let message = format!("`{}` has no extended card", agent.name);
-            // Not `NoExtendedCard`: that is for who says to have one. Source: A2A 1.0.1 §3.3.4.
+            // `NoExtendedCard` is only for agents that claim to have one. Source: A2A 1.0.1 §3.3.4.
             return Err(Failure::new(FailureKind::Unsupported, message)
                 .hint("its card is at /.well-known/agent-card.json under its URL"));
         }
-        self.intend(it).await?;
-        let about = CallContext {
-            trace: &it.trace,
+        self.intend(interaction).await?;
+        let context = CallContext {
+            trace: &interaction.trace,
             extensions: call.extensions.as_deref(),
             activated: None,
-            who: Some(who),
-            deadline: self.deadline(it),
+            who: Some(principal),
+            deadline: self.deadline(interaction),
             activity: None,
             is_routed: false,
             origin: None,
         };
-        let told = self.tell(&agent, &Operation::ExtendedCard, &about).await?;
-        let card = Card::parse(told).map_err(|refused| {
-            let message = format!("the extended card of `{}`: {}", agent.name, refused.message);
+        let response = self
+            .tell(&agent, &Operation::ExtendedCard, &context)
+            .await?;
+        let card = Card::parse(response).map_err(|failure| {
+            let message = format!("the extended card of `{}`: {}", agent.name, failure.message);
             Failure::new(FailureKind::InvalidAgentResponse, message)
         })?;
         let card = card.rewrite(base_url.of_agent(&agent.name));
         Ok(self.services.cards.served(card, &agent.standing, base_url))
     }
 
-    /// The mesh's own card, with the agents that the caller may see as its skills.
+    /// Returns the mesh's card, with the agents visible to the caller as its skills.
     fn mesh_card_for(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         base_url: &Address,
     ) -> Result<Payload, Failure> {
         let card = mesh_card(base_url);
@@ -60,7 +62,7 @@ impl Admin {
             .member("skills")
             .map(|all| all.elements())
             .unwrap_or_default();
-        skills.extend(self.listed(it, who)?.iter().map(|agent| {
+        skills.extend(self.listed(interaction, principal)?.iter().map(|agent| {
             let mut tags: Vec<String> = agent
                 .card
                 .skills

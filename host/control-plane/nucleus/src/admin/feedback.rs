@@ -18,147 +18,159 @@ use std::sync::Arc;
 impl Admin {
     pub(super) async fn give_feedback(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         draft: &FeedbackDraft,
     ) -> Result<Payload, Failure> {
-        self.may_teach(it, who)?;
+        self.authorize_teach(interaction, principal)?;
         let named: Vec<&str> = [&draft.agent, &draft.should_be]
             .into_iter()
             .filter_map(Option::as_deref)
             .collect();
-        for (name, is_visible) in named.iter().zip(self.are_visible(who, &named)?) {
+        for (name, is_visible) in named.iter().zip(self.are_visible(principal, &named)?) {
             if !is_visible {
-                it.hidden = self.evidence.directory().agent(name).is_some();
+                interaction.hidden = self.evidence.directory().agent(name).is_some();
                 return Err(unknown(name));
             }
         }
-        let draft = self.succeeded(who, draft.clone())?;
-        // What the trail calls its target is whom it is about.
+        let draft = self.replace_deprecated(principal, draft.clone())?;
+        // The audit target is the agent that the feedback concerns.
         if let Some(name) = draft.should_be.as_ref().or(draft.agent.as_ref()) {
-            it.target.clone_from(name);
+            interaction.target.clone_from(name);
         }
-        self.intend(it).await?;
+        self.intend(interaction).await?;
         let trainer = Arc::clone(&self.services.trainer);
-        let (event, who) = (it.event.clone(), who.svid().to_owned());
+        let (event, principal) = (interaction.event.clone(), principal.svid().to_owned());
         let now_ms = self.clock.now_ms();
-        let given = blocking(move || {
-            let saying = FeedbackContext {
+        let entry = blocking(move || {
+            let context = FeedbackContext {
                 id: &event,
-                who: &who,
+                who: &principal,
                 now_ms,
             };
-            trainer.give(&saying, draft)
+            trainer.give(&context, draft)
         });
-        Ok(Payload::of(&given.await?))
+        Ok(Payload::of(&entry.await?))
     }
 
-    /// What should have been a deprecated agent's is its successor's, who answers in its
-    /// place, if the caller may be led there.
-    fn succeeded(
+    /// Replaces a deprecated agent in `should_be` by its successor, if the caller may be routed there.
+    fn replace_deprecated(
         &self,
-        who: &Principal,
+        principal: &Principal,
         mut draft: FeedbackDraft,
     ) -> Result<FeedbackDraft, Failure> {
         let directory = self.evidence.directory();
-        let old = draft.should_be.as_deref();
-        let old = old.and_then(|name| directory.agent(name));
-        let Some(heir) = old.and_then(|old| successor(&directory, old)) else {
+        let deprecated = draft.should_be.as_deref();
+        let deprecated = deprecated.and_then(|name| directory.agent(name));
+        let Some(replacement) = deprecated.and_then(|deprecated| successor(&directory, deprecated))
+        else {
             return Ok(draft);
         };
-        let asks = NEEDED.map(|action| PolicyRequest::new(action, Resource::Agent(heir)));
-        let judged = self.evaluate_all(who, &asks)?;
-        if judged.len() == asks.len() && judged.iter().all(|one| one.allowed) {
-            draft.should_be = Some(heir.name.clone());
+        let requests =
+            NEEDED.map(|action| PolicyRequest::new(action, Resource::Agent(replacement)));
+        let decisions = self.evaluate_all(principal, &requests)?;
+        if decisions.len() == requests.len() && decisions.iter().all(|decision| decision.allowed) {
+            draft.should_be = Some(replacement.name.clone());
         }
         Ok(draft)
     }
 
     pub(super) fn list_feedback(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
     ) -> Result<Payload, Failure> {
-        self.may_teach(it, who)?;
+        self.authorize_teach(interaction, principal)?;
         let mut feedback = self.services.trainer.feedback();
-        let mut visible = self.are_known(who, &feedback)?.into_iter();
+        let mut visible = self.visible_feedback(principal, &feedback)?.into_iter();
         feedback.retain(|_| visible.next().unwrap_or(false));
         Ok(Payload::of(&FeedbackList { feedback }))
     }
 
     pub(super) async fn undo_feedback(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         id: &str,
     ) -> Result<Payload, Failure> {
-        self.may_teach(it, who)?;
-        let mut known = self.services.trainer.feedback();
-        known.retain(|given| given.id == id);
-        if self.are_known(who, &known)?.contains(&false) {
+        self.authorize_teach(interaction, principal)?;
+        let mut matching = self.services.trainer.feedback();
+        matching.retain(|entry| entry.id == id);
+        if self
+            .visible_feedback(principal, &matching)?
+            .contains(&false)
+        {
             return Err(kgents_learning::learning::feedback::none(id));
         }
-        if known.iter().any(|given| given.who != who.svid()) {
-            let ask = PolicyRequest::new(Action::Overrule, Resource::Mesh);
-            self.authorize(it, who, ask, "other callers")?;
+        if matching.iter().any(|entry| entry.who != principal.svid()) {
+            let policy_request = PolicyRequest::new(Action::Overrule, Resource::Mesh);
+            self.authorize(interaction, principal, policy_request, "other callers")?;
         }
-        self.intend(it).await?;
-        // Nobody was asked about what does not hold, so it cannot be taken back.
-        if known.is_empty() {
+        self.intend(interaction).await?;
+        // Nothing was authorized for an unknown ID, so do not pass it on.
+        if matching.is_empty() {
             return Err(kgents_learning::learning::feedback::none(id));
         }
         let (trainer, id) = (Arc::clone(&self.services.trainer), id.to_owned());
-        let gone = blocking(move || trainer.undo(&id)).await?;
-        Ok(Payload::of(&gone))
+        let removed = blocking(move || trainer.undo(&id)).await?;
+        Ok(Payload::of(&removed))
     }
 
-    fn may_teach(&self, it: &mut Interaction, who: &Principal) -> Result<(), Failure> {
+    fn authorize_teach(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+    ) -> Result<(), Failure> {
         self.authorize(
-            it,
-            who,
+            interaction,
+            principal,
             PolicyRequest::new(Action::Teach, Resource::Mesh),
             "the mesh",
         )
     }
 
-    /// Which of these names are agents that the caller may see.
-    fn are_visible(&self, who: &Principal, names: &[&str]) -> Result<Vec<bool>, Failure> {
+    /// Returns, for each name, whether it is an agent that the caller may see.
+    fn are_visible(&self, principal: &Principal, names: &[&str]) -> Result<Vec<bool>, Failure> {
         let directory = self.evidence.directory();
         let agents: Vec<Option<&Arc<Agent>>> =
             names.iter().map(|name| directory.agent(name)).collect();
-        let asks: Vec<PolicyRequest<'_>> = agents
+        let requests: Vec<PolicyRequest<'_>> = agents
             .iter()
             .flatten()
             .map(|agent| PolicyRequest::new(Action::List, Resource::Agent(agent)))
             .collect();
-        let mut judged = self.evaluate_all(who, &asks)?.into_iter();
+        let mut decisions = self.evaluate_all(principal, &requests)?.into_iter();
         let is_visible = |agent: &Option<&Arc<Agent>>| {
-            agent.is_some() && judged.next().is_some_and(|judgement| judgement.allowed)
+            agent.is_some() && decisions.next().is_some_and(|judgement| judgement.allowed)
         };
         Ok(agents.iter().map(is_visible).collect())
     }
 
-    /// Which feedback is about agents that the caller may see, or that are gone:
-    /// then it is the caller's own or nobody's to hide.
-    fn are_known(&self, who: &Principal, given: &[Given]) -> Result<Vec<bool>, Failure> {
+    /// Returns, for each feedback entry, whether the caller may see it. An entry is hidden only if it
+    /// names an existing agent that is hidden from the caller.
+    fn visible_feedback(
+        &self,
+        principal: &Principal,
+        entry: &[Given],
+    ) -> Result<Vec<bool>, Failure> {
         let directory = self.evidence.directory();
-        let mut names: Vec<&str> = given
+        let mut names: Vec<&str> = entry
             .iter()
-            .flat_map(|given| [&given.agent, &given.should_be])
+            .flat_map(|entry| [&entry.agent, &entry.should_be])
             .filter_map(Option::as_deref)
             .filter(|name| directory.agent(name).is_some())
             .collect();
         names.sort_unstable();
         names.dedup();
-        let visible = self.are_visible(who, &names)?;
+        let visible = self.are_visible(principal, &names)?;
         let hidden = |name: &str| {
-            let place = names.binary_search(&name).ok();
-            place.and_then(|place| visible.get(place)) == Some(&false)
+            let index = names.binary_search(&name).ok();
+            index.and_then(|index| visible.get(index)) == Some(&false)
         };
-        let is_known = |given: &Given| {
-            let named = [&given.agent, &given.should_be];
+        let is_shown = |entry: &Given| {
+            let named = [&entry.agent, &entry.should_be];
             !named.into_iter().filter_map(Option::as_deref).any(hidden)
         };
-        Ok(given.iter().map(is_known).collect())
+        Ok(entry.iter().map(is_shown).collect())
     }
 }

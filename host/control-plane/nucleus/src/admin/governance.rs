@@ -1,7 +1,7 @@
 //! The port to status, compliance, policy tools and proposals, and the two agents that use it.
 
 use super::Admin;
-use crate::builtin_agents::{Address, Plan, failed, say};
+use crate::builtin_agents::{Plan, ReplyTo, failed, reply_message};
 use futures_util::future::BoxFuture;
 use kgents_engine::deciders::agents::{Inquiry, Unclear};
 use kgents_exchange::exchange::Interaction;
@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 /// Authorizes and performs the operations of [`kgents_types::AdminOperation`].
 pub trait Governance: Send + Sync {
-    /// Performs one.
+    /// Performs an operation and returns its JSON response.
     fn perform<'a>(
         self: Arc<Self>,
-        it: &'a mut Interaction,
+        interaction: &'a mut Interaction,
         who: &'a Principal,
         call: &'a AdminCall,
     ) -> BoxFuture<'a, Result<Payload, Failure>>;
@@ -22,7 +22,7 @@ pub trait Governance: Send + Sync {
     /// Answers a question to n-gent or t-gent, as text and as data.
     fn answer<'a>(
         self: Arc<Self>,
-        it: &'a mut Interaction,
+        interaction: &'a mut Interaction,
         who: &'a Principal,
         inquiry: Inquiry,
     ) -> BoxFuture<'a, Result<(String, serde_json::Value), Failure>>;
@@ -30,22 +30,26 @@ pub trait Governance: Send + Sync {
 
 impl Admin {
     pub(super) fn governance(&self) -> Result<Arc<dyn Governance>, Failure> {
-        let starting = || Failure::new(FailureKind::Unavailable, "the mesh is still starting");
-        self.services.governance.get().cloned().ok_or_else(starting)
+        let missing = || Failure::new(FailureKind::Unavailable, "governance is not available");
+        self.services
+            .extensions
+            .governance
+            .clone()
+            .ok_or_else(missing)
     }
 
     pub(super) async fn inquire(
         &self,
-        it: &mut Interaction,
+        interaction: &mut Interaction,
         who: &Principal,
         agent: &str,
-        to: Address<'_>,
+        reply_to: ReplyTo<'_>,
     ) -> Result<Payload, Failure> {
         let inquiry = self
             .services
-            .own
+            .builtin_agents
             .agents
-            .inquire(agent, &to.message.text)
+            .inquire(agent, &reply_to.message.text)
             .map_err(|error| failed(&error))?;
         let Some(inquiry) = inquiry else {
             let directory = self.evidence.directory();
@@ -58,9 +62,9 @@ impl Admin {
                 message: "the question is unclear".to_owned(),
                 examples,
             })
-            .unclear(to));
+            .unclear(reply_to));
         };
-        let (text, data) = self.governance()?.answer(it, who, inquiry).await?;
-        Ok(say(to, &text, data))
+        let (text, data) = self.governance()?.answer(interaction, who, inquiry).await?;
+        Ok(reply_message(reply_to, &text, data))
     }
 }

@@ -13,13 +13,13 @@ mod primary;
 mod push;
 mod reflex;
 mod registration;
+mod remote_card;
 mod rights;
 mod views;
 mod watch;
 
 pub use governance::Governance;
-pub use kubernetes::{ClusterAction, ClusterActions};
-pub use primary::Primary;
+pub use remote_card::{fetch_card, parse_remote_card};
 pub(crate) use views::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
 
 use crate::builtin_agents::BuiltinAgents;
@@ -30,17 +30,19 @@ use kgents_exchange::exchange::{
     ChangeCounts, ControlPlane, Done, Exchange, Inference, Interaction, PushRequest,
 };
 use kgents_exchange::ports::{Identity, Route};
+use kgents_exchange::primary::Primary;
 use kgents_exchange::principal::Principal;
 use kgents_learning::learning::{Decided, Trainer};
 use kgents_pheromone_store::Pheromones;
 use kgents_push::push::Push;
+use kgents_reflex_host::cluster::ClusterActions;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
 use kgents_registry::registry::Registry;
 use kgents_routing::routing::Routing;
 use kgents_types::{Call, Failure, Message, Payload};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// The subsystems that admin operations work on. Cheap to clone.
 #[derive(Clone)]
@@ -49,14 +51,14 @@ pub struct Services {
     pub identity: Arc<dyn Identity>,
     /// Verifies and signs cards.
     pub cards: Arc<Cards>,
-    /// Routes without calling.
+    /// Chooses the agent for a query.
     pub routing: Arc<Routing>,
     /// Registers and removes agents.
     pub registry: Arc<Registry>,
     /// Takes routing feedback.
     pub trainer: Arc<Trainer>,
     /// The built-in agents.
-    pub own: Arc<BuiltinAgents>,
+    pub builtin_agents: Arc<BuiltinAgents>,
     /// Stores pheromones.
     pub pheromones: Arc<Pheromones>,
     /// Probes agents.
@@ -65,24 +67,30 @@ pub struct Services {
     pub reflexes: Arc<Reflexes>,
     /// Push notification configs and deliveries.
     pub push: Arc<Push>,
-    /// Set where the mesh runs in Kubernetes.
-    pub cluster: Arc<OnceLock<Box<dyn ClusterActions>>>,
-    /// Set where the mesh is a replica of another cluster.
-    pub primary: Arc<OnceLock<Arc<dyn Primary>>>,
     /// The keys of data subjects.
     pub subjects: Subjects,
-    /// Set once the mesh has started.
-    pub governance: Arc<OnceLock<Arc<dyn Governance>>>,
-    /// Likewise.
-    pub inference: Arc<OnceLock<Arc<dyn Inference>>>,
+    /// The layers above the nucleus.
+    pub extensions: Extensions,
+}
+
+/// The layers above the nucleus, to which it delegates some operations.
+#[derive(Clone, Default)]
+pub struct Extensions {
+    /// Performs the Kubernetes actions of reflexes; `None` outside Kubernetes.
+    pub cluster: Option<Arc<dyn ClusterActions>>,
+    /// Receives registrations, if this cluster is a replica.
+    pub primary: Option<Arc<dyn Primary>>,
+    /// Serves status, compliance, policy tools and proposals.
+    pub governance: Option<Arc<dyn Governance>>,
+    /// Proxies calls to language models.
+    pub inference: Option<Arc<dyn Inference>>,
 }
 
 /// The services together with the exchange that authorizes and audits their operations.
 #[derive(Clone)]
 pub struct Admin {
     exchange: Exchange,
-    /// The subsystems.
-    pub services: Services,
+    services: Services,
 }
 
 impl std::ops::Deref for Admin {
@@ -117,40 +125,48 @@ impl ControlPlane for Services {
     }
 
     fn inference(&self) -> Option<Arc<dyn Inference>> {
-        self.inference.get().cloned()
+        self.extensions.inference.clone()
     }
 
     fn perform<'a>(
         &'a self,
         exchange: &'a Exchange,
-        it: &'a mut Interaction,
+        interaction: &'a mut Interaction,
         who: &'a Principal,
         call: &'a Call,
         base_url: &'a Address,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
-        Box::pin(async move { self.with(exchange).operation(it, who, call, base_url).await })
+        Box::pin(async move {
+            self.with(exchange)
+                .operation(interaction, who, call, base_url)
+                .await
+        })
     }
 
     fn builtin<'a>(
         &'a self,
         exchange: &'a Exchange,
-        it: &'a mut Interaction,
+        interaction: &'a mut Interaction,
         who: &'a Principal,
         (agent, message): (&'a str, &'a Message),
         _call: &'a Call,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
-        Box::pin(async move { self.with(exchange).own(it, who, agent, message).await })
+        Box::pin(async move {
+            self.with(exchange)
+                .handle_builtin(interaction, who, agent, message)
+                .await
+        })
     }
 
     fn notify<'a>(
         &'a self,
         exchange: &'a Exchange,
-        wanted: PushRequest<'a>,
+        request: PushRequest<'a>,
         answer: &'a Payload,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             self.with(exchange)
-                .notify_from(wanted, answer)
+                .start_notifications(request, answer)
                 .await
                 .map(drop)
         })

@@ -23,22 +23,22 @@ use kgents_types::{
 };
 use std::sync::Arc;
 
-/// What the mesh's own card says of it.
+/// The description in the mesh's card.
 const MESH_DESCRIPTION: &str =
-    "An agent mesh: ask in plain language, and the agent that fits answers.";
+    "An agent mesh: policy_request in plain language, and the agent that fits answers.";
 
-/// The resource of policies that stands for every type of pheromone.
+/// The policy resource that stands for all pheromone types.
 const EVERY_KIND: &str = "*";
 
-/// The mesh's own card, unsigned.
+/// Returns the mesh's card, unsigned.
 pub(super) fn mesh_card(base_url: &Address) -> Payload {
     let version = env!("CARGO_PKG_VERSION");
     kgents_a2a::mesh_card(base_url.clone(), "kgents", MESH_DESCRIPTION, version)
 }
 
 impl Services {
-    /// What everybody may read, and what is no interaction: the mesh's own card, the keys
-    /// with which it signs, and the description of its REST.
+    /// Returns the documents that need neither authentication nor an audit record: the mesh's card,
+    /// its public keys and the OpenAPI document.
     pub(super) fn public_document(&self, call: &Call, base_url: &Address) -> Option<Payload> {
         match (&call.target, &call.operation) {
             (Target::Mesh, Operation::Card) => Some(self.cards.served(
@@ -58,38 +58,57 @@ impl Services {
 impl Admin {
     pub(super) async fn operation(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
         base_url: &Address,
     ) -> Result<Done, Failure> {
         let payload = match &call.operation {
-            Operation::Card => self.card(it, who, &call.target, base_url)?,
-            Operation::OriginalCard => self.original_card(it, who, &call.target)?,
-            Operation::Route(asked) => self.decide(it, who, call, asked).await?,
-            Operation::ListAgents => self.list(it, who)?,
-            Operation::DescribeAgent => self.describe(it, who, &call.target)?,
-            Operation::RegisterAgent(registration) => self.register(it, who, registration).await?,
-            Operation::RemoveAgent => self.remove(it, who, &call.target).await?,
-            Operation::Emit(draft) => self.emit(it, who, draft).await?,
-            Operation::Sense(filter) => self.sense(it, who, filter)?,
-            Operation::GiveFeedback(draft) => self.give_feedback(it, who, draft).await?,
-            Operation::ListFeedback => self.list_feedback(it, who)?,
-            Operation::UndoFeedback { id } => self.undo_feedback(it, who, id).await?,
-            Operation::ExtendedCard => self.extended_card(it, who, call, base_url).await?,
-            Operation::Admin(call) => self.governance()?.perform(it, who, call).await?,
-            Operation::Rights => self.rights(it, who)?,
-            Operation::ListReflexes => self.observe(it, who, None)?,
-            Operation::DescribeReflex { name } => self.observe(it, who, Some(name))?,
-            Operation::ForgetReflex { name } => self.forget_reflex(it, who, name).await?,
+            Operation::Card => self.card(interaction, principal, &call.target, base_url)?,
+            Operation::OriginalCard => self.original_card(interaction, principal, &call.target)?,
+            Operation::Route(query) => self.route(interaction, principal, call, query).await?,
+            Operation::ListAgents => self.list(interaction, principal)?,
+            Operation::DescribeAgent => self.describe(interaction, principal, &call.target)?,
+            Operation::RegisterAgent(registration) => {
+                self.register(interaction, principal, registration).await?
+            }
+            Operation::RemoveAgent => self.remove(interaction, principal, &call.target).await?,
+            Operation::Emit(draft) => self.emit(interaction, principal, draft).await?,
+            Operation::Sense(filter) => self.sense(interaction, principal, filter)?,
+            Operation::GiveFeedback(draft) => {
+                self.give_feedback(interaction, principal, draft).await?
+            }
+            Operation::ListFeedback => self.list_feedback(interaction, principal)?,
+            Operation::UndoFeedback { id } => {
+                self.undo_feedback(interaction, principal, id).await?
+            }
+            Operation::ExtendedCard => {
+                self.extended_card(interaction, principal, call, base_url)
+                    .await?
+            }
+            Operation::Admin(call) => {
+                self.governance()?
+                    .perform(interaction, principal, call)
+                    .await?
+            }
+            Operation::Rights => self.rights(interaction, principal)?,
+            Operation::ListReflexes => self.observe(interaction, principal, None)?,
+            Operation::DescribeReflex { name } => {
+                self.observe(interaction, principal, Some(name))?
+            }
+            Operation::ForgetReflex { name } => {
+                self.forget_reflex(interaction, principal, name).await?
+            }
             Operation::SendMessage(message) | Operation::StreamMessage(message) => {
                 let config = message.push.as_ref().ok_or_else(bug)?;
                 return self
-                    .message_with_push(it, who, call, (message, config))
+                    .message_with_push(interaction, principal, call, message, config)
                     .await;
             }
-            Operation::PushConfig(push) => return self.push_config(it, who, call, push).await,
-            Operation::Notify(notice) => return self.notice(it, who, notice),
+            Operation::PushConfig(push) => {
+                return self.push_config(interaction, principal, call, push).await;
+            }
+            Operation::Notify(notice) => return self.notice(interaction, principal, notice),
             Operation::GetTask(_)
             | Operation::CancelTask(_)
             | Operation::SubscribeToTask(_)
@@ -106,96 +125,104 @@ impl Admin {
 
     async fn emit(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         draft: &PheromoneDraft,
     ) -> Result<Payload, Failure> {
-        if who.kind() == PrincipalKind::Reflex && draft.kind == kubernetes::PROPOSE {
+        if principal.kind() == PrincipalKind::Reflex && draft.kind == kubernetes::PROPOSE {
             let call = AdminCall::new(AdminOperation::CreateProposal, draft.payload.clone());
-            it.kind = call.operation.route().kind;
-            return self.governance()?.perform(it, who, &call).await;
+            interaction.kind = call.operation.route().kind;
+            return self
+                .governance()?
+                .perform(interaction, principal, &call)
+                .await;
         }
         let payload = draft.payload.as_ref().map(|payload| &**payload.as_bytes());
-        if who.kind() == PrincipalKind::Reflex
+        if principal.kind() == PrincipalKind::Reflex
             && let Some(operation) =
                 kubernetes::Operation::decode(&draft.kind, payload.unwrap_or_default())
         {
             let operation = operation
                 .map_err(|why| Failure::new(kgents_types::FailureKind::InvalidParams, why))?;
             let agent = draft.target.as_deref().unwrap_or_default();
-            return self.act_in_kubernetes(it, who, agent, &operation).await;
+            return self
+                .act_in_kubernetes(interaction, principal, agent, &operation)
+                .await;
         }
-        let ask = PolicyRequest::emit(&draft.kind, draft.target.as_deref(), draft.intensity);
-        self.authorize(it, who, ask, &draft.kind)?;
-        self.intend(it).await?;
-        let (signals, draft) = (Arc::clone(&self.services.pheromones), draft.clone());
-        let (source, now) = (who.name().to_owned(), self.clock.now_ms());
+        let policy_request =
+            PolicyRequest::emit(&draft.kind, draft.target.as_deref(), draft.intensity);
+        self.authorize(interaction, principal, policy_request, &draft.kind)?;
+        self.intend(interaction).await?;
+        let (pheromones, draft) = (Arc::clone(&self.services.pheromones), draft.clone());
+        let (source, now) = (principal.name().to_owned(), self.clock.now_ms());
         let origin = kgents_pheromone_store::Origin {
-            caller: who.svid().to_owned(),
-            subject: it.processing.subject.clone(),
+            caller: principal.svid().to_owned(),
+            subject: interaction.processing.subject.clone(),
         };
-        let cause = (it.lineage.clone(), Some(origin));
-        blocking(move || signals.emit(&source, &draft, cause, now)).await
+        let cause = (interaction.lineage.clone(), Some(origin));
+        blocking(move || pheromones.emit(&source, &draft, cause, now)).await
     }
 
-    /// Of one type, if the caller may sense it; else of all types, those that
-    /// the caller may.
+    /// Lists the pheromones of the requested type, or of all types that the caller may sense.
     fn sense(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         filter: &SenseFilter,
     ) -> Result<Payload, Failure> {
         let now = self.clock.now_ms();
         if let Some(kind) = &filter.kind {
-            let ask = PolicyRequest::new(Action::Sense, Resource::Pheromone(kind));
-            self.authorize(it, who, ask, kind)?;
+            let policy_request = PolicyRequest::new(Action::Sense, Resource::Pheromone(kind));
+            self.authorize(interaction, principal, policy_request, kind)?;
             return self.services.pheromones.sense(filter, &[], now);
         }
         let kinds = self.services.pheromones.kinds();
-        let asks: Vec<PolicyRequest<'_>> = kinds
+        let requests: Vec<PolicyRequest<'_>> = kinds
             .iter()
             .map(|kind| PolicyRequest::new(Action::Sense, Resource::Pheromone(kind)))
             .collect();
-        let judged = self.evaluate_all(who, &asks)?;
+        let decisions = self.evaluate_all(principal, &requests)?;
         let forbidden: Vec<&str> = kinds
             .iter()
-            .zip(&judged)
+            .zip(&decisions)
             .filter(|(_, judgement)| !judgement.allowed)
             .map(|(kind, _)| kind.as_str())
             .collect();
         if forbidden.len() == kinds.len() {
-            // Nothing is in the air that they may sense: may they at all?
-            let ask = PolicyRequest::new(Action::Sense, Resource::Pheromone(EVERY_KIND));
-            self.authorize(it, who, ask, EVERY_KIND)?;
+            // The caller may sense none of the active types. Deny unless it may sense in general.
+            let policy_request = PolicyRequest::new(Action::Sense, Resource::Pheromone(EVERY_KIND));
+            self.authorize(interaction, principal, policy_request, EVERY_KIND)?;
         } else {
-            it.judgement = judged.iter().find(|judgement| judgement.allowed).cloned();
+            interaction.judgement = decisions
+                .iter()
+                .find(|judgement| judgement.allowed)
+                .cloned();
         }
         self.services.pheromones.sense(filter, &forbidden, now)
     }
 
     fn card(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         target: &Target,
         base_url: &Address,
     ) -> Result<Payload, Failure> {
-        let agent = self.visible(it, who, target)?;
+        let agent = self.visible(interaction, principal, target)?;
         let card = agent.card.rewrite(base_url.of_agent(&agent.name));
         Ok(self.services.cards.served(card, &agent.standing, base_url))
     }
 
-    /// The card as the agent gave it, with the signatures that it has.
+    /// Returns the card as the agent published it, with its signatures.
     fn original_card(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         target: &Target,
     ) -> Result<Payload, Failure> {
-        let agent = self.visible(it, who, target)?;
+        let agent = self.visible(interaction, principal, target)?;
         let original = agent.card.original().filter(|_| !agent.is_builtin());
-        // The mesh made a server's card, with the URL that the operator gave.
+        // The mesh builds an MCP server's card from the configured URL, whose query may hold a key.
         let url = agent.card.interface().filter(|_| agent.card.is_server());
         let masked = |card: &Payload| {
             let url = Payload::of(&super::views::masked(&url?.url));
@@ -217,84 +244,97 @@ impl Admin {
             })
     }
 
-    async fn decide(
+    async fn route(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
-        asked: &RouteCall,
+        query: &RouteCall,
     ) -> Result<Payload, Failure> {
-        let led = self.run_pre_route_rules(it, who, call)?;
+        let route_override = self.run_pre_route_rules(interaction, principal, call)?;
         self.authorize(
-            it,
-            who,
+            interaction,
+            principal,
             PolicyRequest::new(Action::Ask, Resource::Mesh),
             "the mesh",
         )?;
-        let asking = RouteRequest {
-            text: &asked.text,
-            context: asked.context_id.as_deref(),
-            rule: led.as_ref().map(rule),
-            explain: asked.explain,
-            event: &it.event,
+        let request = RouteRequest {
+            text: &query.text,
+            context: query.context_id.as_deref(),
+            rule: route_override.as_ref().map(rule),
+            explain: query.explain,
+            event: &interaction.event,
             without: None,
         };
-        let began = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         let routed = Arc::clone(&self.services.routing)
-            .resolve(who, &asking)
+            .resolve(principal, &request)
             .await?;
-        it.end_routing(began);
-        self.decided(it, who, &asked.text, &Route::from(routed.clone()));
-        // Where nobody was found, what let the caller ask is what decided.
+        interaction.end_routing(started);
+        self.decided(
+            interaction,
+            principal,
+            &query.text,
+            &Route::from(routed.clone()),
+        );
+        // If no agent was found, the audit record keeps the decision for `ask`.
         if let Some(agent) = &routed.decision.agent {
-            it.judgement = Some(routed.judgement.clone());
-            it.target.clone_from(agent);
-            self.run_post_route_rules(it, who, call, agent).await?;
+            interaction.judgement = Some(routed.judgement.clone());
+            interaction.target.clone_from(agent);
+            self.run_post_route_rules(interaction, principal, call, agent)
+                .await?;
         }
-        Ok(Payload::of(&routed.shown(&it.event)))
+        Ok(Payload::of(&routed.shown(&interaction.event)))
     }
 
-    fn list(&self, it: &mut Interaction, who: &Principal) -> Result<Payload, Failure> {
+    fn list(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+    ) -> Result<Payload, Failure> {
         let revision = self.evidence.directory().revision;
-        let seen = self.listed(it, who)?;
-        let agents = seen.iter().map(|agent| self.shown(agent)).collect();
+        let visible_agents = self.listed(interaction, principal)?;
+        let agents = visible_agents
+            .iter()
+            .map(|agent| self.shown(agent))
+            .collect();
         Ok(Payload::of(&AgentList { revision, agents }))
     }
 
-    /// The agents that the caller may see.
+    /// Returns the agents that the caller may see.
     pub(super) fn listed(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
     ) -> Result<Vec<Arc<Agent>>, Failure> {
         let directory = self.evidence.directory();
         let agents: Vec<&Arc<Agent>> = directory.agents().collect();
-        let asks: Vec<PolicyRequest<'_>> = agents
+        let requests: Vec<PolicyRequest<'_>> = agents
             .iter()
             .map(|agent| PolicyRequest::new(Action::List, Resource::Agent(agent)))
             .collect();
-        let judged = self.evaluate_all(who, &asks)?;
-        // The trail names a policy that let something be seen, if any did.
-        it.judgement = judged
+        let decisions = self.evaluate_all(principal, &requests)?;
+        // The audit record names a permitting policy, if there is one.
+        interaction.judgement = decisions
             .iter()
             .find(|judgement| judgement.allowed)
-            .or_else(|| judged.first())
+            .or_else(|| decisions.first())
             .cloned()
             .or_else(|| Some(PolicyDecision::none()));
-        let seen = agents
+        let visible_agents = agents
             .into_iter()
-            .zip(&judged)
+            .zip(&decisions)
             .filter(|(_, judgement)| judgement.allowed);
-        Ok(seen.map(|(agent, _)| Arc::clone(agent)).collect())
+        Ok(visible_agents.map(|(agent, _)| Arc::clone(agent)).collect())
     }
 
     fn describe(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         target: &Target,
     ) -> Result<Payload, Failure> {
-        let agent = self.visible(it, who, target)?;
+        let agent = self.visible(interaction, principal, target)?;
         Ok(Payload::of(&self.shown(&agent)))
     }
 }

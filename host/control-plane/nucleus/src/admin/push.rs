@@ -21,21 +21,21 @@ use kgents_types::{
 use serde_json::json;
 use std::sync::Arc;
 
-/// The id under which agents keep the mesh's own webhook.
-const OURS: &str = "kgents";
+/// The ID of the mesh's webhook among an agent's push notification configs.
+const WEBHOOK_ID: &str = "kgents";
 
 impl Admin {
     pub(super) async fn push_config(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
         push: &PushCall,
     ) -> Result<Done, Failure> {
         let task = push.task_id.as_str();
-        let agent = self.runner(it, who, call, (task, Action::ReadTask))?;
+        let agent = self.runner(interaction, principal, call, (task, Action::ReadTask))?;
         let key = Key {
-            caller: caller(who),
+            caller: caller(principal),
             task: task.to_owned(),
             agent: agent.name.clone(),
         };
@@ -45,25 +45,25 @@ impl Admin {
                     .push
                     .admits(&PushTarget::from_request(&push.params)?.url)?;
                 let config = identified(&push.params)?;
-                self.intend(it).await?;
-                let wanted = PushRequest {
-                    who,
+                self.intend(interaction).await?;
+                let request = PushRequest {
+                    who: principal,
                     agent: &agent,
                     config: &config,
-                    trace: &it.trace,
+                    trace: &interaction.trace,
                 };
                 let task_id = task.to_owned();
                 let params = Payload::of(&json!({ "id": task }));
                 let get = Operation::GetTask(TaskCall { task_id, params });
-                let about = self.about(&it.trace);
-                let task = self.tell(&agent, &get, &about).await?;
-                let is_over = ResultMetadata::of(&task).terminal;
-                self.notify_of(wanted, key, (standing(&task), is_over))
+                let call_context = self.call_context(&interaction.trace);
+                let task = self.tell(&agent, &get, &call_context).await?;
+                let is_terminal = ResultMetadata::of(&task).terminal;
+                self.store_config(request, key, standing(&task), is_terminal)
                     .await?
             }
             PushVerb::Get => {
-                let is_it = |config: &Payload| config.member("id").map(|id| text(&id)) == push.id;
-                let found = self.services.push.configs(&key).into_iter().find(is_it);
+                let has_id = |config: &Payload| config.member("id").map(|id| text(&id)) == push.id;
+                let found = self.services.push.configs(&key).into_iter().find(has_id);
                 found.ok_or_else(|| {
                     let message =
                         format!("task `{task}` has no push notification config with that `id`");
@@ -84,13 +84,15 @@ impl Admin {
         Ok(Done::Once(payload))
     }
 
-    /// Sends a message that says whom to notify. The agent is not told: the mesh notifies.
+    /// Sends a message that has a push notification config. The config is not forwarded to the agent,
+    /// since the mesh delivers the notifications.
     pub(super) async fn message_with_push(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
-        (message, config): (&Message, &Payload),
+        message: &Message,
+        config: &Payload,
     ) -> Result<Done, Failure> {
         self.services
             .push
@@ -104,66 +106,73 @@ impl Admin {
             operation,
             ..call.clone()
         };
-        let done = self.message(it, who, &call, &message).await?;
-        let name = it.agent.as_deref().unwrap_or_default();
+        let done = self
+            .message(interaction, principal, &call, &message)
+            .await?;
+        let name = interaction.agent.as_deref().unwrap_or_default();
         let Some(agent) = self.evidence.directory().agent(name).cloned() else {
             return Ok(done);
         };
-        let (who, config, trace) = (who.clone(), config.clone(), it.trace.clone());
+        let (principal, config, trace) =
+            (principal.clone(), config.clone(), interaction.trace.clone());
         let events = match done {
             Done::Events(events) => events,
             Done::Once(answer) => {
-                let wanted = PushRequest {
-                    who: &who,
+                let request = PushRequest {
+                    who: &principal,
                     agent: &agent,
                     config: &config,
                     trace: &trace,
                 };
-                self.notify_from(wanted, &answer).await?;
+                self.start_notifications(request, &answer).await?;
                 return Ok(Done::Once(answer));
             }
             recorded @ Done::Recorded(_) => return Ok(recorded),
         };
-        let state = (self.clone(), events, Some((who, agent, config, trace)));
+        let state = (
+            self.clone(),
+            events,
+            Some((principal, agent, config, trace)),
+        );
         let events =
-            futures_util::stream::unfold(state, |(exchange, mut events, mut wanted)| async {
+            futures_util::stream::unfold(state, |(admin, mut events, mut pending)| async {
                 let mut event = events.next().await?;
-                if let (Ok(first), Some((who, agent, config, trace))) = (&event, &wanted) {
-                    let wanted_of = PushRequest {
-                        who,
+                if let (Ok(first), Some((principal, agent, config, trace))) = (&event, &pending) {
+                    let request = PushRequest {
+                        who: principal,
                         agent,
                         config,
                         trace,
                     };
-                    match exchange.notify_from(wanted_of, first).await {
-                        Ok(true) => wanted = None,
+                    match admin.start_notifications(request, first).await {
+                        Ok(true) => pending = None,
                         Ok(false) => {}
                         Err(failure) => event = Err(failure),
                     }
                 }
-                Some((event, (exchange, events, wanted)))
+                Some((event, (admin, events, pending)))
             });
         Ok(Done::Events(events.boxed()))
     }
 
-    /// Begins to notify from the first answer that names a task; whether this one does.
-    pub(super) async fn notify_from(
+    /// Starts notifications if the response names a task, and returns whether it does.
+    pub(super) async fn start_notifications(
         &self,
-        wanted: PushRequest<'_>,
+        request: PushRequest<'_>,
         answer: &Payload,
     ) -> Result<bool, Failure> {
-        let facts = ResultMetadata::of(answer);
-        let (Some(task), Some(_)) = (facts.task_id, facts.state) else {
+        let metadata = ResultMetadata::of(answer);
+        let (Some(task), Some(_)) = (metadata.task_id, metadata.state) else {
             return Ok(false);
         };
         let key = Key {
-            caller: caller(wanted.who),
+            caller: caller(request.who),
             task,
-            agent: wanted.agent.name.clone(),
+            agent: request.agent.name.clone(),
         };
-        // How it is doing counts as news until it is told, also after a restart.
-        let kept = self.notify_of(wanted, key.clone(), (None, false));
-        kept.await.map_err(|failure| {
+        // The current status counts as undelivered until it is sent, even across a restart.
+        let stored = self.store_config(request, key.clone(), None, false);
+        stored.await.map_err(|failure| {
             failure
                 .hint(
                     "the agent received the message, but the push notification config was not \
@@ -171,38 +180,43 @@ impl Admin {
                 )
                 .fact("taskId", &key.task)
         })?;
-        if facts.terminal {
-            // Without room for it now, the agent is asked again.
+        if metadata.terminal {
+            // If the queue is full, the task is polled later.
             let _ = self.services.push.hand(&key, answer.clone());
         }
         Ok(true)
     }
 
-    /// Keeps a configuration, and has the agent tell the mesh if it can.
-    async fn notify_of(
+    /// Stores a config, and registers the mesh's webhook with the agent if it supports push.
+    async fn store_config(
         &self,
-        wanted: PushRequest<'_>,
+        request: PushRequest<'_>,
         key: Key,
-        (standing, is_over): (Option<TaskProgress>, bool),
+        progress: Option<TaskProgress>,
+        is_terminal: bool,
     ) -> Result<Payload, Failure> {
-        let PushRequest { agent, trace, .. } = wanted;
-        let (who, config) = (wanted.who.clone(), wanted.config.clone());
+        let PushRequest { agent, trace, .. } = request;
+        let (principal, config) = (request.who.clone(), request.config.clone());
         let (push, now_ms) = (Arc::clone(&self.services.push), self.clock.now_ms());
         let task = key.task.clone();
-        let add = move || push.add(&who, &key, (&config, standing, is_over), now_ms);
-        let (config, begun) = blocking(add).await?;
-        let webhook = begun.and_then(|watched| self.services.push.webhook(&watched));
+        let add = move || push.add(&principal, &key, (&config, progress, is_terminal), now_ms);
+        let (config, new_watch) = blocking(add).await?;
+        let webhook = new_watch.and_then(|watched| self.services.push.webhook(&watched));
         if let Some(url) = webhook.filter(|_| agent.card.pushes) {
             let push = PushCall {
                 verb: PushVerb::Create,
-                params: Payload::of(&json!({ "taskId": task, "id": OURS, "url": url })),
+                params: Payload::of(&json!({ "taskId": task, "id": WEBHOOK_ID, "url": url })),
                 task_id: task,
-                id: Some(OURS.to_owned()),
+                id: Some(WEBHOOK_ID.to_owned()),
             };
-            let asked = self
-                .tell(agent, &Operation::PushConfig(push), &self.about(trace))
+            let registered = self
+                .tell(
+                    agent,
+                    &Operation::PushConfig(push),
+                    &self.call_context(trace),
+                )
                 .await;
-            if let Err(failure) = asked {
+            if let Err(failure) = registered {
                 let (agent, code) = (&agent.name, failure.kind.code());
                 tracing::info!(
                     agent,
@@ -214,11 +228,11 @@ impl Admin {
         Ok(config)
     }
 
-    /// Takes what an agent tells of a task, as if the task's owner had asked.
+    /// Accepts a task update from an agent. It is authorized as a read by the task's owner.
     pub(super) fn notice(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         notice: &PushNotification,
     ) -> Result<Done, Failure> {
         let (_, key) = self
@@ -230,9 +244,9 @@ impl Admin {
         let agent = directory
             .agent(&key.agent)
             .ok_or_else(|| unknown(&key.agent))?;
-        it.target.clone_from(&agent.name);
-        self.authorize_agent(it, who, agent, Action::ReadTask)?;
-        it.agent = Some(agent.name.clone());
+        interaction.target.clone_from(&agent.name);
+        self.authorize_agent(interaction, principal, agent, Action::ReadTask)?;
+        interaction.agent = Some(agent.name.clone());
         if ResultMetadata::of(&notice.event).task_id.as_ref() != Some(&key.task) {
             let message = "the notification is for a different task than this URL";
             return Err(Failure::new(FailureKind::InvalidParams, message));
@@ -241,7 +255,7 @@ impl Admin {
         Ok(Done::Once(Payload::of(&json!({}))))
     }
 
-    fn about<'a>(&self, trace: &'a TraceContext) -> CallContext<'a> {
+    fn call_context<'a>(&self, trace: &'a TraceContext) -> CallContext<'a> {
         CallContext {
             trace,
             extensions: None,

@@ -9,20 +9,20 @@ use kgents_types::{Failure, Payload};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Things that reflexes have done at once.
-const AT_ONCE: usize = 1_024;
+/// The maximum number of concurrent reflex calls.
+const CONCURRENT_CALLS_MAX: usize = 1_024;
 
 impl Admin {
-    /// All reflexes, or the one of this name, as whoever may observe the mesh sees them.
+    /// Lists all reflexes, or describes the named one. Needs the `observe` action.
     pub(super) fn observe(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         name: Option<&str>,
     ) -> Result<Payload, Failure> {
         self.authorize(
-            it,
-            who,
+            interaction,
+            principal,
             PolicyRequest::new(Action::Observe, Resource::Mesh),
             "the mesh",
         )?;
@@ -32,49 +32,49 @@ impl Admin {
         })
     }
 
-    /// Has the reflex of this name forget what it remembers.
+    /// Clears the stored state of a reflex.
     pub(super) async fn forget_reflex(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         name: &str,
     ) -> Result<Payload, Failure> {
-        let ask = PolicyRequest::new(Action::Overrule, Resource::Mesh);
-        self.authorize(it, who, ask, "reflexes")?;
-        // What callers make up stays out of the trail.
+        let policy_request = PolicyRequest::new(Action::Overrule, Resource::Mesh);
+        self.authorize(interaction, principal, policy_request, "reflexes")?;
+        // Keeps arbitrary caller input out of the audit trail.
         if kgents_types::is_label(name) {
-            it.target = format!("reflex:{name}");
+            interaction.target = format!("reflex:{name}");
         }
-        self.intend(it).await?;
+        self.intend(interaction).await?;
         let (reflexes, name) = (Arc::clone(&self.services.reflexes), name.to_owned());
         let forgotten = blocking(move || reflexes.forget(&name)).await?;
         Ok(Payload::of(&forgotten))
     }
 
-    /// Does what reflexes want done, for as long as the mesh runs; may be dropped at any
-    /// moment. Each is a call like anybody's, with the reflex as the caller.
+    /// Runs the actions of reflexes until the future is dropped. Each is authorized and audited like
+    /// any call, with the reflex as the caller.
     pub async fn run_reflex_calls(&self) {
-        let Some(mut errands) = self.services.reflexes.take_outbox() else {
+        let Some(mut outbox) = self.services.reflexes.take_outbox() else {
             return;
         };
-        let room = Arc::new(Semaphore::new(AT_ONCE));
-        while let Some(reflex_call) = errands.recv().await {
-            let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
+        let permits = Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX));
+        while let Some(reflex_call) = outbox.recv().await {
+            let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
                 return;
             };
-            let exchange = self.clone();
+            let admin = self.clone();
             tokio::spawn(async move {
-                exchange.run_reflex_call(&reflex_call).await;
+                admin.run_reflex_call(&reflex_call).await;
                 drop(permit);
             });
         }
     }
 
     async fn run_reflex_call(&self, reflex_call: &ReflexCall) {
-        let (who, lineage) = (reflex_call.who().clone(), reflex_call.lineage.clone());
-        // Nobody reads a card that would be rewritten to this address.
+        let (principal, lineage) = (reflex_call.who().clone(), reflex_call.lineage.clone());
+        // The base URL only matters for cards, which reflexes do not read.
         let reply = self
-            .open_interaction(who, &reflex_call.call, lineage, &"".into())
+            .open_interaction(principal, &reflex_call.call, lineage, &"".into())
             .await;
         if let ReplyBody::Once(Err(failure)) = reply.body {
             reflex_call.failed(&failure, self.clock.now_ms());

@@ -1,10 +1,7 @@
 //! Registers and removes agents for a caller of the API.
 
-use super::Admin;
 use super::views::{RegisteredAgent, RemovedAgent};
-use kgents_a2a::card::Card;
-use kgents_a2a::card::interface::STDIO_SCHEME;
-use kgents_directory::Freshness;
+use super::{Admin, fetch_card, parse_remote_card};
 use kgents_exchange::exchange::Interaction;
 use kgents_exchange::exchange::blocking;
 use kgents_exchange::ports::{Action, PolicyRequest, Resource};
@@ -17,32 +14,36 @@ use std::sync::Arc;
 impl Admin {
     pub(super) async fn register(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         registration: &Registration,
     ) -> Result<Payload, Failure> {
-        // May they at all? Asked before anything is fetched for them.
-        let wanted = registration.name.as_deref().unwrap_or("*").to_owned();
-        let ask = PolicyRequest::new(Action::Register, Resource::AgentName(&wanted));
-        self.authorize(it, who, ask, &wanted)?;
-        self.intend(it).await?;
-        if let Some(primary) = self.services.primary.get() {
-            let write = (Target::Mesh, Operation::RegisterAgent(registration.clone()));
-            let registered = self.forward_write(&**primary, (it, who), write).await?;
+        // Authorize before fetching anything on the caller's behalf.
+        let requested_name = registration.name.as_deref().unwrap_or("*").to_owned();
+        let policy_request =
+            PolicyRequest::new(Action::Register, Resource::AgentName(&requested_name));
+        self.authorize(interaction, principal, policy_request, &requested_name)?;
+        self.intend(interaction).await?;
+        if let Some(primary) = &self.services.extensions.primary {
+            let operation = Operation::RegisterAgent(registration.clone());
+            let registered = self
+                .forward_write(&**primary, interaction, principal, Target::Mesh, operation)
+                .await?;
             let name: Option<String> = registered
                 .member("name")
                 .and_then(|name| serde_json::from_slice(name.as_bytes()).ok());
-            let name_here =
+            let local_name =
                 name.map(|name| Payload::of(&kgents_directory::remote_name(&name, primary.name())));
-            return Ok(registered.amended(&[("name", name_here)]));
+            return Ok(registered.amended(&[("name", local_name)]));
         }
         let entry = self.entry(registration).await?;
         self.services.cards.admit(&entry.card).await?;
-        if entry.name != wanted {
-            let ask = PolicyRequest::new(Action::Register, Resource::AgentName(&entry.name));
-            self.authorize(it, who, ask, &entry.name)?;
+        if entry.name != requested_name {
+            let policy_request =
+                PolicyRequest::new(Action::Register, Resource::AgentName(&entry.name));
+            self.authorize(interaction, principal, policy_request, &entry.name)?;
         }
-        it.target.clone_from(&entry.name);
+        interaction.target.clone_from(&entry.name);
         self.services.registry.check_unfiled(&entry.name)?;
         let (registry, name) = (Arc::clone(&self.services.registry), entry.name.clone());
         let (revision, created) = blocking(move || registry.put(vec![entry])).await?;
@@ -61,50 +62,7 @@ impl Admin {
         }))
     }
 
-    /// Reads a card from elsewhere, which may ask for less than one in the mesh folder.
-    ///
-    /// # Errors
-    /// `Refused`, with what it may not.
-    pub fn foreign_card(&self, raw: Payload) -> Result<Card, Failure> {
-        let card = Card::parse(raw)?;
-        for interface in &card.interfaces {
-            self.dial.admits(&interface.url)?;
-        }
-        if card
-            .interfaces
-            .iter()
-            .any(|i| i.url.starts_with(STDIO_SCHEME))
-        {
-            return Err(refused(
-                "`program` is not allowed through the API: it would run on the mesh's machine",
-            )
-            .hint("put the card in agents/ in the mesh folder"));
-        }
-        if !card.credentials.is_empty() {
-            return Err(refused(
-                "`credentials` is not allowed through the API: it refers to secrets on the \
-                 mesh's machine",
-            )
-            .hint("put the card in agents/ in the mesh folder"));
-        }
-        Ok(card)
-    }
-
-    /// Fetches a card by its URL or its agent's base URL, and resolves its endpoints.
-    ///
-    /// # Errors
-    /// When no card is found there.
-    pub async fn fetch_card(
-        &self,
-        url: &str,
-        given_endpoint: Option<&str>,
-    ) -> Result<Payload, Failure> {
-        let (card, _) = self.dial.fetch_newer(url, &Freshness::default()).await?;
-        let card = card.ok_or_else(|| refused(&format!("`url`: `{url}` answered 304")))?;
-        Ok(endpoint::resolve(card, Some(url), given_endpoint))
-    }
-
-    /// Why calls to an agent that was just registered may fail.
+    /// Returns reasons why calls to a newly registered agent may fail.
     async fn endpoint_warnings(&self, name: &str) -> Vec<String> {
         let directory = self.services.registry.directory();
         let agent = directory.agent(name);
@@ -114,12 +72,12 @@ impl Admin {
             return Vec::new();
         };
         let url = &interface.url;
-        let is_elsewhere = |source: &&str| {
+        let is_cross_origin = |source: &&str| {
             agent.card.endpoint.is_none()
                 && interface.binding != Binding::Grpc
                 && !endpoint::is_same_origin(source, url)
         };
-        let problem = match agent.origin.url().filter(is_elsewhere) {
+        let problem = match agent.origin.url().filter(is_cross_origin) {
             _ if !self.services.health.is_reachable(agent).await => "cannot be reached".to_owned(),
             Some(source) => format!("is on a different origin than its card, `{source}`"),
             None => return Vec::new(),
@@ -133,12 +91,12 @@ impl Admin {
         let (url, server) = (&registration.url, &registration.mcp);
         let endpoint = registration.endpoint.as_deref();
         let (raw, source) = match (url, &registration.card, server) {
-            (Some(url), None, None) => (self.fetch_card(url, endpoint).await?, url.clone()),
+            (Some(url), None, None) => (fetch_card(&*self.dial, url, endpoint).await?, url.clone()),
             (None, Some(card), None) => (card.clone(), "api".to_owned()),
             (None, None, Some(url)) => (self.dial.fetch_server(url).await?, url.clone()),
             _ => return Err(refused("set exactly one of `url`, `card` and `mcp`")),
         };
-        let mut card = self.foreign_card(raw)?;
+        let mut card = parse_remote_card(&*self.dial, raw)?;
         card.endpoint.clone_from(&registration.endpoint);
         let name = match &registration.name {
             Some(name) => name.clone(),
@@ -160,33 +118,38 @@ impl Admin {
 
     pub(super) async fn remove(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         target: &Target,
     ) -> Result<Payload, Failure> {
-        let agent = self.visible(it, who, target)?;
+        let agent = self.visible(interaction, principal, target)?;
         let name = agent.name.clone();
         self.authorize(
-            it,
-            who,
+            interaction,
+            principal,
             PolicyRequest::new(Action::Remove, Resource::Agent(&agent)),
             &name,
         )?;
-        it.target.clone_from(&name);
-        self.intend(it).await?;
-        if let Some(primary) = self.services.primary.get()
+        interaction.target.clone_from(&name);
+        self.intend(interaction).await?;
+        if let Some(primary) = &self.services.extensions.primary
             && agent.is_remote()
             && *agent.cluster == *primary.name()
         {
-            let write = (
-                Target::Agent(agent.home_name().to_owned()),
-                Operation::RemoveAgent,
-            );
-            return self.forward_write(&**primary, (it, who), write).await;
+            let target = Target::Agent(agent.home_name().to_owned());
+            return self
+                .forward_write(
+                    &**primary,
+                    interaction,
+                    principal,
+                    target,
+                    Operation::RemoveAgent,
+                )
+                .await;
         }
         let registry = Arc::clone(&self.services.registry);
-        let gone = name.clone();
-        let revision = blocking(move || registry.remove(&gone)).await?;
+        let removed_name = name.clone();
+        let revision = blocking(move || registry.remove(&removed_name)).await?;
         self.metrics
             .count_agents(self.services.registry.directory().len());
         Ok(Payload::of(&RemovedAgent {

@@ -12,51 +12,56 @@ use kgents_types::{Failure, Payload};
 use serde_json::json;
 use std::sync::Arc;
 
-/// Accounts that are asked about: whoever may use one of so many may use one.
+/// The number of accounts that are checked, to bound the cost of the report.
 const ACCOUNTS_MAX: usize = 256;
 
 impl Admin {
-    /// Agents that the caller sees, which of them it may call, and what else it may do to
-    /// something at least.
-    pub(super) fn rights(&self, it: &mut Interaction, who: &Principal) -> Result<Payload, Failure> {
+    /// Reports the agents that the caller may see, which of them it may call, and its other permitted
+    /// actions.
+    pub(super) fn rights(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+    ) -> Result<Payload, Failure> {
         let directory = self.evidence.directory();
         let agents: Vec<&Arc<Agent>> = directory.agents().collect();
-        let asks: Vec<PolicyRequest<'_>> = agents
+        let requests: Vec<PolicyRequest<'_>> = agents
             .iter()
             .flat_map(|agent| {
                 [Action::List, Action::Invoke]
                     .map(|action| PolicyRequest::new(action, Resource::Agent(agent)))
             })
             .collect();
-        let judged = self.evaluate_all(who, &asks)?;
-        it.judgement = judged
+        let decisions = self.evaluate_all(principal, &requests)?;
+        interaction.judgement = decisions
             .iter()
             .find(|judgement| judgement.allowed)
-            .or_else(|| judged.first())
+            .or_else(|| decisions.first())
             .cloned()
             .or_else(|| Some(PolicyDecision::none()));
-        let allowed = |judgement: Option<&PolicyDecision>| judgement.is_some_and(|j| j.allowed);
+        let allowed =
+            |judgement: Option<&PolicyDecision>| judgement.is_some_and(|decision| decision.allowed);
         let shown: Vec<_> = agents
             .iter()
-            .zip(judged.chunks(2))
-            .filter(|(_, judged)| allowed(judged.first()))
-            .map(|(agent, judged)| self.known(agent, allowed(judged.get(1))))
+            .zip(decisions.chunks(2))
+            .filter(|(_, decisions)| allowed(decisions.first()))
+            .map(|(agent, decisions)| self.agent_summary(agent, allowed(decisions.get(1))))
             .collect();
         let rights = Payload::of(&json!({
             "cluster": self.cluster,
             "revision": directory.revision,
-            "may": self.may(who)?,
+            "may": self.permitted_actions(principal)?,
         }));
         Ok(rights.amended(&[("agents", Some(Payload::of(&shown)))]))
     }
 
-    /// Actions that policies allow on something at least.
-    fn may(&self, who: &Principal) -> Result<Vec<&'static str>, Failure> {
-        let accounts: Vec<String> = self.services.own.journal.ledger(|ledger| {
+    /// Returns the actions that the caller may perform on at least one resource.
+    fn permitted_actions(&self, principal: &Principal) -> Result<Vec<&'static str>, Failure> {
+        let accounts: Vec<String> = self.services.builtin_agents.journal.ledger(|ledger| {
             let names = ledger.accounts().map(|(name, _)| name.to_owned());
             names.take(ACCOUNTS_MAX).collect()
         });
-        let mut asks: Vec<PolicyRequest<'_>> =
+        let mut requests: Vec<PolicyRequest<'_>> =
             [Action::Ask, Action::Observe, Action::Teach, Action::Audit]
                 .map(|action| PolicyRequest::new(action, Resource::Mesh))
                 .into();
@@ -69,34 +74,35 @@ impl Admin {
             "RoutingExamples/*",
             "Scale/*",
         ] {
-            asks.push(PolicyRequest::concerning(Action::Propose, target));
+            requests.push(PolicyRequest::concerning(Action::Propose, target));
         }
         for account in &accounts {
-            asks.push(PolicyRequest::new(
+            requests.push(PolicyRequest::new(
                 Action::Balance,
                 Resource::Account(account),
             ));
-            asks.push(PolicyRequest {
+            requests.push(PolicyRequest {
                 tokens: Some(1),
                 ..PolicyRequest::new(Action::Allocate, Resource::Account(account))
             });
         }
         for kind in KINDS {
-            asks.push(PolicyRequest::emit(kind, None, None));
-            asks.push(PolicyRequest::new(Action::Sense, Resource::Pheromone(kind)));
+            requests.push(PolicyRequest::emit(kind, None, None));
+            requests.push(PolicyRequest::new(Action::Sense, Resource::Pheromone(kind)));
         }
-        let judged = self.evaluate_all(who, &asks)?;
-        let allowed = asks
+        let decisions = self.evaluate_all(principal, &requests)?;
+        let allowed = requests
             .iter()
-            .zip(&judged)
-            .filter(|(_, judged)| judged.allowed);
-        let mut may: Vec<&'static str> = allowed.map(|(ask, _)| ask.action.name()).collect();
-        may.sort_unstable();
-        may.dedup();
-        Ok(may)
+            .zip(&decisions)
+            .filter(|(_, decisions)| decisions.allowed);
+        let mut permitted_actions: Vec<&'static str> =
+            allowed.map(|(request, _)| request.action.name()).collect();
+        permitted_actions.sort_unstable();
+        permitted_actions.dedup();
+        Ok(permitted_actions)
     }
 
-    fn known(&self, agent: &Agent, invoke: bool) -> Payload {
+    fn agent_summary(&self, agent: &Agent, invoke: bool) -> Payload {
         let skill = |skill: &Skill| {
             json!({
                 "id": skill.id,
@@ -110,7 +116,7 @@ impl Admin {
         let offer = (is_server && invoke)
             .then(|| self.dial.offer(agent))
             .flatten();
-        let known = Payload::of(&json!({
+        let agent_summary = Payload::of(&json!({
             "name": agent.name,
             "description": agent.card.description,
             "revision": agent.revision,
@@ -120,7 +126,7 @@ impl Admin {
             "skills": skills,
             "is_server": is_server,
         }));
-        // As it came: `json!` would read it, and panic on what a server may well write.
-        known.amended(&[("offer", Some(Payload::of(&offer)))])
+        // Inserted verbatim: `json!` would parse the server's JSON, and panic on some valid input.
+        agent_summary.amended(&[("offer", Some(Payload::of(&offer)))])
     }
 }

@@ -129,7 +129,7 @@ impl Admin {
     }
 }
 
-/// A URL without its query, where hosted servers often take their key.
+/// Masks the query of a URL, since hosted servers often take their API key there.
 pub(super) fn masked(url: &str) -> String {
     url.split_once('?')
         .map_or_else(|| url.to_owned(), |(address, _)| format!("{address}?***"))

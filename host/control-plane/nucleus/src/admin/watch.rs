@@ -17,38 +17,38 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// How often what is over is looked for.
-const TIDY_EVERY: Duration = Duration::from_secs(60 * 60);
+/// How often finished watches are deleted.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// So many times longer than others an agent that fails is left alone.
-const PATIENCE: u32 = 15;
+/// The polling interval of a failing agent grows to this multiple of the normal maximum.
+const FAILURE_BACKOFF_FACTOR: u32 = 15;
 
-/// So long what an agent tells waits for the task as it is.
-const SO_FAR_WITHIN: Duration = Duration::from_secs(5);
+/// How long an agent's update is held back while the full task is fetched.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// So often an agent is asked for a task that has ended and was not told as a whole; with
-/// the waits between, for half a minute.
-const ASKED_AT_THE_END: u32 = 5;
+/// How often a finished task is fetched if its subscribers missed updates. With the backoff, the
+/// attempts take half a minute.
+const FINAL_FETCH_ATTEMPTS: u32 = 5;
 
 impl Admin {
-    /// Watches for as long as the mesh runs; may be dropped at any moment.
+    /// Watches tasks until the future is dropped.
     pub async fn watch_tasks(&self) {
         let Some(mut begun) = self.services.push.begun() else {
             return;
         };
         let mut watches = JoinSet::new();
-        let mut tidying = tokio::time::interval(TIDY_EVERY);
+        let mut cleanup = tokio::time::interval(CLEANUP_INTERVAL);
         loop {
             self.services.push.metrics.count_watched(watches.len());
             tokio::select! {
                 Some(begun) = begun.recv() => {
-                    let exchange = self.clone();
-                    watches.spawn(async move { exchange.watch(begun).await });
+                    let admin = self.clone();
+                    watches.spawn(async move { admin.watch(begun).await });
                 }
                 Some(_) = watches.join_next() => {}
-                _ = tidying.tick() => {
+                _ = cleanup.tick() => {
                     let (push, now_ms) = (Arc::clone(&self.services.push), self.clock.now_ms());
-                    // What went wrong is in the log; the next time will do.
+                    // A failure is logged, and the next run retries.
                     let _ = blocking(move || push.tidy(now_ms)).await;
                 }
             }
@@ -60,52 +60,62 @@ impl Admin {
         let push = Arc::clone(&self.services.push);
         let mut deliveries = Deliveries::new(push, key.clone(), self.may_read(&key));
         let mut wait = pace.ask;
-        let mut known = self
+        let mut last_progress = self
             .services
             .push
             .watched(&key)
             .and_then(|watched| watched.standing);
-        // Whether what the agent did before it knew whom to tell has been told.
-        let mut is_whole = false;
-        // Until then events pass as they come: the task could not be had.
-        let mut ask_again = Instant::now();
-        // An agent that tells more while it is asked is not asked again at once.
+        // Whether subscribers have the full task, including updates from before the webhook was set.
+        let mut is_complete = false;
+        // After a failed fetch of the task, events are forwarded unchanged until this time.
+        let mut next_fetch = Instant::now();
+        // Delays the next fetch if the agent sent more events during the last one.
         let mut pause = Duration::ZERO;
         loop {
             let waiting = match tokio::time::timeout(wait, events.recv()).await {
                 Ok(None) => return,
-                Ok(Some(told)) => {
-                    if told.is_task() || (is_whole && !deliveries.wants_task()) {
-                        // It tells by itself: asking is for what gets lost.
+                Ok(Some(update)) => {
+                    if update.is_task() || (is_complete && !deliveries.wants_task()) {
+                        // The agent pushes updates, so polling only has to catch lost ones.
                         wait = pace.ask_max;
-                        is_whole = true;
-                        told
-                    } else if Instant::now() < ask_again {
-                        is_whole = false;
-                        told
+                        is_complete = true;
+                        update
+                    } else if Instant::now() < next_fetch {
+                        is_complete = false;
+                        update
                     } else {
                         tokio::time::sleep(pause).await;
                         let current_task = self.current_task(&key, &mut events).await;
-                        // What came meanwhile may be in the task, or not: only the next
-                        // answer has it for certain.
-                        is_whole = current_task.is_some() && events.is_empty();
+                        // Events that arrived during the fetch may be missing from the task. Only
+                        // another fetch is sure to include them.
+                        is_complete = current_task.is_some() && events.is_empty();
                         if current_task.is_some() {
                             wait = pace.ask_max;
-                            pause = if is_whole { Duration::ZERO } else { pace.ask };
+                            pause = if is_complete {
+                                Duration::ZERO
+                            } else {
+                                pace.ask
+                            };
                         } else {
-                            wait = (wait * 2).min(pace.ask_max * PATIENCE);
-                            ask_again = Instant::now() + wait;
+                            wait = (wait * 2).min(pace.ask_max * FAILURE_BACKOFF_FACTOR);
+                            next_fetch = Instant::now() + wait;
                         }
-                        current_task.unwrap_or(told)
+                        current_task.unwrap_or(update)
                     }
                 }
                 Err(_) => {
-                    let asked = self.poll_task(&key).await;
-                    // Who does not answer, or may not be asked, is not asked as often.
-                    let most = if asked.is_ok() { 1 } else { PATIENCE };
-                    wait = (wait * 2).min(pace.ask_max * most);
-                    let changed = match asked {
-                        Ok(task) if standing(&task) != known || deliveries.can_catch_up() => {
+                    let polled = self.poll_task(&key).await;
+                    // Back off further if the agent fails or the poll is denied.
+                    let factor = if polled.is_ok() {
+                        1
+                    } else {
+                        FAILURE_BACKOFF_FACTOR
+                    };
+                    wait = (wait * 2).min(pace.ask_max * factor);
+                    let changed = match polled {
+                        Ok(task)
+                            if standing(&task) != last_progress || deliveries.can_catch_up() =>
+                        {
                             body_of_task(&task)
                         }
                         Err(failure) if is_gone(&failure) => break,
@@ -113,17 +123,17 @@ impl Admin {
                     };
                     match self.services.push.hold(&key, changed) {
                         Some(waiting) => waiting,
-                        // It is asked again when there is room.
+                        // The queue is full; a later poll retries.
                         None => continue,
                     }
                 }
             };
-            known = standing(&waiting.event).or(known);
+            last_progress = standing(&waiting.event).or(last_progress);
             let is_last = ResultMetadata::of(&waiting.event).terminal;
-            let is_cut = !waiting.is_task() && (!is_whole || deliveries.has_gap());
+            let is_incomplete = !waiting.is_task() && (!is_complete || deliveries.has_gap());
             deliveries.add(waiting);
             if is_last {
-                if is_cut && let Some(task) = self.final_task(&key, &mut events).await {
+                if is_incomplete && let Some(task) = self.final_task(&key, &mut events).await {
                     deliveries.add(task);
                 }
                 break;
@@ -140,46 +150,45 @@ impl Admin {
         let first_card = self.evidence.directory().agent(&key.agent).cloned();
         Arc::new(move || {
             let (push, directory) = (&admin.services.push, admin.evidence.directory());
-            let who = push.watched(&key).and_then(|watched| push.who(&watched));
+            let principal = push.watched(&key).and_then(|watched| push.who(&watched));
             let agent = directory.agent(&key.agent).or(first_card.as_ref());
-            let Some((who, agent)) = who.zip(agent) else {
+            let Some((principal, agent)) = principal.zip(agent) else {
                 return Ok(false);
             };
-            let asks = [Action::List, Action::ReadTask]
+            let requests = [Action::List, Action::ReadTask]
                 .map(|action| PolicyRequest::new(action, Resource::Agent(agent)));
-            let decisions = admin.evaluate_all(&who, &asks)?;
+            let decisions = admin.evaluate_all(&principal, &requests)?;
             Ok(matches!(&*decisions, [list, read] if list.allowed && read.allowed))
         })
     }
 
-    /// The task as it is, in place of what its agent has told of it until now; none where it
-    /// cannot be had.
+    /// Fetches the task and discards the queued events that it supersedes. Returns `None` on failure.
     async fn current_task(
         &self,
         key: &Key,
         events: &mut mpsc::Receiver<Waiting>,
     ) -> Option<Waiting> {
-        // Of a full queue one stays, so that what found no room is asked for, too.
-        let told = events.len().min(events.max_capacity() - 1);
-        let asked = tokio::time::timeout(SO_FAR_WITHIN, self.poll_task(key)).await;
+        // Leave one event of a full queue, so that another fetch picks up the updates that were dropped.
+        let queued = events.len().min(events.max_capacity() - 1);
+        let polled = tokio::time::timeout(FETCH_TIMEOUT, self.poll_task(key)).await;
         let task = self
             .services
             .push
-            .hold(key, body_of_task(&asked.ok()?.ok()?))?;
-        // An agent tells what its task has already.
-        for _ in 0..told {
+            .hold(key, body_of_task(&polled.ok()?.ok()?))?;
+        // Events that were queued before the fetch are already part of the task.
+        for _ in 0..queued {
             let _ = events.try_recv();
         }
         Some(task)
     }
 
-    /// The task as it ended; none where its agent does not give it for a while.
+    /// Fetches the task in its terminal state. Returns `None` if all attempts fail.
     async fn final_task(&self, key: &Key, events: &mut mpsc::Receiver<Waiting>) -> Option<Waiting> {
         let mut wait = self.services.push.pace().ask;
-        for _ in 0..ASKED_AT_THE_END {
+        for _ in 0..FINAL_FETCH_ATTEMPTS {
             tokio::time::sleep(wait).await;
             let task = self.current_task(key, events).await;
-            // An agent may tell of the end before its task has it.
+            // An agent may send the final event before it updates the task.
             let ended = task.filter(|task| ResultMetadata::of(&task.event).terminal);
             if ended.is_some() {
                 return ended;
@@ -189,7 +198,7 @@ impl Admin {
         None
     }
 
-    /// Asks how a task is doing, in its owner's name.
+    /// Calls `GetTask` on behalf of the task's owner.
     async fn poll_task(&self, key: &Key) -> Result<Payload, Failure> {
         let gone = || {
             Failure::new(
@@ -198,7 +207,7 @@ impl Admin {
             )
         };
         let watched = self.services.push.watched(key).ok_or_else(gone)?;
-        let who = self.services.push.who(&watched).ok_or_else(gone)?;
+        let principal = self.services.push.who(&watched).ok_or_else(gone)?;
         let call = Call {
             target: Target::Agent(key.agent.clone()),
             operation: Operation::GetTask(TaskCall {
@@ -212,7 +221,7 @@ impl Admin {
             headers: Vec::new(),
         };
         match self
-            .open_interaction(who, &call, Lineage::default(), &"".into())
+            .open_interaction(principal, &call, Lineage::default(), &"".into())
             .await
             .body
         {
@@ -223,12 +232,12 @@ impl Admin {
 
     async fn end_watch(&self, key: Key) {
         let (push, now_ms) = (Arc::clone(&self.services.push), self.clock.now_ms());
-        // Not stored, it is told again after a restart.
+        // If this is not stored, the last notification is sent again after a restart.
         let _ = blocking(move || push.end(&key, now_ms)).await;
     }
 }
 
-/// Whether the agent has forgotten the task, or the mesh whose it is.
+/// Whether the agent no longer knows the task, or the mesh no longer knows its owner.
 fn is_gone(failure: &Failure) -> bool {
     failure.codes().reason == FailureKind::TaskNotFound.code()
 }

@@ -4,10 +4,7 @@ use kgents_a2a::card::{Card, Skill};
 use kgents_a2a::{BuiltinAgentInfo, builtin_card};
 use kgents_types::Failure;
 
-/// Cards of the mesh's own agents, by name.
-///
-/// # Errors
-/// Never for these; the parser's failure is passed on.
+/// Returns the name and card of each built-in agent.
 pub fn cards() -> Result<Vec<(String, Card)>, Failure> {
     let described = [
         (
@@ -36,7 +33,7 @@ pub fn cards() -> Result<Vec<(String, Card)>, Failure> {
         .into_iter()
         .map(|(name, description, skills)| {
             let version = env!("CARGO_PKG_VERSION");
-            // Where it listens is written into each served card; this is a stand-in.
+            // A placeholder URL: the real one is filled in whenever the card is served.
             let payload = builtin_card(
                 &format!("http://mesh.invalid/agents/{name}"),
                 &BuiltinAgentInfo {

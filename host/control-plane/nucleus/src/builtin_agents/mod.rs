@@ -10,7 +10,7 @@ use kgents_budget as ledger;
 use kgents_budget::{Entry, MESH_ACCOUNT};
 use kgents_directory::Agent;
 use kgents_engine::deciders::agents::{
-    Account, Amount, Consumer, Listing, Message as Words, Operation, Outcome, Unclear,
+    Account, Amount, Consumer, Listing, Message as DeciderMessage, Operation, Outcome, Unclear,
 };
 use kgents_exchange::ports::{Action, Catalog, Policy, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
@@ -19,44 +19,43 @@ use kgents_store::journal::{Changed, Journal, Unchanged};
 use kgents_types::{Failure, FailureKind, Message, Payload};
 use std::sync::Arc;
 
-/// Agents that l-gent names at most when it is asked who can do something.
+/// The maximum number of agents in a search result of l-gent.
 const FOUND_MAX: usize = 5;
 
-/// The mesh's own agents.
+/// Runs the operations of the built-in agents.
 pub struct BuiltinAgents {
-    /// The decider.
+    /// The decider, which parses messages and formats replies.
     pub agents: kgents_engine::Agents,
     /// The ledger, for b-gent.
     pub journal: Arc<Journal>,
-    /// The agents, for l-gent.
+    /// The registered agents, for l-gent.
     pub evidence: Arc<dyn Catalog>,
-    /// What the asker may see.
+    /// Decides what the caller may see.
     pub policy: Arc<dyn Policy>,
 }
 
-/// Which message an answer belongs to.
+/// Identifies the message that a reply belongs to.
 #[derive(Clone, Copy)]
-pub struct Address<'a> {
-    /// The audit event; also the answer's id.
-    pub event: &'a str,
-    /// What was asked.
-    pub message: &'a Message,
+pub struct ReplyTo<'alternative> {
+    /// The ID of the audit event, which is also the reply's message ID.
+    pub event: &'alternative str,
+    /// The caller's message.
+    pub message: &'alternative Message,
 }
 
-/// What a message asks for, or why that is unclear.
+/// The result of parsing a message.
 pub enum Plan {
-    /// This.
+    /// The requested operation.
     Clear(Operation),
-    /// Nothing that was understood.
+    /// The message was not understood.
     Unclear(Unclear),
 }
 
-/// What came of it.
+/// The result of an operation.
 pub enum Performed {
-    /// Something to tell.
-    Told(Outcome),
-    /// Something to tell, and a change of the ledger that is recorded and to be
-    /// kept.
+    /// The ledger is unchanged.
+    Unchanged(Outcome),
+    /// The ledger changed. Pass the change to [`BuiltinAgents::commit`] before replying.
     Changed(Outcome, Box<Changed>),
 }
 
@@ -69,28 +68,28 @@ impl Plan {
         }
     }
 
-    /// The answer to what was not understood: that, and what would be.
-    pub fn unclear(&self, to: Address<'_>) -> Payload {
+    /// Builds the reply to an unclear message, with examples of valid ones.
+    pub fn unclear(&self, reply_to: ReplyTo<'_>) -> Payload {
         let (text, examples) = match self {
             Self::Unclear(unclear) => (unclear.message.as_str(), unclear.examples.as_slice()),
             Self::Clear(_) => ("", &[][..]),
         };
-        let mut words = text.to_owned();
+        let mut reply = text.to_owned();
         if !examples.is_empty() {
-            words.push_str("\nFor example:");
+            reply.push_str("\nFor example:");
             for example in examples {
-                words.push_str("\n- ");
-                words.push_str(example);
+                reply.push_str("\n- ");
+                reply.push_str(example);
             }
         }
         let data = serde_json::json!({ "error": "unclear", "message": text, "examples": examples });
-        say(to, &words, data)
+        reply_message(reply_to, &reply, data)
     }
 }
 
-/// The question to the policies behind an operation; `None` for what shows
-/// only what the asker may see anyway.
-pub fn ask(operation: &Operation) -> Option<PolicyRequest<'_>> {
+/// Returns the policy request that authorizes an operation; `None` if the operation only shows
+/// what the caller may see.
+pub fn policy_request(operation: &Operation) -> Option<PolicyRequest<'_>> {
     let account = |action, account, tokens| PolicyRequest {
         tokens,
         ..PolicyRequest::new(action, Resource::Account(account))
@@ -119,7 +118,7 @@ pub fn ask(operation: &Operation) -> Option<PolicyRequest<'_>> {
     }
 }
 
-/// What an operation is about, for messages.
+/// Returns the account that an operation concerns, for error messages.
 pub fn subject(operation: &Operation) -> &str {
     match operation {
         Operation::Balance(Some(name)) => name,
@@ -129,41 +128,37 @@ pub fn subject(operation: &Operation) -> &str {
 }
 
 impl BuiltinAgents {
-    /// What a message asks for.
-    ///
-    /// # Errors
-    /// `Unavailable` when the decider failed.
+    /// Parses a message. Fails with `Unavailable` if the decider fails.
     pub fn plan(&self, agent: &str, message: &Message) -> Result<Plan, Failure> {
         let data = message
             .data
             .as_ref()
             .map(|data| String::from_utf8_lossy(data.as_bytes()).into_owned());
-        let words = Words {
+        let input = DeciderMessage {
             agent: agent.to_owned(),
             text: message.text.clone(),
             data,
         };
-        let planned = self.agents.plan(&words).map_err(|error| failed(&error))?;
+        let planned = self.agents.plan(&input).map_err(|error| failed(&error))?;
         Ok(match planned {
             Ok(operation) => Plan::Clear(operation),
             Err(unclear) => Plan::Unclear(unclear),
         })
     }
 
-    /// Does an operation that the policies allow, all but `Find`, which is
-    /// [`Self::found`]. `outcome` makes the record that a change rides on.
+    /// Runs an authorized operation other than `Find`, for which see [`Self::found`]. `outcome` builds
+    /// the audit record that stores a ledger change.
     ///
     /// # Errors
-    /// `Unavailable` when the log or a decider fails, `Refused` for what the
-    /// ledger cannot do.
+    /// `Unavailable` if the log or a decider fails, `Refused` if the ledger rejects the change.
     pub fn perform(
         &self,
-        who: &Principal,
+        principal: &Principal,
         operation: &Operation,
         now_ms: u64,
         outcome: impl FnOnce() -> AgentAuditEvent,
     ) -> Result<Performed, Failure> {
-        Ok(Performed::Told(match operation {
+        Ok(Performed::Unchanged(match operation {
             Operation::Balance(name) => {
                 self.balance(name.as_deref().unwrap_or(MESH_ACCOUNT), now_ms)
             }
@@ -177,14 +172,14 @@ impl BuiltinAgents {
             Operation::Settle(amount) => {
                 let entry = Entry::Charge {
                     account: amount.account.clone(),
-                    consumer: who.entity().to_owned(),
+                    consumer: principal.entity().to_owned(),
                     tokens: amount.tokens,
                 };
                 return self.change(entry, amount, outcome(), Outcome::Settled);
             }
             Operation::TopConsumers(limit) => {
                 let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
-                let shown = self.accounts_with_visible_consumers(who)?;
+                let shown = self.accounts_with_visible_consumers(principal)?;
                 let top = self
                     .journal
                     .ledger(|ledger| ledger.top_consumers(&shown, limit, now_ms));
@@ -197,13 +192,13 @@ impl BuiltinAgents {
                     "internal error: a search was dispatched without its question",
                 ));
             }
-            Operation::ListAgents => Outcome::Agents(self.visible(who)?),
-            Operation::Describe(name) => self.describe(who, name)?,
+            Operation::ListAgents => Outcome::Agents(self.visible(principal)?),
+            Operation::Describe(name) => self.describe(principal, name)?,
             Operation::Echo(text) => Outcome::Echoed(text.clone()),
         }))
     }
 
-    /// Who can do something, as the router found it.
+    /// Converts a routing decision to the result of `Find`.
     pub fn found(&self, routed: &Routed) -> Outcome {
         let directory = self.evidence.directory();
         let chosen = routed
@@ -214,7 +209,9 @@ impl BuiltinAgents {
             .decision
             .alternatives
             .iter()
-            .filter_map(|a| Some((directory.agent(&a.agent)?, a.confidence)));
+            .filter_map(|alternative| {
+                Some((directory.agent(&alternative.agent)?, alternative.confidence))
+            });
         let found = chosen
             .chain(others)
             .take(FOUND_MAX)
@@ -223,28 +220,26 @@ impl BuiltinAgents {
         Outcome::Found(found)
     }
 
-    /// Words what was done as an A2A message.
-    ///
-    /// # Errors
-    /// `Unavailable` when the decider failed.
-    pub fn phrase(&self, outcome: &Outcome, to: Address<'_>) -> Result<Payload, Failure> {
+    /// Formats an outcome as an A2A message. Fails with `Unavailable` if the decider fails.
+    pub fn phrase(&self, outcome: &Outcome, reply_to: ReplyTo<'_>) -> Result<Payload, Failure> {
         let reply = self
             .agents
             .phrase(outcome)
             .map_err(|error| failed(&error))?;
         let data = serde_json::from_str(&reply.data).unwrap_or_default();
-        Ok(say(to, &reply.text, data))
+        Ok(reply_message(reply_to, &reply.text, data))
     }
 
-    /// Waits until a change cannot be lost any more; takes it back if it is.
-    ///
-    /// # Errors
-    /// `Unavailable` when it is lost.
-    pub async fn keep(&self, changed: Changed) -> Result<(), Failure> {
+    /// Waits until a ledger change is durable. If the write fails, rolls the change back and returns
+    /// `Unavailable`.
+    pub async fn commit(&self, changed: Changed) -> Result<(), Failure> {
         self.journal.keep(changed).await
     }
 
-    fn accounts_with_visible_consumers(&self, who: &Principal) -> Result<Vec<String>, Failure> {
+    fn accounts_with_visible_consumers(
+        &self,
+        principal: &Principal,
+    ) -> Result<Vec<String>, Failure> {
         let names: Vec<String> = self.journal.ledger(|ledger| {
             let names = ledger.accounts().map(|(name, _)| name.to_owned());
             names.collect()
@@ -253,14 +248,17 @@ impl BuiltinAgents {
             .iter()
             .map(|name| PolicyRequest::new(Action::TopConsumers, Resource::Account(name)))
             .collect();
-        let judged = self.policy.judge(who, &asks)?;
-        let visible = names.into_iter().zip(judged).filter(|(_, it)| it.allowed);
+        let judged = self.policy.judge(principal, &asks)?;
+        let visible = names
+            .into_iter()
+            .zip(judged)
+            .filter(|(_, decision)| decision.allowed);
         Ok(visible.map(|(name, _)| name).collect())
     }
 
     fn balance(&self, name: &str, now_ms: u64) -> Outcome {
         match self.journal.ledger(|ledger| ledger.account(name, now_ms)) {
-            Some(account) => Outcome::Balance(figures(name, &account)),
+            Some(account) => Outcome::Balance(account_summary(name, &account)),
             None => Outcome::NoAccount(name.to_owned()),
         }
     }
@@ -275,7 +273,9 @@ impl BuiltinAgents {
         let refused = match self.journal.change(entry, event) {
             Ok(changed) => {
                 let outcome = match &changed.account {
-                    Some(account) => done((figures(&amount.account, account), amount.tokens)),
+                    Some(account) => {
+                        done((account_summary(&amount.account, account), amount.tokens))
+                    }
                     None => Outcome::NoAccount(amount.account.clone()),
                 };
                 return Ok(Performed::Changed(outcome, Box::new(changed)));
@@ -283,7 +283,7 @@ impl BuiltinAgents {
             Err(Unchanged::Lost(failure)) => return Err(failure),
             Err(Unchanged::Refused(refused)) => refused,
         };
-        Ok(Performed::Told(match refused {
+        Ok(Performed::Unchanged(match refused {
             ledger::Error::NoAccount { account } => Outcome::NoAccount(account),
             ledger::Error::Insufficient {
                 account,
@@ -297,14 +297,14 @@ impl BuiltinAgents {
         }))
     }
 
-    fn describe(&self, who: &Principal, name: &str) -> Result<Outcome, Failure> {
+    fn describe(&self, principal: &Principal, name: &str) -> Result<Outcome, Failure> {
         let directory = self.evidence.directory();
         let hidden = || Outcome::NoAgent(name.to_owned());
         let Some(agent) = directory.agent(name) else {
             return Ok(hidden());
         };
         let ask = PolicyRequest::new(Action::List, Resource::Agent(agent));
-        let judged = self.policy.judge(who, &[ask])?;
+        let judged = self.policy.judge(principal, &[ask])?;
         let shown = judged.iter().any(|judgement| judgement.allowed);
         Ok(if shown {
             Outcome::Described(listing(agent, None))
@@ -313,19 +313,21 @@ impl BuiltinAgents {
         })
     }
 
-    fn visible(&self, who: &Principal) -> Result<Vec<Listing>, Failure> {
+    fn visible(&self, principal: &Principal) -> Result<Vec<Listing>, Failure> {
         let directory = self.evidence.directory();
         let agents: Vec<&Arc<Agent>> = directory.agents().collect();
         let asks: Vec<PolicyRequest<'_>> = agents
             .iter()
             .map(|agent| PolicyRequest::new(Action::List, Resource::Agent(agent)))
             .collect();
-        let judged = self.policy.judge(who, &asks)?;
-        let seen = agents
+        let judged = self.policy.judge(principal, &asks)?;
+        let visible_agents = agents
             .iter()
             .zip(judged)
             .filter(|(_, judgement)| judgement.allowed);
-        Ok(seen.map(|(agent, _)| listing(agent, None)).collect())
+        Ok(visible_agents
+            .map(|(agent, _)| listing(agent, None))
+            .collect())
     }
 }
 
@@ -344,7 +346,7 @@ fn listing(agent: &Agent, confidence: Option<f32>) -> Listing {
     }
 }
 
-fn figures(name: &str, account: &ledger::Account) -> Account {
+fn account_summary(name: &str, account: &ledger::Account) -> Account {
     Account {
         name: name.to_owned(),
         allocated: account.allocated(),
@@ -355,15 +357,15 @@ fn figures(name: &str, account: &ledger::Account) -> Account {
     }
 }
 
-/// An A2A message of one of the mesh's own agents, as a SendMessageResponse
-/// and as the one event of a stream.
-pub(crate) fn say(to: Address<'_>, text: &str, data: serde_json::Value) -> Payload {
+/// Builds a built-in agent's A2A reply, which serves as a `SendMessageResponse` or as the only
+/// event of a stream.
+pub(crate) fn reply_message(reply_to: ReplyTo<'_>, text: &str, data: serde_json::Value) -> Payload {
     let mut message = serde_json::json!({
-        "messageId": to.event,
+        "messageId": reply_to.event,
         "role": "ROLE_AGENT",
         "parts": [{ "text": text }, { "data": data }],
     });
-    if let (Some(object), Some(context)) = (message.as_object_mut(), &to.message.context_id) {
+    if let (Some(object), Some(context)) = (message.as_object_mut(), &reply_to.message.context_id) {
         object.insert("contextId".to_owned(), context.as_str().into());
     }
     Payload::of(&serde_json::json!({ "message": message }))

@@ -3,27 +3,24 @@
 use super::Nucleus;
 use std::time::Duration;
 
-/// How often derived state is brought into the store.
-const BRING_UP_EVERY: Duration = Duration::from_secs(2);
+/// How often derived state is checkpointed to the store.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Nucleus {
-    /// What goes on in the background for as long as the mesh runs: probes,
-    /// bringing state into the store, vectors that an encoder did not give at
-    /// once, and tasks of which somebody is notified. May be dropped at any moment.
-    pub async fn tend(&self) {
-        // Side by side: agents that do not answer hold nothing up.
+    /// Runs the background work until the future is dropped: health probes, checkpoints, embedding
+    /// retries, reflex actions, push notifications, and the refresh of cards, tools and keys.
+    pub async fn run(&self) {
+        let admin = self.services.with(&self.exchange);
+        // Concurrently, so that an unresponsive agent delays nothing else.
         tokio::join!(
             self.probe(),
-            self.keep_up(),
+            self.checkpoint_periodically(),
             self.registry.catch_up(),
-            self.admin
-                .services
-                .cards
-                .tend(&self.registry, &self.exchange.clock),
-            self.admin.run_reflex_calls(),
-            self.admin.watch_tasks(),
+            self.cards.tend(&self.registry, &self.exchange.clock),
+            admin.run_reflex_calls(),
+            admin.watch_tasks(),
             self.reflexes.tend(),
-            self.keep_servers(),
+            self.refresh_servers(),
             self.refresh_cards(),
             self.refresh_issuer_keys(),
         );
@@ -48,26 +45,26 @@ impl Nucleus {
         }
     }
 
-    async fn keep_up(&self) {
-        let mut batches = interval(BRING_UP_EVERY);
+    async fn checkpoint_periodically(&self) {
+        let mut ticks = interval(CHECKPOINT_INTERVAL);
         loop {
-            batches.tick().await;
-            self.bring_up().await;
+            ticks.tick().await;
+            self.checkpoint().await;
             let agents = self.registry.directory().len();
             self.exchange.metrics.count_agents(agents);
         }
     }
 
-    pub(super) async fn bring_up(&self) {
+    pub(super) async fn checkpoint(&self) {
         if let Err(error) = self.journal.bring_up().await {
             tracing::warn!(code = error.code(), %error, "failed to checkpoint state to the store");
         }
     }
 }
 
-/// Ticks that are not made up for when one comes late.
+/// Returns an interval that does not catch up on missed ticks.
 pub(super) fn interval(every: Duration) -> tokio::time::Interval {
-    // A period of nothing is not one.
+    // Tokio panics on a zero period.
     let mut interval = tokio::time::interval(every.max(Duration::from_millis(100)));
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     interval

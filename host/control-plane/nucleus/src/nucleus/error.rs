@@ -1,4 +1,4 @@
-//! Why the nucleus cannot start.
+//! Errors that prevent the nucleus from starting.
 
 use kgents_engine::LoadError;
 use kgents_identity as identity;
@@ -9,37 +9,37 @@ use kgents_types::Failure;
 /// The nucleus cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The store.
+    /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] store::Error),
-    /// The audit log.
+    /// The audit log cannot be opened.
     #[error("cannot open the audit log")]
     Audit(#[from] kgents_audit::Error),
-    /// What rides on the log.
+    /// The ledger and task owners cannot be restored from the audit log.
     #[error(transparent)]
     Journal(#[from] journal::Error),
-    /// The authority.
+    /// The key that signs tokens cannot be loaded.
     #[error(transparent)]
     Identity(#[from] identity::Error),
-    /// The policy decider.
+    /// The policy decider failed.
     #[error(transparent)]
     Policy(#[from] LoadError),
-    /// A card of our own.
+    /// The card of a built-in agent is invalid.
     #[error(transparent)]
     Card(#[from] Failure),
-    /// A key that signs cards or notifications.
+    /// A key that signs cards or notifications cannot be loaded.
     #[error(transparent)]
     Keyring(#[from] kgents_identity::keyring::Error),
-    /// TLS for calls to agents.
+    /// TLS for calls to agents cannot be set up.
     #[error("cannot set up TLS")]
     Tls(#[source] std::io::Error),
-    /// Where decisions are shared.
+    /// The address of the shared route cache is invalid.
     #[error("cannot use `decisions.shared` in mesh.yaml")]
     RouteCache(#[source] decisions::Error),
-    /// The thread that wakes reflexes.
+    /// The reflex timer thread cannot be started.
     #[error("cannot start a thread for reflexes")]
     Reflexes(#[source] std::io::Error),
-    /// The thread that learns.
+    /// The training thread cannot be started.
     #[error("cannot start a thread for router training")]
     Trainer(#[source] std::io::Error),
 }

@@ -10,15 +10,15 @@ mod state;
 
 pub use error::Error;
 
-use crate::admin::{Admin, Services};
+use crate::admin::{Extensions, Services};
 use crate::telemetry::{HistoryMetrics, RoutingMetrics};
 use kgents_audit::Log;
+use kgents_audit::subjects::Subjects;
 use kgents_authorization::PolicyStore;
 use kgents_budget::{Budget, Shares};
-use kgents_directory::Origin;
 use kgents_engine::Deciders;
 use kgents_engine::deciders::policy::Source;
-use kgents_exchange::clock::{Clock, SystemClock};
+use kgents_exchange::clock::Clock;
 use kgents_exchange::exchange::{Exchange, Limits, Parts};
 use kgents_exchange::metrics::Metrics;
 use kgents_exchange::ports;
@@ -28,6 +28,7 @@ use kgents_identity::Authenticator;
 use kgents_identity::kubernetes::ServiceAccounts;
 use kgents_identity::{Authority, Issuer, IssuerSettings};
 use kgents_learning::learning::Trainer;
+use kgents_pheromone_store::Pheromones;
 use kgents_push::metrics::PushMetrics;
 use kgents_push::push;
 use kgents_push::push::{Pace, Push};
@@ -37,13 +38,13 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::cards;
 use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
-use kgents_registry::registry::{Encode, Entry, Registry};
+use kgents_registry::registrar::Registrar;
+use kgents_registry::registry::{Encode, Registry};
 use kgents_routing::route_cache as decisions;
 use kgents_routing::route_cache::RouteCache;
 use kgents_routing::routing;
 use kgents_routing::routing::{HistoryConfig, Routing};
 use kgents_store::journal::Journal;
-use kgents_types::Failure;
 use kgents_upstream::dial::{Allow, Timeouts, UpstreamClient, WebhookClient};
 use state::State;
 use std::path::PathBuf;
@@ -53,109 +54,117 @@ use std::time::Duration;
 /// Where the past lies in the data folder.
 pub const HISTORY: &str = "history";
 
-/// What the nucleus is started with.
+/// The configuration of the nucleus.
 pub struct Settings {
-    /// Where state is kept; there, and only ours.
+    /// The data folder. The caller must hold its lock.
     pub data_dir: PathBuf,
     /// The trust domain.
     pub trust_domain: String,
     /// This cluster's name.
     pub cluster: String,
-    /// Whether callers without identity are let in as `anonymous`.
+    /// Whether unauthenticated callers are admitted as `anonymous`.
     pub anonymous: bool,
-    /// An authorization server whose tokens count beside the mesh's own.
+    /// An OAuth server whose tokens are accepted in addition to the mesh's.
     pub issuer: Option<IssuerSettings>,
-    /// Addresses that may be called.
+    /// The allowlist of agent addresses.
     pub allow: Allow,
-    /// Addresses that callers may have notified.
+    /// The allowlist of push notification addresses.
     pub notify: Allow,
-    /// Where agents reach this mesh, `http://host:port`; none where they cannot.
+    /// The base URL at which agents reach this mesh, if it is known.
     pub reached_at: Option<String>,
     /// How long to wait for agents.
     pub timeouts: Timeouts,
-    /// Smallest probability at which a searched agent is accepted.
+    /// The minimum probability at which routing accepts an agent.
     pub accept: f32,
     /// The region, and the preference for this cluster's agents.
     pub locality: routing::Locality,
-    /// The agent for what nobody else takes.
+    /// The agent for queries that match no other.
     pub fallback: Option<String>,
-    /// Whether intents must be durable before anything is done.
+    /// Whether an intent must be durable in the audit log before the call proceeds.
     pub strict: bool,
     /// How often agents are probed.
     pub probe_every: Duration,
-    /// Whose signatures of cards count, and for which addresses the mesh signs.
+    /// The trusted card signers, and the base URLs for which the mesh signs cards.
     pub cards: cards::Settings,
-    /// Policies.
+    /// The Cedar policy files.
     pub policies: Vec<Source>,
-    /// Budgets.
+    /// The token and cost budgets.
     pub budgets: Vec<Budget>,
     /// The shares of tenant namespaces; none outside Kubernetes.
     pub shares: Option<Shares>,
     /// The most tokens that one call of an agent may claim.
     pub claim_tokens_max: u64,
-    /// How decisions are remembered.
+    /// The size of the route cache, and its shared server.
     pub decisions: decisions::Settings,
-    /// What is kept of questions, to try changes on; none: nothing.
+    /// The query history for replays; `None` disables it.
     pub history: Option<HistorySettings>,
     /// The encoder, if there is one: the installed model, or an endpoint.
     pub encoder: Option<Arc<dyn Encode>>,
 }
 
-/// How much of the past is kept.
+/// The retention of the query history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistorySettings {
-    /// How long, and how many bytes.
+    /// The maximum age and size.
     pub limits: HistoryLimits,
-    /// Whether questions' words are kept too, sealed with a key of their caller's.
+    /// Whether the text of queries is stored too, encrypted with a key for each caller.
     pub has_text: bool,
 }
 
-/// The nucleus, running.
+/// The subsystems of a running nucleus. The server passes each upper layer the ones that it uses.
+#[derive(Clone)]
 pub struct Nucleus {
-    /// The path of every interaction.
+    /// The request path.
     pub exchange: Exchange,
-    /// Admin operations, and the subsystems behind them.
-    pub admin: Admin,
     /// Issues and verifies tokens.
     pub authority: Arc<Authority>,
     /// Verifies the tokens of pods, once it is given a cluster's keys.
     pub service_accounts: Arc<ServiceAccounts>,
-    /// The policies in force.
+    /// The active policies.
     pub policies: Arc<PolicyStore>,
-    /// The agents.
+    /// The registered agents.
     pub registry: Arc<Registry>,
+    /// Registers cards idempotently.
+    pub registrar: Registrar,
+    /// Verifies and signs cards.
+    pub cards: Arc<Cards>,
     /// Calls agents.
     pub upstream: Arc<UpstreamClient>,
-    /// Audit and ledger.
+    /// Writes audit records and keeps the budget ledger.
     pub journal: Arc<Journal>,
-    /// What the probes say.
+    /// Probes agents.
     pub health: Arc<Health>,
-    /// What cards and people teach.
+    /// Chooses the agent for a query.
+    pub routing: Arc<Routing>,
+    /// Trains the routing model from cards, examples and feedback.
     pub trainer: Arc<Trainer>,
-    /// Rules that act by themselves.
+    /// The active pheromones.
+    pub pheromones: Arc<Pheromones>,
+    /// The deployed reflexes.
     pub reflexes: Arc<Reflexes>,
-    /// Where the past is kept, if it is.
+    /// Push notification configs and deliveries.
+    pub push: Arc<Push>,
+    /// The keys of data subjects.
+    pub subjects: Subjects,
+    /// The history for replays, if it is enabled.
     pub history: Option<History>,
-    decisions: Arc<RouteCache>,
-    issuer: Option<Arc<Issuer>>,
     /// The audit log, for its checkpoints.
     pub log: Log,
     /// The state on disk, for erasure.
     pub store: Arc<kgents_store::store::Store>,
+    services: Services,
+    decisions: Arc<RouteCache>,
+    issuer: Option<Arc<Issuer>>,
 }
 
 impl Nucleus {
-    /// Opens the state and puts everything together. Blocks while a few texts are
-    /// embedded.
-    ///
-    /// # Errors
-    /// When any part of the state cannot be opened.
+    /// Opens the data folder and builds the subsystems. Blocks while a few texts are embedded.
     pub fn open(
         settings: Settings,
         deciders: &Deciders,
+        clock: Arc<dyn Clock>,
         metrics: &mut prometheus_client::registry::Registry,
     ) -> Result<Self, Error> {
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let (settings, state) = State::open(settings, deciders, &clock)?;
         let trainer = Arc::new(state.trainer(deciders)?);
         let decisions = state.decisions(&settings.decisions)?;
@@ -172,14 +181,14 @@ impl Nucleus {
         })
         .with_locality(settings.locality.clone());
         let keeping = history.clone().zip(settings.history);
-        let keeping = keeping.map(|(history, kept)| HistoryConfig {
+        let keeping = keeping.map(|(history, retention)| HistoryConfig {
             history,
-            has_text: kept.has_text,
+            has_text: retention.has_text,
         });
         if let Some(keeping) = keeping.clone() {
             routing = routing.keeping(keeping);
         }
-        let client = Arc::new(
+        let upstream = Arc::new(
             UpstreamClient::new(
                 settings.allow,
                 settings.timeouts,
@@ -193,22 +202,22 @@ impl Nucleus {
             &keys,
             &settings.cards,
             Arc::clone(&state.trust),
-            Arc::clone(&client) as Arc<dyn ports::Upstream>,
+            Arc::clone(&upstream) as Arc<dyn ports::Upstream>,
             clock.now_ms(),
         )?);
         let health = Arc::new(Health::new(
             deciders.health.clone(),
-            Arc::clone(&client) as Arc<dyn kgents_upstream::Probe>,
+            Arc::clone(&upstream) as Arc<dyn kgents_upstream::Probe>,
             Arc::clone(&state.registry),
             Arc::clone(&clock),
             settings.probe_every,
         ));
         state.registry.embedder().metrics().register(metrics);
         RoutingMetrics::register(&decisions, &trainer, metrics);
-        let counted = ReflexMetrics::default();
-        counted.register(metrics);
-        let pushed = PushMetrics::default();
-        pushed.register(metrics);
+        let reflex_metrics = ReflexMetrics::default();
+        reflex_metrics.register(metrics);
+        let push_metrics = PushMetrics::default();
+        push_metrics.register(metrics);
         let metrics = Metrics::new(metrics);
         metrics.count_agents(state.registry.directory().len());
         let pheromones = state.pheromones(deciders, history.as_ref())?;
@@ -220,7 +229,7 @@ impl Nucleus {
             store: state.store(),
             clock: Arc::clone(&clock),
             trust_domain: settings.trust_domain.clone(),
-            metrics: counted,
+            metrics: reflex_metrics,
             keeping,
         }));
         reflexes.start().map_err(Error::Reflexes)?;
@@ -234,7 +243,7 @@ impl Nucleus {
                 pace: Pace::default(),
                 signer: push::Signer::open(&keys, &settings.trust_domain, Arc::clone(&clock))?,
             },
-            pushed,
+            push_metrics,
         )?;
         let issuer = settings.issuer;
         let issuer = issuer.map(|issuer| Arc::new(Issuer::new(issuer, &settings.trust_domain)));
@@ -250,16 +259,13 @@ impl Nucleus {
             routing: Arc::new(routing),
             registry: Arc::clone(&state.registry),
             trainer: Arc::clone(&trainer),
-            own: Arc::new(state.own(deciders)),
+            builtin_agents: Arc::new(state.builtin_agents(deciders)),
             pheromones,
             health: Arc::clone(&health),
             reflexes: Arc::clone(&reflexes),
             push: Arc::new(push),
-            cluster: Arc::default(),
-            primary: Arc::default(),
-            subjects: kgents_audit::subjects::Subjects::of(&settings.data_dir),
-            governance: Arc::default(),
-            inference: Arc::default(),
+            subjects: Subjects::of(&settings.data_dir),
+            extensions: Extensions::default(),
         };
         let exchange = Exchange::new(Parts {
             identity: Arc::clone(&services.identity),
@@ -270,7 +276,7 @@ impl Nucleus {
             policy: Arc::clone(&state.policies) as Arc<dyn Policy>,
             budget: Arc::clone(&state.journal) as Arc<dyn ports::Budget>,
             audit: Arc::clone(&state.journal) as Arc<dyn Audit>,
-            dial: Arc::clone(&client) as Arc<dyn ports::Upstream>,
+            dial: Arc::clone(&upstream) as Arc<dyn ports::Upstream>,
             clock,
             random: Arc::new(ports::FastRandom),
             metrics,
@@ -286,14 +292,20 @@ impl Nucleus {
         let svid = format!("spiffe://{}/nucleus", settings.trust_domain);
         exchange.note_interrupted(&svid, state.interrupted);
         Ok(Self {
-            admin: services.with(&exchange),
+            registrar: Registrar::new(Arc::clone(&state.registry), Arc::clone(&upstream) as _),
+            cards: Arc::clone(&services.cards),
+            routing: Arc::clone(&services.routing),
+            pheromones: Arc::clone(&services.pheromones),
+            push: Arc::clone(&services.push),
+            subjects: services.subjects.clone(),
+            services,
             exchange,
             store: state.store(),
             authority: state.authority,
             service_accounts,
             policies: state.policies,
             registry: state.registry,
-            upstream: client,
+            upstream,
             journal: state.journal,
             health,
             trainer,
@@ -305,58 +317,45 @@ impl Nucleus {
         })
     }
 
-    /// Registers cards from the mesh folder; those unchanged are left alone.
-    /// Blocks while a few texts are embedded.
+    /// Adds the upper layers, which are built from this nucleus's fields.
     ///
-    /// # Errors
-    /// When one is refused; nothing is changed then.
-    pub fn register(&self, entries: Vec<Entry>) -> Result<(), Failure> {
-        let directory = self.registry.directory();
-        let changed: Vec<Entry> = entries
-            .into_iter()
-            .map(|entry| self.known_tools(entry))
-            .filter(|entry| {
-                let source = entry.source.clone();
-                let origin = Origin::Registered { source };
-                directory
-                    .agent(&entry.name)
-                    .is_none_or(|a| a.card.raw() != entry.card.raw() || a.origin != origin)
-            })
-            .collect();
-        if !changed.is_empty() {
-            self.registry.put(changed)?;
-        }
-        Ok(())
+    /// Serve requests with the `exchange` of the result. Earlier clones of it authorize and audit
+    /// in the same way, but do not reach the extensions. So the layers that hold such a clone form
+    /// no reference cycle with the exchange that calls them.
+    #[must_use]
+    pub fn with_extensions(mut self, extensions: Extensions) -> Self {
+        self.services.extensions = extensions;
+        self.exchange = self.exchange.with_control(Arc::new(self.services.clone()));
+        self
     }
 
-    /// Brings everything home: call when no request is under way any more.
+    /// Flushes all state and stops the MCP servers. Call it after the last request has ended.
     pub async fn close(&self) {
         if let Some(history) = self.history.clone() {
-            // A panic in it was logged when it happened.
+            // A panic in the task has already been logged.
             let _ = tokio::task::spawn_blocking(move || history.close()).await;
         }
-        self.bring_up().await;
+        self.checkpoint().await;
         if let Err(error) = self.reflexes.save() {
             tracing::error!(code = error.code(), %error, "failed to store reflex state");
         }
         if let Err(error) = self.log.close().await {
             tracing::error!(code = error.code(), %error, "failed to close the audit log cleanly");
         }
-        // Last: it takes as long as they do, and all else is safe by then.
+        // Last, since the servers may be slow to exit and all state is safe by now.
         self.exchange.dial.close_servers().await;
     }
 }
 
-/// Where the past is kept. A mesh routes as well without it, so what cannot be opened is
-/// said and left out.
+/// Opens the history, if it is enabled. Routing works without it, so a failure is only logged.
 fn history(
     settings: &Settings,
     clock: &Arc<dyn Clock>,
     metrics: &mut prometheus_client::registry::Registry,
 ) -> Option<History> {
-    let kept = settings.history?;
+    let retention = settings.history?;
     let (dir, clock) = (settings.data_dir.join(HISTORY), Arc::clone(clock));
-    match History::open(&dir, kept.limits, move || clock.now_ms()) {
+    match History::open(&dir, retention.limits, move || clock.now_ms()) {
         Ok(history) => {
             HistoryMetrics::register(&history, metrics);
             Some(history)

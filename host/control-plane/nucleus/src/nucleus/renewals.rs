@@ -4,6 +4,7 @@
 
 use super::Nucleus;
 use super::background::interval;
+use crate::admin::parse_remote_card;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kgents_a2a::card::Card;
@@ -14,50 +15,49 @@ use kgents_upstream::endpoint;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How soon is noticed that a card is to be read.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Cards that are read at once, at most.
-const AT_ONCE: usize = 64;
+/// How often cards are checked for staleness.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const CONCURRENT_FETCHES_MAX: usize = 64;
 
 impl Nucleus {
-    /// Keeps up with all cards for as long as the mesh runs.
+    /// Refreshes stale cards until the future is dropped.
     pub(super) async fn refresh_cards(&self) {
-        let mut looks = interval(LOOK_EVERY);
-        let mut reading: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
+        let mut ticks = interval(CHECK_INTERVAL);
+        let mut fetches: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
         loop {
             tokio::select! {
-                _ = looks.tick() => {}
-                Some(()) = reading.next() => continue,
+                _ = ticks.tick() => {}
+                Some(()) = fetches.next() => continue,
             }
             let (directory, now) = (self.registry.directory(), Instant::now());
-            // What servers of tools offer is read elsewhere.
+            // MCP servers are refreshed in `servers`.
             let mut agents = directory.agents().filter(|agent| !agent.card.is_server());
-            while reading.len() < AT_ONCE
+            while fetches.len() < CONCURRENT_FETCHES_MAX
                 && let Some(agent) = agents.next()
             {
                 if agent.origin.url().is_some()
-                    && let Some(known) = agent.renewal.begin(now)
+                    && let Some(previous) = agent.renewal.begin(now)
                 {
-                    reading.push(Box::pin(self.refresh_card(Arc::clone(agent), known)));
+                    fetches.push(Box::pin(self.refresh_card(Arc::clone(agent), previous)));
                 }
             }
         }
     }
 
-    async fn refresh_card(&self, agent: Arc<Agent>, known: Freshness) {
+    async fn refresh_card(&self, agent: Arc<Agent>, previous: Freshness) {
         let url = agent.origin.url().unwrap_or_default();
-        let fetched = self.exchange.dial.fetch_newer(url, &known).await;
-        let (freshness, taken) = match fetched {
+        let fetched = self.exchange.dial.fetch_newer(url, &previous).await;
+        let (freshness, result) = match fetched {
             Ok((None, freshness)) => (freshness, Ok(())),
             Ok((Some(card), freshness)) => (freshness, self.replace_card(&agent, url, card).await),
-            // Its health tells of that.
+            // The agent's health status already reports this.
             Err(Failure {
                 kind: FailureKind::Unreachable | FailureKind::TimedOut,
                 ..
-            }) => (known, Ok(())),
-            Err(failure) => (known, Err(failure)),
+            }) => (previous, Ok(())),
+            Err(failure) => (previous, Err(failure)),
         };
-        let why = taken.err().map(|failure| failure.message);
+        let why = result.err().map(|failure| failure.message);
         if agent.renewal.end(Instant::now(), freshness, why.clone()) {
             let (agent, why) = (&agent.name, why.unwrap_or_default());
             tracing::warn!(
@@ -69,19 +69,19 @@ impl Nucleus {
         }
     }
 
-    /// Registers the card that an agent has now, where that is another one.
+    /// Registers the fetched card if it differs from the current one.
     async fn replace_card(
         &self,
         agent: &Arc<Agent>,
         url: &str,
         raw: Payload,
     ) -> Result<(), Failure> {
-        let cards = &self.admin.services.cards;
+        let cards = &self.cards;
         let raw = endpoint::resolve(raw, Some(url), agent.card.endpoint.as_deref());
         if unsigned(&raw) == unsigned(agent.card.raw()) && cards.standing(&raw) == agent.standing {
             return Ok(());
         }
-        let mut card = self.admin.foreign_card(raw)?;
+        let mut card = parse_remote_card(&*self.upstream, raw)?;
         card.endpoint.clone_from(&agent.card.endpoint);
         cards.admit(&card).await?;
         check_same_agent(agent, &card, &cards.standing(card.raw()))?;
@@ -91,7 +91,7 @@ impl Nucleus {
         Ok(())
     }
 
-    /// [`Registry::renew`](kgents_registry::registry::Registry::renew), where it may block.
+    /// Runs [`Registry::renew`](kgents_registry::registry::Registry::renew) on a blocking thread.
     pub(super) async fn renew(&self, agent: &Arc<Agent>, card: Card) -> Result<bool, Failure> {
         let (registry, agent) = (Arc::clone(&self.registry), Arc::clone(agent));
         let renewing = tokio::task::spawn_blocking(move || registry.renew(&agent, card));
@@ -99,16 +99,13 @@ impl Nucleus {
     }
 }
 
-/// A card without its signatures: some sign anew each time that they are asked.
+/// Removes a card's signatures for comparison, since some agents sign it anew for each request.
 fn unsigned(card: &Payload) -> Payload {
     card.amended(&[("signatures", None)])
 }
 
-/// Whether a card is of the agent that was registered, and of nobody who has come in its
-/// place: by its name, and by who vouched for it.
-///
-/// # Errors
-/// `Refused`, with what tells them apart.
+/// Refuses a new card that has another name or signer, since another agent may have taken over the
+/// URL.
 fn check_same_agent(agent: &Agent, card: &Card, standing: &SignatureStatus) -> Result<(), Failure> {
     let refused = |message: String| Err(Failure::new(FailureKind::Refused, message));
     if card.name != agent.card.name {

@@ -23,7 +23,7 @@ use kgents_store::store::TaskStore;
 use kgents_store::tasks::Tasks;
 use std::sync::Arc;
 
-/// What lies in the data folder, opened.
+/// The subsystems that are stored in the data folder.
 pub(super) struct State {
     store: Arc<Store>,
     pub(super) authority: Arc<Authority>,
@@ -38,7 +38,7 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Opens it; gives back what of the settings is still to be used.
+    /// Opens the data folder. Returns the settings without the values that it has taken.
     pub(super) fn open(
         mut settings: Settings,
         deciders: &Deciders,
@@ -96,7 +96,7 @@ impl State {
         Ok((settings, state))
     }
 
-    pub(super) fn own(&self, deciders: &Deciders) -> BuiltinAgents {
+    pub(super) fn builtin_agents(&self, deciders: &Deciders) -> BuiltinAgents {
         BuiltinAgents {
             agents: deciders.agents.clone(),
             journal: Arc::clone(&self.journal),
@@ -115,7 +115,7 @@ impl State {
         Trainer::start(registry, feedback, router).map_err(Error::Trainer)
     }
 
-    /// The memory of decisions, which hears of every change of the cards.
+    /// Creates the route cache, and invalidates it whenever the registry changes.
     pub(super) fn decisions(
         &self,
         settings: &decisions::Settings,
@@ -137,10 +137,10 @@ impl State {
         let directory = self.registry.directory();
         let decisions = RouteCache::new(settings.entries, &directory, encode, shared.transpose()?);
         let decisions = Arc::new(decisions);
-        let (hears, registry) = (Arc::clone(&decisions), Arc::downgrade(&self.registry));
+        let (cache, registry) = (Arc::clone(&decisions), Arc::downgrade(&self.registry));
         self.registry.on_change(Box::new(move || {
             if let Some(registry) = registry.upgrade() {
-                hears.fleet_changed(&registry.directory());
+                cache.fleet_changed(&registry.directory());
             }
         }));
         Ok(decisions)

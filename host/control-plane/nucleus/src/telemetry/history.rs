@@ -9,11 +9,11 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use std::fmt::{Debug, Error, Formatter};
 
-/// The counts of a history.
+/// Collects the counters of the history.
 pub struct HistoryMetrics(Box<dyn Fn() -> Counts + Send + Sync>);
 
 impl HistoryMetrics {
-    /// Registers them.
+    /// Adds the collector to a metrics registry.
     pub fn register(history: &History, registry: &mut Registry) {
         registry.register_collector(Box::new(Self(Box::new(history.counter()))));
     }

@@ -14,15 +14,15 @@ use prometheus_client::registry::Registry;
 use std::fmt::{Debug, Error, Formatter};
 use std::sync::{Arc, Weak};
 
-/// The memory of decisions and the model in force. Keeps neither alive: once the
-/// mesh is closed there is nothing to tell of them.
+/// Collects the metrics of the route cache and the active model. It holds weak references, and
+/// reports nothing after the mesh has stopped.
 pub struct RoutingMetrics {
     decisions: Weak<RouteCache>,
     trainer: Weak<Trainer>,
 }
 
 impl RoutingMetrics {
-    /// Registers them.
+    /// Adds the collector to a metrics registry.
     pub fn register(decisions: &Arc<RouteCache>, trainer: &Arc<Trainer>, registry: &mut Registry) {
         registry.register_collector(Box::new(Self {
             decisions: Arc::downgrade(decisions),
@@ -41,7 +41,7 @@ impl Collector for RoutingMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let mut page = Scrape(encoder);
         if let Some(decisions) = self.decisions.upgrade() {
-            page.remembered(&decisions.counts())?;
+            page.route_cache(&decisions.counts())?;
         }
         if let Some(trainer) = self.trainer.upgrade() {
             page.model(trainer.learnt().as_deref())?;
@@ -51,11 +51,11 @@ impl Collector for RoutingMetrics {
     }
 }
 
-/// What is written at one scrape.
+/// Encodes the metrics of one scrape.
 struct Scrape<'a>(DescriptorEncoder<'a>);
 
 impl Scrape<'_> {
-    fn remembered(&mut self, counts: &Counts) -> Result<(), Error> {
+    fn route_cache(&mut self, counts: &Counts) -> Result<(), Error> {
         self.gauge(
             "kgents_decisions_remembered",
             "Entries in the route cache",
@@ -98,12 +98,12 @@ impl Scrape<'_> {
         )
     }
 
-    fn model(&mut self, learnt: Option<&TrainedModel>) -> Result<(), Error> {
-        let report = learnt.map(|learnt| &learnt.model.report);
+    fn model(&mut self, trained: Option<&TrainedModel>) -> Result<(), Error> {
+        let report = trained.map(|trained| &trained.model.report);
         self.gauge(
             "kgents_router_model_number",
             "Sequence number of the active model since startup, 0 if there is none",
-            learnt.map_or(0, |learnt| learnt.number),
+            trained.map_or(0, |trained| trained.number),
         )?;
         self.gauge(
             "kgents_router_model_routes",
@@ -169,8 +169,8 @@ impl Scrape<'_> {
         let mut metric = self
             .0
             .encode_descriptor(name, help, None, MetricType::Gauge)?;
-        for (of, value) in values {
-            let labels = [(label, of)];
+        for (label_value, value) in values {
+            let labels = [(label, label_value)];
             ConstGauge::new(value).encode(metric.encode_family(&labels)?)?;
         }
         Ok(())
@@ -186,8 +186,8 @@ impl Scrape<'_> {
         let mut metric = self
             .0
             .encode_descriptor(name, help, None, MetricType::Counter)?;
-        for (of, value) in values {
-            let labels = [(label, *of)];
+        for (label_value, value) in values {
+            let labels = [(label, *label_value)];
             ConstCounter::new(*value).encode(metric.encode_family(&labels)?)?;
         }
         Ok(())
@@ -206,7 +206,7 @@ mod tests {
     impl Collector for Fixed {
         fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
             let mut page = Scrape(encoder);
-            page.remembered(&self.0)?;
+            page.route_cache(&self.0)?;
             page.model(None)?;
             page.state(State::Learning)
         }
@@ -255,13 +255,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_measured_is_not_shown() {
+    fn unmeasured_accuracy_is_omitted() {
         let page = page(Box::new(Fixed(Counts::default())));
         assert!(!page.contains("accuracy{"), "{page}");
     }
 
     #[test]
-    fn a_mesh_that_is_closed_has_nothing_to_tell() {
+    fn a_stopped_mesh_reports_no_metrics() {
         let page = page(Box::new(RoutingMetrics {
             decisions: Weak::new(),
             trainer: Weak::new(),

@@ -74,7 +74,13 @@ fn start(dir: &Path) -> Nucleus {
         encoder: None,
     };
     let mut metrics = prometheus_client::registry::Registry::default();
-    Nucleus::open(settings, &DECIDERS, &mut metrics).unwrap()
+    Nucleus::open(
+        settings,
+        &DECIDERS,
+        std::sync::Arc::new(SystemClock),
+        &mut metrics,
+    )
+    .unwrap()
 }
 
 async fn say(
@@ -146,6 +152,7 @@ async fn acknowledged_changes_survive_a_crash() {
         let moved = say(&nucleus, "ada", "b-gent", "allocate 100 tokens to research").await;
         moved.unwrap();
         nucleus
+            .registrar
             .register(vec![entry("http://127.0.0.1:9/")])
             .unwrap();
         let research = nucleus
@@ -184,6 +191,7 @@ async fn a_dead_agent_is_detected_and_a_new_card_resets_its_health() {
         .unwrap()
         .local_addr();
     nucleus
+        .registrar
         .register(vec![entry(&format!("http://{}/", port.unwrap()))])
         .unwrap();
     let status = || {
@@ -205,7 +213,7 @@ async fn a_dead_agent_is_detected_and_a_new_card_resets_its_health() {
         .unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
-    nucleus.register(vec![entry(&url)]).unwrap();
+    nucleus.registrar.register(vec![entry(&url)]).unwrap();
     assert_eq!(status(), Status::Unknown, "it may be routed to at once");
     drop(listener);
     nucleus.health.round().await;

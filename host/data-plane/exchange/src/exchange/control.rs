@@ -104,3 +104,14 @@ pub trait ControlPlane: Send + Sync {
     /// The current change counters.
     fn changes(&self) -> ChangeCounts;
 }
+
+impl Exchange {
+    /// Returns an exchange with another control plane. It shares all other ports, the rate limits,
+    /// the stream checks and the shutdown state with this one.
+    #[must_use]
+    pub fn with_control(&self, control: Arc<dyn ControlPlane>) -> Self {
+        let mut inner = super::Inner::clone(&self.0);
+        inner.parts.control = control;
+        Self(Arc::new(inner))
+    }
+}

@@ -88,6 +88,7 @@ pub struct Limits {
 }
 
 /// The ports and settings of the exchange.
+#[derive(Clone)]
 pub struct Parts {
     /// Who is calling?
     pub identity: Arc<dyn Identity>,

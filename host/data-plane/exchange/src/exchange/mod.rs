@@ -73,12 +73,13 @@ use unauthenticated_limit::UnauthenticatedLimit;
 pub struct Exchange(Arc<Inner>);
 
 /// The ports, and what the exchange keeps for itself.
+#[derive(Clone)]
 struct Inner {
     parts: Parts,
-    strangers: UnauthenticatedLimit,
-    stop: Stop,
-    heard: DetachedCalls,
-    stream_checks: StreamChecks,
+    strangers: Arc<UnauthenticatedLimit>,
+    stop: Arc<Stop>,
+    heard: Arc<DetachedCalls>,
+    stream_checks: Arc<StreamChecks>,
 }
 
 /// How an interaction went well.
@@ -102,13 +103,13 @@ impl std::ops::Deref for Exchange {
 impl Exchange {
     /// An exchange over its ports.
     pub fn new(parts: Parts) -> Self {
-        let strangers = UnauthenticatedLimit::new(Instant::now());
+        let strangers = Arc::new(UnauthenticatedLimit::new(Instant::now()));
         Self(Arc::new(Inner {
             parts,
             strangers,
-            stop: Stop::default(),
-            heard: DetachedCalls::default(),
-            stream_checks: StreamChecks::default(),
+            stop: Arc::default(),
+            heard: Arc::default(),
+            stream_checks: Arc::default(),
         }))
     }
 

@@ -35,7 +35,7 @@ struct Found {
 
 /// Blocks.
 pub(super) fn destroy(mesh: &Mesh, subject: &str) -> Result<[usize; 5], Failure> {
-    let services = &mesh.nucleus.admin.services;
+    let services = &mesh.nucleus;
     let key = services.subjects.get(subject).map_err(unavailable)?;
     let pseudonym = key.map(|key| key.pseudonym());
     if pseudonym.is_none() && !subject.starts_with("spiffe://") {
@@ -91,7 +91,7 @@ fn remove_copies(mesh: &Mesh) -> Result<(), Failure> {
         }
         nucleus.store.clear_vectors().map_err(unavailable)?;
     }
-    nucleus.admin.services.routing.clear_caches()
+    nucleus.routing.clear_caches()
 }
 
 fn find(mesh: &Mesh, subject: &str, pseudonym: Option<&String>) -> Result<Found, Failure> {

@@ -170,10 +170,8 @@ mod tests {
     use kgents_engine::reflexes::{Manifest, shell};
 
     /// A reflex that comes with the mesh.
-    const SHIPPED: &[u8] = include_bytes!(concat!(
-        env!("KGENTS_COMPONENTS"),
-        "/reflexes/route-by-rule.wasm"
-    ));
+    const SHIPPED: &[u8] =
+        kgents_mesh::reflexes::built_in(kgents_config::mesh_file::Shipped::RouteByRule).0;
     /// A module that imports `b` of `a`, a function.
     const IMPORTS: &[u8] = b"\0asm\x01\0\0\0\x01\x04\x01\x60\0\0\x02\x07\x01\x01a\x01b\0\0";
 

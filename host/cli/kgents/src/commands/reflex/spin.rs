@@ -15,7 +15,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::safe;
 
 /// The prebuilt HTTP adapters, one for each number of reflexes.
-pub const FACES: &[u8] = include_bytes!(concat!(env!("KGENTS_COMPONENTS"), "/reflexes.faces"));
+pub const FACES: &[u8] = kgents_mesh::reflexes::HTTP_ADAPTERS;
 /// The application's manifest.
 const MANIFEST: &str = "spin.toml";
 /// The first line of a generated manifest. Any other manifest is never overwritten.

@@ -15,19 +15,19 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// What stands above all operations.
+/// The `info.description` of the document.
 const ABOUT: &str = "The REST API of the mesh. The A2A endpoints are listed in the mesh's agent \
      card.\n\nUnknown fields are rejected in requests and may appear in responses. Except on \
      public endpoints, the `kgents-event` response header identifies the audit event. `HEAD` is \
      supported wherever `GET` is.";
 
-/// The document as it is served; made when it is asked for first.
+/// Returns the serialized document, which is built on first use.
 pub(crate) fn served() -> Payload {
     static SERVED: LazyLock<Payload> = LazyLock::new(|| Payload::of(&document()));
     SERVED.clone()
 }
 
-/// The document.
+/// Builds the OpenAPI document.
 pub fn document() -> Value {
     let mut schemas = Schemas::new();
     let mut paths = Map::new();
@@ -60,35 +60,35 @@ pub fn document() -> Value {
     })
 }
 
-/// The types of requests and of answers. They are apart, since what may be left out of a
-/// request can be sure to come in an answer.
+/// The schemas of requests and of responses. They are separate, since a field that is optional in
+/// a request can be required in a response.
 struct Schemas {
     requests: SchemaGenerator,
-    answers: SchemaGenerator,
+    response: SchemaGenerator,
 }
 
 impl Schemas {
     fn new() -> Self {
         let settings = SchemaSettings::draft2020_12()
             .with(|settings| settings.definitions_path = "/components/schemas".into());
-        let answers = settings.clone().for_serialize();
+        let response = settings.clone().for_serialize();
         Self {
             requests: settings.into_generator(),
-            answers: answers
-                .with_transform(RecursiveTransform(open))
+            response: response
+                .with_transform(RecursiveTransform(allow_unknown_fields))
                 .into_generator(),
         }
     }
 
     fn all(&mut self) -> Map<String, Value> {
         let mut all = self.requests.take_definitions(true);
-        all.extend(self.answers.take_definitions(true));
+        all.extend(self.response.take_definitions(true));
         all
     }
 }
 
-/// An answer may get more members, and its readers are to pass over them.
-fn open(schema: &mut Schema) {
+/// Allows unknown fields in a response schema, since later versions may add some.
+fn allow_unknown_fields(schema: &mut Schema) {
     if schema.get("additionalProperties") == Some(&Value::Bool(false)) {
         schema.remove("additionalProperties");
     }
@@ -97,29 +97,32 @@ fn open(schema: &mut Schema) {
 impl Operation {
     fn describe(&self, schemas: &mut Schemas) -> Value {
         let mut described = Map::new();
-        let mut tell = |name: &str, value: Value| described.insert(name.to_owned(), value);
-        tell("operationId", self.id.into());
-        tell("summary", self.summary.into());
+        let mut set = |name: &str, value: Value| described.insert(name.to_owned(), value);
+        set("operationId", self.id.into());
+        set("summary", self.summary.into());
         if self.access != Access::Token {
-            tell("security", json!([]));
+            set("security", json!([]));
         }
-        let parameters: Vec<Value> = self.in_path().chain(self.query.iter().cloned()).collect();
+        let parameters: Vec<Value> = self
+            .path_parameters()
+            .chain(self.query.iter().cloned())
+            .collect();
         if !parameters.is_empty() {
-            tell("parameters", parameters.into());
+            set("parameters", parameters.into());
         }
-        if let Some(body) = &self.takes {
+        if let Some(body) = &self.request {
             let content = body.content(&mut schemas.requests);
-            tell(
+            set(
                 "requestBody",
                 json!({ "required": true, "content": content }),
             );
         }
-        tell("responses", self.responses(&mut schemas.answers).into());
+        set("responses", self.responses(&mut schemas.response).into());
         described.into()
     }
 
-    /// The parameter in braces.
-    fn in_path(&self) -> impl Iterator<Item = Value> {
+    /// Describes the path parameter, if there is one.
+    fn path_parameters(&self) -> impl Iterator<Item = Value> {
         let names = self
             .path
             .split('/')
@@ -127,29 +130,32 @@ impl Operation {
         names.map(move |name| {
             json!({
                 "name": name, "in": "path", "required": true,
-                "description": self.named, "schema": { "type": "string" },
+                "description": self.parameter_description, "schema": { "type": "string" },
             })
         })
     }
 
-    /// By HTTP status; failures by the one table that every binding has its codes from.
-    fn responses(&self, answers: &mut SchemaGenerator) -> Map<String, Value> {
-        let content = self.answers.content(answers);
+    /// Describes the responses by HTTP status. Errors use the code table that all bindings share.
+    fn responses(&self, response: &mut SchemaGenerator) -> Map<String, Value> {
+        let content = self.response.content(response);
         let mut responses = Map::new();
-        let done = json!({ "description": "Success", "content": content });
-        responses.insert("200".to_owned(), done);
+        let success = json!({ "description": "Success", "content": content });
+        responses.insert("200".to_owned(), success);
         if self.is_cacheable {
-            let same = json!({ "description": "Not modified: the ETag matches `If-None-Match`" });
-            responses.insert("304".to_owned(), same);
+            let not_modified =
+                json!({ "description": "Not modified: the ETag matches `If-None-Match`" });
+            responses.insert("304".to_owned(), not_modified);
         }
         let mut failures: BTreeMap<u16, Vec<String>> = BTreeMap::new();
-        for words in self.failures.iter().map(|kind| kind.codes()) {
-            let reasons = failures.entry(words.status).or_default();
-            reasons.push(format!("`{}`", words.reason));
+        for codes in self.failures.iter().map(|kind| kind.codes()) {
+            let reasons = failures.entry(codes.status).or_default();
+            reasons.push(format!("`{}`", codes.reason));
         }
-        let error = match self.answers {
+        let error = match self.response {
             Body::Text => content,
-            _ => Body::Typed(SchemaGenerator::subschema_for::<ErrorBody<'static>>).content(answers),
+            _ => {
+                Body::Typed(SchemaGenerator::subschema_for::<ErrorBody<'static>>).content(response)
+            }
         };
         for (status, reasons) in failures {
             let failed = json!({ "description": reasons.join(", "), "content": error });

@@ -18,68 +18,64 @@ use kgents_types::{FeedbackDraft, InferenceApi, PheromoneDraft, Registration};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
-/// An agent card, which A2A defines.
 const CARD: &str = "An A2A 1.0 agent card that also has the fields of A2A 0.3";
-/// What an agent is called in a path.
+/// The description of the `{name}` parameter of agent paths.
 const AGENT: &str = "The agent's name in this mesh";
 
-/// One operation: a method of a path.
+/// An HTTP method on a path.
 pub(super) struct Operation {
-    /// As OpenAPI has it, in lower case.
+    /// In lower case, as OpenAPI requires.
     pub method: &'static str,
-    /// With its parameter in braces.
+    /// The path template, with its parameter in braces.
     pub path: &'static str,
-    /// Its name, in the audit trail and in metrics too.
+    /// The `operationId`, which also names it in the audit trail and in metrics.
     pub id: &'static str,
-    /// What it is for, in a line.
     pub summary: &'static str,
-    /// What the path's parameter is, where it has one.
-    pub named: &'static str,
-    /// Parameters of the query, as OpenAPI has them.
+    /// The description of the path parameter; empty if there is none.
+    pub parameter_description: &'static str,
+    /// The query parameters, as OpenAPI objects.
     pub query: Vec<Value>,
-    /// What it takes.
-    pub takes: Option<Body>,
-    /// What it answers.
-    pub answers: Body,
-    /// Whether callers may keep the answer and ask whether it changed.
+    /// The request body.
+    pub request: Option<Body>,
+    /// The body of a successful response.
+    pub response: Body,
+    /// Whether the response has an ETag.
     pub is_cacheable: bool,
-    /// How it may fail.
     pub failures: Vec<FailureKind>,
-    /// Who may ask.
     pub access: Access,
 }
 
-/// What a body is.
+/// The type of a request or response body.
 pub(super) enum Body {
-    /// JSON of a type of ours.
+    /// JSON with a schema that is derived from a Rust type.
     Typed(fn(&mut SchemaGenerator) -> Schema),
-    /// A JSON object that others define: in words.
+    /// A JSON object that is defined elsewhere, with a description.
     External(&'static str),
-    /// Words.
+    /// Plain text.
     Text,
 }
 
-/// Who may ask.
+/// How an operation is authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
-    /// Everybody.
+    /// No authentication.
     Public,
-    /// Who shows a token, as far as policies permit.
+    /// A bearer token, subject to policies.
     Token,
-    /// Who knows the path.
+    /// A secret in the path.
     Secret,
 }
 
-/// All of them, in the order of docs/api.md.
+/// Returns all operations, in the order of docs/api.md.
 pub(super) fn all() -> impl Iterator<Item = Operation> {
     let groups = [
         cards(),
         agents(),
-        signals(),
+        pheromones_and_feedback(),
         reflexes(),
         governance::operations(),
         inference(),
-        processes(),
+        webhooks_and_probes(),
     ];
     groups.into_iter().flatten()
 }
@@ -87,37 +83,37 @@ pub(super) fn all() -> impl Iterator<Item = Operation> {
 fn cards() -> Vec<Operation> {
     vec![
         get("/.well-known/agent-card.json", "GetMeshCard")
-            .is("Get the mesh's agent card")
-            .answers(Body::External(CARD))
+            .summary("Get the mesh's agent card")
+            .response(Body::External(CARD))
             .cacheable()
             .public(),
         get("/.well-known/jwks.json", "GetCardKeys")
-            .is("Get the public keys that verify cards signed by the mesh")
-            .answers(Body::External("A JSON Web Key Set (RFC 7517)"))
+            .summary("Get the public keys that verify cards signed by the mesh")
+            .response(Body::External("A JSON Web Key Set (RFC 7517)"))
             .cacheable()
             .public(),
         get(
             "/.well-known/notifications-jwks.json",
             "GetNotificationKeys",
         )
-        .is("Get the public keys that verify push notifications")
-        .answers(Body::External("A JSON Web Key Set (RFC 7517)"))
+        .summary("Get the public keys that verify push notifications")
+        .response(Body::External("A JSON Web Key Set (RFC 7517)"))
         .cacheable()
         .public(),
         get("/.well-known/svid-jwks.json", "GetSvidKeys")
-            .is("Get the public key that verifies tokens issued by the mesh")
-            .answers(Body::External("A JSON Web Key Set (RFC 7517)"))
+            .summary("Get the public key that verifies tokens issued by the mesh")
+            .response(Body::External("A JSON Web Key Set (RFC 7517)"))
             .cacheable()
             .public(),
         get("/agents/{name}/.well-known/agent-card.json", "GetAgentCard")
-            .is("Get an agent's card, with the mesh's URLs for it")
-            .by(AGENT)
-            .answers(Body::External(CARD))
+            .summary("Get an agent's card, with the mesh's URLs for it")
+            .path_parameter(AGENT)
+            .response(Body::External(CARD))
             .cacheable()
             .fails(&[UnknownAgent]),
         get("/v1/openapi.json", "GetOpenApi")
-            .is("Get this OpenAPI document")
-            .answers(Body::External("An OpenAPI document"))
+            .summary("Get this OpenAPI document")
+            .response(Body::External("An OpenAPI document"))
             .cacheable()
             .public(),
     ]
@@ -126,61 +122,61 @@ fn cards() -> Vec<Operation> {
 fn agents() -> Vec<Operation> {
     vec![
         post("/v1/route", "Route")
-            .is("Route a question without calling the agent")
-            .takes(typed::<Question>())
-            .answers(typed::<ShownDecision<'static>>())
+            .summary("Route a question without calling the agent")
+            .request(typed::<Question>())
+            .response(typed::<ShownDecision<'static>>())
             .fails(&[Denied]),
         get("/v1/agents", "ListAgents")
-            .is("List the agents visible to the caller")
-            .answers(typed::<AgentList<'static>>()),
+            .summary("List the agents visible to the caller")
+            .response(typed::<AgentList<'static>>()),
         post("/v1/agents", "RegisterAgent")
-            .is("Register an agent, or replace its card")
-            .takes(typed::<Registration>())
-            .answers(typed::<RegisteredAgent<'static>>())
+            .summary("Register an agent, or replace its card")
+            .request(typed::<Registration>())
+            .response(typed::<RegisteredAgent<'static>>())
             .fails(&[Denied, Refused, Unreachable]),
         get("/v1/agents/{name}", "DescribeAgent")
-            .is("Get an agent")
-            .by(AGENT)
-            .answers(typed::<ShownAgent<'static>>())
+            .summary("Get an agent")
+            .path_parameter(AGENT)
+            .response(typed::<ShownAgent<'static>>())
             .fails(&[UnknownAgent]),
         delete("/v1/agents/{name}", "RemoveAgent")
-            .is("Remove an agent")
-            .by(AGENT)
-            .answers(typed::<RemovedAgent<'static>>())
+            .summary("Remove an agent")
+            .path_parameter(AGENT)
+            .response(typed::<RemovedAgent<'static>>())
             .fails(&[UnknownAgent, Denied, Refused]),
         get("/v1/agents/{name}/card", "GetOriginalCard")
-            .is("Get an agent's original card, with its signatures")
-            .by(AGENT)
-            .answers(Body::External("The card, in its original A2A version"))
+            .summary("Get an agent's original card, with its signatures")
+            .path_parameter(AGENT)
+            .response(Body::External("The card, in its original A2A version"))
             .fails(&[UnknownAgent, UnknownMethod]),
     ]
 }
 
-fn signals() -> Vec<Operation> {
+fn pheromones_and_feedback() -> Vec<Operation> {
     vec![
         get("/v1/pheromones", "SensePheromones")
-            .is("List the active pheromones visible to the caller")
-            .filtered(sense())
-            .answers(typed::<PheromoneList<'static>>())
+            .summary("List the active pheromones visible to the caller")
+            .query_parameters(sense())
+            .response(typed::<PheromoneList<'static>>())
             .fails(&[InvalidParams, Denied]),
         post("/v1/pheromones", "EmitPheromone")
-            .is("Emit a pheromone: a decaying signal to other agents")
-            .takes(typed::<PheromoneDraft>())
-            .answers(typed::<ShownPheromone<'static>>())
+            .summary("Emit a pheromone: a decaying signal to other agents")
+            .request(typed::<PheromoneDraft>())
+            .response(typed::<ShownPheromone<'static>>())
             .fails(&[Denied]),
         get("/v1/router/feedback", "ListFeedback")
-            .is("List routing feedback about agents visible to the caller")
-            .answers(typed::<FeedbackList>())
+            .summary("List routing feedback about agents visible to the caller")
+            .response(typed::<FeedbackList>())
             .fails(&[Denied]),
         post("/v1/router/feedback", "GiveFeedback")
-            .is("Mark a routing decision as right or wrong, and name the correct agent")
-            .takes(typed::<FeedbackDraft>())
-            .answers(typed::<Given>())
+            .summary("Mark a routing decision as right or wrong, and name the correct agent")
+            .request(typed::<FeedbackDraft>())
+            .response(typed::<Given>())
             .fails(&[Denied, UnknownAgent, Refused]),
         delete("/v1/router/feedback/{id}", "UndoFeedback")
-            .is("Delete routing feedback")
-            .by("The `id` of the feedback")
-            .answers(typed::<Given>())
+            .summary("Delete routing feedback")
+            .path_parameter("The `id` of the feedback")
+            .response(typed::<Given>())
             .fails(&[InvalidParams, Denied]),
     ]
 }
@@ -188,18 +184,18 @@ fn signals() -> Vec<Operation> {
 fn reflexes() -> Vec<Operation> {
     vec![
         get("/v1/reflexes", "ListReflexes")
-            .is("List reflexes and their status")
-            .answers(typed::<ReflexList>())
+            .summary("List reflexes and their status")
+            .response(typed::<ReflexList>())
             .fails(&[Denied]),
         get("/v1/reflexes/{name}", "DescribeReflex")
-            .is("Get a reflex, with its recent runs and why it is idle")
-            .by("The reflex's name")
-            .answers(typed::<ReflexDetail>())
+            .summary("Get a reflex, with its recent runs and why it is idle")
+            .path_parameter("The reflex's name")
+            .response(typed::<ReflexDetail>())
             .fails(&[InvalidParams, Denied]),
         delete("/v1/reflexes/{name}/memory", "ForgetReflex")
-            .is("Clear a reflex's stored state")
-            .by("The reflex's name; the reflex may already have been removed")
-            .answers(typed::<ForgottenReflex>())
+            .summary("Clear a reflex's stored state")
+            .path_parameter("The reflex's name; the reflex may already have been removed")
+            .response(typed::<ForgottenReflex>())
             .fails(&[InvalidParams, Denied]),
     ]
 }
@@ -208,9 +204,9 @@ fn inference() -> Vec<Operation> {
     let body = || Body::External("As in the OpenAI API, whose form errors have too");
     let call = |path, api: InferenceApi, summary| {
         post(path, api.name())
-            .is(summary)
-            .takes(body())
-            .answers(body())
+            .summary(summary)
+            .request(body())
+            .response(body())
             .fails(&[Denied, FailureKind::BudgetExhausted, Unreachable])
     };
     vec![
@@ -230,34 +226,34 @@ fn inference() -> Vec<Operation> {
             "Create embeddings",
         ),
         get("/v1/models", InferenceApi::Models.name())
-            .is("List the models that the caller may use")
-            .answers(body()),
+            .summary("List the models that the caller may use")
+            .response(body()),
         get("/v1/models/{model}", InferenceApi::Model.name())
-            .is("Get one of those models")
-            .by("The model's name")
-            .answers(body())
+            .summary("Get one of those models")
+            .path_parameter("The model's name")
+            .response(body())
             .fails(&[UnknownAgent]),
     ]
 }
 
-/// What programs ask, not people.
-fn processes() -> Vec<Operation> {
+/// Webhooks and health probes.
+fn webhooks_and_probes() -> Vec<Operation> {
     vec![
         post("/v1/notifications/{secret}", "Notify")
-            .is(
+            .summary(
                 "Webhook for agents: report an update to a task that has a push notification \
                  config",
             )
-            .by("The secret that the mesh gave the agent for this task")
-            .takes(Body::External("An A2A 1.0 `StreamResponse`, or a `Task`"))
-            .answers(Body::External("An empty object"))
+            .path_parameter("The secret that the mesh gave the agent for this task")
+            .request(Body::External("An A2A 1.0 `StreamResponse`, or a `Task`"))
+            .response(Body::External("An empty object"))
             .fails(&[Denied, UnknownAgent])
             .secret(),
         get(ingress::HEALTH_PATH, "GetHealth")
-            .is("Check that the process is alive")
+            .summary("Check that the process is alive")
             .public(),
         get(ingress::READY_PATH, "GetReadiness")
-            .is("Check that the mesh is ready to serve")
+            .summary("Check that the mesh is ready to serve")
             .public()
             .fails(&[Unavailable]),
     ]
@@ -265,22 +261,21 @@ fn processes() -> Vec<Operation> {
 
 /// The parameters of `GET /v1/pheromones`.
 fn sense() -> Vec<Value> {
-    let parameter = |name: &str, about: &str, schema: Value| json!({ "name": name, "in": "query", "description": about, "schema": schema });
+    let parameter = |name: &str, description: &str, schema: Value| json!({ "name": name, "in": "query", "description": description, "schema": schema });
     let text = || json!({ "type": "string" });
-    let share = json!({ "type": "number", "minimum": 0, "maximum": 1, "default": 0 });
+    let intensity = json!({ "type": "number", "minimum": 0, "maximum": 1, "default": 0 });
     let count = json!({
         "type": "integer", "minimum": 1, "maximum": SENSE_LIMIT_MAX, "default": 100,
     });
-    let meant = "Only pheromones that target this agent, and broadcasts";
+    let target_description = "Only pheromones that target this agent, and broadcasts";
     vec![
         parameter("type", "Only pheromones of this type", text()),
-        parameter("target", meant, text()),
-        parameter("min_intensity", "Minimum intensity", share),
+        parameter("target", target_description, text()),
+        parameter("min_intensity", "Minimum intensity", intensity),
         parameter("limit", "Maximum number of results, strongest first", count),
     ]
 }
 
-/// JSON of a type of ours.
 fn typed<T: JsonSchema>() -> Body {
     Body::Typed(SchemaGenerator::subschema_for::<T>)
 }
@@ -291,10 +286,10 @@ fn get(path: &'static str, id: &'static str) -> Operation {
         path,
         id,
         summary: "",
-        named: "",
+        parameter_description: "",
         query: Vec::new(),
-        takes: None,
-        answers: Body::Text,
+        request: None,
+        response: Body::Text,
         is_cacheable: false,
         failures: vec![Unauthenticated, TimedOut, Unavailable, Internal],
         access: Access::Token,
@@ -316,28 +311,28 @@ fn post(path: &'static str, id: &'static str) -> Operation {
 }
 
 impl Operation {
-    fn is(mut self, summary: &'static str) -> Self {
+    fn summary(mut self, summary: &'static str) -> Self {
         self.summary = summary;
         self
     }
 
-    fn by(mut self, named: &'static str) -> Self {
-        self.named = named;
+    fn path_parameter(mut self, parameter_description: &'static str) -> Self {
+        self.parameter_description = parameter_description;
         self
     }
 
-    fn filtered(mut self, query: Vec<Value>) -> Self {
+    fn query_parameters(mut self, query: Vec<Value>) -> Self {
         self.query = query;
         self
     }
 
-    fn takes(mut self, body: Body) -> Self {
-        self.takes = Some(body);
+    fn request(mut self, body: Body) -> Self {
+        self.request = Some(body);
         self.fails(&[Malformed, InvalidParams, MediaType, TooLarge])
     }
 
-    fn answers(mut self, body: Body) -> Self {
-        self.answers = body;
+    fn response(mut self, body: Body) -> Self {
+        self.response = body;
         self
     }
 
@@ -356,7 +351,7 @@ impl Operation {
         self
     }
 
-    /// Everybody may read it, and nothing is done for it that could fail.
+    /// Marks an operation that needs no authentication and cannot fail.
     fn public(mut self) -> Self {
         self.access = Access::Public;
         self.failures.clear();

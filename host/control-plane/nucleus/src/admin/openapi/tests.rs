@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 
 const API: &str = include_str!("../../../../../../docs/api.md");
 
-/// Whether a request that the router knows is described: who teaches it another one
-/// decides here, and adds it to `operations`.
+/// Whether the document describes an endpoint. The match is exhaustive, so that adding an endpoint
+/// forces a decision here and in `operations`.
 fn is_described(what: &Endpoint<'_>) -> bool {
     match what {
         Endpoint::Card
@@ -38,7 +38,7 @@ fn is_described(what: &Endpoint<'_>) -> bool {
         | Endpoint::Infer(_)
         | Endpoint::Model(_)
         | Endpoint::ForgetReflex(_) => true,
-        // A2A describes them.
+        // Described by the A2A specification.
         Endpoint::JsonRpc
         | Endpoint::Send
         | Endpoint::Stream
@@ -51,21 +51,26 @@ fn is_described(what: &Endpoint<'_>) -> bool {
     }
 }
 
-/// A path with `a` for its parameter.
-fn real(path: &str) -> String {
+/// Replaces the path parameter by `a`.
+fn example_path(path: &str) -> String {
     match path.split_once('{') {
         Some((before, rest)) => format!("{before}a{}", rest.split_once('}').unwrap().1),
         None => path.to_owned(),
     }
 }
 
-fn ask(method: &str, path: &str, query: Option<&str>, body: &str) -> Result<Decoded, Refusal> {
+fn decode_request(
+    method: &str,
+    path: &str,
+    query: Option<&str>,
+    body: &str,
+) -> Result<Decoded, Refusal> {
     let method: Method = method.to_uppercase().parse().unwrap();
     let mut headers = HeaderMap::new();
     headers.insert("content-type", HeaderValue::from_static("application/json"));
     let head = RequestHead {
         method: &method,
-        path: &real(path),
+        path: &example_path(path),
         query,
         headers: &headers,
     };
@@ -80,20 +85,21 @@ fn the_codec_takes_the_methods_that_are_described_and_no_others() {
             continue;
         }
         for method in ["get", "post", "put", "patch", "delete"] {
-            let asked: Method = method.to_uppercase().parse().unwrap();
-            let taken = accepts(&asked, &real(path)).map(|route| is_described(&route.endpoint));
+            let http_method: Method = method.to_uppercase().parse().unwrap();
+            let accepted = accepts(&http_method, &example_path(path))
+                .map(|route| is_described(&route.endpoint));
             let expected = match methods.get(method) {
                 Some(_) => Ok(true),
                 None => Err(FailureKind::MethodNotAllowed),
             };
-            let taken = taken.map_err(|refusal| refusal.failure.kind);
-            assert_eq!(taken, expected, "{method} {path}");
+            let accepted = accepted.map_err(|refusal| refusal.failure.kind);
+            assert_eq!(accepted, expected, "{method} {path}");
         }
     }
 }
 
 #[test]
-fn an_operation_is_called_as_in_the_trail_and_takes_its_parameters() {
+fn operation_ids_match_the_audit_trail_and_query_parameters_are_accepted() {
     let bodies = [
         ("Route", r#"{"text":"a"}"#),
         ("RegisterAgent", r#"{"url":"http://a"}"#),
@@ -102,23 +108,26 @@ fn an_operation_is_called_as_in_the_trail_and_takes_its_parameters() {
     ];
     for operation in operations::all() {
         let body = bodies.iter().find(|(id, _)| *id == operation.id);
-        let is_elsewhere = [HEALTH_PATH, READY_PATH].contains(&operation.path);
-        if is_elsewhere || (operation.takes.is_some() && body.is_none()) {
+        let is_probe = [HEALTH_PATH, READY_PATH].contains(&operation.path);
+        if is_probe || (operation.request.is_some() && body.is_none()) {
             continue;
         }
-        let names = operation.query.iter().map(|one| one["name"].as_str());
+        let names = operation
+            .query
+            .iter()
+            .map(|parameter| parameter["name"].as_str());
         let names: Vec<&str> = names.map(Option::unwrap).collect();
         let query: Vec<String> = names.iter().map(|name| format!("{name}=1")).collect();
         let body = body.map_or("", |(_, body)| body);
         let path = operation.path;
-        let arrived = ask(operation.method, path, Some(&query.join("&")), body);
-        let name = arrived.unwrap().call.operation.name();
+        let decoded = decode_request(operation.method, path, Some(&query.join("&")), body);
+        let name = decoded.unwrap().call.operation.name();
         match operation.id {
             "GetMeshCard" => assert_eq!(name, "GetAgentCard"),
             id => assert_eq!(name, id),
         }
         if !names.is_empty() {
-            let refusal = ask(operation.method, path, Some("x=1"), body).unwrap_err();
+            let refusal = decode_request(operation.method, path, Some("x=1"), body).unwrap_err();
             assert_eq!(refusal.failure.hint, Some(names.join(", ")), "{path}");
         }
     }
@@ -141,28 +150,28 @@ fn the_documentation_lists_the_same_paths() {
 }
 
 #[test]
-fn every_reference_leads_somewhere_and_no_name_means_two_things() {
+fn references_resolve_and_schema_names_are_unique() {
     let mut schemas = Schemas::new();
     for operation in operations::all() {
         let has_parameter = operation.path.contains('{');
         assert_eq!(
             has_parameter,
-            !operation.named.is_empty(),
+            !operation.parameter_description.is_empty(),
             "{}",
             operation.id
         );
         operation.describe(&mut schemas);
     }
-    let answers = schemas.answers.definitions();
+    let response = schemas.response.definitions();
     for (name, schema) in schemas.requests.definitions() {
         assert!(
-            answers.get(name).is_none_or(|same| same == schema),
+            response.get(name).is_none_or(|same| same == schema),
             "{name}"
         );
     }
     // The generator numbers the names that types share.
     let is_shared = |name: &&String| name.ends_with(|last: char| last.is_ascii_digit());
-    assert_eq!(answers.keys().find(is_shared), None);
+    assert_eq!(response.keys().find(is_shared), None);
     let document = document();
     let text = document.to_string();
     let references = text.split(r##""$ref":"#"##).skip(1);

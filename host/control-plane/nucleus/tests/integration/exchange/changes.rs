@@ -72,7 +72,7 @@ async fn sensing_a_pheromone_needs_permission_for_its_type() {
         };
         once(world.ask("", Operation::Emit(draft)).await).unwrap();
     }
-    assert_eq!(world.admin.services.pheromones.emitted(), 2);
+    assert_eq!(world.services.pheromones.emitted(), 2);
     world.policy.forbid("eve", Action::Sense, "WARNING");
     let all = Operation::Sense(SenseFilter::default());
     let sensed = value(&once(world.ask_as("eve", "", all).await).unwrap());
@@ -101,9 +101,9 @@ async fn a_health_change_notifies_watchers_of_the_agent_list() {
             until: std::time::Duration::MAX,
             reflexes: Default::default(),
         };
-        world.admin.services.health.mark(helper, mark, || true);
+        world.services.health.mark(helper, mark, || true);
     }
-    assert_eq!(world.admin.services.health.changes(), 1);
+    assert_eq!(world.services.health.changes(), 1);
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn a_failed_probe_refetches_the_card() {
         let world = World::new();
         let probed = format!("{outcome:?}");
         world.agent.probed.lock().unwrap().push_back(outcome);
-        world.admin.services.health.round().await;
+        world.services.health.round().await;
         let (directory, now) = (world.registry.directory(), Instant::now());
         let begun = directory
             .agents()

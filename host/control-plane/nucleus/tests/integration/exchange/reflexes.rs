@@ -1154,7 +1154,7 @@ async fn a_mark_sets_an_agents_health_for_routing_and_other_reflexes() {
         (&"failed".into(), &"three warnings".into())
     );
     // Probes do not overrule it.
-    world.admin.services.health.round().await;
+    world.services.health.round().await;
     let routed = value(&once(world.ask("", route("fold paper boats")).await).unwrap());
     assert_eq!(routed["agent"], "other");
     // It expires by the monotonic clock.

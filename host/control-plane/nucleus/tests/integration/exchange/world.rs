@@ -116,6 +116,7 @@ impl Default for Setup {
 pub struct World {
     pub exchange: Exchange,
     pub admin: Admin,
+    pub services: Services,
     pub agent: Arc<FakeAgent>,
     pub identity: Arc<FakeIdentity>,
     pub policy: Arc<FakePolicy>,
@@ -211,17 +212,14 @@ impl World {
         let signer = push::Signer::open(dir.path(), "mesh.local", clock.clone()).unwrap();
         let push = push(&store, &mailbox, &pushed, setup.ask, signer);
         let services = Services {
-            cluster: Arc::default(),
-            primary: Arc::default(),
             subjects: kgents_audit::subjects::Subjects::of(dir.path()),
-            governance: Arc::default(),
-            inference: Arc::default(),
+            extensions: Default::default(),
             identity: identity.clone(),
             cards: cards(&dir, &agent),
             routing: routing(&evidence, &policy, &trainer),
             registry: registry.clone(),
             trainer,
-            own: Arc::new(BuiltinAgents {
+            builtin_agents: Arc::new(BuiltinAgents {
                 agents: DECIDERS.agents.clone(),
                 journal: journal.clone(),
                 evidence: evidence.clone(),
@@ -253,6 +251,7 @@ impl World {
         let exchange = Exchange::new(parts);
         Self {
             admin: services.with(&exchange),
+            services,
             exchange,
             agent,
             identity,

@@ -17,19 +17,19 @@ pub(super) fn operations() -> Vec<Operation> {
         };
         let parameter =
             |name| json!({ "name": name, "in": "query", "schema": { "type": "string" } });
-        let named = if route.path.contains('{') {
+        let parameter_description = if route.path.contains('{') {
             "Its name"
         } else {
             ""
         };
         let base = match request(*operation) {
-            Some(fields) => base.takes(Body::External(fields)),
+            Some(fields) => base.request(Body::External(fields)),
             None => base,
         };
-        base.is(route.summary)
-            .by(named)
-            .filtered(route.query.iter().map(parameter).collect())
-            .answers(Body::External(response(*operation)))
+        base.summary(route.summary)
+            .path_parameter(parameter_description)
+            .query_parameters(route.query.iter().map(parameter).collect())
+            .response(Body::External(response(*operation)))
             .fails(&[Denied, Refused])
     };
     O::ALL.iter().map(describe).collect()

@@ -1,0 +1,28 @@
+//! The dependencies of this crate.
+
+use kgents_audit::Log;
+use kgents_exchange::clock::Clock;
+use kgents_exchange::exchange::Exchange;
+use kgents_registry::health::Health;
+use kgents_registry::registry::Registry;
+use kgents_svid::Credentials;
+use kgents_upstream::dial::UpstreamClient;
+use std::sync::Arc;
+
+/// The subsystems that the federation uses.
+pub struct Services {
+    /// Authorizes and audits.
+    pub exchange: Exchange,
+    /// The wall clock.
+    pub clock: Arc<dyn Clock>,
+    /// The registered agents.
+    pub registry: Arc<Registry>,
+    /// The health of agents.
+    pub health: Arc<Health>,
+    /// The audit log, for its checkpoints.
+    pub log: Log,
+    /// Calls agents.
+    pub upstream: Arc<UpstreamClient>,
+    /// Returns the nucleus's current SVID.
+    pub credentials: Box<dyn Fn() -> Option<Arc<Credentials>> + Send + Sync>,
+}

@@ -1,0 +1,150 @@
+//! The admin listener: metrics, and the status pages that `kgents check` reads.
+
+use crate::layers::Layers;
+use crate::problems::Inspector;
+use crate::reflexes::ReflexLoader;
+use crate::remote_reflexes::Problems;
+use http::{Response, StatusCode};
+use kgents_authorization::PolicyStore;
+use kgents_directory::heirless;
+use kgents_exchange::ports::Catalog;
+use kgents_learning::learning::Trainer;
+use kgents_listener::http_handler::{self, Body};
+use kgents_reflex_host::reflexes::Reflexes;
+use prometheus_client::registry::Registry as Metrics;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The handler of the admin listener.
+pub(super) struct Admin {
+    metrics: Metrics,
+    catalog: Arc<dyn Catalog>,
+    trainer: Arc<Trainer>,
+    reflexes: Arc<Reflexes>,
+    policies: Arc<PolicyStore>,
+    reflex_loader: Arc<ReflexLoader>,
+    remote_reflex_problems: Problems,
+    sidecars: Arc<kgents_sidecar_api::Sidecars>,
+    federation: Option<Arc<kgents_federation::Federation>>,
+    inspector: Inspector,
+    /// Serves `/v1/` in Kubernetes.
+    cluster: Option<Arc<kgents_nucleus_kubernetes::Cluster>>,
+}
+
+impl Admin {
+    pub fn new(layers: &Layers, metrics: Metrics, mesh_dir: Option<&Path>) -> Self {
+        let nucleus = &layers.nucleus;
+        Self {
+            metrics,
+            catalog: Arc::clone(&nucleus.exchange.evidence),
+            trainer: Arc::clone(&nucleus.trainer),
+            reflexes: Arc::clone(&nucleus.reflexes),
+            policies: Arc::clone(&nucleus.policies),
+            reflex_loader: Arc::clone(&layers.reflex_loader),
+            remote_reflex_problems: Arc::clone(&layers.remote_reflex_problems),
+            sidecars: Arc::clone(&layers.sidecars),
+            federation: layers.federation.clone(),
+            inspector: Inspector::new(layers, mesh_dir),
+            cluster: layers.cluster.clone(),
+        }
+    }
+
+    pub async fn answer(&self, request: http::Request<hyper::body::Incoming>) -> Response<Body> {
+        match &self.cluster {
+            Some(cluster) if request.uri().path().starts_with("/v1/") => {
+                cluster.answer(request).await
+            }
+            _ => self.page(request.uri().path(), request.headers()),
+        }
+    }
+
+    fn page(&self, path: &str, headers: &http::HeaderMap) -> Response<Body> {
+        match path {
+            "/metrics" => http_handler::metrics(&self.metrics, headers),
+            "/model" => http_handler::json(&self.model()),
+            "/policies" => http_handler::json(&self.policies()),
+            "/problems" => http_handler::json(&json!(tokio::task::block_in_place(|| self
+                .inspector
+                .problems()))),
+            "/servers" => http_handler::json(&json!(self.inspector.servers())),
+            "/reflexes" => http_handler::json(&self.reflexes()),
+            "/sidecars" => http_handler::json(&json!({ "sidecars": self.sidecars.list() })),
+            "/federation" => http_handler::json(&json!(
+                self.federation
+                    .as_ref()
+                    .map(|federation| federation.status())
+            )),
+            "/routing" => http_handler::json(&self.routing()),
+            "/healthz" => http_handler::text(StatusCode::OK, "ok\n"),
+            _ => http_handler::text(
+                StatusCode::NOT_FOUND,
+                "not found; the endpoints are /federation, /metrics, /model, /policies, /problems, \
+                 /reflexes, /routing, /servers, /sidecars and /healthz\n",
+            ),
+        }
+    }
+
+    fn model(&self) -> Value {
+        let trainer = &self.trainer;
+        let standing = trainer.standing();
+        json!({
+            "state": standing.state.name(),
+            "problem": standing.problem,
+            "model": trainer.report(),
+        })
+    }
+
+    fn policies(&self) -> Value {
+        let ids: Vec<String> = self
+            .policies
+            .ids()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        json!({ "ids": ids, "problems": self.policies.status().problems })
+    }
+
+    /// Reports load errors of reflex files (`problems`), problems of deployed reflexes (`troubles`),
+    /// their recent evaluation errors (`faults`), and errors of remote applications (`remote`).
+    fn reflexes(&self) -> Value {
+        let describe = |(url, problem): (&String, &String)| format!("{url}: {problem}");
+        let remote: Vec<String> = self
+            .remote_reflex_problems
+            .lock()
+            .iter()
+            .map(describe)
+            .collect();
+        json!({
+            "problems": self.reflex_loader.problems(),
+            "troubles": self.reflexes.troubles(),
+            "faults": self.reflexes.faults(),
+            "elsewhere": remote,
+        })
+    }
+
+    /// Reports routing problems:
+    /// - `fallback`: the configured fallback agent, if it is not registered.
+    /// - `unknown`: names in example files that do not exist.
+    /// - `heirless`: deprecated agents without a usable successor, with the successor that they name.
+    /// - `refused`: agents whose updated card was rejected, with the reason.
+    /// - `encoder`: whether an encoder is configured.
+    fn routing(&self) -> Value {
+        let directory = self.catalog.directory();
+        let is_missing = |name: &&str| directory.agent(name).is_none();
+        let unknown = self.trainer.standing().unknown;
+        let heirless: BTreeMap<&str, &str> = heirless(&directory).collect();
+        let refused: BTreeMap<&str, String> = directory
+            .agents()
+            .filter_map(|agent| Some((agent.name.as_str(), agent.renewal.refused()?)))
+            .collect();
+        json!({
+            "fallback": self.catalog.fallback().filter(is_missing),
+            "unknown": unknown.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "heirless": heirless,
+            "refused": refused,
+            "encoder": self.catalog.has_encoder(),
+        })
+    }
+}

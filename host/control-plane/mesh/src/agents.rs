@@ -1,0 +1,130 @@
+//! Registers the agents of the mesh folder: its card files, and the card URLs in mesh.yaml.
+
+use kgents_config::Card;
+use kgents_directory::BUILTIN_AGENTS;
+use kgents_exchange::ports::Upstream;
+use kgents_nucleus::admin::{fetch_card, parse_remote_card};
+use kgents_registry::cards::Cards;
+use kgents_registry::registrar::Registrar;
+use kgents_registry::registry::{Entry, Registry};
+use kgents_types::{Failure, FailureKind};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The delay before a card's URL is fetched again after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(15);
+
+/// Validates and registers configured cards. Cheap to clone.
+#[derive(Clone)]
+pub struct CardLoader {
+    pub registry: Arc<Registry>,
+    pub registrar: Registrar,
+    pub cards: Arc<Cards>,
+    pub upstream: Arc<dyn Upstream>,
+}
+
+impl CardLoader {
+    /// Registers the card files, and removes the agents whose file is gone. Blocks.
+    pub fn register_files(&self, cards: &[Card]) {
+        // If two cards have the same name, the last one wins.
+        let mut entries = BTreeMap::new();
+        for card in cards {
+            let Card::File { path, json } = card else {
+                continue;
+            };
+            match self.file_entry(path, json) {
+                Ok(entry) => drop(entries.insert(entry.name.clone(), entry)),
+                Err(failure) => log_skipped(&path.display().to_string(), &failure),
+            }
+        }
+        for agent in self.registry.directory().agents() {
+            if agent.origin.file().is_some() && !entries.contains_key(&agent.name) {
+                match self.registry.withdraw(&agent.name) {
+                    Ok(_) => {
+                        tracing::info!(agent = agent.name, "agent removed: its file was deleted")
+                    }
+                    Err(failure) => tracing::error!(
+                        agent = agent.name,
+                        failure.message,
+                        "cannot remove an agent"
+                    ),
+                }
+            }
+        }
+        if let Err(failure) = self.registrar.register(entries.into_values().collect()) {
+            tracing::error!(
+                failure.message,
+                failure.hint,
+                "cannot register the cards in agents/"
+            );
+        }
+    }
+
+    /// Fetches and registers the cards that are given as URLs, retrying until all succeed.
+    pub async fn fetch_urls(self, cards: Vec<Card>) {
+        let mut pending: Vec<String> = cards
+            .into_iter()
+            .filter_map(|card| match card {
+                Card::Url(url) => Some(url),
+                Card::File { .. } => None,
+            })
+            .collect();
+        while !pending.is_empty() {
+            for url in std::mem::take(&mut pending) {
+                if let Err(failure) = self.fetch(&url).await {
+                    tracing::warn!(url, failure.message, "cannot fetch a card; will retry");
+                    pending.push(url);
+                }
+            }
+            if !pending.is_empty() {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    async fn fetch(&self, url: &str) -> Result<(), Failure> {
+        let card = kgents_a2a::Card::parse(fetch_card(&*self.upstream, url, None).await?)?;
+        self.cards.admit(&card).await?;
+        // Although mesh.yaml lists it, a fetched card may not name programs or credentials.
+        let card = parse_remote_card(&*self.upstream, card.raw().clone());
+        let entry = match card.and_then(|card| self.entry(card, url.to_owned())) {
+            Ok(entry) => entry,
+            Err(failure) => {
+                log_skipped(url, &failure);
+                return Ok(());
+            }
+        };
+        let registrar = self.registrar.clone();
+        let registering = tokio::task::spawn_blocking(move || registrar.register(vec![entry]));
+        registering.await.unwrap_or(Ok(()))
+    }
+
+    /// Validates a card file and returns its registry entry.
+    pub fn file_entry(&self, path: &Path, json: &str) -> Result<Entry, Failure> {
+        let card = kgents_a2a::Card::try_from(bytes::Bytes::from(json.to_owned()))?;
+        self.entry(card, format!("file:{}", path.display()))
+    }
+
+    fn entry(&self, card: kgents_a2a::Card, source: String) -> Result<Entry, Failure> {
+        let refused = |message: String| {
+            Failure::new(FailureKind::Refused, message).hint("give the card another name")
+        };
+        let name = card.label().ok_or_else(|| {
+            refused("the card's name cannot be converted to an RFC 1123 label".to_owned())
+        })?;
+        if BUILTIN_AGENTS.contains(&name.as_str()) {
+            return Err(refused(format!("`{name}` is the name of a built-in agent")));
+        }
+        for interface in &card.interfaces {
+            self.upstream.admits(&interface.url)?;
+        }
+        Ok(Entry { name, card, source })
+    }
+}
+
+fn log_skipped(source: &str, failure: &Failure) {
+    let (message, hint) = (&failure.message, &failure.hint);
+    tracing::error!(source, message, hint, "skipped a card");
+}

@@ -1,0 +1,47 @@
+//! Creates and locks the data folder.
+
+use crate::Failure;
+use anyhow::Context as _;
+use kgents_config::paths;
+use kgents_config::run::LOCK_FILE;
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use std::time::Duration;
+
+/// Other commands take the lock briefly to see whether a mesh runs, so locking is retried.
+const LOCK_ATTEMPTS: u32 = 40;
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
+
+/// Creates the folder if needed, locks it and restricts it to its owner. The lock lasts until the
+/// file is dropped. Blocks.
+pub(crate) fn open(data_dir: &Path) -> anyhow::Result<File> {
+    paths::make_data_dir(data_dir)
+        .with_context(|| format!("cannot create `{}`", data_dir.display()))?;
+    let file = lock(data_dir)?;
+    if let Err(error) = paths::close_to_others(data_dir) {
+        tracing::warn!(%error, "cannot restrict the data folder to its owner; run `kgents check`");
+    }
+    Ok(file)
+}
+
+fn lock(data_dir: &Path) -> anyhow::Result<File> {
+    let path = data_dir.join(LOCK_FILE);
+    let file = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .read(true)
+        .open(&path)
+        .with_context(|| format!("cannot open `{}`", path.display()))?;
+    for _ in 0..LOCK_ATTEMPTS {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_RETRY_DELAY),
+            Err(TryLockError::Error(error)) => return Err(error.into()),
+        }
+    }
+    let message = format!("a mesh is already running on `{}`", data_dir.display());
+    Err(Failure::new("ALREADY_RUNNING", message)
+        .hint("stop it, or use another data folder with --data DIR")
+        .into())
+}

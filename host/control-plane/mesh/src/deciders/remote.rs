@@ -1,0 +1,353 @@
+//! A blocking HTTP client for remote deciders and reflexes.
+//!
+//! The nucleus calls its deciders synchronously on a runtime worker, sometimes with a lock
+//! held. The connections therefore run on a thread with its own runtime: a caller waits only
+//! for that thread, and cannot deadlock on a worker that needs its lock.
+
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method, Response, header};
+use http_body_util::{BodyExt as _, Limited};
+use kgents_engine::Remote;
+use kgents_http_client::Roots;
+use reqwest::{Client, redirect};
+use serde::Deserialize;
+use tokio::runtime::{Builder, Handle, RuntimeFlavor};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use kgents_client::chain;
+
+/// Short, since remote deciders run in the same cluster.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Long enough to load the largest set of policies that fits into a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Fits the largest response: every policy listed for every query of the largest request.
+const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// How much of an error response is quoted in a message.
+const QUOTED_CHARS_MAX: usize = 200;
+/// The deciders that a remote server must offer.
+const REQUIRED_DECIDERS: [&str; 4] = ["router", "policy", "pheromone", "health"];
+
+type Answer = Result<Bytes, String>;
+
+/// A client of a server that hosts deciders or reflexes.
+pub struct HttpRemote {
+    /// The base URL, without a trailing slash.
+    url: String,
+    jobs: UnboundedSender<Job>,
+}
+
+struct Job {
+    method: Method,
+    url: String,
+    body: Vec<u8>,
+    timeout: Duration,
+    answer: SyncSender<Answer>,
+}
+
+impl HttpRemote {
+    /// Creates a client for the server at `url`, without connecting.
+    ///
+    /// # Errors
+    /// If the URL has a query or fragment, root certificates cannot be read for `https`, or the thread
+    /// cannot be started.
+    pub fn new(url: &str) -> Result<Self, String> {
+        if url.contains(['?', '#']) {
+            return Err("the URL must not contain `?` or `#`".to_owned());
+        }
+        let http = client(url.starts_with("https:"))?;
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|error| error.to_string())?;
+        let (jobs, receiver) = unbounded_channel();
+        std::thread::Builder::new()
+            .name("deciders".to_owned())
+            .spawn(move || runtime.block_on(run_jobs(http, receiver)))
+            .map_err(|error| error.to_string())?;
+        Ok(Self {
+            url: url.trim_end_matches('/').to_owned(),
+            jobs,
+        })
+    }
+
+    /// Checks that the server offers all required deciders. Blocks.
+    pub fn check(&self) -> Result<(), String> {
+        let body = self.ask(kgents_decide_wire::PATH, None)?;
+        let list: List = serde_json::from_slice(&body).map_err(|_| {
+            format!(
+                "the response from {} is not a list of deciders",
+                kgents_decide_wire::PATH
+            )
+        })?;
+        let is_offered = |name: &&str| list.deciders.iter().any(|decider| decider.name == **name);
+        match REQUIRED_DECIDERS.iter().find(|name| !is_offered(name)) {
+            None => Ok(()),
+            Some(missing) => Err(format!("the decider `{missing}` is missing")),
+        }
+    }
+
+    /// Like [`Remote::ask`], with the given timeout.
+    pub fn ask_with_timeout(
+        &self,
+        timeout: Duration,
+        path: &str,
+        body: Option<Vec<u8>>,
+    ) -> Result<Vec<u8>, String> {
+        let (answer, response_receiver) = sync_channel(1);
+        let job = Job {
+            method: body.as_ref().map_or(Method::GET, |_| Method::POST),
+            url: format!("{}{path}", self.url),
+            body: body.unwrap_or_default(),
+            timeout,
+            answer,
+        };
+        let stopped = || "the HTTP client thread has stopped".to_owned();
+        self.jobs.send(job).map_err(|_| stopped())?;
+        let wait = || response_receiver.recv().unwrap_or_else(|_| Err(stopped()));
+        let answer = match Handle::try_current().map(|handle| handle.runtime_flavor()) {
+            // Moves the worker's other tasks to another thread while this one blocks.
+            Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),
+            _ => wait(),
+        };
+        answer.map(Vec::from)
+    }
+}
+
+impl Remote for HttpRemote {
+    fn url(&self) -> &str {
+        &self.url
+    }
+
+    fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
+        self.ask_with_timeout(REQUEST_TIMEOUT, path, body)
+    }
+}
+
+/// The response that lists the deciders.
+#[derive(Deserialize)]
+struct List {
+    deciders: Vec<ListEntry>,
+}
+
+#[derive(Deserialize)]
+struct ListEntry {
+    name: String,
+}
+
+/// An error response.
+#[derive(Deserialize)]
+struct ErrorBody {
+    error: ErrorDetail,
+}
+
+#[derive(Deserialize)]
+struct ErrorDetail {
+    message: String,
+}
+
+fn client(tls: bool) -> Result<Client, String> {
+    let tls = kgents_http_client::client_config(if tls { Roots::System } else { Roots::Empty })
+        .map_err(|error| format!("cannot load the system's root certificates: {error}"))?;
+    Client::builder()
+        .tls_backend_preconfigured(tls)
+        .no_proxy()
+        .redirect(redirect::Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
+        .build()
+        .map_err(|error| chain(&error))
+}
+
+/// Runs requests concurrently until the client is dropped.
+async fn run_jobs(http: Client, mut receiver: UnboundedReceiver<Job>) {
+    while let Some(job) = receiver.recv().await {
+        let http = http.clone();
+        tokio::spawn(async move {
+            let request = send(&http, job.method, &job.url, job.body);
+            let answer = tokio::time::timeout(job.timeout, request).await;
+            let timed_out = || Err(format!("timed out after {}", format_duration(job.timeout)));
+            // Fails only if the caller has stopped waiting.
+            let _ = job.answer.send(answer.unwrap_or_else(|_| timed_out()));
+        });
+    }
+}
+
+async fn send(http: &Client, method: Method, url: &str, body: Vec<u8>) -> Answer {
+    let request = http
+        .request(method, url)
+        .header(header::CONTENT_TYPE, "application/json")
+        .header(header::ACCEPT, "application/json")
+        .body(body);
+    let response = request.send().await;
+    let response = Response::from(response.map_err(|error| chain(&error.without_url()))?);
+    let status = response.status();
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|error| format!("cannot read the response: {}", chain(&*error)))?
+        .to_bytes();
+    if status.is_success() {
+        return Ok(body);
+    }
+    let message = match serde_json::from_slice::<ErrorBody>(&body) {
+        Ok(response) => response.error.message,
+        Err(_) => String::from_utf8_lossy(&body).into_owned(),
+    };
+    let message: String = message.chars().take(QUOTED_CHARS_MAX).collect();
+    Err(format!("the server returned {status}: {}", message.trim()))
+}
+
+fn format_duration(duration: Duration) -> String {
+    humantime::format_duration(duration).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpListener;
+    use std::sync::Arc;
+
+    /// Starts a server that sends this response to one request. Its thread returns the request.
+    fn serve_once(answer: &'static str) -> (String, std::thread::JoinHandle<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/base/", listener.local_addr().unwrap());
+        let serving = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let (mut request, mut piece) = (Vec::new(), [0; 1024]);
+            // Every test request ends with a JSON body or with its headers.
+            while !request.ends_with(b"}") && !request.ends_with(b"\r\n\r\n") {
+                let count = stream.read(&mut piece).unwrap();
+                request.extend(&piece[..count]);
+                if count == 0 {
+                    break;
+                }
+            }
+            stream.write_all(answer.as_bytes()).unwrap();
+            String::from_utf8(request).unwrap()
+        });
+        (url, serving)
+    }
+
+    const LIST: &str = "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{\"deciders\":[{\"name\":\"router\"},{\"name\":\"policy\"},{\"name\":\"pheromone\"},{\"name\":\"health\",\"url\":\"x\"}]}";
+
+    #[test]
+    fn a_request_is_posted_and_its_response_returned() {
+        let (url, serving) = serve_once("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}");
+        let remote = HttpRemote::new(&url).unwrap();
+        assert_eq!(
+            remote.ask("/v1/decide/health", Some(b"{\"x\":1}".to_vec())),
+            Ok(b"{}".to_vec())
+        );
+        let request = serving.join().unwrap();
+        assert!(
+            request.starts_with("POST /base/v1/decide/health HTTP/1.1\r\n"),
+            "{request}"
+        );
+        assert!(
+            request.contains("content-type: application/json"),
+            "{request}"
+        );
+        assert!(request.ends_with("{\"x\":1}"), "{request}");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_request_with_a_contended_lock_held_does_not_deadlock() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let remote = HttpRemote::new(&url).unwrap();
+        let (asked, was_asked) = tokio::sync::oneshot::channel();
+        let (waits, is_waited_for) = sync_channel(1);
+        // Responds only once another task is waiting for the lock.
+        let serving = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            // The client would reject a response that precedes its request.
+            let read = stream.read(&mut [0; 1024]).unwrap();
+            assert!(read > 0);
+            asked.send(()).unwrap();
+            is_waited_for.recv().unwrap();
+            stream
+                .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}")
+                .unwrap();
+        });
+        let held = Arc::new(std::sync::Mutex::new(()));
+        let lock = Arc::clone(&held);
+        let first = tokio::spawn(async move {
+            let _held = held.lock().unwrap();
+            remote.ask("/v1/decide/health", Some(b"{}".to_vec()))
+        });
+        let second = tokio::spawn(async move {
+            was_asked.await.unwrap();
+            waits.send(()).unwrap();
+            drop(lock.lock().unwrap());
+        });
+        assert_eq!(first.await.unwrap(), Ok(b"{}".to_vec()));
+        second.await.unwrap();
+        serving.join().unwrap();
+    }
+
+    #[test]
+    fn an_error_response_is_quoted() {
+        let (url, serving) = serve_once(
+            "HTTP/1.1 413 Payload Too Large\r\nconnection: close\r\n\r\n{\"error\":{\"code\":413,\"message\":\"the body is above 1048576 bytes\"}}",
+        );
+        let message = HttpRemote::new(&url)
+            .unwrap()
+            .ask("/v1/decide/router", Some(b"{}".to_vec()));
+        assert_eq!(
+            message.unwrap_err(),
+            "the server returned 413 Payload Too Large: the body is above 1048576 bytes"
+        );
+        serving.join().unwrap();
+    }
+
+    #[test]
+    fn a_refused_connection_is_reported() {
+        let url = {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            format!("http://{}", listener.local_addr().unwrap())
+        };
+        let message = HttpRemote::new(&url).unwrap().check().unwrap_err();
+        assert!(message.contains("refused"), "{message}");
+    }
+
+    #[test]
+    fn a_truncated_response_is_an_error() {
+        let (url, serving) = serve_once("HTTP/1.1 200 OK\r\ncontent-length: 20\r\n\r\n{}");
+        let message = HttpRemote::new(&url)
+            .unwrap()
+            .ask("/v1/decide/router", Some(b"{}".to_vec()));
+        assert!(message.unwrap_err().starts_with("cannot read the response"));
+        serving.join().unwrap();
+    }
+
+    #[test]
+    fn the_check_requires_all_four_deciders() {
+        let other = "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n";
+        for (answer, message) in [
+            (LIST.to_owned(), None),
+            (
+                LIST.replace("pheromone", "x"),
+                Some("the decider `pheromone` is missing"),
+            ),
+            (
+                format!("{other}hello"),
+                Some("the response from /v1/decide is not a list of deciders"),
+            ),
+        ] {
+            let (url, serving) = serve_once(answer.leak());
+            let checked = HttpRemote::new(&url).unwrap().check();
+            assert_eq!(checked.err().as_deref(), message);
+            serving.join().unwrap();
+        }
+    }
+
+    #[test]
+    fn an_address_with_a_query_is_refused() {
+        for url in ["http://a.example/?x", "http://a.example/#x"] {
+            assert!(HttpRemote::new(url).is_err(), "{url}");
+        }
+    }
+}

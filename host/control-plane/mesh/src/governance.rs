@@ -1,0 +1,142 @@
+//! Starts inference, and the operations for status, compliance, policies and proposals.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_engine::Agents;
+use kgents_federation::Federation;
+use kgents_governance::{Governance, MeshFolder, Settings};
+use kgents_inference::{Gateway, Price, Provider, Surcharge};
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_reflex_compiler::Example;
+use kgents_store::journal::Journal;
+
+use crate::Failure;
+use crate::reflexes::ReflexLoader;
+use crate::reload::Reloader;
+use kgents_config::providers::{CapField, Feature};
+use kgents_config::{Config, MeshFile, folder};
+
+const OUTPUT_TOKENS_MAX: u32 = 4096;
+const CONTEXT_TOKENS: u32 = 128_000;
+/// As in OpenAI's clients.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+struct Folder {
+    dir: PathBuf,
+    mesh: MeshFile,
+    reloader: Arc<Reloader>,
+    reflex_loader: Arc<ReflexLoader>,
+}
+
+impl MeshFolder for Folder {
+    fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    fn try_reflex(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, String> {
+        self.reflex_loader.try_out(text, others)
+    }
+
+    fn reload(&self) -> Vec<String> {
+        self.reloader.reload(&self.dir, &self.mesh, None);
+        self.reflex_loader.reload(&self.dir);
+        self.reflex_loader.problems()
+    }
+}
+
+/// Fails for an invalid setting, or a stored proposal that cannot be read.
+pub async fn start(
+    config: &Config,
+    nucleus: &Nucleus,
+    risk_decider: Agents,
+    reloader: &Arc<Reloader>,
+    reflex_loader: &Arc<ReflexLoader>,
+    federation: Option<Arc<Federation>>,
+) -> anyhow::Result<Governance> {
+    let folder = config.mesh_dir.clone().map(|dir| {
+        Arc::new(Folder {
+            mesh: folder::read_mesh(&dir).unwrap_or_default(),
+            dir,
+            reloader: Arc::clone(reloader),
+            reflex_loader: Arc::clone(reflex_loader),
+        }) as _
+    });
+    let settings = Settings {
+        data_dir: config.data_dir.clone(),
+        audit: config.mesh.audit.clone(),
+        kubernetes: config.mesh.kubernetes.clone(),
+        folder,
+        risk_decider,
+    };
+    Ok(
+        Governance::open(Arc::new(nucleus.clone()), federation, settings)
+            .await
+            .map_err(|message| Failure::new("UP", message))?,
+    )
+}
+
+/// Builds the proxy to the language model providers in mesh.yaml.
+pub fn inference(config: &Config, journal: Arc<Journal>) -> anyhow::Result<Arc<Gateway>> {
+    Ok(Arc::new(Gateway::new(providers(config), journal)?))
+}
+
+fn providers(config: &Config) -> Vec<Provider> {
+    let mut all: Vec<_> = config.mesh.providers.iter().collect();
+    all.sort_by_key(|(_, provider)| provider.priority);
+    let dir = config.mesh_dir.as_deref().unwrap_or(Path::new("."));
+    let convert = |(name, provider): (
+        &kgents_config::values::Label,
+        &kgents_config::providers::Provider,
+    )| {
+        let is_openai = ["openai.com", "azure.com"]
+            .iter()
+            .any(|host| provider.url.get().contains(host));
+        Provider {
+            name: name.get().to_owned(),
+            url: provider.url.get().to_owned(),
+            models: provider.models.clone(),
+            key_file: provider.key_file.as_ref().map(|file| dir.join(file)),
+            prices: provider
+                .prices
+                .iter()
+                .map(|(model, price)| {
+                    (
+                        model.clone(),
+                        Price {
+                            input: price.input,
+                            output: price.output,
+                            fee_micros: 0,
+                        },
+                    )
+                })
+                .collect(),
+            output_tokens_max: provider
+                .max_output_tokens
+                .unwrap_or(OUTPUT_TOKENS_MAX)
+                .into(),
+            cap_field: if provider
+                .cap_field
+                .map_or(is_openai, |field| field == CapField::MaxCompletionTokens)
+            {
+                "max_completion_tokens"
+            } else {
+                "max_tokens"
+            },
+            context_tokens: provider.context_tokens.unwrap_or(CONTEXT_TOKENS).into(),
+            timeout: provider.timeout.map_or(TIMEOUT, |span| span.get()),
+            features: provider.features.iter().map(surcharge).collect(),
+            shared_ids: provider.shared_ids.clone(),
+        }
+    };
+    all.into_iter().map(convert).collect()
+}
+
+fn surcharge((name, feature): (&String, &Feature)) -> (String, Surcharge) {
+    let surcharge = Surcharge {
+        price_factor: feature.price_factor.unwrap_or(1.0),
+        fee_micros: (feature.fee * 1e6).round() as u64,
+    };
+    (name.clone(), surcharge)
+}

@@ -1,0 +1,68 @@
+//! Builds the request handler and the contents of `run.json`.
+
+use crate::layers::Layers;
+use kgents_config::Config;
+use kgents_config::run::Run;
+use kgents_listener::http_handler::HttpHandler;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// Returns the contents of `run.json`.
+pub fn describe(config: &Config, listen: SocketAddr, admin: SocketAddr, gateway_only: bool) -> Run {
+    Run {
+        listen: format!("http://{listen}"),
+        admin: format!("http://{admin}"),
+        pid: std::process::id(),
+        mesh_dir: config.mesh_dir.clone(),
+        trust_domain: config.mesh.trust_domain.get().to_owned(),
+        cluster: config.mesh.cluster.get().to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        gateway_only,
+    }
+}
+
+/// Builds the handler of the main listener.
+pub fn build(config: &Config, run: &Run, layers: &Layers) -> HttpHandler {
+    let Layers {
+        nucleus, sidecars, ..
+    } = layers;
+    let public_url = config.mesh.public_url.as_ref();
+    HttpHandler {
+        exchange: nucleus.exchange.clone(),
+        policies: Arc::clone(&nucleus.policies),
+        body_max: usize::try_from(config.mesh.limits.body).unwrap_or(usize::MAX),
+        public_url: public_url.map(|url| url.get().to_owned()),
+        oauth: config
+            .mesh
+            .oauth
+            .as_ref()
+            .map(|oauth| kgents_listener::http_handler::OAuth {
+                issuer: oauth.issuer.get().to_owned(),
+                scopes: oauth.scopes.clone(),
+            }),
+        mcp: kgents_mcp::Endpoint {
+            guard: mcp_guard(&config.mesh),
+            ..kgents_mcp::Endpoint::default()
+        },
+        listen_url: run.listen.clone(),
+        gateway_only: run.gateway_only,
+        sidecars: Some(Arc::clone(sidecars) as _),
+        agent: None,
+        console: Some(kgents_listener::console::file),
+    }
+}
+
+/// Builds the allowlist of `Host` and `Origin` headers for the MCP endpoint.
+fn mcp_guard(mesh: &kgents_config::MeshFile) -> kgents_mcp::OriginCheck {
+    let public_url = mesh.public_url.as_ref();
+    let host = public_url.and_then(|url| url.get().parse::<http::Uri>().ok());
+    let host = host.as_ref().and_then(http::Uri::host);
+    let origins = mesh.origins.iter().map(|origin| origin.get());
+    kgents_mcp::OriginCheck {
+        hosts: host.map(str::to_ascii_lowercase).into_iter().collect(),
+        origins: origins
+            .map(|origin| origin.trim_end_matches('/').to_owned())
+            .collect(),
+        is_local: mesh.listen.get().ip().is_loopback(),
+    }
+}

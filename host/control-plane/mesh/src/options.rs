@@ -1,0 +1,26 @@
+//! The settings that the embedding program chooses.
+
+use kgents_exchange::clock::{Clock, SystemClock};
+use std::sync::Arc;
+
+/// The settings of a mesh that are not in its mesh folder.
+#[derive(Clone)]
+pub struct Options {
+    /// The wall clock. The default is the system's.
+    pub clock: Arc<dyn Clock>,
+    /// Whether the listener serves only gateways.
+    pub gateway_only: bool,
+    /// Whether to install the trace exporter that the `OTEL_*` variables configure. It is global to
+    /// the process, so enable it for at most one mesh.
+    pub export_traces: bool,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            clock: Arc::new(SystemClock),
+            gateway_only: false,
+            export_traces: false,
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Collects what a running mesh knows to be wrong, for the admin listener's `/problems` and so
+//! for `kgents check`.
+
+use crate::agents::CardLoader;
+use crate::layers::Layers;
+use kgents_config::{Card, MeshFile, folder};
+use kgents_directory::{Agent, Status};
+use kgents_exchange::ports::{ServerStatus, Upstream};
+use kgents_reflex_host::reflexes::Reflexes;
+use kgents_registry::health::Health;
+use kgents_registry::registry::Registry;
+use kgents_types::resources::Credentials;
+use kgents_upstream::dial::variables::expand;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A problem in a running mesh.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Problem {
+    /// The part of the mesh that it concerns.
+    pub subject: Subject,
+    /// Whether the configuration is at fault, as opposed to a transient condition.
+    pub is_error: bool,
+    /// A description of the problem.
+    pub message: String,
+    /// How to fix it.
+    pub fix: String,
+}
+
+/// The part of the mesh that a problem concerns.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Subject {
+    /// mesh.yaml.
+    Settings,
+    /// Agents and MCP servers.
+    Agents,
+    /// The embeddings endpoint.
+    Encoder,
+    /// Reflexes.
+    Reflexes,
+}
+
+/// Inspects a running mesh.
+pub(super) struct Inspector {
+    card_loader: CardLoader,
+    registry: Arc<Registry>,
+    reflexes: Arc<Reflexes>,
+    health: Arc<Health>,
+    upstream: Arc<dyn Upstream>,
+    /// The mesh folder, and its mesh.yaml when the mesh started.
+    folder: Option<(PathBuf, MeshFile)>,
+}
+
+impl Inspector {
+    /// Call this at startup: it remembers mesh.yaml, to detect later changes.
+    pub fn new(layers: &Layers, mesh_dir: Option<&Path>) -> Self {
+        let nucleus = &layers.nucleus;
+        let folder =
+            mesh_dir.map(|dir| (dir.to_owned(), folder::read_mesh(dir).unwrap_or_default()));
+        Self {
+            card_loader: layers.card_loader.clone(),
+            registry: Arc::clone(&nucleus.registry),
+            reflexes: Arc::clone(&nucleus.reflexes),
+            health: Arc::clone(&nucleus.health),
+            upstream: Arc::clone(&nucleus.upstream) as _,
+            folder,
+        }
+    }
+
+    /// Collects all problems. Blocks while it reads the mesh folder.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        if let Some((dir, started_with)) = &self.folder {
+            problems.extend(self.folder_problems(dir, started_with));
+        }
+        let directory = self.registry.directory();
+        problems.extend(
+            directory
+                .agents()
+                .filter_map(|agent| self.agent_problem(agent)),
+        );
+        let refused = self.registry.refused_by_encoder().join(", ");
+        if !refused.is_empty() {
+            let message = format!(
+                "the endpoint refused texts in the cards of {refused}, which are matched by \
+                 keywords only"
+            );
+            problems.push(warning(
+                Subject::Encoder,
+                message,
+                "see the encoder's log; the texts are retried every 10 minutes",
+            ));
+        }
+        let unpermitted = self.reflexes.unpermitted().into_iter();
+        problems.extend(unpermitted.map(|message| {
+            warning(
+                Subject::Reflexes,
+                message,
+                "add that policy to policies/, or remove the reflex",
+            )
+        }));
+        problems
+    }
+
+    /// The status of each MCP server, by name.
+    pub fn servers(&self) -> BTreeMap<String, ServerStatus> {
+        let directory = self.registry.directory();
+        let servers = directory.agents().filter(|agent| agent.card.is_server());
+        servers
+            .map(|agent| (agent.name.clone(), self.upstream.server_status(agent)))
+            .collect()
+    }
+
+    fn folder_problems(&self, dir: &Path, started_with: &MeshFile) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        // `kgents check` reads the folder too, and reports its mistakes.
+        if folder::read_mesh(dir).is_ok_and(|now| now != *started_with) {
+            let message =
+                "mesh.yaml has changed since the mesh started, and the change is not applied";
+            problems.push(warning(
+                Subject::Settings,
+                message.to_owned(),
+                "restart the mesh",
+            ));
+        }
+        let directory = self.registry.directory();
+        for card in folder::read_cards(dir, started_with).unwrap_or_default() {
+            match &card {
+                Card::Url(url)
+                    if !directory
+                        .agents()
+                        .any(|agent| agent.origin.url() == Some(url)) =>
+                {
+                    let message =
+                        format!("the card at `{url}`, which mesh.yaml lists, is not registered");
+                    problems.push(warning(
+                        Subject::Agents,
+                        message,
+                        "start that agent; the mesh's log has the reason",
+                    ));
+                }
+                Card::Url(_) => {}
+                Card::File { path, json } => {
+                    problems.extend(
+                        self.card_loader
+                            .file_entry(path, json)
+                            .err()
+                            .map(|failure| Problem {
+                                subject: Subject::Agents,
+                                is_error: true,
+                                message: format!(
+                                    "{}: the card was skipped: {}",
+                                    path.display(),
+                                    failure.message
+                                ),
+                                fix: failure
+                                    .hint
+                                    .unwrap_or_else(|| "correct the card".to_owned()),
+                            }),
+                    );
+                }
+            }
+        }
+        problems
+    }
+
+    fn agent_problem(&self, agent: &Agent) -> Option<Problem> {
+        let name = &agent.name;
+        let with_lines = |first: String, more: Vec<String>| [vec![first], more].concat().join("\n");
+        if let Some(why) = agent.card.credentials.iter().find_map(unset_variable) {
+            let message =
+                format!("`{name}` cannot be called: {why} in the environment of `kgents up`");
+            let problem = warning(Subject::Agents, message, "set it and restart the mesh");
+            return Some(Problem {
+                is_error: true,
+                ..problem
+            });
+        }
+        let status = self.upstream.server_status(agent);
+        if let Some(error) = status.error {
+            let is_program = agent.card.program.is_some();
+            let what = if is_program {
+                "does not start"
+            } else {
+                "does not list its tools"
+            };
+            let message = with_lines(format!("`{name}` {what}: {error}"), status.output);
+            let problem = warning(
+                Subject::Agents,
+                message,
+                "fix the cause; the mesh keeps retrying",
+            );
+            return Some(Problem {
+                is_error: is_program,
+                ..problem
+            });
+        }
+        let (message, fix) =
+            if agent.card.is_server() && !agent.is_remote() && status.tools.is_none() {
+                (
+                    with_lines(
+                        format!("`{name}` has not listed its tools yet"),
+                        status.output,
+                    ),
+                    "wait for it to start",
+                )
+            } else if matches!(agent.status(), Status::Failed | Status::Degraded) {
+                let (status, reason) = (agent.status().name(), self.health.reason(agent));
+                (
+                    format!("`{name}` is {status}: {reason}"),
+                    "start it, or remove it from the mesh",
+                )
+            } else if !status.left_out.is_empty() {
+                (
+                    with_lines(
+                        format!("`{name}` lists items that were skipped:"),
+                        status.left_out,
+                    ),
+                    "correct them in the server",
+                )
+            } else {
+                return None;
+            };
+        Some(warning(Subject::Agents, message, fix))
+    }
+}
+
+/// Reports an unset environment variable in a credential. `kgents check` checks files itself.
+fn unset_variable(credentials: &Credentials) -> Option<String> {
+    let reference = |name: &String| format!("${{{name}}}");
+    let text = match credentials {
+        Credentials::BearerEnv(name) => Some(reference(name)),
+        Credentials::Header(header) => header.env.as_ref().map(reference).or(header.value.clone()),
+        Credentials::ClientCredentials(client) => client.secret_env.as_ref().map(reference),
+        Credentials::Svid | Credentials::BearerFile(_) => None,
+    };
+    expand(&text?, |name| {
+        std::env::var(name).ok().filter(|value| !value.is_empty())
+    })
+    .err()
+}
+
+fn warning(subject: Subject, message: String, fix: &str) -> Problem {
+    Problem {
+        subject,
+        is_error: false,
+        message,
+        fix: fix.to_owned(),
+    }
+}

@@ -1,0 +1,101 @@
+//! Builds the settings of the external token issuer from mesh.yaml.
+
+use super::cards::base_urls;
+use crate::Failure;
+use kgents_config::oauth::OAuth;
+use kgents_config::values::KeySource;
+use kgents_config::{Config, MESH_FILE};
+use kgents_exchange::principal::is_segment;
+use kgents_identity::{IssuerKeys, IssuerSettings, KeyEndpoint, key_set};
+use std::net::SocketAddr;
+use std::path::Path;
+
+/// Builds the issuer settings of a mesh that listens at `listen`. An error names the invalid field.
+pub fn settings(config: &Config, listen: SocketAddr) -> Result<Option<IssuerSettings>, Failure> {
+    let Some(oauth) = &config.mesh.oauth else {
+        return Ok(None);
+    };
+    let OAuth {
+        issuer,
+        groups,
+        audience,
+        subject,
+        prefix,
+        ..
+    } = oauth.clone();
+    if !prefix.is_empty() && !is_segment(&prefix) {
+        return Err(refused(
+            "prefix",
+            format!("`{prefix}` is not a valid prefix for user names"),
+        )
+        .hint("use letters, digits, `.`, `_` and `-`"));
+    }
+    Ok(Some(IssuerSettings {
+        issuer: issuer.get().to_owned(),
+        keys: read(oauth, config.mesh_dir.as_deref().unwrap_or(Path::new(".")))?,
+        groups,
+        audience,
+        addresses: base_urls(config, listen),
+        subject,
+        prefix,
+    }))
+}
+
+fn read(oauth: &OAuth, mesh_dir: &Path) -> Result<IssuerKeys, Failure> {
+    let placed = |file: &Option<String>| file.as_ref().map(|file| mesh_dir.join(file));
+    let (ca_file, token_file) = (placed(&oauth.keys_ca_file), placed(&oauth.keys_token_file));
+    let is_protected = ca_file.is_some() || token_file.is_some();
+    let file = match &oauth.keys {
+        KeySource::Url(url) if is_protected => {
+            let endpoint = KeyEndpoint {
+                url: url.get().to_owned(),
+                ca_file,
+                token_file,
+            };
+            endpoint.client().map_err(|why| refused("keys", why))?;
+            return Ok(IssuerKeys::Protected(endpoint));
+        }
+        KeySource::Url(url) => return Ok(IssuerKeys::At(url.get().to_owned())),
+        KeySource::File(file) => mesh_dir.join(file),
+    };
+    let shown = file.display();
+    let text = kgents_upstream::dial::secret_file(&file).map_err(|error| {
+        refused("keys", format!("cannot read `{shown}`: {error}"))
+            .hint("give a file with the authorization server's public keys, or their URL")
+    })?;
+    let keys = key_set(text.as_bytes()).map_err(|why| {
+        refused("keys", format!("`{shown}` is {why}"))
+            .hint("the keys are at the `jwks_uri` in the server's metadata")
+    })?;
+    Ok(IssuerKeys::Known(keys))
+}
+
+fn refused(field: &str, why: String) -> Failure {
+    let message = format!("{MESH_FILE}: `oauth.{field}`: {why}");
+    Failure::new("OAUTH", message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_that_cannot_be_used_are_refused_by_their_field() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |file: &str| {
+            let oauth = serde_json::json!({"issuer": "https://a.example", "keys": file});
+            read(&serde_json::from_value(oauth).unwrap(), dir.path())
+        };
+        std::fs::write(dir.path().join("none.json"), r#"{"keys":[]}"#).unwrap();
+        std::fs::write(dir.path().join("a.pem"), "-----BEGIN").unwrap();
+        for (file, message) in [
+            ("gone.json", "cannot read"),
+            ("none.json", "without a key"),
+            ("a.pem", "invalid JWKS"),
+        ] {
+            let failure = read(file).unwrap_err();
+            assert!(failure.message.contains("`oauth.keys`"), "{failure}");
+            assert!(failure.message.contains(message), "{failure}");
+        }
+    }
+}

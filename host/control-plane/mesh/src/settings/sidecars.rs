@@ -1,0 +1,76 @@
+//! Converts the configuration to the settings of TLS and sidecars.
+
+use super::cards;
+use crate::Failure;
+use kgents_config::Config;
+use kgents_sidecar_api::Settings;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+/// Validates and converts the settings of a mesh that listens at `listen`.
+pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure> {
+    let (mesh, invalid) = (&config.mesh, |message: &str| {
+        Failure::new("MESH_FILE", format!("mesh.yaml: {message}"))
+    });
+    let path = |file: &String| {
+        config
+            .mesh_dir
+            .as_deref()
+            .unwrap_or(Path::new("."))
+            .join(file)
+    };
+    if mesh.tls.certificate.is_some() != mesh.tls.key.is_some() {
+        return Err(invalid(
+            "set both `tls.certificate` and `tls.key`, or neither",
+        ));
+    }
+    let (svid_ttl, age_max) = (mesh.sidecars.svid_ttl.get(), mesh.sidecars.max_age.get());
+    if svid_ttl < Duration::from_secs(4) || age_max < Duration::from_secs(2) {
+        return Err(invalid(
+            "`sidecars.svid_ttl` must be at least `4s`, and `sidecars.max_age` at least `2s`",
+        ));
+    }
+    let host = |url: String| {
+        Some(
+            url.parse::<http::Uri>()
+                .ok()?
+                .host()?
+                .trim_matches(['[', ']'])
+                .to_owned(),
+        )
+    };
+    let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+    let hosts: std::collections::BTreeSet<_> = cards::base_urls(config, listen)
+        .into_iter()
+        .filter_map(host)
+        .chain(local)
+        .collect();
+    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    Ok(Settings {
+        trust_domain: mesh.trust_domain.get().to_owned(),
+        hosts: hosts.into_iter().collect(),
+        certificate: mesh
+            .tls
+            .certificate
+            .as_ref()
+            .map(path)
+            .zip(mesh.tls.key.as_ref().map(path)),
+        requires_tls: mesh.tls.required,
+        trust: mesh.sidecars.trust.iter().map(path).collect(),
+        svid_ttl,
+        age_max,
+        published: kgents_peer::items::Settings {
+            cluster: mesh.cluster.get().to_owned(),
+            locality: super::locality(config),
+            accept: mesh.thresholds.accept as f32,
+            fallback: mesh.fallback.as_ref().map(|name| name.get().to_owned()),
+            strict: mesh.audit.strict,
+            body_bytes_max: usize::try_from(mesh.limits.body).unwrap_or(usize::MAX),
+            claim_tokens_max: Some(mesh.limits.claim_tokens),
+            timeout_ms: millis(mesh.upstreams.timeout.get()),
+            age_ms_max: millis(age_max),
+            encoder: None,
+        },
+    })
+}

@@ -1,0 +1,184 @@
+//! Watches the mesh folder and triggers reloads.
+
+use crate::layers::Layers;
+use crate::poll;
+use crate::reflexes::ReflexLoader;
+use crate::reload::{card_urls, log_warnings};
+use kgents_config::values::CardSource;
+use kgents_config::walk::has_extension;
+use kgents_config::{MeshFile, folder};
+use kgents_reflex_host::reflexes::Reflexes;
+use notify::event::{EventKind, ModifyKind};
+use notify::{RecursiveMode, Watcher as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+/// Editors save in several steps, which should cause one reload.
+const DEBOUNCE: Duration = Duration::from_millis(150);
+
+/// Watches `dir` until `tasks` are aborted.
+pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Result<()> {
+    let (changed, mut changes) = mpsc::unbounded_channel();
+    // Read again, so that command line overrides do not count as a change of mesh.yaml.
+    let mesh = folder::read_mesh(dir).unwrap_or_default();
+    // Events carry absolute paths.
+    let root = std::path::absolute(dir)?;
+    let watched = WatchedFiles::of(&root, &mesh);
+    tasks.spawn(poll::run(root.clone(), changed.clone()));
+    let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
+        if event.is_ok_and(|event| watched.is_changed(&event)) {
+            let _ = changed.send(());
+        }
+    })?;
+    watcher.watch(&root, RecursiveMode::Recursive)?;
+    let dir = dir.to_owned();
+    layers.nucleus.registry.set_listed(card_urls(&mesh));
+    log_warnings(
+        &dir,
+        &mesh,
+        &folder::read_cards(&dir, &mesh).unwrap_or_default(),
+    );
+    let (reloaded, reloads) = watch::channel(());
+    let (loader, reflexes) = (
+        Arc::clone(&layers.reflex_loader),
+        Arc::clone(&layers.nucleus.reflexes),
+    );
+    tasks.spawn(reload_reflexes(dir.clone(), loader, reflexes, reloads));
+    let (reloader, cluster) = (Arc::clone(&layers.reloader), layers.cluster.clone());
+    tasks.spawn(async move {
+        let _watcher = watcher;
+        while changes.recv().await.is_some() {
+            tokio::time::sleep(DEBOUNCE).await;
+            while changes.try_recv().is_ok() {}
+            let (dir, mesh) = (dir.clone(), mesh.clone());
+            let (reloader, cluster) = (Arc::clone(&reloader), cluster.clone());
+            let reloading = tokio::task::spawn_blocking(move || {
+                reloader.reload(&dir, &mesh, cluster.as_deref())
+            });
+            if let Err(error) = reloading.await {
+                tracing::error!(%error, "cannot reload the mesh folder");
+            }
+            // Reflexes reload after the policies, which must permit their actions.
+            reloaded.send_replace(());
+        }
+    });
+    Ok(())
+}
+
+/// Filters file system events. Other files in the folder, such as the mesh's log, must not trigger
+/// a reload.
+struct WatchedFiles {
+    root: PathBuf,
+    /// The card files that mesh.yaml lists, which may be in any subfolder.
+    cards: Vec<PathBuf>,
+}
+
+impl WatchedFiles {
+    fn of(root: &Path, mesh: &MeshFile) -> Self {
+        let card = |source: &CardSource| match source {
+            CardSource::File(file) => Some(root.join(file)),
+            CardSource::Url(_) => None,
+        };
+        Self {
+            root: root.to_owned(),
+            cards: mesh.agents.iter().filter_map(card).collect(),
+        }
+    }
+
+    /// Whether an event may have changed a watched file. An event without a path may have.
+    fn is_changed(&self, event: &notify::Event) -> bool {
+        let moves = matches!(
+            event.kind,
+            EventKind::Create(_) | EventKind::Remove(_) | EventKind::Modify(ModifyKind::Name(_))
+        );
+        let matters =
+            |path: &PathBuf| self.is_watched(path) || (moves && self.may_hold_rules(path));
+        !event.kind.is_access() && (event.paths.is_empty() || event.paths.iter().any(matters))
+    }
+
+    /// Whether a created or deleted path may be a subfolder, or a misplaced file that needs a warning.
+    fn may_hold_rules(&self, path: &Path) -> bool {
+        let inside = path.strip_prefix(&self.root).unwrap_or(path);
+        let top = inside.iter().next().unwrap_or_default().to_string_lossy();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_temporary = name.starts_with('.') || name.ends_with('~') || name.ends_with(".new");
+        !is_temporary && (!folder::endings(&top).is_empty() || name.contains(".cedar"))
+    }
+
+    fn is_watched(&self, path: &Path) -> bool {
+        let Ok(inside) = path.strip_prefix(&self.root) else {
+            return true;
+        };
+        let mut names = inside.iter().map(|name| name.to_string_lossy());
+        let is_read = match (names.next(), names.next()) {
+            (None, _) => true,
+            // Kubernetes updates a volume atomically by replacing a link such as `..data`.
+            (Some(name), _) | (_, Some(name)) if name.starts_with("..") => true,
+            (Some(part), None) => folder::is_mesh_file(&part) || !folder::endings(&part).is_empty(),
+            (Some(part), Some(_)) => has_extension(path, folder::endings(&part)),
+        };
+        is_read || self.cards.iter().any(|card| card.starts_with(path))
+    }
+}
+
+/// Reloads reflexes on a separate task, since compiling may take a minute. Changes during a reload
+/// trigger another one.
+async fn reload_reflexes(
+    dir: PathBuf,
+    loader: Arc<ReflexLoader>,
+    reflexes: Arc<Reflexes>,
+    mut reloads: watch::Receiver<()>,
+) {
+    loop {
+        tokio::select! {
+            reloaded = reloads.changed() => if reloaded.is_err() {
+                return;
+            },
+            // A rollback changed the active version, which must be saved for the next start.
+            () = reflexes.taken_back() => {}
+        }
+        let (dir, loader) = (dir.clone(), Arc::clone(&loader));
+        let reloading = tokio::task::spawn_blocking(move || loader.reload(&dir));
+        if let Err(error) = reloading.await {
+            tracing::error!(%error, "cannot reload the reflexes");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use notify::event::{EventKind, ModifyKind};
+
+    #[test]
+    fn only_watched_files_trigger_a_reload() {
+        let mesh = MeshFile {
+            agents: vec![CardSource::File("cards/a.yaml".into())],
+            ..MeshFile::default()
+        };
+        let read = WatchedFiles::of(Path::new("/mesh"), &mesh);
+        let event = || notify::Event::new(EventKind::Modify(ModifyKind::Any));
+        for (path, expected) in [
+            ("/mesh/up.log", false),
+            ("/mesh/data/state.redb", false),
+            ("/mesh/cards/b.yaml", false),
+            ("/mesh/cards/a.yaml", true),
+            ("/mesh/cards", true),
+            ("/mesh/./mesh.yaml", true),
+            ("/mesh/policies/a.cedar", true),
+            ("/mesh/policies/up.log", false),
+            ("/mesh/agents/nohup.out", false),
+            ("/mesh/agents", true),
+            ("/mesh/agents/..data", true),
+            ("/mesh/..data", true),
+            ("/mesh", true),
+        ] {
+            let changed = read.is_changed(&event().add_path(path.into()));
+            assert_eq!(changed, expected, "{path}");
+        }
+        assert!(read.is_changed(&event()), "whatever was missed");
+    }
+}

@@ -1,0 +1,68 @@
+//! Registers cards from sources that list them repeatedly: the mesh folder, Kubernetes and
+//! sidecars.
+
+use crate::registry::{Entry, Registry};
+use kgents_a2a::card::Card;
+use kgents_directory::{Directory, Origin};
+use kgents_exchange::ports::Upstream;
+use kgents_mcp::catalog::{Offer, with_skills};
+use kgents_types::{Failure, Payload};
+use std::sync::Arc;
+
+/// Writes cards to the registry idempotently. Cheap to clone.
+#[derive(Clone)]
+pub struct Registrar {
+    registry: Arc<Registry>,
+    upstream: Arc<dyn Upstream>,
+}
+
+impl Registrar {
+    /// Creates a registrar. `upstream` supplies the tool lists of MCP servers.
+    pub fn new(registry: Arc<Registry>, upstream: Arc<dyn Upstream>) -> Self {
+        Self { registry, upstream }
+    }
+
+    /// Registers the entries that are new or changed. Blocks while their texts are embedded.
+    ///
+    /// # Errors
+    /// If one entry is refused, none is registered.
+    pub fn register(&self, entries: Vec<Entry>) -> Result<(), Failure> {
+        let directory = self.registry.directory();
+        let is_changed = |entry: &Entry| {
+            let source = entry.source.clone();
+            let origin = Origin::Registered { source };
+            directory
+                .agent(&entry.name)
+                .is_none_or(|agent| agent.card.raw() != entry.card.raw() || agent.origin != origin)
+        };
+        let changed: Vec<Entry> = entries
+            .into_iter()
+            .map(|entry| self.keep_listed_tools(&directory, entry))
+            .filter(is_changed)
+            .collect();
+        if !changed.is_empty() {
+            self.registry.put(changed)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the tools that an MCP server has already listed, which its configured card lacks.
+    fn keep_listed_tools(&self, directory: &Directory, mut entry: Entry) -> Entry {
+        let offer = directory
+            .agent(&entry.name)
+            .filter(|agent| {
+                entry.card.is_server() && agent.card.interface() == entry.card.interface()
+            })
+            .and_then(|agent| self.upstream.offer(agent));
+        if let Some(Ok(card)) = offer.map(|offer| with_tools(&entry.card, &offer)) {
+            entry.card = card;
+        }
+        entry
+    }
+}
+
+/// Returns an MCP server's card with the tools in `offer` as its skills.
+pub fn with_tools(card: &Card, offer: &Payload) -> Result<Card, Failure> {
+    let offer: Offer = serde_json::from_slice(offer.as_bytes()).unwrap_or_default();
+    Card::parse_stored(with_skills(card.raw(), &offer.skills()))
+}
