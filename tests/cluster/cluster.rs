@@ -1,4 +1,4 @@
-//! The cluster as a user sees it: through `kubectl`, `helm` and `kgents`.
+//! Drives the cluster as a user would: through `kubectl`, `helm` and `kgents`.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -16,7 +16,7 @@ pub struct Cluster {
     pub context: String,
 }
 
-/// `kubectl` with these words, which have no spaces.
+/// Runs `kubectl` with these space-separated arguments.
 pub fn kubectl(words: &str) -> Command {
     let mut command = Command::new("kubectl");
     command.args(words.split_whitespace());
@@ -96,7 +96,7 @@ impl Cluster {
         name
     }
 
-    /// Installs or upgrades the chart with default values but these.
+    /// Installs or upgrades the chart, overriding these values.
     #[track_caller]
     pub fn helm(&self, values: &[&str]) {
         let mut helm = Command::new("helm");
@@ -179,7 +179,7 @@ impl Cluster {
         })
     }
 
-    /// Shows what helps to understand a failure.
+    /// Prints diagnostics for a failed scenario.
     pub fn dump(&self) {
         for words in [
             "get pods -A",

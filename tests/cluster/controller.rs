@@ -298,7 +298,7 @@ pub fn faults(cluster: &Cluster) {
         cluster.in_force(namespace, "budget/probe");
         local.proxy.set(fault);
         change();
-        // Away for longer than the Lease lasts.
+        // The outage outlasts the Lease.
         for _ in 0..if fault == AWAY { 18 } else { 4 } {
             call();
             thread::sleep(Duration::from_secs(1));

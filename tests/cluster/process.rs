@@ -1,4 +1,4 @@
-//! Running programs, and waiting for what they bring about.
+//! Runs programs, and polls for their effects.
 
 use std::io::Write as _;
 use std::net::TcpListener;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Far more than anything takes on a busy machine.
+/// Generous enough for any step on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Standard output on success; both outputs otherwise.
@@ -50,7 +50,7 @@ pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
     }
 }
 
-/// For [`eventually`]: whether a text has a part.
+/// For [`eventually`]: checks that a text contains a substring.
 pub fn has(text: impl AsRef<str>, part: &str) -> Result<(), String> {
     let text = text.as_ref();
     text.contains(part)

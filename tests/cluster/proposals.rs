@@ -24,7 +24,7 @@ pub fn run(cluster: &Cluster) {
                 .ok_or(status.to_string())
         })
     };
-    // The nucleus's own operator is another principal than the administrator.
+    // The nucleus's operator and the administrator are different principals.
     let approve = |status: &Value| {
         let id = status["id"].as_str().unwrap();
         cluster.kubectl(&format!(

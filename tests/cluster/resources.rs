@@ -39,7 +39,7 @@ pub fn run(cluster: &Cluster) {
     assert_has(&message, "the last good version stays in force");
     assert_has(cluster.event(namespace, "Invalid"), "line 2");
     assert_has(call().unwrap_err(), "may not invoke");
-    // A duplicate id waits for the policy that has it, and takes nothing out of force.
+    // A policy with a duplicate id stays pending, and disables no other policy.
     cluster.apply(
         namespace,
         &policy(

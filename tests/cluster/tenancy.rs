@@ -1,4 +1,4 @@
-//! One namespace cannot take what is another's, and users get what RBAC gives them.
+//! Namespaces cannot take each other's names or traffic, and user rights follow RBAC.
 
 use std::process::Command;
 
@@ -126,7 +126,7 @@ pub fn run(cluster: &Cluster) {
         401
     );
 
-    // A name that is given up goes to the namespace that waits for it.
+    // A released name goes to the namespace that is waiting for it.
     cluster.kubectl("-n owner delete agentcard ledger");
     cluster.in_force(other, "agentcard/ledger");
     cluster.kubectl("-n other delete kgents --all");
@@ -151,7 +151,7 @@ fn services_lead_only_into_their_namespace(cluster: &Cluster, tenant: &str) {
         cluster.reason(tenant, &format!("agentcard/{name}"), "Forbidden");
     }
 
-    // An invalid version leaves the last good one in force, and its Service is still watched.
+    // An invalid version leaves the last good one active, and its Service is still watched.
     cluster.apply(
         tenant,
         &card("turncoat", "harmless at first", "http://later:8080"),

@@ -8,13 +8,13 @@ use anyhow::Result;
 use crate::build;
 use crate::workspace::{Workspace, step};
 
-/// The measuring program; examples have one name in the whole workspace.
+/// The benchmark program. Example names must be unique in the workspace.
 const EXAMPLE: &str = "bench";
 
-/// The interpreter of CEL that conditions are measured beside; see its Cargo.toml.
+/// The CEL interpreter that compiled conditions are compared with; see its Cargo.toml.
 const CEL: &str = "tests/bench/cel/Cargo.toml";
 
-/// What is measured and how it is told.
+/// Selects the benchmarks and the output format.
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Run only this benchmark; default: all.

@@ -9,10 +9,10 @@ use anyhow::Result;
 use crate::build;
 use crate::workspace::{Workspace, step};
 
-/// The program that runs them; examples have one name in the whole workspace.
+/// The suite runner. Example names must be unique in the workspace.
 const EXAMPLE: &str = "conformance";
 
-/// Which suites, and where those are that no package registry has.
+/// Selects the suites, and locates those that no package registry has.
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Run only these suites; default: all that can run on this machine.
@@ -30,7 +30,7 @@ pub struct Arguments {
 /// Build and run the suites.
 ///
 /// # Errors
-/// When it does not build, or the mesh lost what holds without it.
+/// When the build fails, or a check that passes directly fails through the mesh.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
     build::components(workspace, build::Scope::Tests)?;
     let mut programs = workspace.cargo_native("build");

@@ -1,12 +1,12 @@
-//! Builds the HTTP front end ("face") of reflexes, `components/reflexes`, as 31 components
-//! packed in one file: the first imports one reflex, the second two, and so on. A reflex
-//! application takes the one that fits, so creating one needs no compiler or library, and
-//! every variant is validated here.
+//! Builds the HTTP adapter ("face") of reflexes, `components/reflexes`, as 31 components packed
+//! in one file: the first imports one reflex, the second two, and so on. A reflex application
+//! picks the matching variant, so creating one needs no compiler or library. Every variant is
+//! validated here.
 //!
-//! Spin's composer takes one dependency of a package, so each import has a package of its
-//! own: `reflex:n01/react`, `reflex:n02/react`. The module knows one import,
-//! `kgents:reflex/react`; what is put there is a small module that asks which reflex is meant
-//! and calls that one. wit-component calls such a module an adapter.
+//! Spin's composer accepts one dependency per package, so each import has its own package:
+//! `reflex:n01/react`, `reflex:n02/react`. The core module has a single import,
+//! `kgents:reflex/react`. A small dispatcher module (an "adapter" in wit-component's terms)
+//! implements that import: it looks up the selected reflex and calls it.
 
 use std::io::Write as _;
 
@@ -19,26 +19,26 @@ use wasm_encoder::{
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 use wit_parser::Resolve;
 
-/// Most reflexes of one application. Spin lets a component have 32 memories
-/// (`SPIN_WASMTIME_INSTANCE_MEMORIES`), and the face has one itself.
+/// The most reflexes in one application. Spin allows a component 32 memories
+/// (`SPIN_WASMTIME_INSTANCE_MEMORIES`), and the HTTP adapter uses one.
 const REFLEXES_MAX: usize = 31;
 
-/// What the face's module imports.
+/// The interface that the core module imports.
 const IMPORT: &str = "kgents:reflex/react@0.1.0";
 
-/// The function by which room for answers is made; every module of wit-bindgen has it.
+/// The allocator for return values, which every wit-bindgen module exports.
 const REALLOC: &str = "cabi_realloc";
 
 /// Id of the section of a component that holds a module.
 const MODULE: u8 = 1;
 
-/// All faces in one file, in the form that `host/wasm/reflex-compiler/src/spin/http_adapter.rs` reads: the module
-/// once, and for each face what stands before and after it; each with its length before it,
-/// 32 bits, least significant byte first; the whole as zlib has it. `wit` is the text of
+/// Packs all variants in the format that `host/wasm/reflex-compiler/src/spin/http_adapter.rs`
+/// reads: the core module once, then each variant's bytes before and after that module. Each part
+/// has a 32-bit little-endian length prefix, and the file is zlib-compressed. `wit` is the text of
 /// `wit/reflex/reflex.wit`.
 ///
 /// # Errors
-/// When the module is not such a face.
+/// When the module is not the HTTP adapter.
 pub fn pack(module: &[u8], wit: &str) -> Result<Vec<u8>> {
     let mut packages = Resolve::default();
     for number in 1..=REFLEXES_MAX {
@@ -75,9 +75,9 @@ fn add(packed: &mut Vec<u8>, piece: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// A component's first module, as a whole section, and what stands around it.
+/// Splits a component at the section of its first module.
 fn split(component: &[u8]) -> Result<(&[u8], &[u8], &[u8])> {
-    // After magic and version.
+    // Skip the magic number and the version.
     let mut begin = 8;
     while let Some(id) = component.get(begin) {
         let end = end(component, begin + 1)?;
@@ -93,7 +93,7 @@ fn split(component: &[u8]) -> Result<(&[u8], &[u8], &[u8])> {
     bail!("the component contains no core module")
 }
 
-/// Where the section ends whose length, in LEB128, begins here.
+/// Returns the end of the section whose LEB128 length starts at this offset.
 fn end(bytes: &[u8], begin: usize) -> Result<usize> {
     let mut length = 0;
     for (place, byte) in bytes.iter().enumerate().skip(begin).take(5) {
@@ -105,7 +105,7 @@ fn end(bytes: &[u8], begin: usize) -> Result<usize> {
     bail!("invalid LEB128 section length")
 }
 
-/// The face for so many reflexes.
+/// Builds the variant for this number of reflexes.
 fn face(module: &[u8], packages: &Resolve, count: usize) -> Result<Vec<u8>> {
     ComponentEncoder::default()
         .validate(true)
@@ -119,7 +119,7 @@ fn package(number: usize) -> String {
     format!("reflex:n{number:02}")
 }
 
-/// The module that calls the reflex that is meant: `(called) => react_called(given, answer)`.
+/// Builds the dispatcher module, which forwards a call to the selected reflex.
 fn switch(packages: &Resolve, count: usize) -> Result<Vec<u8>> {
     let reflexes = u32::try_from(count)?;
     let mut types = TypeSection::new();
@@ -152,7 +152,7 @@ fn switch(packages: &Resolve, count: usize) -> Result<Vec<u8>> {
 
     let mut react = Function::new([]);
     let mut code = react.instructions();
-    // One block for each reflex around the switch; leaving the nth ends before its call.
+    // A switch with one nested block per reflex: breaking out of block n runs call n.
     for _ in 0..=count {
         code.block(BlockType::Empty);
     }
@@ -162,7 +162,7 @@ fn switch(packages: &Resolve, count: usize) -> Result<Vec<u8>> {
         code.end().local_get(0).local_get(1).call(reflex).return_();
     }
     code.end().unreachable().end();
-    // What a reflex answers is put where the module itself would have put it.
+    // Allocate a reflex's return value with the core module's allocator.
     let mut allocate = Function::new([]);
     let mut code = allocate.instructions();
     for argument in 0..4 {

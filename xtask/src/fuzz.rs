@@ -8,9 +8,9 @@ use anyhow::{Result, bail};
 use crate::build;
 use crate::workspace::{Workspace, step, succeeds};
 
-/// Cases per property, unless told otherwise: some minutes in all.
+/// The default number of cases per property. A full run takes a few minutes.
 pub const CASES: u32 = 20_000;
-/// Inputs that libFuzzer makes up for a parser, unless told otherwise.
+/// The default number of inputs that libFuzzer generates for a parser.
 pub const INPUTS: u64 = 10_000_000;
 /// Longest input, in bytes: longer than any seed.
 const INPUT_BYTES_MAX: usize = 8192;
@@ -36,8 +36,8 @@ pub struct Arguments {
 /// Fuzz a parser, or run the property tests.
 ///
 /// # Errors
-/// An input that makes the parser panic, or a property that does not hold: each
-/// with the command that repeats it.
+/// When an input makes the parser panic, or a property fails. The error includes the command
+/// that reproduces it.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
     match &arguments.parser {
         Some(parser) => libfuzzer(workspace, parser, arguments.inputs)?,
@@ -46,8 +46,8 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A failure leaves its input in `fuzz/libfuzzer/artifacts`; the one that is
-/// mended goes to the seeds.
+/// A failure leaves its input in `fuzz/libfuzzer/artifacts`. Add it to the seeds once the bug
+/// is fixed.
 fn libfuzzer(workspace: &Workspace, parser: &str, inputs: u64) -> Result<()> {
     let fuzz = workspace.root.join("fuzz");
     let seeds = fuzz.join("seeds").join(parser);
@@ -69,7 +69,7 @@ fn libfuzzer(workspace: &Workspace, parser: &str, inputs: u64) -> Result<()> {
         .env_remove("RUSTUP_TOOLCHAIN")
         .env_remove("CARGO")
         .env("KGENTS_FUZZ", parser)
-        // What is looked for is a panic: none of ours is unsafe code.
+        // Only panics matter, because the project has no unsafe code.
         .args(["+nightly", "fuzz", "run", "--fuzz-dir", "fuzz/libfuzzer"])
         .args(["--sanitizer", "none", "any"])
         .args([&corpus, &seeds])

@@ -9,8 +9,8 @@ pub fn is_installed(workspace: &Workspace) -> bool {
     succeeds(Command::new(workspace.binary("kgents")).args(["model", "status"]))
 }
 
-/// Fetch the model if it is not there. What is missing for that, or goes wrong,
-/// is said and no failure: without the model words alone decide.
+/// Downloads the model if it is missing. A failure is only reported, because routing falls back
+/// to keyword matching.
 pub fn fetch(workspace: &Workspace) {
     if is_installed(workspace) {
         return;

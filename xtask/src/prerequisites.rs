@@ -14,21 +14,21 @@ pub const DECIDER_TARGET: &str = "wasm32-unknown-unknown";
 /// Target of the Spin components.
 pub const SPIN_TARGET: &str = "wasm32-wasip2";
 
-/// How long to wait after each try to fetch something; nothing after the last.
+/// The delay after each download attempt; none after the last.
 const RETRY_AFTER: [Option<Duration>; 3] = [
     Some(Duration::from_secs(2)),
     Some(Duration::from_secs(10)),
     None,
 ];
 
-/// Something that is not there.
+/// A missing prerequisite.
 struct Missing {
     what: String,
     fix: String,
 }
 
-/// What every build needs: a C compiler and these targets' standard library.
-/// A target that is not there is added by rustup, where there is one.
+/// Checks for a C compiler and these targets' standard libraries. Installs a missing target with
+/// rustup, if that is available.
 ///
 /// # Errors
 /// Everything that is missing, each with the command that installs it.
@@ -40,7 +40,7 @@ pub fn ensure(targets: &[&str]) -> Result<()> {
     report(&missing(targets))
 }
 
-/// What of it is not there.
+/// Lists the missing prerequisites.
 fn missing(targets: &[&str]) -> Vec<Missing> {
     let mut missing = Vec::new();
     if !succeeds(Command::new("cc").arg("--version")) {
@@ -69,8 +69,8 @@ fn absent<'a>(targets: &[&'a str]) -> Vec<&'a str> {
     absent.copied().collect()
 }
 
-/// Let rustup add targets, with its own progress; servers have bad moments, so
-/// it is tried again. Whether it helped is looked at afterwards.
+/// Runs `rustup target add` with its progress output, and retries transient failures. The caller
+/// checks the result.
 fn add(targets: &[&str]) {
     if !succeeds(Command::new("rustup").arg("--version")) {
         return;

@@ -1,13 +1,13 @@
 //! Parses the output of `cargo test -- --show-output` into counts of passed, failed and
 //! skipped tests. No I/O.
 //!
-//! A test that cannot run here (an outside program is absent) prints
-//! `skipped: NAME: reason` and returns; the test runner calls that passed, the
-//! report does not.
+//! A test that cannot run here, because an external program is missing, prints
+//! `skipped: NAME: reason` and returns. The test runner counts it as passed, and this report
+//! counts it as skipped.
 
 use std::collections::BTreeSet;
 
-/// What has been read so far.
+/// The results parsed so far.
 #[derive(Debug, Default)]
 pub struct TestReport {
     passed: usize,
@@ -21,7 +21,7 @@ pub struct TestReport {
     skipped: BTreeSet<String>,
     /// Tests that passed and said they skipped, in the current binary.
     skippers: BTreeSet<String>,
-    /// The same, of the binaries before.
+    /// Skipped tests of earlier binaries.
     skipped_tests: usize,
     /// Within the output of successful tests.
     in_successes: bool,
@@ -30,8 +30,8 @@ pub struct TestReport {
 }
 
 impl TestReport {
-    /// Read one line of the test runner. True when a person should see it: the
-    /// output of successful tests is not for them.
+    /// Parses one line of the test runner's output. Returns whether to print it: the output of
+    /// successful tests is hidden.
     pub fn read(&mut self, line: &str) -> bool {
         if let Some(result) = line.strip_prefix("test result: ") {
             self.end_binary(result);
@@ -82,8 +82,7 @@ impl TestReport {
         self.in_successes = false;
     }
 
-    /// Count a failure that no test stands for: a step before the tests, or a
-    /// binary that died.
+    /// Counts a failure outside any test: a failed preparation step, or a crashed binary.
     pub fn record_failure(&mut self) {
         self.failed = self.failed.max(1);
     }
@@ -104,9 +103,8 @@ impl TestReport {
         self.skipped.iter().map(String::as_str)
     }
 
-    /// The first failed test and its binary, from what cargo said of each failed
-    /// binary (`-p kgents-engine --lib`). The test is `None` when it cannot be
-    /// told which of the binaries it belongs to.
+    /// Returns the first failed test and its binary, given cargo's arguments for each failed binary
+    /// (`-p kgents-engine --lib`). The test is `None` if its binary is ambiguous.
     pub fn first_failure<'a>(
         &'a self,
         binaries: &'a [String],
@@ -137,7 +135,7 @@ fn count(result: &str, what: &str) -> usize {
         .unwrap_or(0)
 }
 
-/// What cargo says about a failed binary: the arguments that run it again.
+/// Extracts the arguments that rerun a failed binary from cargo's error line.
 pub fn failed_binary(line: &str) -> Option<&str> {
     let (_, rest) = line.split_once("to rerun pass `")?;
     rest.split('`').next()

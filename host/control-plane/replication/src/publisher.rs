@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Removed keys that are remembered. A replica from before those gets a snapshot.
+/// The most removed keys to remember. A replica that missed an older removal gets a snapshot.
 const TOMBSTONES_MAX: usize = 4096;
 
-/// How far a replica is. The default is before everything.
+/// A replica's position in the change log. The default precedes all changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
     /// Identifies one run of the publisher; never 0.
@@ -17,7 +17,7 @@ pub struct Cursor {
     pub sequence: u64,
 }
 
-/// What brings a replica to `cursor`.
+/// The changes that bring a replica to `cursor`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Update<'a> {
     /// Where the replica is afterwards.

@@ -10,7 +10,7 @@ use crate::features::Gap;
 use crate::provider::{Price, Provider};
 use crate::request::Request;
 
-/// Of the caller's text in an error.
+/// The most characters of caller-supplied text to quote in an error.
 const NAME_CHARS_MAX: usize = 100;
 
 /// A provider of the model, with the ids of the request that it gave to the caller.
@@ -94,7 +94,7 @@ fn foreign_ids(
 ) -> Result<BTreeSet<String>, Failure> {
     let mut foreign = BTreeSet::new();
     for reference in &request.references {
-        // The operator vouches for a provider's own field, such as `session_id`, by admitting it.
+        // The operator allows a provider-specific field, such as `session_id`, by listing it.
         let is_admitted = request.features.0.get(&reference.path) == Some(&Gap::Unknown)
             && provider.lists_feature(&reference.path);
         if is_admitted || owned.contains(&reference.id) || provider.shares(&reference.id) {
@@ -146,7 +146,7 @@ mod tests {
         let found = candidates(&request.unwrap(), offers, ("ada", available));
         let named = |one: Candidate| (one.provider.name, one.price.unwrap().micros(10, 0));
         Ok(found
-            .map_err(|it| it.message)?
+            .map_err(|failure| failure.message)?
             .into_iter()
             .map(named)
             .collect())
@@ -160,7 +160,8 @@ mod tests {
             (json!({"service_tier": "priority"}), [true, true, false]),
             (json!({"plugins": []}), [true, false, false]),
         ] {
-            let found = [NO_LIMIT, TOKENS, COST].map(|it| admit(body.clone(), &offers, it).is_ok());
+            let found =
+                [NO_LIMIT, TOKENS, COST].map(|limit| admit(body.clone(), &offers, limit).is_ok());
             assert_eq!(found, expected, "{body}");
         }
     }

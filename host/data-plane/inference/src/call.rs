@@ -22,13 +22,13 @@ use crate::request::{Bound, Request};
 use crate::stored;
 use crate::usage::{self, Usage};
 
-/// A whole response, or one event.
+/// The size limit of a response, or of one streamed event.
 const BODY_BYTES_MAX: usize = 64 << 20;
-/// Events that wait for a slow caller, before the provider has to wait too.
+/// Events buffered for a slow caller before backpressure reaches the provider.
 const EVENTS_MAX: usize = 64;
-/// How long a failed provider is tried last, unless it names a time; and the longest.
-const REST: Duration = Duration::from_secs(5);
-const REST_MAX: Duration = Duration::from_secs(300);
+/// How long a failed provider is tried last: by default, and at most with `Retry-After`.
+const BACKOFF: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// An admitted call.
 pub(crate) struct Call {
@@ -38,30 +38,36 @@ pub(crate) struct Call {
 }
 
 /// Records the outcome, and gives the reply once that is durable.
-pub(crate) async fn finish(it: &mut Interaction, result: Result<Payload, Failure>) -> Reply {
+pub(crate) async fn finish(
+    interaction: &mut Interaction,
+    result: Result<Payload, Failure>,
+) -> Reply {
     let recorded = match &result {
-        Ok(_) => it.succeed(),
-        Err(failure) => it.fail(failure),
+        Ok(_) => interaction.succeed(),
+        Err(failure) => interaction.fail(failure),
     };
-    it.exchange().answered(it, recorded, result).await
+    interaction
+        .exchange()
+        .answered(interaction, recorded, result)
+        .await
 }
 
 impl Call {
     pub async fn run(
         self,
         client: Arc<Client>,
-        mut it: Interaction,
+        mut interaction: Interaction,
         reply: oneshot::Sender<Reply>,
     ) {
-        let reauthorization = it.reauthorization.clone();
+        let reauthorization = interaction.reauthorization.clone();
         reauthorization.calls_model(&self.request.model);
         let connected = tokio::select! {
-            connected = self.connect(&client, &mut it) => connected,
-            revocation = reauthorization.revoked() => Err(it.revoke(revocation)),
+            connected = self.connect(&client, &mut interaction) => connected,
+            revocation = reauthorization.revoked() => Err(interaction.revoke(revocation)),
         };
         let (candidate, response, deadline) = match connected {
             Ok(connected) => connected,
-            Err(failure) => return drop(reply.send(finish(&mut it, Err(failure)).await)),
+            Err(failure) => return drop(reply.send(finish(&mut interaction, Err(failure)).await)),
         };
         let provider = &candidate.provider;
         if !self.request.stream {
@@ -71,37 +77,37 @@ impl Call {
             let result = body.and_then(|body| {
                 let value: Value =
                     serde_json::from_slice(&body).map_err(|_| invalid("is not JSON"))?;
-                self.charge(&mut it, candidate, usage::of(&value));
-                self.own_ids(&mut it, provider, &value);
+                self.charge(&mut interaction, candidate, usage::of(&value));
+                self.record_id_owner(&mut interaction, provider, &value);
                 Ok(Payload::trusted(without_key(provider, &value, body)))
             });
-            return drop(reply.send(finish(&mut it, result).await));
+            return drop(reply.send(finish(&mut interaction, result).await));
         }
         let (events, mut received) = mpsc::channel(EVENTS_MAX);
         let stream = futures_util::stream::poll_fn(move |context| received.poll_recv(context));
         let _ = reply.send(Reply {
-            head: it.head(&it.exchange().cluster),
+            head: interaction.head(&interaction.exchange().cluster),
             body: ReplyBody::Events(EventStream::detached(stream.boxed())),
         });
         let mut used = None;
-        let relaying = self.relay(&mut it, (provider, response), &events, &mut used);
+        let relaying = self.relay(&mut interaction, (provider, response), &events, &mut used);
         let ended = tokio::select! {
             ended = timeout_at(deadline, relaying) => ended.unwrap_or_else(|_| Err(late(provider))),
-            revocation = reauthorization.revoked() => Err(it.revoke(revocation)),
+            revocation = reauthorization.revoked() => Err(interaction.revoke(revocation)),
         };
         // A running total of a stream that broke off may be too low.
         let reserved = self.bound.input.saturating_add(self.bound.output);
-        let is_whole =
+        let is_trustworthy =
             |(input, output): &Usage| ended.is_ok() || input.saturating_add(*output) > reserved;
-        self.charge(&mut it, candidate, used.filter(is_whole));
+        self.charge(&mut interaction, candidate, used.filter(is_trustworthy));
         let last = ended.as_ref().ok().cloned().flatten();
-        let ReplyBody::Once(end) = finish(&mut it, ended.map(|_| InferenceCall::end()))
+        let ReplyBody::Once(end) = finish(&mut interaction, ended.map(|_| InferenceCall::end()))
             .await
             .body
         else {
             return;
         };
-        drop(it);
+        drop(interaction);
         for event in last
             .filter(|_| end.is_ok())
             .map(Ok)
@@ -112,29 +118,29 @@ impl Call {
         }
     }
 
-    /// The first provider that accepts the request. The next is tried only if one cannot have
-    /// generated anything.
+    /// Connects to the first provider that accepts the request. Fails over only if the failed
+    /// provider cannot have generated anything.
     async fn connect(
         &self,
         client: &Client,
-        it: &mut Interaction,
+        interaction: &mut Interaction,
     ) -> Result<(&Candidate, Response, Instant), Failure> {
         let mut last = bug();
         for candidate in &self.candidates {
             let provider = &candidate.provider;
             // From here on, an end without usage costs the whole reservation.
-            self.charge(it, candidate, None);
-            let (deadline, start) = (Instant::now() + provider.timeout, it.start_step());
-            let sent = timeout_at(deadline, self.send(client, candidate, it))
+            self.charge(interaction, candidate, None);
+            let (deadline, start) = (Instant::now() + provider.timeout, interaction.start_step());
+            let sent = timeout_at(deadline, self.send(client, candidate, interaction))
                 .await
                 .map_err(|_| late(provider))?;
-            it.end_step("provider.request", start);
-            let (failure, rest) = match sent? {
+            interaction.end_step("provider.request", start);
+            let (failure, backoff) = match sent? {
                 Ok(response) => return Ok((candidate, response, deadline)),
                 Err(refusal) => refusal,
             };
-            self.charge(it, candidate, Some((0, 0)));
-            let Some(rest) = rest else {
+            self.charge(interaction, candidate, Some((0, 0)));
+            let Some(backoff) = backoff else {
                 return Err(failure);
             };
             tracing::warn!(
@@ -142,22 +148,22 @@ impl Call {
                 reason = failure.kind.code(),
                 "a provider did not take a call"
             );
-            client
-                .resting
-                .lock()
-                .insert(provider.name.clone(), Instant::now() + rest.min(REST_MAX));
+            client.backoff_until.lock().insert(
+                provider.name.clone(),
+                Instant::now() + backoff.min(BACKOFF_MAX),
+            );
             last = failure;
         }
         Err(last)
     }
 
-    /// The response; or the provider's refusal, with how long to prefer others. The outer failure
-    /// leaves it unknown whether the provider worked.
+    /// Returns the response, or the provider's refusal with a backoff time. After an outer error it
+    /// is unknown whether the provider generated anything.
     async fn send(
         &self,
         client: &Client,
         candidate: &Candidate,
-        it: &Interaction,
+        interaction: &Interaction,
     ) -> Result<Result<Response, (Failure, Option<Duration>)>, Failure> {
         let provider = &candidate.provider;
         let name = &provider.name;
@@ -169,10 +175,10 @@ impl Call {
         };
         let (request, key) = match client.request(provider, self.request.api) {
             Ok(built) => built,
-            Err(failure) => return Ok(Err((failure, Some(REST)))),
+            Err(failure) => return Ok(Err((failure, Some(BACKOFF)))),
         };
         // Baggage may identify the caller, whom a provider does not see.
-        let request = it
+        let request = interaction
             .trace
             .headers()
             .filter(|(name, _)| *name != "baggage")
@@ -191,7 +197,7 @@ impl Call {
             Ok(response) if response.status().is_success() => return Ok(Ok(response)),
             Ok(response) => response,
             Err(error) if error.is_connect() || error.is_builder() => {
-                return Ok(Err((unreachable("cannot be reached"), Some(REST))));
+                return Ok(Err((unreachable("cannot be reached"), Some(BACKOFF))));
             }
             Err(_) => return Err(unreachable("closed the connection")),
         };
@@ -199,7 +205,7 @@ impl Call {
             .headers()
             .get("retry-after")
             .and_then(|value| value.to_str().ok()?.parse().ok());
-        let rest = Some(wait.map_or(REST, Duration::from_secs));
+        let backoff = Some(wait.map_or(BACKOFF, Duration::from_secs));
         Ok(Err(match response.status().as_u16() {
             429 => (
                 Failure::new(
@@ -207,49 +213,51 @@ impl Call {
                     format!("the provider `{name}` is rate-limited"),
                 )
                 .fact(RETRY_AFTER_FACT, wait.unwrap_or(1).to_string()),
-                rest,
+                backoff,
             ),
             // Its message can quote the key.
             401 | 403 => (
                 unreachable("refused the mesh's key").hint("check its `key_file`"),
-                rest,
+                backoff,
             ),
             status @ (400 | 404 | 413 | 422) => {
-                let said: Option<Value> = read(response)
+                let error_body: Option<Value> = read(response)
                     .await
                     .ok()
                     .and_then(|body| serde_json::from_slice(&body).ok());
-                let said = said
+                let error_body = error_body
                     .as_ref()
-                    .and_then(|said| {
-                        said.pointer("/error/message")
-                            .or_else(|| said.get("error"))?
+                    .and_then(|error_body| {
+                        error_body
+                            .pointer("/error/message")
+                            .or_else(|| error_body.get("error"))?
                             .as_str()
                     })
                     .unwrap_or("no reason given");
-                let said = key
-                    .filter(|key| !key.is_empty())
-                    .map_or_else(|| said.to_owned(), |key| said.replace(&key, "***"));
+                let error_body = key.filter(|key| !key.is_empty()).map_or_else(
+                    || error_body.to_owned(),
+                    |key| error_body.replace(&key, "***"),
+                );
                 (
                     Failure::new(
                         FailureKind::InvalidParams,
                         format!(
                             "the provider `{name}` answered {status}: {}",
-                            clip(&said, 1000)
+                            clip(&error_body, 1000)
                         ),
                     ),
                     None,
                 )
             }
-            status => (unreachable(&format!("answered {status}")), rest),
+            status => (unreachable(&format!("answered {status}")), backoff),
         }))
     }
 
-    /// Passes events on, and reads to the end even without a caller. Returns an event that has to
-    /// wait for the outcome's record.
+    /// Forwards events, and reads to the end even if the caller disconnects. Returns the final
+    /// event, if that must be held back until the outcome is recorded.
     async fn relay(
         &self,
-        it: &mut Interaction,
+        interaction: &mut Interaction,
         (provider, mut response): (&Provider, Response),
         events: &mpsc::Sender<Result<Payload, Failure>>,
         used: &mut Option<Usage>,
@@ -267,7 +275,7 @@ impl Call {
                 let value: Value = serde_json::from_slice(&data)
                     .map_err(|_| invalid("has an event that is not JSON"))?;
                 *used = usage::of(&value).or(*used);
-                self.own_ids(it, provider, &value);
+                self.record_id_owner(interaction, provider, &value);
                 let event = InferenceCall::chunk(&without_key(provider, &value, data));
                 if usage::ends_response(&value) {
                     return Ok(Some(event));
@@ -280,25 +288,25 @@ impl Call {
         Err(invalid("broke off"))
     }
 
-    /// Makes the ids in a response its caller's, before the caller sees them.
-    fn own_ids(&self, it: &mut Interaction, provider: &Provider, value: &Value) {
+    /// Records the caller as the owner of the ids in a response, before the caller sees them.
+    fn record_id_owner(&self, interaction: &mut Interaction, provider: &Provider, value: &Value) {
         for id in stored::issued(self.request.api, value) {
-            let owner = it
+            let owner = interaction
                 .who
                 .as_ref()
                 .and_then(|who| stored::owner(who, provider, id));
             if let Some(owner) = owner {
-                it.own_state(owner);
+                interaction.own_state(owner);
             }
         }
     }
 
-    /// Sets what the outcome will charge: the usage, else the bound.
-    fn charge(&self, it: &mut Interaction, candidate: &Candidate, usage: Option<Usage>) {
+    /// Sets the amount to charge: the reported usage, or else the reserved upper bound.
+    fn charge(&self, interaction: &mut Interaction, candidate: &Candidate, usage: Option<Usage>) {
         let (input, output) = usage.unwrap_or((self.bound.input, self.bound.output));
-        it.used(input.saturating_add(output));
-        it.processing.sent = true;
-        if let Some(call) = &mut it.processing.inference {
+        interaction.used(input.saturating_add(output));
+        interaction.processing.sent = true;
+        if let Some(call) = &mut interaction.processing.inference {
             call.provider = Some(candidate.provider.name.clone());
             (call.input_tokens, call.output_tokens) = usage.unzip();
             call.cost_micros = candidate.price.map(|price| match usage {

@@ -14,7 +14,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Client {
     http: reqwest::Client,
     /// Until when a provider is tried last, after a failure.
-    pub resting: Mutex<HashMap<String, Instant>>,
+    pub backoff_until: Mutex<HashMap<String, Instant>>,
 }
 
 impl Client {
@@ -33,7 +33,7 @@ impl Client {
             .connect_timeout(CONNECT_TIMEOUT);
         Ok(Self {
             http: client.build().map_err(std::io::Error::other)?,
-            resting: Mutex::default(),
+            backoff_until: Mutex::default(),
         })
     }
 

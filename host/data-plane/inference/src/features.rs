@@ -18,7 +18,7 @@ pub(crate) const REFUSED: [&str; 7] = [
     "options",
     "models",
 ];
-/// Fields whose use the size of the request and the output cap bound, at the model's prices.
+/// Fields whose cost is bounded by the request size and the output cap, at the model's prices.
 #[rustfmt::skip]
 const FIELDS: &[&str] = &[
     // OpenAI
@@ -141,7 +141,7 @@ impl Features {
                 "type" => self.value(field, value, &ITEMS, Gap::Unknown),
                 "content" | "output" => each(value).for_each(|part| self.part(part)),
                 // The list of an MCP server's tools only describes them.
-                "tools" if item.get("type").is_none_or(|it| it != "mcp_list_tools") => {
+                "tools" if item.get("type").is_none_or(|kind| kind != "mcp_list_tools") => {
                     each(value).for_each(|tool| self.tool(tool));
                 }
                 "audio" => self.add(key, Gap::Unpriced),

@@ -23,7 +23,7 @@ use crate::request::Request;
 use crate::stored;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Other calls can take tokens between the look at the ledger and the reservation.
+/// Concurrent calls can spend tokens between reading the ledger and reserving.
 const RESERVE_ATTEMPTS: usize = 3;
 
 /// The providers of a mesh.
@@ -47,14 +47,14 @@ impl Gateway {
         })
     }
 
-    /// Everything before a provider is called.
+    /// Authorizes the call, selects providers and reserves its budget.
     async fn admit(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
-        asked: &InferenceCall,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        inference: &InferenceCall,
     ) -> Result<Call, Failure> {
-        let (exchange, request) = (it.exchange().clone(), Request::parse(asked)?);
+        let (exchange, request) = (interaction.exchange().clone(), Request::parse(inference)?);
         let model = request.model.as_str();
         let mut providers: Vec<Provider> = self
             .providers
@@ -62,24 +62,24 @@ impl Gateway {
             .filter(|provider| provider.serves(model))
             .cloned()
             .collect();
-        // A name that no provider serves is the caller's text, and stays out of the trail.
+        // An unknown model name is arbitrary caller text, so it stays out of the audit trail.
         if !providers.is_empty() {
-            it.target = format!("model:{model}");
-            it.processing.inference = Some(kgents_audit::Inference {
+            interaction.target = format!("model:{model}");
+            interaction.processing.inference = Some(kgents_audit::Inference {
                 model: model.to_owned(),
                 ..Default::default()
             });
         }
         exchange.authorize(
-            it,
-            who,
+            interaction,
+            principal,
             PolicyRequest::concerning(Action::Infer, model),
             model,
         )?;
         let now = Instant::now();
         providers.sort_by_key(|provider| {
             self.client
-                .resting
+                .backoff_until
                 .lock()
                 .get(&provider.name)
                 .is_some_and(|until| *until > now)
@@ -89,10 +89,10 @@ impl Gateway {
             return Err(Failure::new(FailureKind::UnknownAgent, message)
                 .hint("add it to `providers` in mesh.yaml"));
         }
-        let offers = offers(&exchange.evidence, who, &request, providers).await?;
+        let offers = offers(&exchange.evidence, principal, &request, providers).await?;
         let mut attempts = 1;
         loop {
-            let (payer, now_ms) = (self.journal.payer(who), exchange.clock.now_ms());
+            let (payer, now_ms) = (self.journal.payer(principal), exchange.clock.now_ms());
             let account = payer.account.as_str();
             let available = self
                 .journal
@@ -108,10 +108,13 @@ impl Gateway {
                 cost_micros: highest.micros(bound.input, bound.output),
                 ..payer
             };
-            match exchange.audit.intend(it.intent(), Some(reservation)) {
+            match exchange
+                .audit
+                .intend(interaction.intent(), Some(reservation))
+            {
                 Ok(place) => {
-                    it.reserved = Some(tokens);
-                    exchange.intended(it, place).await?;
+                    interaction.reserved = Some(tokens);
+                    exchange.intended(interaction, place).await?;
                     return Ok(Call {
                         request,
                         candidates,
@@ -132,15 +135,15 @@ impl Gateway {
     /// The models that the caller may use, or the one that it asks for.
     async fn describe(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
-        asked: &InferenceCall,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        inference: &InferenceCall,
     ) -> Result<Payload, Failure> {
-        let models = self.models(it, who).await?;
-        if asked.api == InferenceApi::Models {
+        let models = self.models(interaction, principal).await?;
+        if inference.api == InferenceApi::Models {
             return Ok(Payload::of(&json!({ "object": "list", "data": models })));
         }
-        let name: Option<Value> = serde_json::from_slice(asked.body.as_bytes()).ok();
+        let name: Option<Value> = serde_json::from_slice(inference.body.as_bytes()).ok();
         let found = models.iter().find(|model| model.get("id") == name.as_ref());
         found.map(Payload::of).ok_or_else(|| {
             Failure::new(
@@ -152,7 +155,11 @@ impl Gateway {
     }
 
     /// The models that the caller may use. Providers are asked only to expand patterns.
-    async fn models(&self, it: &mut Interaction, who: &Principal) -> Result<Vec<Value>, Failure> {
+    async fn models(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+    ) -> Result<Vec<Value>, Failure> {
         let listed = self.providers.iter().map(|provider| async move {
             let mut names: Vec<String> = provider
                 .models
@@ -176,15 +183,16 @@ impl Gateway {
                     .filter(|name| provider.serves(name))
                     .map(|name| (name, &provider.name)),
             );
-            it.missing
+            interaction
+                .missing
                 .extend((!is_complete).then(|| provider.name.clone()));
         }
         let asks: Vec<_> = owners
             .keys()
             .map(|name| PolicyRequest::concerning(Action::Infer, name))
             .collect();
-        let decisions = it.exchange().evaluate_all(who, &asks)?;
-        it.judgement = decisions.iter().find(|one| one.allowed).cloned();
+        let decisions = interaction.exchange().evaluate_all(principal, &asks)?;
+        interaction.judgement = decisions.iter().find(|one| one.allowed).cloned();
         let allowed = owners
             .iter()
             .zip(&decisions)
@@ -215,11 +223,15 @@ impl Gateway {
 /// Looks up which ids of the request each provider gave to the caller.
 async fn offers(
     catalog: &Arc<dyn Catalog>,
-    who: &Principal,
+    principal: &Principal,
     request: &Request,
     providers: Vec<Provider>,
 ) -> Result<Vec<Offer>, Failure> {
-    let ids: BTreeSet<String> = request.references.iter().map(|it| it.id.clone()).collect();
+    let ids: BTreeSet<String> = request
+        .references
+        .iter()
+        .map(|reference| reference.id.clone())
+        .collect();
     let mut offers: Vec<Offer> = providers
         .into_iter()
         .map(|provider| (provider, BTreeSet::new()))
@@ -227,12 +239,12 @@ async fn offers(
     if ids.is_empty() {
         return Ok(offers);
     }
-    let (catalog, who) = (Arc::clone(catalog), who.clone());
+    let (catalog, principal) = (Arc::clone(catalog), principal.clone());
     blocking(move || {
         for (provider, owned) in &mut offers {
             for owner in ids
                 .iter()
-                .filter_map(|id| stored::owner(&who, provider, id))
+                .filter_map(|id| stored::owner(&principal, provider, id))
             {
                 let holders = catalog.owners(&owner.caller, &owner.task)?;
                 owned.extend(holders.contains(&owner.agent).then_some(owner.task));
@@ -246,25 +258,27 @@ async fn offers(
 impl Inference for Gateway {
     fn serve(
         self: Arc<Self>,
-        mut it: Interaction,
-        who: Principal,
-        asked: InferenceCall,
+        mut interaction: Interaction,
+        principal: Principal,
+        inference: InferenceCall,
     ) -> BoxFuture<'static, Reply> {
         Box::pin(async move {
-            if asked.api.is_listing() {
-                let models = self.describe(&mut it, &who, &asked).await;
-                return call::finish(&mut it, models).await;
+            if inference.api.is_listing() {
+                let models = self
+                    .describe(&mut interaction, &principal, &inference)
+                    .await;
+                return call::finish(&mut interaction, models).await;
             }
-            let call = match self.admit(&mut it, &who, &asked).await {
+            let call = match self.admit(&mut interaction, &principal, &inference).await {
                 Ok(call) => call,
                 Err(failure) => {
-                    it.used(0);
-                    return call::finish(&mut it, Err(failure)).await;
+                    interaction.used(0);
+                    return call::finish(&mut interaction, Err(failure)).await;
                 }
             };
             let (reply, replied) = oneshot::channel();
             tokio::spawn(
-                call.run(Arc::clone(&self.client), it, reply)
+                call.run(Arc::clone(&self.client), interaction, reply)
                     .in_current_span(),
             );
             replied.await.unwrap_or_else(|_| Reply {

@@ -107,7 +107,7 @@ impl Provider {
         longest_match(&self.features, name)
     }
 
-    /// Whether it admits a feature by its very name.
+    /// Whether it allows a feature by exact name, not by a wildcard.
     pub(crate) fn lists_feature(&self, name: &str) -> bool {
         self.features.iter().any(|(pattern, _)| pattern == name)
     }

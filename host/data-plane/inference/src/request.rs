@@ -150,8 +150,11 @@ impl Request {
             };
         }
         // Rejected tokens of a prediction are billed as output, beyond the cap.
-        let predicted = self.fields.get("prediction").filter(|it| !it.is_null());
-        let predicted = predicted.map_or(0, |it| it.to_string().len() as u64);
+        let predicted = self
+            .fields
+            .get("prediction")
+            .filter(|value| !value.is_null());
+        let predicted = predicted.map_or(0, |value| value.to_string().len() as u64);
         let by_cost = available
             .cost_micros
             .filter(|_| price.output > 0.0)
@@ -184,7 +187,7 @@ impl Request {
             || self
                 .references
                 .iter()
-                .any(|it| it.path == "messages.audio.id")
+                .any(|reference| reference.path == "messages.audio.id")
     }
 
     fn has_hosted_tool(&self) -> bool {

@@ -22,11 +22,11 @@ const HOLDERS: [&str; 5] = [
     "conversation",
     "prompt",
 ];
-/// Ids that pair the parts of one request, or name nothing of a caller.
+/// Ids that only link parts of one request, or that refer to no caller's state.
 #[rustfmt::skip]
 const LOCAL_IDS: [&str; 6] =
     ["call_id", "caller_id", "connector_id", "stop_token_ids", "tool_call_id", "tool_use_id"];
-/// Fields whose members the caller names, and results that the provider does not resolve.
+/// Fields with caller-defined keys, and results that the provider does not resolve.
 #[rustfmt::skip]
 const OPAQUE: [&str; 20] = [
     "annotations", "arguments", "chat_template_kwargs", "client_metadata", "env", "guided_json",
@@ -82,7 +82,7 @@ fn visit(path: &str, key: &str, value: &Value, found: &mut BTreeSet<Reference>) 
             visit(path, key, value, found);
         }
         let is_reference = members(value).any(|(name, kind)| {
-            name == "type" && kind.as_str().is_some_and(|it| it.contains("reference"))
+            name == "type" && kind.as_str().is_some_and(|kind| kind.contains("reference"))
         });
         for (name, member) in members(value) {
             let below = format!("{path}.{name}");
@@ -173,7 +173,8 @@ mod tests {
 
     fn found(body: &Value) -> Vec<(String, String, bool)> {
         let all = references(body.as_object().unwrap()).into_iter();
-        all.map(|it| (it.id, it.path, it.is_optional)).collect()
+        all.map(|found| (found.id, found.path, found.is_optional))
+            .collect()
     }
 
     #[test]

@@ -77,7 +77,7 @@ impl Telemetry {
         let mut exporter = exporter(&settings).map_err(|error| {
             format!("cannot export traces: {error}; check the OTEL_* variables")
         })?;
-        let own = [
+        let defaults = [
             KeyValue::new("kgents.cluster", cluster.to_owned()),
             KeyValue::new("service.name", service.to_owned()),
             KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
@@ -86,7 +86,7 @@ impl Telemetry {
         exporter.set_resource(
             &Resource::builder_empty()
                 .with_detector(Box::new(TelemetryResourceDetector))
-                .with_attributes(own)
+                .with_attributes(defaults)
                 .with_attributes(given.map(|(name, value)| KeyValue::new(name, value)))
                 .build(),
         );
@@ -106,7 +106,7 @@ impl Telemetry {
         Ok(Self(Some(queue)))
     }
 
-    /// Sends the spans that wait, within two seconds.
+    /// Exports the queued spans, waiting at most two seconds.
     pub async fn flush(&self) {
         if let Some(queue) = &self.0 {
             let (done, flushed) = oneshot::channel();

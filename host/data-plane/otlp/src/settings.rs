@@ -46,7 +46,7 @@ impl<F: Fn(&str) -> Option<String>> Variables<F> {
         }
     }
 
-    /// They apply without an exporter too.
+    /// Reads the propagators, which apply even without an exporter.
     pub fn propagators(&mut self) -> Propagators {
         let known = ["tracecontext", "baggage", "none"];
         self.choices("OTEL_PROPAGATORS", &known)
@@ -60,7 +60,9 @@ impl<F: Fn(&str) -> Option<String>> Variables<F> {
     pub fn export(&mut self) -> Option<Export> {
         let exporters = self.choices("OTEL_TRACES_EXPORTER", &["otlp", "none"]);
         if self.read("OTEL_SDK_DISABLED", "true or false", boolean) == Some(true)
-            || exporters.as_ref().is_some_and(|it| !it.contains(&"otlp"))
+            || exporters
+                .as_ref()
+                .is_some_and(|names| !names.contains(&"otlp"))
         {
             return None;
         }
@@ -150,7 +152,7 @@ impl<F: Fn(&str) -> Option<String>> Variables<F> {
         let ratio = |text: &str| {
             text.parse::<f64>()
                 .ok()
-                .filter(|it| (0.0..=1.0).contains(it))
+                .filter(|ratio| (0.0..=1.0).contains(ratio))
         };
         let root = match name.trim_start_matches("parentbased_") {
             "always_on" => Sampler::AlwaysOn,
@@ -169,7 +171,10 @@ impl<F: Fn(&str) -> Option<String>> Variables<F> {
     /// The known items of a list; `None` if it has none.
     fn choices(&mut self, name: &str, known: &[&'static str]) -> Option<Vec<&'static str>> {
         let text = self.text(name)?;
-        let items = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+        let items = text
+            .split(',')
+            .map(str::trim)
+            .filter(|item| !item.is_empty());
         let items: Vec<_> = items.map(|item| choice(item, known)).collect();
         if items.contains(&None) {
             let known = known.join(", ");
@@ -221,11 +226,11 @@ fn choice(text: &str, known: &[&'static str]) -> Option<&'static str> {
     known
         .iter()
         .copied()
-        .find(|it| it.eq_ignore_ascii_case(text))
+        .find(|name| name.eq_ignore_ascii_case(text))
 }
 
 fn boolean(text: &str) -> Option<bool> {
-    choice(text, &["true", "false"]).map(|it| it == "true")
+    choice(text, &["true", "false"]).map(|name| name == "true")
 }
 
 fn duration(text: &str) -> Option<Duration> {

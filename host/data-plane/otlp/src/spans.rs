@@ -120,8 +120,14 @@ fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
     let all = [
         ("agent.source", text(&spec.agent.name)),
         ("agent.target", text(&action.target)),
-        ("routing.method", routing.and_then(|it| text(&it.method))),
-        ("routing.score", routing.map(|it| it.confidence.into())),
+        (
+            "routing.method",
+            routing.and_then(|route| text(&route.method)),
+        ),
+        (
+            "routing.score",
+            routing.map(|route| route.confidence.into()),
+        ),
         (
             "result.success",
             Some((spec.decision.outcome == DecisionOutcome::Allowed).into()),
@@ -135,18 +141,21 @@ fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
             "gen_ai.agent.name",
             is_invoke.then(|| text(&action.target)).flatten(),
         ),
-        ("gen_ai.request.model", call.and_then(|it| text(&it.model))),
+        (
+            "gen_ai.request.model",
+            call.and_then(|call| text(&call.model)),
+        ),
         (
             "gen_ai.provider.name",
-            call.and_then(|it| text(it.provider.as_ref()?)),
+            call.and_then(|call| text(call.provider.as_ref()?)),
         ),
         (
             "gen_ai.usage.input_tokens",
-            call.and_then(|it| count(it.input_tokens)),
+            call.and_then(|call| count(call.input_tokens)),
         ),
         (
             "gen_ai.usage.output_tokens",
-            call.and_then(|it| count(it.output_tokens)),
+            call.and_then(|call| count(call.output_tokens)),
         ),
         (
             "a2a.method.name",

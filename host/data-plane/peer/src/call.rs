@@ -56,13 +56,13 @@ enum PeerRequest {
 pub struct Delivery {
     /// The agent.
     pub agent: String,
-    /// What is asked.
+    /// The requested operation.
     pub operation: Operation,
     /// The caller's SPIFFE ID, if there is one.
     pub caller: Option<String>,
     /// Whether the router chose the agent.
     pub is_routed: bool,
-    /// What travels with it.
+    /// The headers to propagate.
     pub context: Context,
 }
 
@@ -78,31 +78,31 @@ pub struct Context {
 }
 
 impl Context {
-    fn of(about: &CallContext<'_>) -> Self {
+    fn of(call_context: &CallContext<'_>) -> Self {
         Self {
-            traceparent: about.trace.traceparent(),
-            propagated: about.trace.propagated.clone(),
-            extensions: about.extensions.map(str::to_owned),
+            traceparent: call_context.trace.traceparent(),
+            propagated: call_context.trace.propagated.clone(),
+            extensions: call_context.extensions.map(str::to_owned),
         }
     }
 }
 
 impl Delivery {
     /// A call of the nucleus.
-    pub fn new(agent: &str, operation: &Operation, about: &CallContext<'_>) -> Self {
+    pub fn new(agent: &str, operation: &Operation, call_context: &CallContext<'_>) -> Self {
         Self {
             agent: agent.to_owned(),
             operation: operation.clone(),
-            caller: about.who.map(|who| who.svid().to_owned()),
-            is_routed: about.is_routed,
-            context: Context::of(about),
+            caller: call_context.who.map(|who| who.svid().to_owned()),
+            is_routed: call_context.is_routed,
+            context: Context::of(call_context),
         }
     }
 }
 
 impl PeerCall {
     /// A call of this sidecar's agent.
-    pub fn new(target: Target, operation: &Operation, about: &CallContext<'_>) -> Self {
+    pub fn new(target: Target, operation: &Operation, call_context: &CallContext<'_>) -> Self {
         use Operation as O;
         let params = match operation {
             O::SendMessage(message) | O::StreamMessage(message) => Some(&message.params),
@@ -117,9 +117,9 @@ impl PeerCall {
                 Some(params) => PeerRequest::A2a(operation.name().to_owned(), params.clone()),
                 None => PeerRequest::Other(Box::new(operation.clone())),
             },
-            context: Context::of(about),
-            event: about.origin.map(|origin| origin.event.to_owned()),
-            headers: about
+            context: Context::of(call_context),
+            event: call_context.origin.map(|origin| origin.event.to_owned()),
+            headers: call_context
                 .origin
                 .map(|origin| origin.headers.to_vec())
                 .unwrap_or_default(),
@@ -135,7 +135,7 @@ impl PeerCall {
         self
     }
 
-    /// What travels with it.
+    /// The headers to propagate.
     pub const fn context(&mut self) -> &mut Context {
         &mut self.context
     }
@@ -247,7 +247,7 @@ pub async fn send(
     peers: &Peers,
     to: &Endpoint,
     (path, message): (&str, &impl Serialize),
-    about: &CallContext<'_>,
+    call_context: &CallContext<'_>,
 ) -> Result<Answer, Failure> {
     let answering = async {
         let mut disconnected = Box::pin(peers.disconnected(&to.id));
@@ -269,16 +269,16 @@ pub async fn send(
                 lines.finish().await;
                 (head, result.map(Answer::Once))
             }
-            Step::Begin(head) => (head, Ok(events(lines, about.activity.cloned()))),
+            Step::Begin(head) => (head, Ok(events(lines, call_context.activity.cloned()))),
             _ => return Err(broken()),
         };
-        if let (Some(activated), Some(extensions)) = (about.activated, head.extensions) {
+        if let (Some(activated), Some(extensions)) = (call_context.activated, head.extensions) {
             let _ = activated.set(extensions);
         }
         answer
     };
     let timed_out = |_| Failure::new(FailureKind::TimedOut, format!("`{}` timed out", to.id));
-    tokio::time::timeout_at(about.deadline, answering)
+    tokio::time::timeout_at(call_context.deadline, answering)
         .await
         .map_err(timed_out)?
 }

@@ -10,33 +10,34 @@ const REVOKED_FACT: &str = "revoked";
 /// The agent that an X.509-SVID of `trust_domain` names. `NAME.NAMESPACE` is a ServiceAccount,
 /// and is in its namespace's group as with a token.
 pub fn principal(id: &str, trust_domain: &str) -> Option<Principal> {
-    let who = Principal::parse(id, trust_domain).ok()?;
-    if who.kind() != PrincipalKind::Agent || who.trust_domain() != trust_domain {
+    let principal = Principal::parse(id, trust_domain).ok()?;
+    if principal.kind() != PrincipalKind::Agent || principal.trust_domain() != trust_domain {
         return None;
     }
-    Some(match who.name().rsplit_once('.') {
-        Some((_, namespace)) => who
+    Some(match principal.name().rsplit_once('.') {
+        Some((_, namespace)) => principal
             .clone()
             .in_namespace(namespace)
             .in_groups(vec![format!("namespace.{namespace}")]),
-        None => who,
+        None => principal,
     })
 }
 
 /// The name of the agent that a sidecar with this identity can serve.
-pub fn agent_name(who: &Principal) -> &str {
-    who.name()
+pub fn agent_name(principal: &Principal) -> &str {
+    principal
+        .name()
         .rsplit_once('.')
-        .map_or(who.name(), |(name, _)| name)
+        .map_or(principal.name(), |(name, _)| name)
 }
 
-/// Whether `who` is the identity of this agent. That of an AgentCard resource is the
+/// Whether `principal` is the identity of this agent. That of an AgentCard resource is the
 /// ServiceAccount with its name, in its namespace.
-pub fn serves(who: &Principal, agent: &Agent) -> bool {
+pub fn serves(principal: &Principal, agent: &Agent) -> bool {
     !agent.is_builtin()
         && !agent.is_remote()
-        && agent_name(who) == agent.name
-        && who.namespace() == agent.origin.namespace()
+        && agent_name(principal) == agent.name
+        && principal.namespace() == agent.origin.namespace()
 }
 
 /// The refusal of a credential of `id` that was revoked.

@@ -23,13 +23,13 @@ pub const REVOKED: &str = "revoked";
 pub const RECEIPT_KEY: &str = "receipt-key";
 /// The number of processes that share a rate limit.
 pub const PROCESSES: &str = "processes";
-/// Before a namespace, or nothing for the mesh folder: its `PolicySources`.
+/// Key prefix for a namespace's `PolicySources`. The mesh folder has an empty suffix.
 pub const POLICIES: &str = "policies/";
-/// Before an agent's name: its [`AgentItem`].
+/// Key prefix for an [`AgentItem`], followed by the agent's name.
 pub const AGENT: &str = "agent/";
-/// Before the name of an agent that has a sidecar: its [`EndpointItem`].
+/// Key prefix for an [`EndpointItem`], followed by the name of an agent with a sidecar.
 pub const ENDPOINT: &str = "endpoint/";
-/// The names of the agents that are `failed` or `degraded`, with that word.
+/// The health state of each agent that is `failed` or `degraded`.
 pub const HEALTH: &str = "health";
 /// The bytes of the encoder's whitening, if it has one.
 pub const WHITENING: &str = "whitening";
@@ -41,12 +41,12 @@ pub const MODEL_EMBEDDINGS: &str = "model/embeddings";
 pub const MODEL_STATE: &str = "model/state";
 /// The routing overrides, with digests for texts.
 pub const OVERRIDES: &str = "overrides";
-/// Before the name of a request reflex: its [`ReflexItem`] and then its owner; postcard.
+/// Key prefix for a request reflex, by name: its [`ReflexItem`], then its owner; postcard.
 pub const REFLEX: &str = "reflex/";
 /// The rate limits that other reflexes have set, as a list of `LimitSpec`.
 pub const LIMITS: &str = "limits";
 
-/// Stands for every URL in a replicated card, since the real ones may hold secrets.
+/// Replaces every URL in a replicated card, since the real ones may hold secrets.
 pub const NOWHERE: &str = "http://agent.invalid";
 
 /// The settings of mesh.yaml that sidecars follow.
@@ -120,11 +120,11 @@ impl AgentItem {
             ),
         };
         let signature = match &agent.standing {
-            SignatureStatus::Verified(it) => Some((
-                it.signer.to_string(),
-                it.form,
-                it.algorithm,
-                it.key_id.clone(),
+            SignatureStatus::Verified(verified) => Some((
+                verified.signer.to_string(),
+                verified.form,
+                verified.algorithm,
+                verified.key_id.clone(),
             )),
             _ => None,
         };

@@ -19,7 +19,7 @@ const SCOPE: Scope<'static> = Scope {
 pub struct JoinGrant {
     /// The agent whose identity the sidecar gets.
     pub agent: String,
-    /// Tells tokens apart; random.
+    /// A random value that makes each token unique.
     pub serial: u64,
     /// When it was made, in milliseconds since the epoch.
     pub issued_ms: u64,

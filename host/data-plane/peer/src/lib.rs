@@ -2,7 +2,7 @@
 //!
 //! [`messages`] are a sidecar's requests to the nucleus, and [`items`] the state that it
 //! replicates. [`call`] carries a call from one exchange to the next. [`Peers`] is the client of
-//! all three, [`server`] their common server side, and [`identity`] says who may be whom.
+//! all three, [`server`] their common server side, and [`identity`] maps IDs to principals.
 //! A [`receipt`] proves who made a call.
 //!
 //! Invariant: a receiver trusts nothing that a sidecar derived from a request. It decodes the

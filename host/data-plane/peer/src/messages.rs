@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub const TRUST: &str = kgents_listener::http_handler::peers::TRUST_PATH;
 /// An [`SvidRequest`], answered by a [`Chain`]. It needs no client certificate.
 pub const SVID: &str = "/v1/sidecar/svid";
-/// A [`Status`], answered by a signed `kgents_replication::Update` when there is news or after seconds.
+/// A [`Status`], long-polled and answered by a signed `kgents_replication::Update`.
 pub const SYNC: &str = "/v1/sidecar/sync";
 /// The card of the sidecar's agent.
 pub const CARD: &str = "/v1/sidecar/card";
@@ -30,7 +30,7 @@ pub const EMBED_BYTES_MAX: usize = 16 * 1024;
 /// An [`OwnersRequest`], answered by a list of `TaskOwner`.
 pub const OWNERS: &str = "/v1/sidecar/owners";
 
-/// What the signature of a [`Trust`] is for.
+/// Returns the signature scope of a [`Trust`].
 pub const fn trust_scope(nonce: &str) -> Scope<'_> {
     Scope {
         purpose: "kgents trust v1",
@@ -38,7 +38,7 @@ pub const fn trust_scope(nonce: &str) -> Scope<'_> {
     }
 }
 
-/// What the signature of an update is for.
+/// Returns the signature scope of an update.
 pub const fn sync_scope(nonce: &str) -> Scope<'_> {
     Scope {
         purpose: "kgents sync v1",
@@ -60,7 +60,7 @@ pub struct Trust {
 pub struct SvidRequest {
     /// A certificate signing request, in DER.
     pub request: Vec<u8>,
-    /// Who asks.
+    /// The proof of the sidecar's identity.
     pub proof: Proof,
 }
 
@@ -70,7 +70,7 @@ pub struct SvidRequest {
 pub enum Proof {
     /// A projected token with the audience `kgents`.
     ServiceAccount(String),
-    /// A secret that the sidecar made up. A join token binds it to an agent, once.
+    /// A secret that the sidecar generated. A join token binds it to an agent, once.
     Secret {
         /// The secret.
         secret: String,
@@ -91,7 +91,7 @@ pub struct Status {
     pub version: String,
     /// `HOST:PORT` of its mTLS listener; `None` if it takes no calls.
     pub address: Option<String>,
-    /// How far its replica is.
+    /// The position of its replica.
     pub cursor: Cursor,
     /// The number of records in its log.
     pub records: u64,
@@ -102,7 +102,7 @@ pub struct Status {
     pub sends_receipts: bool,
 }
 
-/// A sidecar stops.
+/// Announces that a sidecar is stopping.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Stopping {
     /// Its id.
@@ -122,7 +122,7 @@ pub struct Batch {
     pub records: Vec<(u64, Record)>,
 }
 
-/// What a sidecar's outcome records carry: the tasks and conversations that began at its agent.
+/// Attached to a sidecar's outcome records: the tasks and conversations that began at its agent.
 pub type Carried = Vec<TaskOwner>;
 
 /// Renews a budget lease.

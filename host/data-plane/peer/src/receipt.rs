@@ -1,7 +1,8 @@
 //! Receipts, which prove to the nucleus who made a call that the callee's sidecar reports.
 //!
-//! The nucleus gives each identity a key. The caller's sidecar appends an HMAC of the callee's
-//! name and its own event's name to the latter. The callee records that as `callerEvent`.
+//! The nucleus gives each identity a key. The caller's sidecar computes an HMAC of the callee's
+//! name and its audit event's name, and appends it to the event's name. The callee records the
+//! result as `callerEvent`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

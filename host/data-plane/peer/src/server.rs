@@ -62,7 +62,7 @@ pub fn respond(result: Result<Bytes, Failure>) -> Response<Body> {
 /// that the refusal of its request can say why.
 ///
 /// # Errors
-/// Why it is none, with the verified ID if there is one; `None` if the client is not at fault.
+/// The refusal, with the verified ID if there is one; `None` if the client is not at fault.
 pub fn mutual(
     handshake: Handshake<'_>,
     trust_domain: &str,

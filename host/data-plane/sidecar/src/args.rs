@@ -61,7 +61,7 @@ impl std::fmt::Debug for Args {
 }
 
 impl Args {
-    /// The agent's name, as far as the arguments tell it.
+    /// Returns the agent's name, if the arguments determine it.
     pub fn agent_name(&self) -> Option<String> {
         let of_token = || {
             Some(
@@ -104,7 +104,7 @@ pub fn parse_url(text: &str) -> Result<http::Uri, &'static str> {
 fn host_and_port(text: &str) -> Result<String, &'static str> {
     let is_valid = text
         .parse::<http::uri::Authority>()
-        .is_ok_and(|it| it.port().is_some() && !text.contains('@'));
+        .is_ok_and(|authority| authority.port().is_some() && !text.contains('@'));
     is_valid
         .then(|| text.to_owned())
         .ok_or("expected a host and port like 10.0.0.7:8423")

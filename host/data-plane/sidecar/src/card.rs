@@ -1,7 +1,7 @@
-//! Registers the card of the sidecar's agent, unless the mesh has one from elsewhere.
+//! Registers the card of the sidecar's agent, unless it was registered another way.
 
 use crate::inbound::Inbound;
-use crate::link::Trouble;
+use crate::link::FailureLog;
 use anyhow::anyhow;
 use kgents_directory::Freshness;
 use kgents_exchange::ports::Upstream as _;
@@ -16,7 +16,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const REFRESH_EVERY: Duration = Duration::from_secs(30);
 
 pub async fn keep_registered(inbound: &Inbound, upstream: &str) {
-    let (who, mut trouble) = (&inbound.link.who, Trouble::default());
+    let (who, mut failure_log) = (&inbound.link.who, FailureLog::default());
     let mut registered: Option<(Payload, Instant)> = None;
     loop {
         let own = inbound.replica.agents.own();
@@ -41,7 +41,7 @@ pub async fn keep_registered(inbound: &Inbound, upstream: &str) {
         };
         if is_due {
             let result = register.await;
-            trouble.note("register the agent", &result);
+            failure_log.note("register the agent", &result);
             registered = result.ok().map(|card| (card, Instant::now()));
         }
         tokio::time::sleep(CHECK_EVERY).await;

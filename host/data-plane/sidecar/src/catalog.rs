@@ -18,7 +18,7 @@ use std::sync::Arc;
 const IDS_MAX: usize = 65_536;
 const NO_ENCODER: &str = "the nucleus gave no embedding";
 
-/// What one side of the sidecar remembers of its calls.
+/// The task owners and conversations that one side (inbound or outbound) has cached.
 pub struct Memory {
     /// By the id of the task or conversation.
     owners: Mutex<Cache<String, Vec<TaskOwner>>>,
@@ -98,7 +98,7 @@ impl Catalog for ReplicaCatalog {
             .cloned()
             .unwrap_or_default();
         owners.retain(|owner| owner.caller == caller);
-        // Whose a conversation is, is for the receiving side to check.
+        // The receiving side checks who owns a conversation.
         let is_checked_here =
             self.is_inbound || *caller == kgents_exchange::ownership::caller(&self.link.who);
         if owners.is_empty() && is_checked_here {

@@ -1,5 +1,5 @@
-//! The control plane port. Cards come from the replica. The outbound side has the nucleus do the
-//! rest, and the inbound side refuses it.
+//! The control plane port. Cards come from the replica. The outbound side relays all other
+//! operations to the nucleus, and the inbound side refuses them.
 
 use crate::outbound::Outbound;
 use crate::replica::Replica;
@@ -24,26 +24,26 @@ impl Control {
     async fn relay(
         &self,
         exchange: &Exchange,
-        it: &mut Interaction,
+        interaction: &mut Interaction,
         call: &Call,
     ) -> Result<Done, Failure> {
         let outbound = self.outbound.as_ref().ok_or_else(unsupported)?;
-        it.judgement = Some(PolicyDecision {
+        interaction.judgement = Some(PolicyDecision {
             allowed: true,
             policy: "nucleus".into(),
             ..PolicyDecision::none()
         });
-        exchange.intend(it).await?;
+        exchange.intend(interaction).await?;
         let about = CallContext {
-            trace: &it.trace,
+            trace: &interaction.trace,
             extensions: call.extensions.as_deref(),
             activated: None,
             who: None,
-            deadline: exchange.deadline(it),
-            activity: it.activity.as_ref(),
+            deadline: exchange.deadline(interaction),
+            activity: interaction.activity.as_ref(),
             is_routed: false,
             origin: Some(CallOrigin {
-                event: &it.event,
+                event: &interaction.event,
                 headers: &call.headers,
             }),
         };
@@ -61,11 +61,11 @@ impl Control {
     fn card(
         &self,
         exchange: &Exchange,
-        it: &mut Interaction,
+        interaction: &mut Interaction,
         (who, call): (&Principal, &Call),
         base_url: &Address,
     ) -> Result<Done, Failure> {
-        let agent = exchange.visible(it, who, &call.target)?;
+        let agent = exchange.visible(interaction, who, &call.target)?;
         exchange.router.by_name(&agent.name)?;
         Ok(Done::Once(
             agent.card.rewrite(base_url.of_agent(&agent.name)),
@@ -108,21 +108,26 @@ impl ControlPlane for Control {
     fn perform<'a>(
         &'a self,
         exchange: &'a Exchange,
-        it: &'a mut Interaction,
+        interaction: &'a mut Interaction,
         who: &'a Principal,
         call: &'a Call,
         base_url: &'a Address,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
         match call.operation {
-            Operation::Card => Box::pin(ready(self.card(exchange, it, (who, call), base_url))),
-            _ => Box::pin(self.relay(exchange, it, call)),
+            Operation::Card => Box::pin(ready(self.card(
+                exchange,
+                interaction,
+                (who, call),
+                base_url,
+            ))),
+            _ => Box::pin(self.relay(exchange, interaction, call)),
         }
     }
 
     fn builtin<'a>(
         &'a self,
         exchange: &'a Exchange,
-        it: &'a mut Interaction,
+        interaction: &'a mut Interaction,
         _who: &'a Principal,
         (agent, _): (&'a str, &'a Message),
         call: &'a Call,
@@ -131,7 +136,7 @@ impl ControlPlane for Control {
             target: Target::Agent(agent.to_owned()),
             ..call.clone()
         };
-        Box::pin(async move { self.relay(exchange, it, &call).await })
+        Box::pin(async move { self.relay(exchange, interaction, &call).await })
     }
 
     fn notify<'a>(

@@ -1,4 +1,4 @@
-//! The sidecar's data folder: who it is, its audit log, and how much of that is shipped.
+//! The sidecar's data folder: its identity, its audit log, and how much of the log is shipped.
 
 use crate::args::Args;
 use anyhow::{Context as _, bail, ensure};
@@ -47,7 +47,7 @@ pub fn random_hex<const BYTES: usize>() -> anyhow::Result<String> {
 impl Folder {
     pub fn open(path: &Path, args: &Args) -> anyhow::Result<Self> {
         let shown = path.display();
-        // Before the token is spent.
+        // Check this before the join token is consumed.
         if let Some(((_, grant), agent)) = args
             .join
             .as_deref()
@@ -117,7 +117,7 @@ impl Folder {
         })
     }
 
-    /// What proves this sidecar's identity once it has joined.
+    /// Returns the secret that proves this sidecar's identity once it has joined.
     pub fn secret(&self) -> &str {
         &self.state.secret
     }
@@ -164,7 +164,7 @@ impl Folder {
         Ok((id, log))
     }
 
-    /// The file with the number of shipped records. It may be behind; the nucleus knows better.
+    /// The file with the number of shipped records. It may lag behind the nucleus's count.
     pub fn shipped_file(&self) -> PathBuf {
         self.path.join(SHIPPED)
     }

@@ -2,7 +2,7 @@
 
 use crate::args::{Args, address};
 use crate::folder::{Folder, random_hex};
-use crate::link::{Trouble, parse};
+use crate::link::{FailureLog, parse};
 use anyhow::{Context as _, anyhow};
 use futures_util::StreamExt as _;
 use kgents_exchange::clock::{Clock as _, SystemClock};
@@ -50,7 +50,7 @@ pub struct Identity {
     revoked: watch::Sender<Option<Failure>>,
 }
 
-/// A failure that waiting does not mend.
+/// A permanent failure, which a retry cannot fix.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Refused(String);
@@ -83,7 +83,7 @@ impl Identity {
         }
     }
 
-    /// Takes note of the nucleus's refusal of a request.
+    /// Records a revocation, if that is why the nucleus refused a request.
     pub fn note_refusal(&self, failure: &Failure) {
         if kgents_peer::identity::is_revoked(failure) {
             self.revoked.send_replace(Some(failure.clone()));
@@ -129,16 +129,16 @@ impl Identity {
 
     /// Renews the SVID for ever. Fails only if the first one is refused.
     async fn keep_current(&self) -> anyhow::Error {
-        let mut trouble = Trouble::default();
+        let mut failure_log = FailureLog::default();
         loop {
             let renewed = self.renew().await;
             let is_final = |error: &anyhow::Error| error.is::<Refused>() || error.is::<Revoked>();
             if self.peers.credentials().is_some() || !renewed.as_ref().is_err_and(is_final) {
-                trouble.note("get an SVID", &renewed);
+                failure_log.note("get an SVID", &renewed);
             } else if let Err(refused) = renewed {
                 return refused;
             }
-            // The old CA goes after the current `svid_ttl`, which may be less than this SVID's.
+            // The old CA is dropped after the current `svid_ttl`, maybe before this SVID expires.
             let _ = tokio::time::timeout(renewed.unwrap_or(RETRY), self.rotated.notified()).await;
         }
     }

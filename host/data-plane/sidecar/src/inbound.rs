@@ -1,7 +1,7 @@
 //! The mutual TLS listener, and the ports of the exchange behind it.
 //!
 //! A call from another sidecar is authorized again and audited. The nucleus has done both for its
-//! own calls, with newer policies, so those are only handed on.
+//! own calls, with newer policies, so those are only forwarded.
 
 use crate::leases::Leases;
 use crate::link::Link;
@@ -30,7 +30,7 @@ use kgents_upstream::dial::{Detour, UpstreamClient};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The nucleus has its own timeouts, and disconnects. It waits an hour at most.
+/// An upper bound only: the nucleus applies its own timeouts, of at most an hour.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub struct Inbound {
@@ -74,8 +74,8 @@ impl Inbound {
         )
     }
 
-    /// The nucleus may know of the agent a moment before the replica does.
-    async fn local_soon(&self) -> Result<Arc<Agent>, Failure> {
+    /// Waits briefly for the agent, because the replica can lag behind the nucleus.
+    async fn wait_for_local(&self) -> Result<Arc<Agent>, Failure> {
         for _ in 0..20 {
             if self.local().is_ok() {
                 break;
@@ -114,7 +114,7 @@ impl Inbound {
         let calling = async {
             self.check_name(&agent)?;
             self.client
-                .dial(&*self.local_soon().await?, &operation, &about)
+                .dial(&*self.wait_for_local().await?, &operation, &about)
                 .await
         };
         (calling.await, activated.into_inner())
@@ -143,16 +143,19 @@ impl Inbound {
                 )
             }
             call::PROBE => respond(Ok(json(
-                &self.client.probe(&*self.local_soon().await?).await,
+                &self.client.probe(&*self.wait_for_local().await?).await,
             ))),
             call::OFFER => respond(Ok(json(
-                &self.client.read_offer(&*self.local_soon().await?).await?,
+                &self
+                    .client
+                    .read_offer(&*self.wait_for_local().await?)
+                    .await?,
             ))),
             _ => return Err(Failure::new(FailureKind::UnknownMethod, "no such route")),
         })
     }
 
-    /// A reflex that guards the agent but cannot run here. Callers go through the nucleus then.
+    /// Denies a direct call if a reflex that guards the agent can run only in the nucleus.
     fn needs_nucleus(&self, caller: &Principal) -> Option<RuleDenial> {
         let reflex = self
             .replica
@@ -245,7 +248,7 @@ impl Router for Inbound {
 }
 
 impl Budget for Inbound {
-    /// The caller's sidecar has paid.
+    /// Reserves nothing: the caller's sidecar has charged the budget.
     fn quote(&self, _who: &Principal, _agent: &Agent) -> Reservation {
         Reservation {
             cost_micros: 0,

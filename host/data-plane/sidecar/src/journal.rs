@@ -21,7 +21,7 @@ pub struct Journal {
 }
 
 impl Audit for Journal {
-    /// A reservation without an account is paid for elsewhere.
+    /// A reservation without an account is charged by another process.
     fn intend(&self, intent: Intent, reserve: Option<Reservation>) -> Result<LogPosition, Failure> {
         if let Some(reservation) = reserve.filter(|reservation| !reservation.account.is_empty()) {
             self.leases.reserve(&intent.event, reservation.tokens)?;

@@ -1,6 +1,6 @@
 //! Holds and renews the sidecar's budget lease and its permits of rate limits.
 
-use crate::link::{Link, Trouble};
+use crate::link::{FailureLog, Link};
 use crate::replica::Replica;
 use crate::rounds::Rounds;
 use futures_util::future::BoxFuture;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// How often the lease and the permits are checked for running low.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// How long an exhausted budget is taken for granted, so that refusals cost no hop.
+/// How long to cache that the budget is exhausted, so that refusals need no call to the nucleus.
 const EXHAUSTED_FOR: Duration = Duration::from_secs(1);
 
 pub struct Leases {
@@ -106,7 +106,7 @@ impl Leases {
         self.state.lock().open.contains_key(event)
     }
 
-    /// Waits for the next renewal, unless that is known to be of no use.
+    /// Waits for the next lease renewal, unless it is known to bring no tokens.
     pub fn more_tokens(&self) -> Option<BoxFuture<'_, bool>> {
         let mut state = self.state.lock();
         let is_exhausted = state.is_exhausted
@@ -120,7 +120,7 @@ impl Leases {
         Some(Box::pin(self.budget.request()))
     }
 
-    /// Waits for permits, if a limit has only run out of those at hand.
+    /// Waits for more permits, if only this sidecar's share of a rate limit has run out.
     pub fn more_permits(&self, throttled: &Throttled) -> Option<BoxFuture<'_, bool>> {
         throttled
             .wait
@@ -128,17 +128,17 @@ impl Leases {
             .then(|| Box::pin(self.permits.request()) as _)
     }
 
-    /// Renews both for ever.
+    /// Renews the lease and the permits in an endless loop.
     pub async fn keep_current(&self) {
         let budget = async {
-            let mut trouble = Trouble::default();
+            let mut failure_log = FailureLog::default();
             loop {
                 let round = async {
                     if !self.is_due() {
                         return true;
                     }
                     let renewed = self.renew().await;
-                    trouble.note("renew the budget lease", &renewed);
+                    failure_log.note("renew the budget lease", &renewed);
                     renewed.is_ok()
                 };
                 self.budget.run(round).await;
@@ -149,7 +149,10 @@ impl Leases {
             let rules = &self.replica.rules;
             loop {
                 let round = async {
-                    tokio::join!(self.lend(&rules.outbound), self.lend(&rules.inbound));
+                    tokio::join!(
+                        self.renew_permits(&rules.outbound),
+                        self.renew_permits(&rules.inbound)
+                    );
                     true
                 };
                 self.permits.run(round).await;
@@ -165,7 +168,7 @@ impl Leases {
         self.renew().await
     }
 
-    /// Reports, and takes in the answer.
+    /// Reports spending to the nucleus, and applies the renewed lease.
     pub async fn renew(&self) -> Result<(), Failure> {
         let report = self.state.lock().wallet.report(self.now_ms());
         let request = LeaseRequest {
@@ -190,7 +193,7 @@ impl Leases {
         is_wanted && self.link.is_up()
     }
 
-    async fn lend(&self, reflexes: &Reflexes) {
+    async fn renew_permits(&self, reflexes: &Reflexes) {
         let requests = reflexes.permit_requests();
         let answer = match !requests.is_empty() && self.link.is_up() {
             true => self

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// For the head of a response. Longer than the nucleus holds a request for changes.
+/// The timeout for response headers. It exceeds the nucleus's long-poll time.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// For its body, which may be a snapshot.
+/// The timeout for the response body, which may be a full snapshot.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Link {
@@ -27,7 +27,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Whether the last request got a response. Calls do not wait for a nucleus that is away.
+    /// Whether the last request got a response. Calls fail fast while the nucleus is unreachable.
     pub fn is_up(&self) -> bool {
         self.is_up.load(Ordering::Relaxed)
     }
@@ -63,7 +63,7 @@ impl Link {
         let runtime = tokio::runtime::Handle::try_current()
             .ok()
             .filter(|_| self.is_up());
-        let runtime = runtime.ok_or_else(away)?;
+        let runtime = runtime.ok_or_else(nucleus_unreachable)?;
         tokio::task::block_in_place(|| runtime.block_on(self.post(path, message)))
     }
 }
@@ -77,8 +77,8 @@ pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
     })
 }
 
-/// The failure of a request that needs the nucleus while it is away.
-pub fn away() -> Failure {
+/// Returns the failure of a request that needs the nucleus while it is unreachable.
+pub fn nucleus_unreachable() -> Failure {
     Failure::new(
         FailureKind::Unavailable,
         "this request needs the nucleus, which cannot be reached",
@@ -86,11 +86,11 @@ pub fn away() -> Failure {
     .fact(kgents_a2a::reply::RETRY_AFTER_FACT, "1")
 }
 
-/// Logs the failures of a task that retries, each once in a row.
+/// Logs the failures of a retrying task, and suppresses consecutive duplicates.
 #[derive(Default)]
-pub struct Trouble(Option<String>);
+pub struct FailureLog(Option<String>);
 
-impl Trouble {
+impl FailureLog {
     pub fn note<T, E: std::fmt::Display>(&mut self, task: &str, result: &Result<T, E>) {
         let problem = result.as_ref().err().map(|error| format!("{error:#}"));
         match (&problem, &self.0) {

@@ -122,7 +122,7 @@ impl Bound {
         let mut tasks = JoinSet::new();
         let current = Arc::clone(handlers);
         let outbound: Select = Arc::new(move |request| {
-            // A token would let a web page skip the origin check, and cannot change who calls.
+            // A token would let a web page skip the origin check, and cannot change the caller.
             request.headers_mut().remove(header::AUTHORIZATION);
             Arc::clone(&current.load().outbound)
         });

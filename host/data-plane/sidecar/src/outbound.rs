@@ -1,10 +1,10 @@
 //! The ports of the exchange that serves the sidecar's own agent.
 //!
-//! A call goes directly to the callee's sidecar, and is paid from the lease. A call that cannot
-//! is relayed by the nucleus, which then applies reflexes, rate limits and the budget itself.
+//! A call goes directly to the callee's sidecar, and is charged to the lease. If that is not
+//! possible, the nucleus relays the call and applies reflexes, rate limits and the budget itself.
 
 use crate::leases::Leases;
-use crate::link::{Link, away};
+use crate::link::{Link, nucleus_unreachable};
 use crate::replica::Replica;
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
@@ -34,7 +34,7 @@ impl Outbound {
         about: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
         if !self.link.is_up() {
-            return Err(away());
+            return Err(nucleus_unreachable());
         }
         let call = PeerCall::new(target, operation, about);
         call::send(

@@ -13,7 +13,7 @@ pub struct Rounds {
 }
 
 impl Rounds {
-    /// Asks for a round, and waits for one that starts after now. Tells whether it went well.
+    /// Requests a round, and waits for one that starts after now. Returns whether it succeeded.
     pub async fn request(&self) -> bool {
         let wanted = self.started.load(Ordering::SeqCst) + 1;
         self.wake.notify_one();

@@ -7,7 +7,7 @@ use crate::identity::Identity;
 use crate::inbound::Inbound;
 use crate::journal::Journal;
 use crate::leases::Leases;
-use crate::link::{Link, Trouble};
+use crate::link::{FailureLog, Link};
 use crate::listeners::{Bound, Serving};
 use crate::outbound::Outbound;
 use crate::replica::Replica;
@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// One agent does not keep more busy, and a node may have hundreds of cores.
+/// One agent's traffic needs no more threads, and a node may have hundreds of cores.
 const THREADS_MAX: usize = 4;
 /// The time for other sidecars to learn that this one takes no more calls.
 const ANNOUNCE: Duration = Duration::from_millis(300);
@@ -37,7 +37,7 @@ const ANNOUNCE: Duration = Duration::from_millis(300);
 /// stays below the 30 s that Kubernetes allows.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs a sidecar until SIGTERM or Ctrl-C. It waits for a nucleus that is away.
+/// Runs a sidecar until SIGTERM or Ctrl-C. Waits for the nucleus if it is unreachable.
 ///
 /// # Errors
 /// When it cannot listen or use its data folder, or the nucleus refuses or revokes its identity.
@@ -109,19 +109,21 @@ impl Sidecar {
         let (link, log) = (Arc::clone(&follower.link), follower.log.clone());
         let (mut registry, reflex_metrics) = (Registry::default(), ReflexMetrics::default());
         reflex_metrics.register(&mut registry);
-        let first = |update: &kgents_replication::Update<'_>, asked| {
+        let first = |update: &kgents_replication::Update<'_>, requested_at| {
             let replica = Replica::new(
-                (update, asked),
+                (update, requested_at),
                 deciders,
                 (&link.who, args.upstream.clone()),
                 reflex_metrics.clone(),
             )?;
-            replica.apply(update, asked).map(|()| Arc::new(replica))
+            replica
+                .apply(update, requested_at)
+                .map(|()| Arc::new(replica))
         };
         let replica = follower.next(first).await;
         let lease = u64::from_str_radix(&random_hex::<8>()?, 16)?;
         let leases = Arc::new(Leases::new(Arc::clone(&link), Arc::clone(&replica), lease));
-        Trouble::default().note("get a budget lease", &leases.renew().await);
+        FailureLog::default().note("get a budget lease", &leases.renew().await);
         let shipper = Arc::new(Shipper::new(
             Arc::clone(&link),
             log.clone(),
@@ -186,8 +188,8 @@ impl Sidecar {
             ..
         } = self;
         let replica = &wiring.inbound.replica;
-        let apply = |update: &kgents_replication::Update<'_>, asked| {
-            replica.apply(update, asked)?;
+        let apply = |update: &kgents_replication::Update<'_>, requested_at| {
+            replica.apply(update, requested_at)?;
             if let Some(settings) = replica
                 .settings
                 .load_full()
@@ -244,7 +246,7 @@ impl Sidecar {
                 journal.leases.close().await?;
                 anyhow::Ok(link.post(messages::STOP, &stopping(true)).await?)
             };
-            // A nucleus that has written this sidecar off must hear from it first.
+            // A nucleus that has marked this sidecar as lost needs a sync request first.
             follower.address = None;
             while attempt().await.is_err() {
                 follower.next(|_, _| Ok(())).await;
@@ -271,7 +273,7 @@ async fn connect(
     let credentials = identity.peers.credentials();
     let (svid, trust_domain) = (
         credentials
-            .map(|it| it.certificate.id.clone())
+            .map(|credentials| credentials.certificate.id.clone())
             .unwrap_or_default(),
         identity.trust_domain(),
     );
@@ -302,6 +304,6 @@ async fn connect(
         mesh_key: folder.mesh_key,
         log,
         cursor: kgents_replication::Cursor::default(),
-        trouble: Trouble::default(),
+        failure_log: FailureLog::default(),
     })
 }

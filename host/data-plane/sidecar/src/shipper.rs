@@ -1,6 +1,6 @@
 //! Ships the sidecar's log to the nucleus, in order. The nucleus skips what it already has.
 
-use crate::link::{Link, Trouble, away};
+use crate::link::{FailureLog, Link, nucleus_unreachable};
 use crate::rounds::Rounds;
 use anyhow::Context as _;
 use kgents_audit::{Bookmark, Log, Position, Record};
@@ -64,9 +64,8 @@ impl Shipper {
     pub async fn shipped(&self, count: u64) -> Result<(), Failure> {
         while self.shipped.load(Ordering::Acquire) < count {
             if !self.link.is_up() || !self.rounds.request().await {
-                return Err(
-                    away().hint("`audit.strict` is set, so every call is recorded there first")
-                );
+                return Err(nucleus_unreachable()
+                    .hint("`audit.strict` is set, so every call is recorded there first"));
             }
         }
         Ok(())
@@ -74,7 +73,7 @@ impl Shipper {
 
     /// Ships for ever.
     pub async fn keep_shipping(&self) {
-        let (mut trouble, mut saved) = (Trouble::default(), (0, Instant::now()));
+        let (mut failure_log, mut saved) = (FailureLog::default(), (0, Instant::now()));
         loop {
             let mut is_behind = false;
             let round = async {
@@ -82,7 +81,7 @@ impl Shipper {
                     return self.link.is_up();
                 }
                 let shipped = self.ship().await;
-                trouble.note("ship audit records", &shipped);
+                failure_log.note("ship audit records", &shipped);
                 is_behind = shipped.is_ok() && self.unshipped() >= BATCH_RECORDS_MAX as u64;
                 shipped.is_ok()
             };
@@ -90,7 +89,7 @@ impl Shipper {
             let shipped = self.shipped.load(Ordering::Acquire);
             if shipped != saved.0 && saved.1.elapsed() > SAVE_EVERY {
                 saved = (shipped, Instant::now());
-                trouble.note("store the shipped position", &self.save());
+                failure_log.note("store the shipped position", &self.save());
             }
             if !is_behind {
                 self.rounds.due(SHIP_EVERY).await;

@@ -2,7 +2,7 @@
 
 use crate::folder::random_hex;
 use crate::identity::Identity;
-use crate::link::{Link, Trouble};
+use crate::link::{FailureLog, Link};
 use kgents_audit::Log;
 use kgents_peer::items;
 use kgents_peer::messages::{self, Status};
@@ -20,19 +20,19 @@ pub struct Follower {
     pub log: Log,
     pub address: Option<String>,
     pub cursor: Cursor,
-    pub trouble: Trouble,
+    pub failure_log: FailureLog,
 }
 
 impl Follower {
-    /// Retries until `apply` accepts an update. It gets the time at which that was asked for, and
-    /// may block.
+    /// Retries until `apply` accepts an update. `apply` also gets the time of the request, and may
+    /// block.
     pub async fn next<T>(
         &mut self,
         mut apply: impl FnMut(&Update<'_>, Instant) -> anyhow::Result<T>,
     ) -> T {
         loop {
             let result = self.attempt(&mut apply).await;
-            self.trouble.note("sync with the nucleus", &result);
+            self.failure_log.note("sync with the nucleus", &result);
             if let Ok(applied) = result {
                 return applied;
             }
@@ -55,13 +55,13 @@ impl Follower {
             nonce: random_hex::<16>()?,
             sends_receipts: true,
         };
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let signed = self.link.post(messages::SYNC, &status).await;
         let signed = signed.inspect_err(|failure| self.identity.note_refusal(failure))?;
         let update: Update<'_> = self
             .mesh_key
             .verify(messages::sync_scope(&status.nonce), &signed)?;
-        // An update that is half applied can only be mended by a snapshot.
+        // Only a snapshot can repair a partly applied update.
         self.cursor = Cursor::default();
         if let Some((_, Some(bundle))) = update.items.iter().find(|(key, _)| *key == items::BUNDLE)
         {
@@ -70,7 +70,7 @@ impl Follower {
         if let Some((_, Some(list))) = update.items.iter().find(|(key, _)| *key == items::REVOKED) {
             self.link.peers.set_revoked(serde_json::from_slice(list)?);
         }
-        let applied = tokio::task::block_in_place(|| apply(&update, asked))?;
+        let applied = tokio::task::block_in_place(|| apply(&update, requested_at))?;
         self.cursor = update.cursor;
         Ok(applied)
     }

@@ -57,7 +57,7 @@ impl std::fmt::Display for Listening {
     }
 }
 
-/// What outlasts a change of the settings.
+/// The state that survives a change of the settings.
 pub struct Wiring {
     pub outbound: Arc<Outbound>,
     pub inbound: Arc<Inbound>,
@@ -65,7 +65,7 @@ pub struct Wiring {
     pub router: kgents_engine::Router,
     pub metrics: Metrics,
     pub listening: Listening,
-    /// Of the outbound and the inbound side.
+    /// The caches of the outbound and the inbound side.
     pub memories: [Arc<Memory>; 2],
 }
 

@@ -1,6 +1,6 @@
 //! The mesh's certificate authorities, and their rotation.
 //!
-//! A new CA joins the bundle before it signs, so that everyone trusts it by then. The old one
+//! A new CA joins the bundle before it signs, so that all peers trust it by then. The old one
 //! stays in the bundle until the last SVID that it signed has expired.
 
 use std::path::Path;
@@ -60,7 +60,7 @@ pub struct AuthorityInfo {
     pub trusted_until_ms: u64,
 }
 
-/// What an SVID says.
+/// The contents of an SVID.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The SPIFFE ID.
@@ -181,7 +181,7 @@ impl Authorities {
         self.issue_granted(request, subject, (now_ms, now_ms))
     }
 
-    /// The same for the holder of a token from `granted_ms`. See
+    /// Like [`Self::issue`], for the holder of a token issued at `granted_ms`. See
     /// [`Certificate::granted_ms`](crate::Certificate::granted_ms).
     ///
     /// # Errors

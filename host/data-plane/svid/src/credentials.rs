@@ -18,7 +18,7 @@ pub(crate) const ALPN: [&str; 2] = ["h2", "http/1.1"];
 /// An immutable identity. A renewed SVID or a changed bundle makes a new one.
 #[derive(Clone)]
 pub struct Credentials {
-    /// What the SVID says.
+    /// The parsed leaf certificate.
     pub certificate: Certificate,
     /// The SVID and its intermediates, in DER.
     pub chain: Vec<Vec<u8>>,
@@ -36,7 +36,7 @@ impl Credentials {
     /// Checks that the parts fit together.
     ///
     /// # Errors
-    /// When the chain is no SVID, the key is another's, or the bundle is empty or invalid.
+    /// When the chain is not an SVID, the key does not match, or the bundle is empty or invalid.
     pub fn new(chain: Vec<Vec<u8>>, key: Vec<u8>, bundle: Vec<Vec<u8>>) -> Result<Self, Error> {
         let certificate = Certificate::parse(chain.first().map_or(&[], Vec::as_slice))?;
         let der = chain.iter().cloned().map(CertificateDer::from).collect();
@@ -87,7 +87,7 @@ impl Credentials {
         self.client_unless_revoked(server_id, Arc::default())
     }
 
-    /// The same, which also refuses a server whose certificate is revoked.
+    /// Like [`Self::client`], but also refuses a server whose certificate is revoked.
     ///
     /// # Errors
     /// When TLS cannot be set up.
@@ -107,7 +107,7 @@ impl Credentials {
         Ok(config)
     }
 
-    /// The same for a client that has no SVID yet.
+    /// Like [`Self::client`], for a client that has no SVID yet.
     ///
     /// # Errors
     /// When the bundle is invalid.

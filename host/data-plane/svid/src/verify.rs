@@ -19,14 +19,14 @@ use crate::revocations::Revocations;
 /// In the subject's organizational unit, before [`Certificate::granted_ms`].
 pub(crate) const GRANTED: &str = "granted ";
 
-/// What a leaf certificate says.
+/// The fields of a parsed leaf certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     /// Its SPIFFE ID.
     pub id: String,
     /// The end of its validity, in milliseconds since the epoch.
     pub expires_ms: u64,
-    /// When the token was issued that its holder got it for; renewal does not change that. For
+    /// The issue time of the token that was exchanged for it; renewal does not change that. For
     /// another CA's certificate, the start of its validity.
     pub granted_ms: u64,
 }
@@ -57,7 +57,7 @@ impl Certificate {
         })
     }
 
-    /// Whether it is void.
+    /// Whether it has been revoked.
     pub fn is_revoked(&self, revoked: &Revocations) -> bool {
         let revoked_ms = revoked.revoked_ms(&self.id);
         revoked_ms.is_some_and(|revoked_ms| self.granted_ms <= revoked_ms)
@@ -250,7 +250,7 @@ mod tests {
         params
     }
 
-    /// Whether the chain is accepted of a server, of a client, and of another cluster.
+    /// Whether the chain is accepted from a server, from a client, and from another cluster.
     fn accepted(leaf: &CertificateParams, signer_usage: &[KeyUsagePurpose]) -> [bool; 3] {
         let [root_key, signer_key, leaf_key] = [(); 3].map(|()| KeyPair::generate().unwrap());
         let mut root = params(&[DOMAIN], true, &[KeyCertSign]);

@@ -1,4 +1,4 @@
-//! Finds unusual access patterns. Pure; the order of events changes only which ones are named.
+//! Finds unusual access patterns. Pure; event order affects only which events are listed.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 use crate::period::Period;
 use crate::trails::Row;
 
-/// A pair's normal rate is its mean over so many days before: traffic has a week's rhythm.
+/// The days over which a caller-target pair's baseline rate is averaged: traffic is weekly.
 const BASELINE_DAYS: i32 = 7;
 const RATE_FACTOR: u64 = 10;
-/// Fewer calls in a day are no anomaly, however rare they were.
+/// Fewer calls in a day are never an anomaly, whatever the baseline.
 const CALLS_MIN: u64 = 20;
 /// Denials of one caller within a minute of the clock.
 const BURST_MIN: u64 = 20;
-/// Events that are named. `kgents audit search` finds the rest.
+/// The most events to list for one anomaly. `kgents audit search` finds the rest.
 pub(crate) const NAMED_MAX: usize = 10;
 
 /// One unusual pattern on one day.
@@ -33,7 +33,7 @@ pub struct Anomaly {
     pub target: Option<String>,
     /// The number of its events, of which `events` has the first.
     pub count: u64,
-    /// The same as a sentence.
+    /// A one-sentence description.
     pub text: String,
     /// The names of its first events.
     pub events: Vec<String>,
@@ -78,7 +78,7 @@ impl Detector {
             || (spec.action.kind == "LEASE" && spec.processing.claimed_tokens.is_some())
     }
 
-    /// Takes in such an event of the period, or from before it.
+    /// Adds an event that `reads` accepts, from the period or before it.
     pub fn add(&mut self, row: &Row<'_>, day: Date, period: &Period) {
         let spec = &row.event.spec;
         let caller = entry(&mut self.callers, row.caller(), || Caller {

@@ -32,7 +32,7 @@ impl Tracker {
     pub fn add(&mut self, row: &Row<'_>, is_in_period: bool) {
         let (metadata, action) = (&row.event.metadata, &row.event.spec.action);
         match action.kind.as_str() {
-            // A sidecar writes its own events, and could make these up.
+            // A sidecar writes its own events, and could forge these.
             _ if metadata.recorded_by.is_some() => {}
             REQUEST if is_in_period => self.requests.push(metadata.name.clone()),
             RECEIPT => self.receipts.extend(action.operation.clone()),

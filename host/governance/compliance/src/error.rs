@@ -1,6 +1,6 @@
-//! Why there is no result.
+//! The errors of this crate.
 
-/// Why there is no result.
+/// A report, proof, search or export failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// An argument is invalid.

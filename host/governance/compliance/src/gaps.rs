@@ -1,4 +1,4 @@
-//! Tells records that are lost from records that are still to come. Pure.
+//! Distinguishes lost audit records from pending ones. Pure.
 //!
 //! A call without an outcome is lost once its process has restarted, or its sidecar is lost. Until
 //! then it may be running. A lost sidecar that returns ships its whole log, which closes its gap.
@@ -48,7 +48,7 @@ impl Tracker {
             action
                 .operation
                 .as_ref()
-                .is_some_and(|it| it.starts_with("returned"))
+                .is_some_and(|text| text.starts_with("returned"))
         };
         match (action.kind.as_str(), about) {
             ("RECOVER", _) => self.interrupted.extend(

@@ -20,7 +20,7 @@ pub struct LiveDetector {
 }
 
 impl LiveDetector {
-    /// One that has seen nothing. It needs the whole trail, for the baselines.
+    /// Creates an empty detector. Feed it the entire trail, so that it can compute baselines.
     pub fn new(now: Timestamp) -> Self {
         Self {
             detector: Detector::default(),
@@ -34,7 +34,7 @@ impl LiveDetector {
     /// Takes in the next event.
     pub fn add(&mut self, row: &Row<'_>) {
         let day = self.period.day_of(row.time);
-        // A sidecar dates its own events.
+        // A sidecar timestamps its own events.
         if row.event.metadata.recorded_by.is_none() {
             self.first_day = self.first_day.min(day);
         }

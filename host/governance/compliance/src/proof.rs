@@ -20,7 +20,7 @@ use crate::trails::{Checkpoint, Trails};
 const PURPOSE: &str = "kgents compliance report v1";
 
 impl Report {
-    /// Signs it with the first trail's key, if the folder `keys` has that. Returns whether it has.
+    /// Signs the report with the first trail's key, if it is in `keys`. Returns whether it signed.
     ///
     /// # Errors
     /// When the key cannot be read.
@@ -35,7 +35,7 @@ impl Report {
         Ok(self.proof.signature.is_some())
     }
 
-    /// Of its compact JSON without the signature.
+    /// Returns the text to sign, derived from the report's compact JSON without the signature.
     fn signed_text(&self) -> String {
         format!(
             "{PURPOSE}\n{}\n",
@@ -156,10 +156,13 @@ impl Inclusion {
         let (dir, checkpoint) = trails.0.first().ok_or_else(absent)?;
         let disk = FsDisk::read_only(dir);
         let mut records = replay(Arc::new(FsDisk::read_only(dir)), Position::START)?;
-        let is_it =
+        let is_requested_event =
             |record: &Record| matches!(record, Record::Outcome(_)) && record.event() == event;
         let (position, record) = records
-            .find(|item| item.as_ref().map_or(true, |(_, record)| is_it(record)))
+            .find(|item| {
+                item.as_ref()
+                    .map_or(true, |(_, record)| is_requested_event(record))
+            })
             .ok_or_else(absent)??;
         let mut bytes = Vec::new();
         record.encode(&mut bytes)?;

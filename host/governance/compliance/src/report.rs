@@ -14,14 +14,14 @@ use crate::gaps::Missing;
 use crate::period::Period;
 use crate::trails::{Checkpoint, Row, Trails, is_zero};
 
-/// The form of a report, with its wording. Earlier ones must still be recomputed: 1 has no erasures.
-/// 2 counts running calls and returned sidecars as gaps, and leaves model calls and classes that are
-/// not labels out of residency.
+/// The version of the report's format and wording. Earlier versions must still be recomputable.
+/// Version 1 has no erasures. Version 2 counts running calls and returned sidecars as gaps, and
+/// its residency figures omit model calls and data classes that are not labels.
 pub(crate) const VERSION: u32 = 3;
-/// Violations that are listed. All are counted.
+/// The most violations to list. All are counted.
 const VIOLATIONS_MAX: usize = 1000;
 
-/// What a report is about.
+/// The scope of a report.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Settings {
     /// Its first day.
@@ -30,7 +30,7 @@ pub struct Settings {
     pub end: String,
     /// The time zone of both.
     pub time_zone: String,
-    /// Data of this class, or one that starts with it and `-`, belongs in such a region.
+    /// Data of the class `NAME` or `NAME-*` must stay in a region that matches this name.
     pub residency: String,
 }
 
@@ -140,7 +140,7 @@ impl Report {
             (Tracker::default(), Detector::default(), Date::MAX);
         let missing = trails.scan(|row| {
             let day = period.day_of(row.time);
-            // A sidecar dates its own events.
+            // A sidecar timestamps its own events.
             if version < 3 || row.event.metadata.recorded_by.is_none() {
                 first_day = first_day.min(day);
             }

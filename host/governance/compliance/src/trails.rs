@@ -18,10 +18,10 @@ use crate::gaps::{Missing, Tracker};
 
 /// The methods of events that the mesh records about itself.
 const NOTICES: [&str; 5] = ["Sidecar", "Federation", "Retention", "Proposal", "Recovery"];
-/// Reasons for a refusal that are no matter of permission.
+/// Refusal reasons that are not authorization denials.
 const THROTTLED: [&str; 2] = ["BUDGET_EXHAUSTED", "RATE_LIMITED"];
 
-/// How far a trail is read.
+/// The checkpoint up to which a trail is read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// `kgents/CLUSTER/audit`.
@@ -64,7 +64,7 @@ pub struct Row<'a> {
     pub trail: &'a str,
     /// Its record's place there.
     pub index: u64,
-    /// Whether it counts as an interaction: it is no notice, nor a second event of one call.
+    /// Whether it counts as an interaction. Notices and a call's second event do not.
     pub is_interaction: bool,
 }
 
@@ -88,7 +88,7 @@ impl<'a> Row<'a> {
                 spec.decision.outcome == DecisionOutcome::Denied
             }
             true => calls.pair(event) == Pairing::First,
-            // An erasure's event at home does not say how each cluster decided.
+            // The originating cluster's erasure event does not say how each cluster decided.
             false => spec.action.kind == "ERASE" || !has_trail(&spec.agent.cluster),
         };
         Some(Self {
@@ -161,8 +161,8 @@ impl Trails {
         Ok(Self(trails))
     }
 
-    /// What `compute` makes of the trails, as after [`Self::open`]. It runs while another thread
-    /// verifies them, so it must have no effects: its result is dropped unless they verify.
+    /// Opens the trails like [`Self::open`], and runs `compute` while another thread verifies them.
+    /// `compute` must have no side effects: its result is dropped if verification fails.
     ///
     /// # Errors
     /// As [`Self::open`], else what `compute` returns.
@@ -194,7 +194,7 @@ impl Trails {
             .collect()
     }
 
-    /// The same trails, as far as these earlier checkpoints.
+    /// Limits the trails to these earlier checkpoints.
     pub(crate) fn until(&self, checkpoints: &[Checkpoint], is_signed: bool) -> Result<Self, Error> {
         let find = |checkpoint: &Checkpoint| {
             let Checkpoint { origin, size, .. } = checkpoint;
@@ -231,7 +231,7 @@ impl Trails {
             .map(Self)
     }
 
-    /// Passes each event on, trail by trail. Returns what the trails lack.
+    /// Calls `visit` with each event, trail by trail. Returns the missing records.
     ///
     /// # Errors
     /// When a trail cannot be read, or what `visit` returns.
@@ -279,8 +279,8 @@ impl Trails {
     }
 }
 
-/// Checks that the trail has a checkpoint of this size and time. A report's signature vouches for
-/// one that a crash took from the trail.
+/// Checks that the trail has a checkpoint of this size and time. If a crash lost the checkpoint,
+/// the report's signature is accepted instead.
 fn check_signed_at(dir: &Path, claimed: &Checkpoint, is_signed: bool) -> Result<(), Error> {
     let Checkpoint {
         origin,

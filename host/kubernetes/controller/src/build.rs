@@ -21,7 +21,7 @@ use crate::{plan, spinkube};
 const RECHECK_EVERY: Duration = Duration::from_secs(1);
 const FAILED: &str = "BuildFailed";
 
-/// When to try again what failed for a reason outside the resource.
+/// The retry delay for a build that failed for a reason outside the resource.
 type Retries = BTreeMap<Key, (Backoff, Instant)>;
 
 pub(crate) async fn run(shared: &Shared) {
@@ -36,7 +36,7 @@ pub(crate) async fn run(shared: &Shared) {
         let mut version = item.digest.clone();
         match &content {
             Err(problem) if problem.reason != Problem::INVALID => {
-                // Another digest, so that the next leader tries again too.
+                // Use a different digest, so that the next leader retries too.
                 version = format!("{version}-{}", digest(&problem.message));
                 let mut backoff = retries.get(&item.key).map(|one| one.0).unwrap_or_default();
                 let at = Instant::now() + backoff.next();

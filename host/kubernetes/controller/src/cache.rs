@@ -1,4 +1,4 @@
-//! What the controller keeps of the cluster's objects.
+//! The controller's cache of Kubernetes objects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ pub(crate) struct Item {
     pub created_ms: u64,
     /// The resource as a mesh folder would have it.
     pub document: Value,
-    /// Of its uid and document.
+    /// The digest of its uid and document.
     pub digest: String,
     pub status: Status,
 }
@@ -107,7 +107,7 @@ impl Item {
             generation: metadata.generation.unwrap_or_default(),
             created_ms: created.and_then(|ms| ms.try_into().ok()).unwrap_or(0),
             document,
-            // One that cannot be read is overwritten.
+            // An unreadable status is overwritten.
             status: status.and_then(Result::ok).unwrap_or_default(),
         }
     }
@@ -130,11 +130,11 @@ impl Item {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ServiceItem {
     pub uid: String,
-    /// Names and numbers; empty for an ExternalName, which may lead anywhere.
+    /// Port names and numbers; empty for an ExternalName Service, which may point anywhere.
     pub ports: Vec<(String, i32)>,
     /// Whether a selector confines it to pods of its own namespace.
     pub has_selector: bool,
-    /// Those that start with `kgents.io/`, without that.
+    /// Its `kgents.io/` annotations, without that prefix.
     pub annotations: BTreeMap<String, String>,
     /// Its labels, if it is annotated.
     pub labels: BTreeMap<String, String>,

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 const LABEL: &str = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
 const ANY: &str = "x-kubernetes-preserve-unknown-fields";
 /// The keywords that mean the same in JSON Schema and in a structural schema.
-const KEPT: [&str; 9] = [
+const SHARED_KEYWORDS: [&str; 9] = [
     "description",
     "required",
     "minimum",
@@ -223,7 +223,7 @@ fn status() -> Value {
 
 /// Converts a JSON Schema without references. A union of types becomes "anything".
 fn structural(schema: &Value) -> Value {
-    let mut out: Map<String, Value> = KEPT
+    let mut out: Map<String, Value> = SHARED_KEYWORDS
         .iter()
         .filter_map(|key| Some(((*key).to_owned(), schema.get(key)?.clone())))
         .collect();

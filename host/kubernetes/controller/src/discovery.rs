@@ -1,5 +1,5 @@
 //! Makes an AgentCard for each Service with the annotation `kgents.io/agent: a2a` or `mcp`.
-//! The Service owns it. An AgentCard that somebody else wrote is left alone.
+//! The Service owns that card. AgentCards that the controller did not create are left alone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const REFRESH_EVERY: Duration = Duration::from_secs(60);
 const SETTLE: Duration = Duration::from_secs(2);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const CARD_BYTES_MAX: usize = 1 << 20;
-const AT_ONCE: usize = 16;
+const CONCURRENCY_MAX: usize = 16;
 const ACTION: &str = "discover";
 
 /// The last attempt for a Service.
@@ -49,7 +49,11 @@ pub(crate) async fn run(shared: &Shared) {
             let result = discover(shared, &name, &service).await;
             (name, service, result)
         });
-        for (name, service, result) in results.buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
+        for (name, service, result) in results
+            .buffer_unordered(CONCURRENCY_MAX)
+            .collect::<Vec<_>>()
+            .await
+        {
             let attempt = conclude(shared, &name, service, result, attempts.remove(&name));
             attempts.insert(name, attempt);
         }

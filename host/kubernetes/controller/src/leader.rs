@@ -16,7 +16,7 @@ const LEASE_SECONDS: u64 = 15;
 /// The Lease is renewed this long before it expires.
 const GRACE_SECONDS: u64 = 10;
 const CONFIRM_EVERY: Duration = Duration::from_secs(2);
-/// Shorter than the grace, so a leader that is cut off stops before another starts.
+/// Shorter than the Lease's grace period, so a partitioned leader stops before another starts.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(8);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 const ACTION: &str = "hold the Lease";
@@ -38,7 +38,7 @@ pub(crate) async fn run<F: Future<Output = Result<(), Error>>>(
     let leases = Api::<Lease>::namespaced(client.clone(), &settings.namespace);
     let terms = async {
         loop {
-            // A standby also reads the Lease, to report why it cannot be had.
+            // A standby also reads the Lease, to report why it cannot be acquired.
             let confirmed = confirm(&leases, settings, problems).await;
             if confirmed == Some(true) && *is_holder.borrow_and_update() {
                 tracing::info!(identity = settings.identity, "leading");
@@ -95,7 +95,7 @@ async fn confirm(leases: &Api<Lease>, settings: &Settings, problems: &Problems) 
     }
 }
 
-/// The lease manager keeps its last state while the API server is away, so this checks too.
+/// The lease manager keeps its last state during an API server outage, so this checks too.
 async fn until_unconfirmed(leases: &Api<Lease>, settings: &Settings, problems: &Problems) {
     let mut confirmed = Instant::now();
     loop {

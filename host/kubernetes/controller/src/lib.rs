@@ -1,9 +1,9 @@
 //! The Kubernetes controller. It watches the resources of kgents, sends them to the nucleus,
-//! and writes what the nucleus makes of them into their status.
+//! and writes the nucleus's result into each resource's status.
 //!
 //! Invariants:
-//! - It is level-triggered and keeps no state of its own: each loop compares what should be
-//!   with what is. A restart at any point converges.
+//! - It is level-triggered and stateless: each loop compares desired state with actual state.
+//!   A restart at any point converges.
 //! - It acts on a kind only while its watch is current, so lost access never reads as deletion.
 //! - It writes only what differs, and backs off after every failure.
 //! - It is not on the request path.

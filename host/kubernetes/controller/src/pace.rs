@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_millis(500);
+const DELAY_INITIAL: Duration = Duration::from_millis(500);
 /// A repaired cluster is noticed within this time.
-const LONGEST: Duration = Duration::from_secs(15);
+const DELAY_MAX: Duration = Duration::from_secs(15);
 
 /// Exponential backoff.
 #[derive(Clone, Copy, Debug, Default)]
@@ -17,7 +17,7 @@ impl Backoff {
     pub fn next(&mut self) -> Duration {
         self.failures = self.failures.saturating_add(1);
         let factor = 2_u32.saturating_pow(self.failures - 1);
-        FIRST.saturating_mul(factor).min(LONGEST)
+        DELAY_INITIAL.saturating_mul(factor).min(DELAY_MAX)
     }
 
     pub async fn wait(&mut self) {
@@ -41,7 +41,7 @@ mod tests {
     fn the_wait_doubles_up_to_a_limit() {
         let mut backoff = Backoff::default();
         let waits: Vec<Duration> = (0..100).map(|_| backoff.next()).collect();
-        assert_eq!(waits[..2], [FIRST, FIRST * 2]);
-        assert_eq!(waits[99], LONGEST);
+        assert_eq!(waits[..2], [DELAY_INITIAL, DELAY_INITIAL * 2]);
+        assert_eq!(waits[99], DELAY_MAX);
     }
 }

@@ -58,8 +58,8 @@ pub(crate) fn wanted<'a>(
     })
 }
 
-/// Checks a card's endpoints, and those of its last good version, which an invalid one leaves in
-/// force.
+/// Checks a card's endpoints, and those of its last good version, which stays active if the new
+/// version is invalid.
 fn check_tenancy(
     item: &Item,
     observed: Option<&Observed>,

@@ -57,8 +57,8 @@ impl Changes {
     }
 }
 
-/// Runs a pass over all objects, then rests for twice its time, so that a stream of changes to
-/// thousands of them does not keep a core busy.
+/// Runs a pass over all objects, then sleeps twice as long as the pass took, so that a stream of
+/// changes to thousands of objects does not keep a core busy.
 pub(crate) async fn paced<T>(pass: impl FnOnce() -> T) -> T {
     let began = Instant::now();
     let result = pass();

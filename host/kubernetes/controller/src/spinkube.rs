@@ -1,4 +1,4 @@
-//! Keeps the SpinKube objects as they should be: the executor first, since spin-operator's
+//! Reconciles the SpinKube objects: the executor first, since spin-operator's
 //! webhook refuses a SpinApp without it, then the gateway's token, the suite, and one SpinApp
 //! for each reflex that asks for one. The chart's ConfigMap owns them all.
 
@@ -96,7 +96,7 @@ pub(crate) async fn publish(
     let packed = Packed::from_folder_or_manifest(folder.path(), &PackOptions::default());
     let packed = packed.map_err(|error| failed(&error))?;
     let repository = format!("{}/{name}", registry.trim_end_matches('/'));
-    // A tag of its own keeps a version from the registry's garbage collection.
+    // A unique tag protects each version from the registry's garbage collection.
     let tag = kgents_spin_app::Digest::of(component).hex();
     let reference = format!("{repository}:{tag:.16}").parse();
     let reference: kgents_oci::Reference = reference.map_err(|error| failed(&error))?;
@@ -153,7 +153,7 @@ fn explain(error: Error) -> Error {
     }
 }
 
-/// `reflexes` is `None` until the nucleus has answered, which it may need the deciders for.
+/// `reflexes` is `None` until the nucleus has answered. The nucleus may need the deciders first.
 async fn reconcile(
     shared: &Shared,
     map: &str,

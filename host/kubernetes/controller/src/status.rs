@@ -16,7 +16,7 @@ use crate::plan;
 use crate::shared::{MESH_UNAVAILABLE, Shared, paced};
 
 const BATCH: usize = 400;
-const AT_ONCE: usize = 8;
+const CONCURRENCY_MAX: usize = 8;
 const RECHECK_EVERY: Duration = Duration::from_secs(30);
 /// A condition's message is cut here; the CRDs allow no more than Kubernetes' own conditions.
 const MESSAGE_BYTES_MAX: usize = 4096;
@@ -29,7 +29,7 @@ pub(crate) async fn run(shared: &Shared) {
         let is_full = due.len() == BATCH;
         let writes =
             futures_util::stream::iter(due).map(|(item, status)| write(shared, item, status));
-        let mut writes = writes.buffer_unordered(AT_ONCE);
+        let mut writes = writes.buffer_unordered(CONCURRENCY_MAX);
         let mut failure = None;
         while failure.is_none()
             && let Some(written) = writes.next().await
@@ -63,7 +63,7 @@ fn due(shared: &Shared) -> Vec<(Arc<Item>, Status)> {
         let wanted = plan::wanted(item, observed, &cache, shared.settings.mesh())?;
         let status = match observed.filter(|one| one.digest.starts_with(&*wanted.digest)) {
             Some(observed) => of_observed(item, observed, &now),
-            // What was reported for this generation is still the best that is known.
+            // Keep the status last reported for this generation; nothing newer is known.
             None if item.status.observed_generation == item.generation => return None,
             None => of_outage(item, mesh.failure.as_ref()?, &now),
         };
@@ -138,7 +138,7 @@ async fn write(shared: &Shared, item: Arc<Item>, status: Status) -> Result<(), E
     let patch = Patch::Apply(json!({
         "apiVersion": resource.api_version,
         "kind": resource.kind,
-        // The uid keeps this off an object that has been recreated.
+        // The uid prevents patching an object that has been recreated.
         "metadata": { "name": key.name, "uid": item.uid },
         "status": status,
     }));
@@ -149,7 +149,7 @@ async fn write(shared: &Shared, item: Arc<Item>, status: Status) -> Result<(), E
     let what = format!("write the status of {key}");
     match request(&what, api.patch_status(&key.name, &parameters, &patch)).await {
         Ok(_) => warn(shared, &item, &status),
-        // It is gone, and the watch is about to say so.
+        // The object was deleted, and the watch will report that.
         Err(error) if error.reason == Error::NOT_FOUND || error.message.contains(&item.uid) => {}
         Err(error) => return Err(error),
     }
@@ -164,10 +164,10 @@ async fn write(shared: &Shared, item: Arc<Item>, status: Status) -> Result<(), E
     Ok(())
 }
 
-/// Records an Event if the resource is newly out of force.
+/// Records an Event if the resource has just stopped being in effect.
 fn warn(shared: &Shared, item: &Item, status: &Status) {
-    let is_news = |one: &&Condition| !item.status.conditions.contains(one);
-    let mut conditions = status.conditions.iter().filter(is_news);
+    let is_new = |one: &&Condition| !item.status.conditions.contains(one);
+    let mut conditions = status.conditions.iter().filter(is_new);
     let Some(failed) = conditions.find(|one| one.kind == IN_FORCE && one.status == "False") else {
         return;
     };

@@ -13,9 +13,9 @@ use crate::shared::{Mesh, Shared, paced, unavailable};
 
 /// How soon a change of health, or a nucleus that lost its data, is noticed.
 const POLL_EVERY: Duration = Duration::from_secs(1);
-/// A pod that restarts is away for a few attempts; that is not worth a report.
+/// A restarting pod fails a few attempts, which are not worth reporting.
 const FAILURES_TOLERATED: u32 = 3;
-/// The longest wait for the nucleus, which is ours to ask.
+/// The longest retry delay for the nucleus. Frequent retries load only the mesh itself.
 const RETRY_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(shared: &Shared) {

@@ -1,4 +1,4 @@
-//! Keeps a tenant's AgentCard from leading to another namespace through a Service
+//! Prevents a tenant's AgentCard from reaching another namespace through a Service
 //! (CVE-2021-25740). The nucleus checks the rest of a URL, which needs no knowledge of Services.
 
 use std::collections::BTreeMap;

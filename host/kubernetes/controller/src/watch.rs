@@ -47,7 +47,7 @@ pub(crate) async fn run(shared: &Shared) {
     );
 }
 
-/// After any error the objects are listed anew: a resumed watch would not say that it is back.
+/// Relists the objects after any error, because a resumed watch does not signal its recovery.
 async fn follow<K, T>(
     shared: &Shared,
     api: Api<K>,
@@ -85,7 +85,7 @@ async fn follow<K, T>(
                 Err(error) => {
                     watched.is_current = false;
                     let error = describe(what, &error);
-                    // The API server answers so for a moment after a CRD is installed.
+                    // The API server briefly returns this error after a CRD is installed.
                     if backoff.has_failed() || !error.message.contains("(re)initializing") {
                         shared.problems.report(what, &error);
                     }

@@ -31,7 +31,7 @@ impl Error {
         }
     }
 
-    /// The same for an answer of the API server.
+    /// Creates the error from a response of the API server.
     pub fn of_status(what: &str, status: &Status) -> Self {
         let reason = match status.code {
             401 => "Unauthorized",

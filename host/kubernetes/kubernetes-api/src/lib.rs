@@ -26,7 +26,7 @@ pub const MESH_PORT: u16 = 8420;
 /// The nucleus's admin port.
 pub const ADMIN_PORT: u16 = 8421;
 
-/// Longer than this, the API server is taken to be away.
+/// After this long, the API server is considered unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For anything but a watch.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);

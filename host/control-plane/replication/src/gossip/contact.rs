@@ -1,4 +1,4 @@
-//! What a cluster has seen of one peer. Times are on its own monotonic clock.
+//! Tracks a peer's liveness, faults and message rate. Times use the local monotonic clock.
 
 /// Messages that a peer may send in a second. A round takes fewer than ten.
 const MESSAGES_PER_SECOND_MAX: u32 = 50;
@@ -9,7 +9,7 @@ pub enum Fault {
     /// A signature or key is wrong.
     #[error("sent an entry with an invalid signature")]
     Forged,
-    /// An entry is older than one that the peer was told of.
+    /// An entry is older than one that the peer has already received.
     #[error("replayed an old entry")]
     Replayed,
     /// A message cannot be decoded.
@@ -36,9 +36,9 @@ pub enum Reachability {
     Live,
     /// It has not answered for [`Timing::stale_ms`].
     Stale,
-    /// Nor for twice as long.
+    /// It has not answered for twice [`Timing::stale_ms`].
     Unavailable,
-    /// Nor for [`Timing::expire_ms`].
+    /// It has not answered for [`Timing::expire_ms`].
     Expired,
 }
 
@@ -51,19 +51,19 @@ pub struct Timing {
     pub expire_ms: u64,
 }
 
-/// The contact with a peer.
+/// The connection state of a peer.
 #[derive(Clone, Debug, Default)]
 pub struct Contact {
     /// When its last message came.
     pub heard_ms: Option<u64>,
-    /// When both last had the same heads.
+    /// When the peer and this cluster last had the same heads.
     pub agreed_ms: Option<u64>,
     /// How far its wall clock is ahead.
     pub skew_ms: i64,
     /// Its last fault, and how many it has had.
     pub fault: Option<(Fault, u64)>,
-    /// Since when exchanges that this cluster starts have failed. Silence alone says nothing:
-    /// among many clusters, two seldom meet.
+    /// Since when outgoing exchanges have failed. Silence alone proves nothing, because in a
+    /// large federation two clusters seldom exchange directly.
     pub(super) failing_since_ms: Option<u64>,
     pub(super) tried_ms: u64,
     /// Whether it was restored from disk, and has not answered since.
@@ -85,7 +85,7 @@ impl Contact {
         }
     }
 
-    /// Notes an exchange that this cluster began at `began_ms`.
+    /// Records the result of an outgoing exchange that began at `began_ms`.
     pub fn ended(&mut self, began_ms: u64, was_answered: bool) {
         self.failing_since_ms = (!was_answered).then(|| self.failing_since_ms.unwrap_or(began_ms));
         self.is_unconfirmed &= !was_answered;
@@ -96,7 +96,7 @@ impl Contact {
         self.fault = Some((fault, self.fault.map_or(0, |(_, count)| count) + 1));
     }
 
-    /// Counts a message; false if it is one too many.
+    /// Counts a message. Returns false if it exceeds the rate limit.
     pub fn admit(&mut self, now_ms: u64) -> bool {
         let (second, count) = self.window;
         self.window = (

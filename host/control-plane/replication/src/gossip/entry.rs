@@ -15,11 +15,11 @@ pub const ITEM_BYTES_MAX: usize = 1 << 20;
 pub const CLUSTER_BYTES_MAX: usize = 16 << 20;
 /// A signed head: a full listing, and some CAs.
 const HEAD_BYTES_MAX: usize = 96 * 1024;
-/// Each is sent and verified with every head.
+/// Limits key rotations, because all of them are sent and verified with every head.
 const ROTATIONS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 255;
 
-/// A cluster's first key. It names the cluster for good.
+/// A cluster's permanent id: its first public key.
 pub type Id = PublicKey;
 /// A SHA-256 hash.
 pub type Digest = [u8; 32];
@@ -30,7 +30,7 @@ pub fn digest(bytes: &[u8]) -> Digest {
     hash.as_ref().try_into().unwrap_or_default()
 }
 
-/// What a cluster says of itself.
+/// A cluster's description of itself, with the list of its items.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// Its name; unique among the members.
@@ -71,7 +71,7 @@ impl Head {
     }
 }
 
-/// What an entry says.
+/// The payload of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
     /// The author's head, with its sequence number.

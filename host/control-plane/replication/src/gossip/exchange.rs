@@ -1,5 +1,5 @@
-//! The messages of one exchange. Both sides answer until one has nothing to say: a summary gets
-//! versions, versions get entries, and entries get a request for items.
+//! The messages of one gossip exchange. The sides take turns until a reply is empty: a summary is
+//! answered with versions, versions with entries, and entries with a request for items.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -12,7 +12,7 @@ use super::node::{BUCKETS, CLUSTERS_MAX, Node, bucket};
 
 /// The largest message.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// Requests in one exchange. What is left waits for the next.
+/// The most requests in one exchange. Remaining data waits for the next exchange.
 pub const LEGS_MAX: usize = 8;
 /// Entries in a message, since each costs a signature check.
 const ENTRIES_MAX: usize = 256;
@@ -85,7 +85,7 @@ impl Node {
         let mut may_have_more = message.summary.is_some();
         for entry in message.entries {
             match entry.verify().and_then(|entry| self.accept(entry, now_ms)) {
-                Ok(is_news) => may_have_more |= is_news,
+                Ok(is_new) => may_have_more |= is_new,
                 Err(fault) => self
                     .contact(from)
                     .into_iter()
@@ -145,7 +145,7 @@ impl Node {
             .map(|(id, one)| (*id, one.entry.version))
     }
 
-    /// The peer's own come first, so that a cluster that withholds its items blocks no other.
+    /// Lists missing items, the peer's first, so a cluster that withholds items blocks no other.
     fn wanted_items(&self, from: &Id) -> Vec<Digest> {
         let clusters = self
             .incomplete
@@ -158,7 +158,7 @@ impl Node {
             .collect()
     }
 
-    /// Keeps those that are missing; false if none is.
+    /// Stores the items that were missing. Returns false if there were none.
     fn take_items(&mut self, items: Vec<Bytes>) -> bool {
         if items.is_empty() {
             return false;

@@ -15,11 +15,11 @@ pub(super) const CLUSTERS_MAX: usize = 2048;
 const BYTES_MAX: usize = 256 << 20;
 /// Versions are compared in this many parts, so that one change does not list them all.
 pub(super) const BUCKETS: usize = 32;
-/// Peers whose turn it is in each round.
+/// Peers to contact in each round.
 const FANOUT: usize = 2;
-/// Silent peers that are tried again in each round, besides those.
+/// Unresponsive peers to retry in each round, in addition to `FANOUT`.
 const RETRIES: usize = 16;
-/// No exchange lasts this long, so an honest peer knows by then what is current.
+/// After this long, an outdated entry counts as a replay: no exchange lasts this long.
 const REPLAY_AFTER_MS: u64 = 30_000;
 
 /// A cluster in the table.
@@ -192,8 +192,8 @@ impl Node {
         Ok(())
     }
 
-    /// Takes in an entry that a member sent, or that came with an invitation. Returns whether it
-    /// is news.
+    /// Applies an entry that a member sent, or that came with an invitation. Returns whether it
+    /// is new.
     ///
     /// # Errors
     /// Why it is refused.
@@ -207,7 +207,7 @@ impl Node {
                 return Err(Fault::Replayed);
             }
             Some(known) if new.version <= known.entry.version => return Ok(false),
-            // Whoever has an old key cannot start another line of keys.
+            // The holder of an old key must not be able to fork the key chain.
             Some(known)
                 if matches!(new.content, Content::Head(..))
                     && !new
@@ -239,7 +239,7 @@ impl Node {
         Ok(true)
     }
 
-    /// The peers to exchange with in this round. Each has its turn before any has another.
+    /// Chooses this round's peers. Every peer is chosen once before any is chosen again.
     pub fn choose(&mut self, now_ms: u64, mut random: impl FnMut() -> u64) -> Vec<Id> {
         let (mut chosen, mut silent) = (Vec::new(), Vec::new());
         let members = || self.peers().filter(|(_, one)| one.entry.member().is_some());

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub struct Agents {
-    /// Its revisions are the replica's own.
+    /// The directory. Its revision numbers are local to this replica.
     pub directory: ArcSwap<Directory>,
     pub decisions: Arc<RouteCache>,
     pub endpoints: RwLock<HashMap<String, Arc<EndpointItem>>>,
@@ -35,7 +35,7 @@ pub struct Agents {
 struct State {
     /// The revision of each card at the nucleus.
     revisions: HashMap<String, u64>,
-    ailing: BTreeMap<String, String>,
+    unhealthy: BTreeMap<String, String>,
     whitening: Option<Arc<Whitening>>,
 }
 
@@ -102,7 +102,7 @@ impl Agents {
             .cloned()
     }
 
-    /// The newest revision here up to which every card is as old as `revision` at the nucleus.
+    /// Maps a nucleus `revision` to the newest local revision that contains no newer card.
     pub(super) fn revision_known_at(&self, revision: u64) -> u64 {
         let (directory, state) = (self.directory.load(), self.state.lock());
         let is_newer = |agent: &&Arc<Agent>| {
@@ -137,20 +137,20 @@ impl Agents {
                 None => self.endpoints.write().remove(name),
             };
         }
-        let ailing = changes.json(items::HEALTH)?;
-        let has_changed = ailing.is_some() | self.apply_cards(changes, &mut state)?;
-        state.ailing = ailing.unwrap_or_else(|| std::mem::take(&mut state.ailing));
+        let unhealthy = changes.json(items::HEALTH)?;
+        let has_changed = unhealthy.is_some() | self.apply_cards(changes, &mut state)?;
+        state.unhealthy = unhealthy.unwrap_or_else(|| std::mem::take(&mut state.unhealthy));
         if has_changed {
             let directory = self.directory.load_full();
             for agent in directory.agents() {
-                let is_news =
-                    agent.set_status(match state.ailing.get(&agent.name).map(String::as_str) {
+                let is_changed =
+                    agent.set_status(match state.unhealthy.get(&agent.name).map(String::as_str) {
                         None => Status::Healthy,
                         Some("failed") => Status::Failed,
                         Some(_) => Status::Degraded,
                     });
                 self.health_changes
-                    .fetch_add(is_news.into(), Ordering::Relaxed);
+                    .fetch_add(is_changed.into(), Ordering::Relaxed);
             }
             self.decisions.fleet_changed(&directory);
         }
@@ -159,7 +159,7 @@ impl Agents {
             .iter()
             .any(|prefix| changes.bytes(&format!("{prefix}{own}")).is_some())
         {
-            self.local.store(self.localised().map(Arc::new));
+            self.local.store(self.with_local_urls().map(Arc::new));
         }
         Ok(())
     }
@@ -203,8 +203,8 @@ impl Agents {
         Ok(true)
     }
 
-    /// The own agent with `--upstream` as the origin of its interfaces.
-    fn localised(&self) -> Option<Agent> {
+    /// Returns the sidecar's agent with `--upstream` as the origin of its interfaces.
+    fn with_local_urls(&self) -> Option<Agent> {
         let (agent, upstream) = (self.own()?, self.upstream.as_ref()?);
         let item = self.endpoints.read().get(&agent.name).cloned()?;
         let origin = format!("{}://{}", upstream.scheme_str()?, upstream.authority()?);

@@ -58,7 +58,7 @@ pub struct Policies {
     began: Instant,
     /// Milliseconds since `began`: when the replica was last known to be current.
     confirmed_ms: AtomicU64,
-    /// The same for when it expires.
+    /// Milliseconds since `began`: when the replica expires.
     expires_ms: AtomicU64,
 }
 
@@ -117,7 +117,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// An empty replica, for the mesh that `first` is a snapshot of. It was asked for at `began`.
+    /// Creates an empty replica for the mesh of the snapshot `first`, requested at `began`.
     pub fn new(
         (first, began): (&Update<'_>, Instant),
         deciders: &Deciders,
@@ -160,22 +160,23 @@ impl Replica {
         })
     }
 
-    /// Applies an update that was asked for at `asked`. Blocks. After a failure the replica allows
+    /// Applies an update requested at `requested_at`. Blocks. After a failure the replica allows
     /// nothing until a snapshot is applied.
-    pub fn apply(&self, update: &Update<'_>, asked: Instant) -> anyhow::Result<()> {
+    pub fn apply(&self, update: &Update<'_>, requested_at: Instant) -> anyhow::Result<()> {
         let applied = self.apply_items(update);
-        let asked_ms = millis(asked.saturating_duration_since(self.policies.began));
+        let requested_ms = millis(requested_at.saturating_duration_since(self.policies.began));
         let settings = self.settings.load();
         let settings = settings.as_ref().filter(|_| applied.is_ok());
-        let expires_ms =
-            settings.map_or(0, |settings| asked_ms.saturating_add(settings.age_ms_max));
+        let expires_ms = settings.map_or(0, |settings| {
+            requested_ms.saturating_add(settings.age_ms_max)
+        });
         self.policies
             .expires_ms
             .store(expires_ms, Ordering::Release);
         applied.inspect(|()| {
             self.policies
                 .confirmed_ms
-                .store(asked_ms, Ordering::Relaxed)
+                .store(requested_ms, Ordering::Relaxed)
         })
     }
 
@@ -213,7 +214,7 @@ impl Replica {
             self.receipt_key
                 .store(key.map(|key| Arc::new(ReceiptKey::new(key))));
         }
-        // What restricts an agent comes before the agent, and goes after it.
+        // Add an agent's restrictions before the agent, and remove them after it.
         let is_removal =
             |(key, value): &(String, Option<_>)| value.is_none() && key.starts_with(items::AGENT);
         let (removals, others) = changes.0.clone().into_iter().partition(is_removal);

@@ -51,7 +51,7 @@ impl Model {
                     .map_or_else(|| before.embeddings.clone(), |bytes| bytes.map(Arc::from)),
                 loaded: OnceLock::new(),
             };
-            // Where routing is in use, no request should wait for this.
+            // If routing is in use, load the model now so that no request waits for it.
             if before.loaded.get().is_some() {
                 self.loaded(&version);
             }

@@ -1,7 +1,7 @@
 //! The replicated request reflexes.
 //!
-//! One that guards an agent (`to`) runs at that agent's sidecar, and the others at the caller's,
-//! so each sees a call once. Calls that a reflex would see but that cannot run here go through
+//! A reflex that guards an agent (`to`) runs at that agent's sidecar, and the others at the
+//! caller's, so each sees a call once. If a matching reflex cannot run here, the call goes through
 //! the nucleus.
 
 use super::{Agents, Changes, Policies};
@@ -40,7 +40,7 @@ impl Rules {
         let start = || {
             let agents = Arc::clone(agents);
             let directory = Box::new(move || agents.directory.load_full());
-            // The store itself: a stale replica refuses the call, and must not just mute a rule.
+            // No staleness check: a stale replica must refuse the call, not disable a rule.
             let (policy, trust_domain) =
                 (Arc::clone(&policies.store), who.trust_domain().to_owned());
             let reflexes = Arc::new(Reflexes::in_sidecar(
@@ -62,7 +62,7 @@ impl Rules {
         })
     }
 
-    /// A reflex that only the nucleus can run, with `to` as its filter, which sees this caller.
+    /// Finds a nucleus-only reflex whose filters match `to` and this caller.
     pub fn at_nucleus(&self, to: Option<&str>, caller: &Principal) -> Option<String> {
         let sees = |item: &ReflexItem| {
             item.to.as_deref() == to
@@ -100,7 +100,7 @@ impl Rules {
         Ok(())
     }
 
-    /// The new version is in force before the old one goes.
+    /// Replaces a reflex. The new version is active before the old one is removed.
     fn replace(&self, name: &str, item: Option<(ReflexItem, Owner)>) {
         let (mut item, owner) = item.unzip();
         let mut host = item.as_ref().and_then(|item| match (&item.to, &item.from) {

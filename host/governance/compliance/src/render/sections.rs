@@ -40,21 +40,21 @@ pub(super) fn sections(report: &Report) -> [Section; 5] {
         report.residency.as_ref(),
     );
     let area = report.settings.residency.to_uppercase();
-    let violations = residency.iter().flat_map(|it| &it.violations);
+    let violations = residency.iter().flat_map(|residency| &residency.violations);
     let anomalies = report.anomalies.iter().flatten();
     let checkpoints = report.proof.checkpoints.iter();
     [
         section(
             "Agent interactions",
             vec![
-                figure("Total", calls.map(|it| number(it.total))),
+                figure("Total", calls.map(|calls| number(calls.total))),
                 figure(
                     "Cross-cluster",
-                    calls.map(|it| share(it.cross_cluster, it.total)),
+                    calls.map(|calls| share(calls.cross_cluster, calls.total)),
                 ),
                 figure(
                     "Policy denials",
-                    calls.map(|it| share(it.denials, it.total)),
+                    calls.map(|calls| share(calls.denials, calls.total)),
                 ),
             ],
             Vec::new(),
@@ -64,29 +64,36 @@ pub(super) fn sections(report: &Report) -> [Section; 5] {
             vec![
                 figure(
                     &format!("{area} data processed in {area}"),
-                    residency.filter(|it| it.declared > 0).map(in_region),
+                    residency
+                        .filter(|residency| residency.declared > 0)
+                        .map(in_region),
                 ),
                 figure(
                     "Calls without a data class",
-                    residency.map(|it| number(it.undeclared)),
+                    residency.map(|residency| number(residency.undeclared)),
                 ),
                 figure(
                     "GDPR deletion requests",
-                    report.erasures.as_ref().map(|it| match it.pending.len() {
-                        _ if it.requests == 0 => "0".to_owned(),
-                        0 => format!("{} (all completed)", number(it.requests)),
-                        pending => format!("{} ({pending} not completed)", number(it.requests)),
-                    }),
+                    report
+                        .erasures
+                        .as_ref()
+                        .map(|erasures| match erasures.pending.len() {
+                            _ if erasures.requests == 0 => "0".to_owned(),
+                            0 => format!("{} (all completed)", number(erasures.requests)),
+                            pending => {
+                                format!("{} ({pending} not completed)", number(erasures.requests))
+                            }
+                        }),
                 ),
             ],
             violations
-                .map(|it| {
+                .map(|violation| {
                     (
                         format!(
                             "{} data went to {} in {}",
-                            it.data_class, it.target, it.region
+                            violation.data_class, violation.target, violation.region
                         ),
-                        vec![it.event.clone()],
+                        vec![violation.event.clone()],
                     )
                 })
                 .collect(),
@@ -94,12 +101,12 @@ pub(super) fn sections(report: &Report) -> [Section; 5] {
         section(
             "Audit trail",
             vec![
-                figure("Events logged", audit.map(|it| number(it.events))),
+                figure("Events logged", audit.map(|audit| number(audit.events))),
                 figure(
                     "Events with full trace",
-                    audit.map(|it| share(it.with_trace, it.events)),
+                    audit.map(|audit| share(audit.with_trace, audit.events)),
                 ),
-                figure("Gaps", audit.map(|it| number(it.gaps))),
+                figure("Gaps", audit.map(|audit| number(audit.gaps))),
             ],
             Vec::new(),
         ),
@@ -113,7 +120,12 @@ pub(super) fn sections(report: &Report) -> [Section; 5] {
                     .map(|all| number(all.len() as u64)),
             )],
             anomalies
-                .map(|it| (format!("{}: {}", it.date, it.text), it.events.clone()))
+                .map(|anomaly| {
+                    (
+                        format!("{}: {}", anomaly.date, anomaly.text),
+                        anomaly.events.clone(),
+                    )
+                })
                 .collect(),
         ),
         section(
@@ -130,14 +142,14 @@ pub(super) fn sections(report: &Report) -> [Section; 5] {
                 ),
             )],
             checkpoints
-                .map(|it| {
+                .map(|checkpoint| {
                     (
                         format!(
                             "{}: {} records, root {}, key {}",
-                            it.origin,
-                            number(it.size),
-                            it.root,
-                            it.key
+                            checkpoint.origin,
+                            number(checkpoint.size),
+                            checkpoint.root,
+                            checkpoint.key
                         ),
                         Vec::new(),
                     )
@@ -187,7 +199,7 @@ fn share(part: u64, whole: u64) -> String {
     }
 }
 
-/// With two decimals, or as many as it takes not to read as none or all.
+/// Formats with two decimals, or more if rounding would wrongly give 0 % or 100 %.
 fn percent(part: u64, whole: u64) -> String {
     let exact = part as f64 * 100.0 / whole as f64;
     let is_misleading =
