@@ -11,18 +11,18 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::memory_limiter::MemoryLimiter;
 
-/// A decider as the build leaves it.
+/// A decider's build output.
 #[derive(Clone, Copy, Debug)]
 pub struct Artifact<'a> {
     /// Name of the decider, for messages.
     pub name: &'a str,
-    /// The component, binary.
+    /// The component, in binary format.
     pub wasm: &'a [u8],
-    /// Machine code for it, if there is any.
+    /// Its precompiled code, if available.
     pub precompiled: Option<Precompiled<'a>>,
 }
 
-/// Machine code of a component and the stamp that vouches for it.
+/// A component's machine code, with the stamp that verifies it.
 #[derive(Clone, Copy, Debug)]
 pub struct Precompiled<'a> {
     /// What `precompile::compile` returned (`NAME.cwasm`).
@@ -31,8 +31,8 @@ pub struct Precompiled<'a> {
     pub stamp: &'a str,
 }
 
-/// What machine code was made from and for. Its text is a file that
-/// `sha256sum --check` understands:
+/// Records the engine and the component that machine code was compiled for. The text format
+/// works with `sha256sum --check`:
 ///
 /// ```text
 /// # engine 6b0c…
@@ -43,7 +43,7 @@ pub struct Precompiled<'a> {
 pub struct Stamp {
     /// Name of the decider.
     pub name: String,
-    /// `Engine::compatibility` of the engine that made it.
+    /// `Engine::compatibility` of the engine that compiled the code.
     pub engine: String,
     /// Hex SHA-256 of the component.
     pub wasm: String,
@@ -52,7 +52,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// The stamp of this code.
+    /// Computes the stamp of `cwasm`, compiled from `wasm` by `engine`.
     #[cfg(feature = "compile")]
     pub fn new(engine: &Engine, name: &str, wasm: &[u8], cwasm: &[u8]) -> Self {
         Self {
@@ -63,7 +63,7 @@ impl Stamp {
         }
     }
 
-    /// Read a stamp's text; `None` when it is not one.
+    /// Parses a stamp; `None` if the text is malformed.
     pub fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let engine = lines.next()?.strip_prefix("# engine ")?;
@@ -97,20 +97,20 @@ impl fmt::Display for Stamp {
 /// Where a decider's machine code came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// The precompiled code was intact and fits this engine.
+    /// The precompiled code is intact and compatible with this engine.
     Precompiled,
     /// Compiled at start, because there was no precompiled code.
     Absent,
-    /// Compiled at start: the stamp is for another component or is no stamp.
+    /// Compiled at start: the stamp is malformed or belongs to another component.
     Unstamped,
     /// Compiled at start: the code was made for another engine version or
     /// architecture.
     Foreign,
-    /// Compiled at start: the code is not what the stamp was made for.
+    /// Compiled at start: the code does not match the stamp's checksum.
     Corrupt,
-    /// Compiled at start: stamped for this engine, and yet refused by it.
+    /// Compiled at start: the stamp matches, but wasmtime rejected the code.
     Refused,
-    /// None is here: the decider is asked elsewhere.
+    /// The decider runs remotely, so there is no local code.
     Remote,
 }
 
@@ -121,8 +121,8 @@ pub(crate) struct Prepared {
     pub(crate) component: InstancePre<MemoryLimiter>,
 }
 
-/// Load machine code, precompiled if it can be trusted, and check that the
-/// component imports nothing.
+/// Loads the machine code, precompiled if its stamp matches, and checks that the component
+/// has no imports.
 pub(crate) fn prepare(engine: &Engine, artifact: &Artifact<'_>) -> Result<Prepared, Error> {
     let (component, origin) = machine_code(engine, artifact)?;
     let kind = component.component_type();
@@ -135,7 +135,7 @@ pub(crate) fn prepare(engine: &Engine, artifact: &Artifact<'_>) -> Result<Prepar
     // INVARIANT: the linker stays empty, so linking fails for any import.
     let component = Linker::new(engine.wasmtime())
         .instantiate_pre(&component)
-        .map_err(|error| unloadable(artifact, &error))?;
+        .map_err(|error| load_error(artifact, &error))?;
     Ok(Prepared {
         name: artifact.name.to_owned(),
         origin,
@@ -176,7 +176,7 @@ fn compile(engine: &Engine, artifact: &Artifact<'_>, reason: Origin) -> Result<C
          decider",
     );
     Component::from_binary(engine.wasmtime(), artifact.wasm)
-        .map_err(|error| unloadable(artifact, &error))
+        .map_err(|error| load_error(artifact, &error))
 }
 
 fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Origin> {
@@ -193,12 +193,11 @@ fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Or
     if stamp.cwasm != sha256(cwasm) {
         return Err(Origin::Corrupt);
     }
-    // SAFETY: `deserialize` runs the bytes as they are, so they must come from
-    // `precompile_component` of a compatible engine, unchanged. The stamp is
-    // written beside them by our own build and embedded in the same binary (who
-    // can replace both can replace the binary); it was just found to name this
-    // component and exactly these bytes. `deserialize` itself rejects intact code
-    // for another wasmtime version, target, CPU feature set or configuration.
+    // SAFETY: `deserialize` trusts its input, which must be unmodified output of
+    // `precompile_component`. Our build writes the stamp and embeds it in the same binary as the
+    // code, so an attacker who can replace both can replace the binary. The checks above matched
+    // the stamp to this component and these bytes. `deserialize` itself rejects intact code for
+    // another wasmtime version, target, CPU feature set or configuration.
     #[expect(unsafe_code, reason = "the only way to load precompiled code")]
     unsafe { Component::deserialize(engine.wasmtime(), cwasm) }.map_err(|error| {
         tracing::warn!(
@@ -210,7 +209,7 @@ fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Or
     })
 }
 
-fn unloadable(artifact: &Artifact<'_>, error: &wasmtime::Error) -> Error {
+fn load_error(artifact: &Artifact<'_>, error: &wasmtime::Error) -> Error {
     Error::Artifact {
         decider: artifact.name.to_owned(),
         detail: format!("{error:#}"),
@@ -242,20 +241,20 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_that_is_cut_short_mixed_up_or_too_long_is_none() {
-        let whole = stamp().to_string();
-        for end in 0..whole.len() - 1 {
-            let cut = Stamp::parse(&whole[..end]);
-            assert_eq!(cut, None, "{:?}", &whole[..end]);
+    fn a_truncated_mismatched_or_extended_stamp_is_rejected() {
+        let text = stamp().to_string();
+        for end in 0..text.len() - 1 {
+            let cut = Stamp::parse(&text[..end]);
+            assert_eq!(cut, None, "{:?}", &text[..end]);
         }
-        assert_eq!(Stamp::parse(&format!("{whole}more")), None);
-        let mixed = whole.replace("router.cwasm", "policy.cwasm");
+        assert_eq!(Stamp::parse(&format!("{text}more")), None);
+        let mixed = text.replace("router.cwasm", "policy.cwasm");
         assert_eq!(Stamp::parse(&mixed), None);
     }
 
     proptest! {
         #[test]
-        fn no_text_makes_the_reader_panic_and_what_is_read_is_written_alike(
+        fn parsing_never_panics_and_round_trips(
             text in prop_oneof![
                 "\\PC{0,200}",
                 "(# engine |[0-9a-f]{1,8}|  |router|\\.wasm|\\.cwasm|\n|\r\n){0,16}",

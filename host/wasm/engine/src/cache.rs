@@ -1,4 +1,4 @@
-//! On-disk cache of compiled components, each with a [checksum](crate::sealed). A file that
+//! On-disk cache of compiled components, each with a [checksum](crate::checksummed). A file that
 //! fails the check is deleted and recompiled. The folder is private (0700), because a
 //! checksum does not protect against someone who can write to it.
 
@@ -12,8 +12,8 @@ use wasmtime::component::Component;
 
 use crate::checksummed::{self, Code, Digest};
 
-/// Files that were not used for this long are deleted when the folder is opened:
-/// each new version of a component or of the engine leaves one behind.
+/// Files unused for this long are deleted when the cache is opened. Every upgrade of a
+/// component or of the engine leaves one behind.
 const UNUSED_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// A folder of compiled components.
@@ -23,13 +23,10 @@ pub struct Cache {
 }
 
 impl Cache {
-    /// Make the folder if need be, close it to others, and drop what is old.
-    ///
-    /// # Errors
-    /// When it cannot be made or closed.
+    /// Creates the folder if needed, makes it private (0700) and deletes unused files.
     pub fn open(folder: &Path) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
-        close(folder)?;
+        make_private(folder)?;
         let cache = Self {
             folder: folder.to_owned(),
         };
@@ -37,7 +34,7 @@ impl Cache {
         Ok(cache)
     }
 
-    /// The component, if its machine code is there and intact. `compatibility` is the
+    /// Loads the component if its machine code is cached and intact. `compatibility` is the
     /// [`fingerprint`](crate::engine::fingerprint) of `engine`.
     pub fn load(
         &self,
@@ -48,7 +45,7 @@ impl Cache {
         self.load_as(compatibility, digest, |code| code.load(engine))
     }
 
-    /// What `load` makes of the component's machine code, if that is there and intact.
+    /// Passes the cached machine code to `load`; `None` if it is missing, corrupt or rejected.
     pub(crate) fn load_as<T>(
         &self,
         compatibility: &str,
@@ -89,8 +86,8 @@ impl Cache {
         }
     }
 
-    /// Keep the component's machine code, sealed. Failing costs the next start some
-    /// time and nothing else, so it is logged only.
+    /// Stores the output of [`checksummed::seal`]. A failure only slows the next start, so it is
+    /// logged and not returned.
     pub fn store(&self, compatibility: &str, digest: &Digest, sealed: &[u8]) {
         let path = self.path(compatibility, digest);
         if let Err(error) = write(&self.folder, &path, sealed) {
@@ -98,7 +95,7 @@ impl Cache {
         }
     }
 
-    /// Delete the component's machine code, if it is there.
+    /// Deletes the component's machine code, if cached.
     pub fn forget(&self, compatibility: &str, digest: &Digest) {
         let path = self.path(compatibility, digest);
         if path.exists() {
@@ -122,10 +119,10 @@ impl Cache {
     }
 }
 
-/// What lies in a folder and nobody has written or [touched](touch) for thirty days.
+/// Lists the entries of `folder` that were not written or [touched](touch) for 30 days.
 pub fn unused(folder: &Path, now: SystemTime) -> Vec<PathBuf> {
     let is_unused = |entry: &fs::DirEntry| {
-        let used = entry.metadata().and_then(|about| about.modified());
+        let used = entry.metadata().and_then(|metadata| metadata.modified());
         let unused = used.map(|used| now.duration_since(used).unwrap_or_default());
         unused.is_ok_and(|unused| unused > UNUSED_MAX)
     };
@@ -143,19 +140,19 @@ pub(crate) fn write(folder: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> 
 }
 
 #[cfg(unix)]
-fn close(folder: &Path) -> io::Result<()> {
+fn make_private(folder: &Path) -> io::Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     fs::set_permissions(folder, fs::Permissions::from_mode(0o700))
 }
 
 #[cfg(not(unix))]
-fn close(_folder: &Path) -> io::Result<()> {
+fn make_private(_folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Note that a file was used.
+/// Updates a file's modification time, to mark it as used.
 pub fn touch(path: &Path) {
-    // Failing only means that it is deleted as unused one day, and made again.
+    // On failure the file is eventually pruned and recompiled.
     let _ = File::options()
         .append(true)
         .open(path)
@@ -179,7 +176,7 @@ mod tests {
         wasmtime::Engine::default()
     }
 
-    fn kept(cache: &Cache) -> Vec<PathBuf> {
+    fn cached_files(cache: &Cache) -> Vec<PathBuf> {
         let entries = fs::read_dir(&cache.folder).unwrap();
         entries.map(|entry| entry.unwrap().path()).collect()
     }
@@ -190,7 +187,7 @@ mod tests {
         let code = engine().precompile_component(EMPTY).unwrap();
         let digest = Digest::of(EMPTY);
         cache.store("this", &digest, &checksummed::seal("this", &digest, &code));
-        let [path] = kept(&cache).try_into().unwrap();
+        let [path] = cached_files(&cache).try_into().unwrap();
         (folder, cache, path)
     }
 
@@ -199,23 +196,23 @@ mod tests {
     }
 
     #[test]
-    fn what_was_kept_is_loaded() {
+    fn stored_code_is_loaded() {
         let (_folder, cache, _) = filled();
         assert!(load(&cache, "this", EMPTY).is_some());
         assert!(load(&cache, "other", EMPTY).is_none());
         assert!(load(&cache, "this", b"other").is_none());
-        assert_eq!(kept(&cache).len(), 1);
+        assert_eq!(cached_files(&cache).len(), 1);
         cache.forget("this", &Digest::of(EMPTY));
-        assert_eq!(kept(&cache).len(), 0);
+        assert_eq!(cached_files(&cache).len(), 0);
     }
 
     #[test]
     fn a_file_that_was_changed_is_deleted_and_not_run() {
         let (_folder, cache, path) = filled();
-        let whole = fs::read(&path).unwrap();
-        let mut changed = whole.clone();
-        changed[whole.len() / 2] ^= 1;
-        for bytes in [&changed[..], &whole[..whole.len() - 1], b""] {
+        let intact = fs::read(&path).unwrap();
+        let mut changed = intact.clone();
+        changed[intact.len() / 2] ^= 1;
+        for bytes in [&changed[..], &intact[..intact.len() - 1], b""] {
             fs::write(&path, bytes).unwrap();
             assert!(load(&cache, "this", EMPTY).is_none());
             assert!(!path.exists());
@@ -223,18 +220,18 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_used_for_long_is_dropped() {
+    fn unused_files_are_pruned() {
         let (_folder, cache, path) = filled();
         fs::write(cache.folder.join("notes.txt"), "not ours").unwrap();
         cache.prune(SystemTime::now());
         assert!(path.exists());
         cache.prune(SystemTime::now() + UNUSED_MAX + Duration::from_secs(60));
-        assert_eq!(kept(&cache), [cache.folder.join("notes.txt")]);
+        assert_eq!(cached_files(&cache), [cache.folder.join("notes.txt")]);
     }
 
     #[cfg(unix)]
     #[test]
-    fn the_folder_is_closed_to_others() {
+    fn the_folder_is_private() {
         use std::os::unix::fs::PermissionsExt as _;
         let (_folder, cache, _) = filled();
         let mode = fs::metadata(&cache.folder).unwrap().permissions().mode();

@@ -1,15 +1,14 @@
 //! Compiled code with a checksum that ties it to its component and engine. Compiled code
 //! runs unchecked, so nothing else may be loaded.
 //!
-//! The checksum finds damage and mix-ups. Whoever can write the bytes can write a
-//! checksum as well, so they must come from where only this user, or our own build, can
-//! write.
+//! The checksum detects corruption and mix-ups, not tampering: an attacker who can write the
+//! code can write the checksum too. Store it where only this user or our build can write.
 
 use sha2::{Digest as _, Sha256};
 use wasmtime::component::Component;
 use wasmtime::{Module, Precompiled};
 
-/// First bytes: what it is, and the version of its form.
+/// File signature and format version.
 const MAGIC: &[u8; 16] = b"kgents cwasm v1\n";
 /// Length of a SHA-256, in bytes.
 const SUM_BYTES: usize = 32;
@@ -19,7 +18,7 @@ const SUM_BYTES: usize = 32;
 pub struct Digest(pub [u8; SUM_BYTES]);
 
 impl Digest {
-    /// Of these bytes.
+    /// Hashes a component.
     #[must_use]
     pub fn of(component: &[u8]) -> Self {
         Self(Sha256::digest(component).into())
@@ -44,26 +43,23 @@ impl std::str::FromStr for Digest {
     }
 }
 
-/// Machine code that was found intact, and meant for this component and this engine.
+/// Machine code whose checksum matched its component and engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Code<'a>(&'a [u8]);
 
 impl<'a> Code<'a> {
-    /// As the compiler made it.
+    /// Returns the compiler's output, without the header.
     #[must_use]
     pub fn bytes(self) -> &'a [u8] {
         self.0
     }
 
-    /// Whether it was made from a component, and not from a module.
+    /// Whether it was compiled from a component rather than a core module.
     pub(crate) fn is_component(self) -> bool {
         wasmtime::Engine::detect_precompiled(self.0) == Some(Precompiled::Component)
     }
 
-    /// Loads a component into the engine that it was made for.
-    ///
-    /// # Errors
-    /// The engine's, when it refuses it.
+    /// Deserializes the code as a component. Fails if wasmtime rejects it.
     pub fn load(self, engine: &wasmtime::Engine) -> wasmtime::Result<Component> {
         // SAFETY: see `load_module`.
         #[expect(unsafe_code, reason = "the only way to load compiled code")]
@@ -72,18 +68,13 @@ impl<'a> Code<'a> {
         }
     }
 
-    /// Loads a module into the engine that it was made for.
-    ///
-    /// # Errors
-    /// The engine's, when it refuses it.
+    /// Deserializes the code as a core module. Fails if wasmtime rejects it.
     pub(crate) fn load_module(self, engine: &wasmtime::Engine) -> wasmtime::Result<Module> {
-        // SAFETY: `deserialize` runs the bytes as they are, so they must come from
-        // `precompile_module`, `precompile_component` or `serialize` of a compatible
-        // engine, unchanged. Only
-        // `open` makes this type, for bytes in hand (not a file, which could change)
-        // that carry the checksum which `seal` put over them, their component and that
-        // engine's compatibility hash; and whoever keeps what was sealed keeps it where
-        // nobody else can write.
+        // SAFETY: `deserialize` trusts its input, which must be unmodified output of
+        // `precompile_module`, `precompile_component` or `serialize` of a compatible engine. Only
+        // `open` constructs this type. It verifies the checksum that `seal` computed over the code,
+        // the component and the engine's compatibility hash, on bytes in memory (a file could change
+        // after the check). Callers store sealed code where no other user can write.
         #[expect(unsafe_code, reason = "the only way to load compiled code")]
         unsafe {
             Module::deserialize(engine, self.0)
@@ -91,15 +82,15 @@ impl<'a> Code<'a> {
     }
 }
 
-/// Puts machine code together with its checksum. `compatibility` is the
-/// [`fingerprint`](crate::engine::fingerprint) of the engine that made it.
+/// Prefixes machine code with its checksum. `compatibility` is the
+/// [`fingerprint`](crate::engine::fingerprint) of the engine that compiled it.
 #[must_use]
 pub fn seal(compatibility: &str, component: &Digest, code: &[u8]) -> Vec<u8> {
     let sum = sum(compatibility, component, code);
     [&MAGIC[..], &sum, code].concat()
 }
 
-/// What was sealed, if it is intact and meant for this component and this engine.
+/// Returns the code in `sealed` if its checksum matches this component and engine.
 #[must_use]
 pub fn open<'a>(sealed: &'a [u8], compatibility: &str, component: &Digest) -> Option<Code<'a>> {
     let rest = sealed.strip_prefix(MAGIC)?;
@@ -110,7 +101,7 @@ pub fn open<'a>(sealed: &'a [u8], compatibility: &str, component: &Digest) -> Op
 fn sum(compatibility: &str, component: &Digest, code: &[u8]) -> [u8; SUM_BYTES] {
     let mut hash = Sha256::new();
     hash.update(MAGIC);
-    // Of fixed length each, so that no two triples look alike.
+    // The first two inputs have a fixed length, so the concatenation is unambiguous.
     hash.update(Sha256::digest(compatibility));
     hash.update(component.0);
     hash.update(code);
@@ -122,20 +113,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_intact_and_meant_for_this_opens() {
+    fn only_intact_code_for_this_component_and_engine_opens() {
         let component = Digest::of(b"component");
         let sealed = seal("engine", &component, b"code");
         assert_eq!(open(&sealed, "engine", &component), Some(Code(b"code")));
         assert_eq!(open(&sealed, "other", &component), None);
         assert_eq!(open(&sealed, "engine", &Digest::of(b"other")), None);
-        for place in 0..sealed.len() {
+        for index in 0..sealed.len() {
             let mut changed = sealed.clone();
-            changed[place] ^= 1;
-            assert_eq!(open(&changed, "engine", &component), None, "{place}");
+            changed[index] ^= 1;
+            assert_eq!(open(&changed, "engine", &component), None, "{index}");
             assert_eq!(
-                open(&sealed[..place], "engine", &component),
+                open(&sealed[..index], "engine", &component),
                 None,
-                "{place}"
+                "{index}"
             );
         }
     }

@@ -14,9 +14,9 @@ pub(crate) fn configure(config: &mut Config) {
         .cranelift_nan_canonicalization(true);
 }
 
-/// Lets the compiler use x86-64-v2, which processors have had since 2011: without it a
-/// shuffle of vectors is a call into the engine. One that lacks it has another
-/// [`fingerprint`], and so compiles the deciders at start.
+/// Enables x86-64-v2 instructions, common since 2011. Without them a vector shuffle is a call
+/// into the engine. An older CPU gets a different [`fingerprint`], so it compiles the deciders
+/// at start.
 #[cfg(target_arch = "x86_64")]
 pub(crate) fn enable_x86_64_v2(config: &mut Config) {
     use std::arch::is_x86_feature_detected as has;
@@ -28,7 +28,7 @@ pub(crate) fn enable_x86_64_v2(config: &mut Config) {
             "has_sse42",
             "has_popcnt",
         ] {
-            // SAFETY: they name instructions that this processor has, as was just asked.
+            // SAFETY: the condition above checked that this CPU has these instructions.
             #[expect(
                 unsafe_code,
                 reason = "the only way to name a level of the architecture"
@@ -40,8 +40,7 @@ pub(crate) fn enable_x86_64_v2(config: &mut Config) {
     }
 }
 
-/// Collects the compatibility hash, which wasmtime gives as something to feed a
-/// hasher, under a hash that is the same in every process.
+/// Feeds wasmtime's compatibility hash into SHA-256, which is stable across processes.
 struct Fingerprint(Sha256);
 
 impl Hasher for Fingerprint {
@@ -58,8 +57,8 @@ impl Hasher for Fingerprint {
     }
 }
 
-/// Hex SHA-256 over everything that machine code must agree on to be run by this
-/// engine; the same in every process.
+/// Returns the hex SHA-256 of all engine settings that compiled code must match. It is stable
+/// across processes.
 #[must_use]
 pub fn fingerprint(engine: &wasmtime::Engine) -> String {
     let mut hasher = Fingerprint(Sha256::new());

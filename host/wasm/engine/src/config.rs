@@ -6,18 +6,16 @@ use std::time::Duration;
 
 const MIB: usize = 1024 * 1024;
 
-/// How often the engine's clock ticks. Deadlines are rounded up to it: fine
-/// enough for a bound of 500 ms, and a hundred wake-ups a second cost nothing
-/// that can be measured.
+/// Interval of the epoch ticker. Deadlines are rounded up to it. It is precise enough for a
+/// 500 ms deadline, and 100 wake-ups a second have no measurable cost.
 pub const TICK: Duration = Duration::from_millis(10);
 
-/// Linear memory of one policy instance, in bytes. Ten thousand policies, the
-/// most a set may have, were measured to need no more than a quarter of it.
+/// Linear memory limit of one policy instance. The largest set, 10,000 policies, was measured
+/// to need a quarter of it.
 const POLICY_MEMORY_BYTES_MAX: usize = 256 * MIB;
 
-/// Linear memory of one router instance with a model inside, in bytes. The largest
-/// model that is trained (4,096 routes, 65,536 examples, both encoders) was measured
-/// to need 46 MiB: its tables are taken over where they are put.
+/// Linear memory limit of one router instance with a model. The largest model (4,096 routes,
+/// 65,536 examples, both encoders) was measured to need 46 MiB, as its tables are not copied.
 const ROUTER_MODEL_MEMORY_BYTES_MAX: usize = 64 * MIB;
 
 /// Default of [`EngineConfig::router_model_instances`].
@@ -26,7 +24,7 @@ const ROUTER_MODEL_INSTANCES: NonZeroUsize = match NonZeroUsize::new(4) {
     None => NonZeroUsize::MIN,
 };
 
-/// What one call into a decider may cost.
+/// Time and memory limits of one decider call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallLimits {
     /// Wall time of one call, rounded up to [`TICK`]; also the longest wait for
@@ -34,24 +32,22 @@ pub struct CallLimits {
     pub deadline: Duration,
     /// Linear memory of one instance, in bytes.
     pub memory_bytes_max: usize,
-    /// Growth since the instance was loaded, in bytes, above which it is
-    /// replaced after the call: linear memory never shrinks, and one large
-    /// message should not be paid for until the process ends.
+    /// An instance that has grown by more bytes than this since loading is replaced after the
+    /// call. Linear memory never shrinks, so one large message would otherwise pin it forever.
     pub memory_bytes_kept: usize,
 }
 
 impl CallLimits {
-    /// For the deciders that keep nothing: microseconds of work. The deadline is
-    /// wall time, so it must outlast a container whose processor quota is used
-    /// up, which stands still for up to 100 ms at a time. 64 MiB holds the
-    /// largest accepted message and its working copies.
+    /// For the stateless deciders, whose calls take microseconds. The deadline is wall time, so it
+    /// must outlast CPU throttling, which stalls a container for up to 100 ms at a time. 64 MiB
+    /// holds the largest accepted message and its working copies.
     pub const SMALL: Self = Self {
         deadline: Duration::from_millis(500),
         memory_bytes_max: 64 * MIB,
         memory_bytes_kept: 4 * MIB,
     };
 
-    /// For a batch of policy questions: a thousand candidates against a hundred
+    /// For a batch of policy queries: a thousand candidates against a hundred
     /// policies take about 60 ms.
     pub const POLICY: Self = Self {
         deadline: Duration::from_secs(1),
@@ -59,56 +55,53 @@ impl CallLimits {
         memory_bytes_kept: 32 * MIB,
     };
 
-    /// For parsing and validating a set of policies: 0.2 to 0.35 ms each, so 3 s
-    /// for the 10,000 that a set may have, on a machine that loads all instances
-    /// at once and does other things besides.
+    /// For parsing and validating a policy set. A policy takes 0.2 to 0.35 ms, so the maximum of
+    /// 10,000 takes 3 s. The margin is for a busy machine that loads all instances at once.
     pub const POLICY_LOAD: Self = Self {
         deadline: Duration::from_secs(15),
         ..Self::POLICY
     };
 
-    /// For a question to a model: some ten microseconds, and a millisecond for the
-    /// largest. The deadline is that of the small deciders, for the same reason.
+    /// For a model query: about 10 µs, or 1 ms for the largest model. The deadline is that of
+    /// [`Self::SMALL`], to outlast CPU throttling.
     pub const ROUTER_MODEL: Self = Self {
         deadline: Self::SMALL.deadline,
         memory_bytes_max: ROUTER_MODEL_MEMORY_BYTES_MAX,
         memory_bytes_kept: Self::SMALL.memory_bytes_kept,
     };
 
-    /// For taking a model's tables in: less than 100 ms for the largest, in the
-    /// background of a machine that may be busy with training the next.
+    /// For loading a model's tables: under 100 ms for the largest. The margin is for a machine
+    /// that is busy training the next model.
     pub const ROUTER_MODEL_LOAD: Self = Self {
         deadline: Duration::from_secs(10),
         ..Self::ROUTER_MODEL
     };
 
-    /// Deadline in ticks of the engine's clock. One more than the quotient,
-    /// because the first tick may come at once.
+    /// Converts the deadline to epoch ticks, plus one because the first tick may come at once.
     pub(crate) fn ticks(&self) -> u64 {
-        let whole = self.deadline.as_nanos().div_ceil(TICK.as_nanos());
-        u64::try_from(whole).unwrap_or(u64::MAX / 2) + 1
+        let ticks = self.deadline.as_nanos().div_ceil(TICK.as_nanos());
+        u64::try_from(ticks).unwrap_or(u64::MAX / 2) + 1
     }
 }
 
-/// How the engine runs the deciders.
+/// Pool sizes and call limits of the deciders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineConfig {
-    /// Instances kept warm per decider, and so its concurrent calls; one loaded
-    /// spare is kept besides. Default: the machine's parallelism.
+    /// Pooled instances per decider, which limits its concurrent calls. The pool also holds one
+    /// spare. Default: the machine's parallelism.
     pub instances: NonZeroUsize,
-    /// Bounds of the router, pheromone, health and agents deciders.
+    /// Limits of the router, pheromone, health and agents deciders.
     pub small: CallLimits,
-    /// Bounds of one policy evaluation.
+    /// Limits of one policy evaluation.
     pub policy: CallLimits,
-    /// Bounds of loading a set of policies into one instance.
+    /// Limits of loading a policy set into one instance.
     pub policy_load: CallLimits,
-    /// Instances kept warm per model of the router, at most `instances`: each holds
-    /// the model's tables, which may be megabytes, and one answers some 100,000
-    /// questions a second.
+    /// Pooled instances per routing model, capped by `instances`. Each holds the model's tables,
+    /// which may be megabytes, and answers about 100,000 queries a second.
     pub router_model_instances: NonZeroUsize,
-    /// Bounds of one question to a model of the router.
+    /// Limits of one query to a routing model.
     pub router_model: CallLimits,
-    /// Bounds of loading a model of the router into one instance.
+    /// Limits of loading a routing model into one instance.
     pub router_model_load: CallLimits,
 }
 

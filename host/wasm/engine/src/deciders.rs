@@ -32,7 +32,7 @@ use crate::artifact::{Artifact, Origin, Prepared, prepare};
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::memory_limiter::MemoryLimiter;
-use crate::pool::{Pool, Warm};
+use crate::pool::{Pool, PooledInstance};
 
 /// Records of the router decider (`wit/router`).
 pub mod router {
@@ -57,7 +57,7 @@ pub mod pheromone {
         Draft, Filter, Pheromone, Problem, Sensed,
     };
 
-    /// Types of pheromones that the decider accepts where no own ones are registered.
+    /// The built-in pheromone types, which need no registration.
     pub const KINDS: [&str; 12] = [
         "METAPHOR",
         "WARNING",
@@ -81,7 +81,7 @@ pub mod health {
     };
 }
 
-/// Records of the decider behind the mesh's own agents (`wit/agents`).
+/// Records of the decider behind the built-in agents (`wit/agents`).
 pub mod agents {
     pub use super::bindings::agents::exports::kgents::agents::conversing::{
         Account, Amount, Consumer, Listing, Message, Operation, Outcome, Reply, Unclear,
@@ -94,38 +94,35 @@ pub mod agents {
 /// The bytes of all five deciders.
 #[derive(Clone, Copy, Debug)]
 pub struct Artifacts<'a> {
-    /// Where does this go?
+    /// Chooses the agent for a request.
     pub router: Artifact<'a>,
-    /// May this caller do that?
+    /// Evaluates Cedar policies.
     pub policy: Artifact<'a>,
-    /// How strong is this signal now?
+    /// Validates pheromones and computes their decay.
     pub pheromone: Artifact<'a>,
-    /// Is this agent healthy?
+    /// Derives an agent's health from its probes.
     pub health: Artifact<'a>,
-    /// What does this message to one of the mesh's own agents ask for?
+    /// Parses messages to the built-in agents.
     pub agents: Artifact<'a>,
 }
 
-/// All five deciders, loaded and warm.
+/// Handles of all five deciders.
 #[derive(Clone)]
 pub struct Deciders {
-    /// Where does this go?
+    /// Chooses the agent for a request.
     pub router: Router,
-    /// Makes sets of policies, which then say who may do what.
+    /// Loads Cedar policy sets, which authorize requests.
     pub policy: Policy,
-    /// How strong is this signal now?
+    /// Validates pheromones and computes their decay.
     pub pheromone: Pheromones,
-    /// Is this agent healthy?
+    /// Derives an agent's health from its probes.
     pub health: Health,
-    /// What does this message to one of the mesh's own agents ask for?
+    /// Parses messages to the built-in agents.
     pub agents: Agents,
 }
 
 impl Deciders {
-    /// Load all five.
-    ///
-    /// # Errors
-    /// The first decider that cannot be loaded, by name.
+    /// Loads all five deciders locally. The error names the first that fails.
     pub fn load(engine: &Engine, artifacts: &Artifacts<'_>) -> Result<Self, Error> {
         Ok(Self {
             router: Router::load(engine, &artifacts.router)?,
@@ -136,12 +133,10 @@ impl Deciders {
         })
     }
 
-    /// Ask four of them elsewhere, and load the one behind the mesh's own agents,
-    /// which is nobody else's; and the router, which judges its models here
-    /// ([`Router::remote`]).
+    /// Uses remote router, policy, pheromone and health deciders. Sends no request yet.
     ///
-    /// # Errors
-    /// When one of these cannot be loaded. Nothing is asked yet.
+    /// The agents decider is always local. The router is also loaded locally, to evaluate routing
+    /// models (see [`Router::remote`]).
     pub fn remote(
         engine: &Engine,
         router: &Artifact<'_>,
@@ -160,14 +155,14 @@ impl Deciders {
 
 /// A stateless decider: a local instance pool or a remote client.
 enum Backing<T: Send + 'static> {
-    Warm(Handle<T>),
+    Local(Handle<T>),
     Remote(RemoteClient),
 }
 
 impl<T: Send + 'static> Clone for Backing<T> {
     fn clone(&self) -> Self {
         match self {
-            Self::Warm(handle) => Self::Warm(handle.clone()),
+            Self::Local(handle) => Self::Local(handle.clone()),
             Self::Remote(client) => Self::Remote(client.clone()),
         }
     }
@@ -176,21 +171,21 @@ impl<T: Send + 'static> Clone for Backing<T> {
 impl<T: Send + 'static> Backing<T> {
     fn origin(&self) -> Origin {
         match self {
-            Self::Warm(handle) => handle.origin,
+            Self::Local(handle) => handle.origin,
             Self::Remote(_) => Origin::Remote,
         }
     }
 
-    /// Make an instance and drop it; of a decider elsewhere there is none to make.
+    /// Creates and drops an instance. Does nothing for a remote decider.
     fn instantiate(&self) -> Result<(), Error> {
         match self {
-            Self::Warm(handle) => handle.pool.make_one(),
+            Self::Local(handle) => handle.pool.instantiate_and_drop(),
             Self::Remote(_) => Ok(()),
         }
     }
 }
 
-/// A stateless decider: its warm instances and where its code came from.
+/// The instance pool of a stateless decider, and the origin of its code.
 struct Handle<T: Send + 'static> {
     pool: Pool<T>,
     origin: Origin,
@@ -206,11 +201,11 @@ impl<T: Send + 'static> Clone for Handle<T> {
 }
 
 impl<T: Send + 'static> Handle<T> {
-    /// Load a component, check it against its world with `fit`, and warm up.
+    /// Loads a component, checks its exports with `bind` and fills the pool.
     fn open<P: Send + Sync + 'static>(
         engine: &Engine,
         artifact: &Artifact<'_>,
-        fit: impl FnOnce(InstancePre<MemoryLimiter>) -> wasmtime::Result<P>,
+        bind: impl FnOnce(InstancePre<MemoryLimiter>) -> wasmtime::Result<P>,
         instantiate: impl Fn(&P, &mut Store<MemoryLimiter>) -> wasmtime::Result<T>
         + Send
         + Sync
@@ -218,14 +213,14 @@ impl<T: Send + 'static> Handle<T> {
     ) -> Result<Self, Error> {
         let prepared = prepare(engine, artifact)?;
         let origin = prepared.origin;
-        let (decider, world) = fitted(prepared, fit)?;
-        Self::warm(engine, decider, origin, move |store| {
+        let (decider, world) = bind_world(prepared, bind)?;
+        Self::with_pool(engine, decider, origin, move |store| {
             instantiate(&world, store)
         })
     }
 
-    /// Warm up a component that fits.
-    fn warm(
+    /// Fills a pool with instances of a component whose exports were checked.
+    fn with_pool(
         engine: &Engine,
         decider: String,
         origin: Origin,
@@ -235,8 +230,8 @@ impl<T: Send + 'static> Handle<T> {
         let make = {
             let (engine, decider) = (engine.clone(), decider.clone());
             move || {
-                Warm::load(&engine, &limits, &instantiate)
-                    .map_err(|error| no_instance(&decider, &error))
+                PooledInstance::load(&engine, &limits, &instantiate)
+                    .map_err(|error| instance_error(&decider, &error))
             }
         };
         let pool = Pool::new(engine, &decider, limits, None, Box::new(make))?;
@@ -244,15 +239,15 @@ impl<T: Send + 'static> Handle<T> {
     }
 }
 
-/// Check a component's exports against its world.
-fn fitted<P>(
+/// Checks a component's exports against its WIT world.
+fn bind_world<P>(
     prepared: Prepared,
-    fit: impl FnOnce(InstancePre<MemoryLimiter>) -> wasmtime::Result<P>,
+    bind: impl FnOnce(InstancePre<MemoryLimiter>) -> wasmtime::Result<P>,
 ) -> Result<(String, P), Error> {
     let Prepared {
         name, component, ..
     } = prepared;
-    match fit(component) {
+    match bind(component) {
         Ok(world) => Ok((name, world)),
         Err(error) => Err(Error::World {
             decider: name,
@@ -261,7 +256,7 @@ fn fitted<P>(
     }
 }
 
-fn no_instance(decider: &str, error: &wasmtime::Error) -> Error {
+fn instance_error(decider: &str, error: &wasmtime::Error) -> Error {
     Error::Instance {
         decider: decider.to_owned(),
         detail: format!("{error:#}"),

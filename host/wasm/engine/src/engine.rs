@@ -11,21 +11,20 @@ pub use crate::compiler::fingerprint;
 use crate::config::{EngineConfig, TICK};
 use crate::error::Error;
 
-/// Stack a decider may use, in bytes. Twice the engine's default: policies nest
-/// deeply, and half of what a thread of the host has.
+/// Stack limit of a decider: twice wasmtime's default, because policies nest deeply, and half
+/// of a host thread's stack.
 const STACK_BYTES_MAX: usize = 1024 * 1024;
 
-/// Address space reserved for each instance, in bytes: all that a 32-bit memory
-/// can address. Costs no memory, and no access needs a bounds check: policies
-/// are judged in 595 instead of 835 microseconds a hundred, from a quarter less
-/// machine code. How much of it an instance may use is its bound's business.
+/// Address space reserved per instance: the full 32-bit range. It costs no memory and removes
+/// bounds checks, so 100 policies evaluate in 595 µs instead of 835, with a quarter less
+/// machine code. `MemoryLimiter` limits the actual use.
 const ADDRESS_BYTES: u64 = 4 << 30;
 
 /// Work for the loader thread.
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
 
-/// The engine that the deciders run in. Cheap to clone; its threads end when
-/// the last clone and the last decider are gone.
+/// The engine that runs the deciders. Cheap to clone. Its threads exit when the last clone
+/// and the last decider are dropped.
 #[derive(Clone)]
 pub struct Engine {
     wasmtime: wasmtime::Engine,
@@ -36,18 +35,15 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Set the engine up and start its threads.
-    ///
-    /// # Errors
-    /// [`Error::Setup`] when the machine cannot run it.
+    /// Creates the engine and starts its threads.
     pub fn new(config: EngineConfig) -> Result<Self, Error> {
-        let wasmtime = new_wasmtime().map_err(setup)?;
+        let wasmtime = new_wasmtime().map_err(setup_error)?;
         let (loader, jobs) = channel();
         spawn("kgents-tick", {
             let engine = wasmtime.weak();
             move || tick(&engine)
         })?;
-        spawn("kgents-loader", move || load(&jobs))?;
+        spawn("kgents-loader", move || run_loader(&jobs))?;
         Ok(Self {
             #[cfg(feature = "compile")]
             compatibility: fingerprint(&wasmtime).into(),
@@ -57,13 +53,13 @@ impl Engine {
         })
     }
 
-    /// The settings it was made with.
+    /// Returns the pool sizes and call limits.
     pub fn config(&self) -> &EngineConfig {
         &self.config
     }
 
-    /// Hex SHA-256 over everything that machine code must agree on to be run by
-    /// this engine: wasmtime's version, target and settings.
+    /// Returns the hex SHA-256 of everything that compiled code must match: wasmtime's version,
+    /// target and settings.
     #[cfg(feature = "compile")]
     pub fn compatibility(&self) -> &str {
         &self.compatibility
@@ -78,11 +74,10 @@ impl Engine {
     }
 }
 
-/// The one configuration, for precompiling and for running alike.
+/// Builds the wasmtime engine. Precompiling and running use the same configuration.
 fn new_wasmtime() -> wasmtime::Result<wasmtime::Engine> {
     let mut config = Config::new();
-    // The target is named, so that the compiler does not use all that this processor
-    // has: code precompiled on the build machine then runs on others.
+    // An explicit target disables CPU feature detection, so precompiled code is portable.
     config.target(&target_lexicon::HOST.to_string())?;
     #[cfg(feature = "compile")]
     crate::compiler::configure(&mut config);
@@ -100,7 +95,7 @@ fn new_wasmtime() -> wasmtime::Result<wasmtime::Engine> {
     wasmtime::Engine::new(&config)
 }
 
-fn setup(error: impl std::fmt::Display) -> Error {
+fn setup_error(error: impl std::fmt::Display) -> Error {
     Error::Setup {
         detail: format!("{error:#}"),
     }
@@ -111,10 +106,10 @@ pub(crate) fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> Result<
         .name(name.to_owned())
         .spawn(body)
         .map(drop)
-        .map_err(setup)
+        .map_err(setup_error)
 }
 
-/// Advance the clock that deadlines are counted in, until the engine is gone.
+/// Increments the epoch, the unit of deadlines, until the engine is dropped.
 pub(crate) fn tick(engine: &EngineWeak) {
     while let Some(engine) = engine.upgrade() {
         engine.increment_epoch();
@@ -123,8 +118,8 @@ pub(crate) fn tick(engine: &EngineWeak) {
     }
 }
 
-/// Replace lost instances, until nobody is left who could lose one.
-fn load(jobs: &Receiver<Job>) {
+/// Runs the jobs that replace discarded instances, until all senders are dropped.
+fn run_loader(jobs: &Receiver<Job>) {
     for job in jobs {
         job();
     }
@@ -136,7 +131,7 @@ mod tests {
 
     #[cfg(feature = "compile")]
     #[test]
-    fn two_engines_agree_on_what_code_they_run() {
+    fn two_engines_have_the_same_fingerprint() {
         let first = Engine::new(EngineConfig::default()).unwrap();
         let second = Engine::new(EngineConfig::default()).unwrap();
         assert_eq!(first.compatibility(), second.compatibility());
@@ -148,11 +143,11 @@ mod tests {
         let engine = Engine::new(EngineConfig::default()).unwrap();
         let weak = engine.wasmtime().weak();
         drop(engine);
-        // The tick holds the engine only while it adds one.
-        let began = std::time::Instant::now();
+        // The ticker holds a strong reference only while it increments the epoch.
+        let started = std::time::Instant::now();
         while weak.upgrade().is_some() {
             assert!(
-                began.elapsed().as_secs() < 60,
+                started.elapsed().as_secs() < 60,
                 "watchdog: the engine is still alive"
             );
             thread::yield_now();

@@ -1,12 +1,12 @@
 //! Errors from loading or calling a decider.
 
-/// A decider cannot be loaded, or did not answer.
+/// A decider failed to load, or a call to it failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The engine itself cannot be set up on this machine.
     #[error("the WebAssembly engine cannot start: {detail}")]
     Setup {
-        /// What the engine or the operating system said.
+        /// The error from wasmtime or the operating system.
         detail: String,
     },
     /// The bytes are not a component, or cannot be compiled.
@@ -14,10 +14,10 @@ pub enum Error {
     Artifact {
         /// Name of the decider.
         decider: String,
-        /// What is wrong with the bytes.
+        /// The error from wasmtime, or why the precompiled code is unusable.
         detail: String,
     },
-    /// The component asks for something from outside; a decider may not.
+    /// The component has an import, which deciders may not have.
     #[error("decider `{decider}` imports `{import}`; deciders must have no imports")]
     Imports {
         /// Name of the decider.
@@ -30,19 +30,19 @@ pub enum Error {
     World {
         /// Name of the decider.
         decider: String,
-        /// Which export is missing or differs.
+        /// The missing or mismatched export.
         detail: String,
     },
-    /// A fresh instance cannot be made, for lack of memory or address space.
+    /// Instantiation failed, for example for lack of memory or address space.
     #[error("failed to instantiate decider `{decider}`: {detail}")]
     Instance {
         /// Name of the decider.
         decider: String,
-        /// What the engine said.
+        /// The error from wasmtime.
         detail: String,
     },
-    /// The decider stopped on a failed assertion or an invalid operation. The
-    /// instance is gone; the same question will likely fail again.
+    /// The decider trapped on a failed assertion or an invalid operation. The instance is
+    /// discarded. A retry with the same input will probably trap again.
     #[error("decider `{decider}` trapped: {detail}")]
     Trapped {
         /// Name of the decider.
@@ -50,7 +50,7 @@ pub enum Error {
         /// The trap, for the log.
         detail: String,
     },
-    /// The call was not done within its deadline.
+    /// The call exceeded its deadline.
     #[error("decider `{decider}` did not answer within {deadline_ms} ms")]
     Deadline {
         /// Name of the decider.
@@ -58,27 +58,25 @@ pub enum Error {
         /// The deadline, in milliseconds.
         deadline_ms: u64,
     },
-    /// The call asked for more memory than an instance may hold.
+    /// The call exceeded the instance's memory limit.
     #[error("decider `{decider}` exceeded its memory limit of {memory_bytes_max} bytes")]
     Memory {
         /// Name of the decider.
         decider: String,
-        /// The bound, in bytes.
+        /// The limit.
         memory_bytes_max: usize,
     },
-    /// The decider is asked elsewhere, and gave no answer that can be used. Asking
-    /// again later may succeed.
+    /// A request to a remote decider failed, or its response is invalid. A retry may succeed.
     #[error("request to decider `{decider}` at {url} failed: {detail}")]
     Remote {
         /// Name of the decider.
         decider: String,
-        /// Where it was asked.
+        /// The remote decider's base URL.
         url: String,
-        /// What went wrong.
+        /// The transport or decoding error.
         detail: String,
     },
-    /// Every instance stayed in use for a whole deadline. Asking again later
-    /// may succeed.
+    /// No instance became free before the deadline. A retry may succeed.
     #[error("decider `{decider}` had no free instance within {deadline_ms} ms")]
     Busy {
         /// Name of the decider.
@@ -105,7 +103,7 @@ impl Error {
         }
     }
 
-    /// Name of the decider concerned; `None` when it is the engine itself.
+    /// Returns the decider's name; `None` if the engine itself failed.
     pub fn decider(&self) -> Option<&str> {
         match self {
             Self::Setup { .. } => None,

@@ -16,11 +16,7 @@ pub struct ArtifactFiles {
 }
 
 impl ArtifactFiles {
-    /// Read `NAME.wasm` and, where both are there, `NAME.cwasm` and
-    /// `NAME.cwasm.sha256`.
-    ///
-    /// # Errors
-    /// When `NAME.wasm` cannot be read; the message names it.
+    /// Reads `NAME.wasm`, and `NAME.cwasm` with `NAME.cwasm.sha256` if both exist.
     pub fn read(directory: &Path, name: &str) -> io::Result<Self> {
         let path = directory.join(name).with_extension("wasm");
         let wasm = fs::read(&path).map_err(|error| {
@@ -35,7 +31,7 @@ impl ArtifactFiles {
         })
     }
 
-    /// As the engine takes it.
+    /// Borrows the files in the form that the engine loads.
     pub fn artifact(&self) -> Artifact<'_> {
         Artifact {
             name: &self.name,
@@ -59,10 +55,7 @@ pub struct AllFiles {
 }
 
 impl AllFiles {
-    /// Read all five from one directory.
-    ///
-    /// # Errors
-    /// When one cannot be read; the message names it.
+    /// Reads all five deciders from one directory. An error names the file.
     pub fn read(directory: &Path) -> io::Result<Self> {
         Ok(Self {
             router: ArtifactFiles::read(directory, "router")?,
@@ -73,7 +66,7 @@ impl AllFiles {
         })
     }
 
-    /// As the engine takes them.
+    /// Borrows the files in the form that the engine loads.
     pub fn artifacts(&self) -> Artifacts<'_> {
         Artifacts {
             router: self.router.artifact(),

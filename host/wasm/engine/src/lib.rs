@@ -19,11 +19,12 @@
 //!   nothing. An older processor compiles them at start.
 //! - A decider reserves 4 GiB of address space, which removes bounds checks. Deadlines use
 //!   epochs, which cost less than fuel.
-//! - A reflex gets a checked 1 MiB slot without guard pages, because Linux allows a process
-//!   65,530 mappings. Its limit is CPU time, since a throttled container can stall for 100 ms.
-//! - Reflexes from our compiler are entered through their core module, whose wrapper is known
-//!   to the byte. That takes two calls instead of a dozen. The compiler's tests run each
-//!   example both ways.
+//! - A reflex gets a bounds-checked 1 MiB slot without guard pages, because Linux allows a
+//!   process only 65,530 mappings. Its deadline is in CPU time, since a throttled container can
+//!   stall for 100 ms.
+//! - Reflexes from our compiler have a fixed component wrapper, so the engine calls their core
+//!   module directly: two calls instead of a dozen. The compiler's tests run each example both
+//!   ways.
 
 pub mod artifact;
 pub mod cache;

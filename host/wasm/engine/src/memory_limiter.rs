@@ -2,13 +2,11 @@
 
 use wasmtime::{ResourceLimiter, Result, Trap};
 
-/// Table elements an instance may hold. The largest decider (policy) has some
-/// ten thousand functions in its table.
+/// Table size limit. The largest decider (policy) has about 10,000 functions in its table.
 const TABLE_ELEMENTS_MAX: usize = 100_000;
 
-/// Raised as a trap when an instance asks for more than its bound. A trap and
-/// not a failed growth: a guest that ignores the failure would spin until its
-/// deadline, and the caller could not tell why.
+/// The trap raised when an instance exceeds its memory limit. If `memory.grow` merely failed,
+/// a guest that ignores the failure would spin until its deadline and hide the cause.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "instance memory limit exceeded ({memory_bytes} bytes requested, limit {memory_bytes_max})"
@@ -18,18 +16,18 @@ struct Exceeded {
     memory_bytes_max: usize,
 }
 
-/// Why a call into an instance ended without an answer.
+/// The reason why a call into an instance failed.
 pub(crate) enum CallFailure {
-    /// It asked for more memory than its bound.
+    /// The instance exceeded its memory limit.
     Memory,
-    /// It was interrupted.
+    /// The epoch deadline interrupted the call.
     Deadline,
-    /// Anything else; the words are the engine's.
+    /// Any other trap, with wasmtime's message.
     Trapped(String),
 }
 
 impl CallFailure {
-    /// What an error of the engine means.
+    /// Classifies a wasmtime error.
     pub(crate) fn of(error: &wasmtime::Error) -> Self {
         if error.is::<Exceeded>() {
             return Self::Memory;
@@ -42,7 +40,7 @@ impl CallFailure {
     }
 }
 
-/// Data of each store: what the instance may hold and what it holds.
+/// Store data that tracks an instance's memory use against its limit.
 pub(crate) struct MemoryLimiter {
     memory_bytes_max: usize,
     memory_bytes: usize,
@@ -56,7 +54,7 @@ impl MemoryLimiter {
         }
     }
 
-    /// Linear memory held now, in bytes.
+    /// Returns the current size of all linear memories.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
@@ -69,7 +67,7 @@ impl ResourceLimiter for MemoryLimiter {
         desired: usize,
         _maximum: Option<usize>,
     ) -> Result<bool> {
-        // A component may have several memories: the bound is on their sum.
+        // A component may have several memories. The limit applies to their sum.
         let sum = self
             .memory_bytes
             .saturating_sub(current)
@@ -99,19 +97,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bound_is_on_the_sum_of_all_memories() {
-        let mut bound = MemoryLimiter::new(100);
-        assert!(bound.memory_growing(0, 60, None).unwrap());
-        assert!(bound.memory_growing(60, 70, None).unwrap());
-        assert_eq!(bound.memory_bytes(), 70);
-        let error = bound.memory_growing(0, 31, None).unwrap_err();
+    fn the_limit_applies_to_the_sum_of_all_memories() {
+        let mut limiter = MemoryLimiter::new(100);
+        assert!(limiter.memory_growing(0, 60, None).unwrap());
+        assert!(limiter.memory_growing(60, 70, None).unwrap());
+        assert_eq!(limiter.memory_bytes(), 70);
+        let error = limiter.memory_growing(0, 31, None).unwrap_err();
         assert!(error.is::<Exceeded>());
-        assert_eq!(bound.memory_bytes(), 70);
+        assert_eq!(limiter.memory_bytes(), 70);
     }
 
     #[test]
-    fn a_table_storm_is_refused() {
-        let mut bound = MemoryLimiter::new(100);
-        assert!(!bound.table_growing(0, 100_001, None).unwrap());
+    fn an_oversized_table_is_refused() {
+        let mut limiter = MemoryLimiter::new(100);
+        assert!(!limiter.table_growing(0, 100_001, None).unwrap());
     }
 }

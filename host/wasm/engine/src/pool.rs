@@ -15,16 +15,15 @@ use crate::error::Error;
 use crate::memory_limiter::{CallFailure, MemoryLimiter};
 
 /// One instance in its own store.
-pub(crate) struct Warm<T> {
+pub(crate) struct PooledInstance<T> {
     store: Store<MemoryLimiter>,
     guest: T,
-    /// Memory held when it was loaded, in bytes.
+    /// Memory size right after loading.
     loaded_bytes: usize,
 }
 
-impl<T> Warm<T> {
-    /// Make an instance and let `load` bring it into its serving state, within
-    /// `limits`.
+impl<T> PooledInstance<T> {
+    /// Creates a store with `limits`, and runs `load` to instantiate and initialize the guest.
     pub(crate) fn load(
         engine: &Engine,
         limits: &CallLimits,
@@ -34,7 +33,7 @@ impl<T> Warm<T> {
             engine.wasmtime(),
             MemoryLimiter::new(limits.memory_bytes_max),
         );
-        store.limiter(|bound| bound);
+        store.limiter(|limiter| limiter);
         store.set_epoch_deadline(limits.ticks());
         let guest = load(&mut store)?;
         let loaded_bytes = store.data().memory_bytes();
@@ -53,15 +52,15 @@ impl<T> Warm<T> {
     }
 }
 
-impl<T> Warm<Option<T>> {
-    /// The instance, unless its `load` found it unfit to serve.
-    pub(crate) fn filter(self) -> Option<Warm<T>> {
+impl<T> PooledInstance<Option<T>> {
+    /// Returns the instance, or `None` if its `load` closure returned `None`.
+    pub(crate) fn filter(self) -> Option<PooledInstance<T>> {
         let Self {
             store,
             guest,
             loaded_bytes,
         } = self;
-        guest.map(|guest| Warm {
+        guest.map(|guest| PooledInstance {
             store,
             guest,
             loaded_bytes,
@@ -69,10 +68,10 @@ impl<T> Warm<Option<T>> {
     }
 }
 
-/// Makes another instance like the others.
-type Make<T> = Box<dyn Fn() -> Result<Warm<T>, Error> + Send + Sync>;
+/// Creates a new instance for the pool.
+type Make<T> = Box<dyn Fn() -> Result<PooledInstance<T>, Error> + Send + Sync>;
 
-/// The warm instances of one decider; cheap to clone.
+/// The instance pool of one decider. Cheap to clone.
 pub(crate) struct Pool<T: Send + 'static>(Arc<Inner<T>>);
 
 impl<T: Send + 'static> Clone for Pool<T> {
@@ -85,152 +84,150 @@ struct Inner<T> {
     decider: String,
     limits: CallLimits,
     make: Make<T>,
-    ready: Mutex<Ready<T>>,
-    given_back: Condvar,
+    state: Mutex<PoolState<T>>,
+    instance_returned: Condvar,
     loader: Sender<Job>,
 }
 
-/// INVARIANT: instances in `warm`, in use, being loaded and `missing` add up to
-/// the pool's size.
-struct Ready<T> {
-    /// The last one given back is on top: its memory is still in the cache.
-    warm: Vec<Warm<T>>,
-    /// Instances that were lost and that nobody has begun to replace.
+/// INVARIANT: idle, in-use, loading and `missing` instances add up to the pool's size.
+struct PoolState<T> {
+    /// Idle instances, used LIFO so that their memory is still in the CPU cache.
+    idle: Vec<PooledInstance<T>>,
+    /// Discarded instances whose replacement has not started.
     missing: usize,
     /// Calls that wait for an instance.
     waiting: usize,
 }
 
 impl<T: Send + 'static> Pool<T> {
-    /// A pool of the engine's number of instances and a spare, all loaded, with
-    /// `first` among them if it is given.
+    /// Creates a full pool of the engine's configured size plus a spare. `first`, if given, is one
+    /// of its instances.
     pub(crate) fn new(
         engine: &Engine,
         decider: &str,
         limits: CallLimits,
-        first: Option<Warm<T>>,
+        first: Option<PooledInstance<T>>,
         make: Make<T>,
     ) -> Result<Self, Error> {
         let instances = engine.config().instances;
-        Self::of(instances, engine, decider, limits, first, make)
+        Self::with_size(instances, engine, decider, limits, first, make)
     }
 
-    /// The same, of `instances` and a spare.
-    pub(crate) fn of(
+    /// Like [`Self::new`], with `instances` plus a spare.
+    pub(crate) fn with_size(
         instances: NonZeroUsize,
         engine: &Engine,
         decider: &str,
         limits: CallLimits,
-        first: Option<Warm<T>>,
+        first: Option<PooledInstance<T>>,
         make: Make<T>,
     ) -> Result<Self, Error> {
         let size = instances.get() + 1;
-        let warm = fill(size, first, &make)?;
+        let idle = fill(size, first, &make)?;
         Ok(Self(Arc::new(Inner {
             decider: decider.to_owned(),
             limits,
             make,
-            ready: Mutex::new(Ready {
-                warm,
+            state: Mutex::new(PoolState {
+                idle,
                 missing: 0,
                 waiting: 0,
             }),
-            given_back: Condvar::new(),
+            instance_returned: Condvar::new(),
             loader: engine.loader(),
         })))
     }
 
-    /// Call into one instance, within the pool's limits.
+    /// Calls into one instance, within the pool's limits.
     pub(crate) fn call<R>(
         &self,
         run: impl FnOnce(&mut Store<MemoryLimiter>, &T) -> wasmtime::Result<R>,
     ) -> Result<R, Error> {
         let taken = self.0.take()?;
-        let loss = LossGuard(&self.0);
-        // Bound after `loss`, so dropped before it: the memory of an instance
-        // that is lost goes back before its replacement asks for some.
-        let mut warm = taken;
-        warm.store.set_epoch_deadline(self.0.limits.ticks());
-        let answer = run(&mut warm.store, &warm.guest)
+        let guard = DiscardGuard(&self.0);
+        // Declared after the guard, so it is dropped first: a discarded instance frees its memory
+        // before the replacement allocates.
+        let mut instance = taken;
+        instance.store.set_epoch_deadline(self.0.limits.ticks());
+        let result = run(&mut instance.store, &instance.guest)
             .map_err(|error| failure(&self.0.decider, &self.0.limits, &error))?;
-        if warm.grown_bytes() <= self.0.limits.memory_bytes_kept {
-            std::mem::forget(loss);
-            self.0.put(warm);
+        if instance.grown_bytes() <= self.0.limits.memory_bytes_kept {
+            std::mem::forget(guard);
+            self.0.put(instance);
         }
-        Ok(answer)
+        Ok(result)
     }
 
-    /// Make one more instance and drop it.
-    pub(crate) fn make_one(&self) -> Result<(), Error> {
+    /// Creates and drops an instance, for benchmarks.
+    pub(crate) fn instantiate_and_drop(&self) -> Result<(), Error> {
         (self.0.make)().map(drop)
     }
 }
 
-/// While it lives, an instance is in use. Dropped, it counts the instance as
-/// lost: after an error, when it outgrew its bound, and also when the host
-/// itself unwinds.
-struct LossGuard<'a, T: Send + 'static>(&'a Arc<Inner<T>>);
+/// Counts a checked-out instance as discarded when dropped: after an error, after excessive
+/// memory growth, or when the host panics. A successful call forgets the guard.
+struct DiscardGuard<'a, T: Send + 'static>(&'a Arc<Inner<T>>);
 
-impl<T: Send + 'static> Drop for LossGuard<'_, T> {
+impl<T: Send + 'static> Drop for DiscardGuard<'_, T> {
     fn drop(&mut self) {
-        self.0.lose();
+        self.0.discard();
     }
 }
 
 impl<T: Send + 'static> Inner<T> {
-    fn lock(&self) -> MutexGuard<'_, Ready<T>> {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, PoolState<T>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An instance for one call: a warm one; else a new one, if one is missing;
-    /// else the first that is given back within the deadline.
-    fn take(&self) -> Result<Warm<T>, Error> {
-        let mut ready = self.lock();
-        let mut began = None;
+    /// Checks out an idle instance. If there is none, creates a missing one, or else waits for one
+    /// until the deadline.
+    fn take(&self) -> Result<PooledInstance<T>, Error> {
+        let mut state = self.lock();
+        let mut wait_started = None;
         loop {
-            if let Some(warm) = ready.warm.pop() {
-                return Ok(warm);
+            if let Some(instance) = state.idle.pop() {
+                return Ok(instance);
             }
-            if ready.missing > 0 {
-                ready.missing -= 1;
-                drop(ready);
+            if state.missing > 0 {
+                state.missing -= 1;
+                drop(state);
                 return (self.make)().inspect_err(|_| self.lock().missing += 1);
             }
-            let waited = began.get_or_insert_with(Instant::now).elapsed();
-            let Some(left) = self.limits.deadline.checked_sub(waited) else {
+            let waited = wait_started.get_or_insert_with(Instant::now).elapsed();
+            let Some(remaining) = self.limits.deadline.checked_sub(waited) else {
                 return Err(Error::Busy {
                     decider: self.decider.clone(),
                     deadline_ms: milliseconds(self.limits.deadline),
                 });
             };
-            ready.waiting += 1;
-            ready = self
-                .given_back
-                .wait_timeout(ready, left)
+            state.waiting += 1;
+            state = self
+                .instance_returned
+                .wait_timeout(state, remaining)
                 .unwrap_or_else(PoisonError::into_inner)
                 .0;
-            ready.waiting -= 1;
+            state.waiting -= 1;
         }
     }
 
-    fn put(&self, warm: Warm<T>) {
-        let mut ready = self.lock();
-        ready.warm.push(warm);
-        // Waking costs a system call even when nobody waits.
-        if ready.waiting > 0 {
-            self.given_back.notify_one();
+    fn put(&self, instance: PooledInstance<T>) {
+        let mut state = self.lock();
+        state.idle.push(instance);
+        // Notifying costs a system call even without waiters.
+        if state.waiting > 0 {
+            self.instance_returned.notify_one();
         }
     }
 
-    /// Count an instance as lost and have it replaced. Should the loader be
-    /// gone, the next call that finds nothing warm makes its own.
-    fn lose(self: &Arc<Self>) {
-        let mut ready = self.lock();
-        ready.missing += 1;
-        if ready.waiting > 0 {
-            self.given_back.notify_one();
+    /// Counts an instance as discarded and schedules its replacement. If the loader thread has
+    /// exited, the next call that finds no idle instance creates one.
+    fn discard(self: &Arc<Self>) {
+        let mut state = self.lock();
+        state.missing += 1;
+        if state.waiting > 0 {
+            self.instance_returned.notify_one();
         }
-        drop(ready);
+        drop(state);
         let pool: Weak<Self> = Arc::downgrade(self);
         let refill = move || {
             if let Some(pool) = pool.upgrade() {
@@ -245,14 +242,14 @@ impl<T: Send + 'static> Inner<T> {
     fn refill(&self) {
         loop {
             {
-                let mut ready = self.lock();
-                if ready.missing == 0 {
+                let mut state = self.lock();
+                if state.missing == 0 {
                     return;
                 }
-                ready.missing -= 1;
+                state.missing -= 1;
             }
             match (self.make)() {
-                Ok(warm) => self.put(warm),
+                Ok(instance) => self.put(instance),
                 Err(error) => {
                     self.lock().missing += 1;
                     tracing::error!(
@@ -268,31 +265,30 @@ impl<T: Send + 'static> Inner<T> {
     }
 }
 
-/// Load `size` instances, as many at once as there are: what is slow to load
-/// (policies) takes as long as one.
+/// Loads `size` instances. All but the first load in parallel, because policies load slowly.
 fn fill<T: Send>(
     size: usize,
-    first: Option<Warm<T>>,
+    first: Option<PooledInstance<T>>,
     make: &Make<T>,
-) -> Result<Vec<Warm<T>>, Error> {
+) -> Result<Vec<PooledInstance<T>>, Error> {
     let first = match first {
         Some(first) => first,
         None => make()?,
     };
-    let mut warm = vec![first];
+    let mut instances = vec![first];
     std::thread::scope(|scope| {
         let loading: Vec<_> = (1..size).map(|_| scope.spawn(make)).collect();
         for loaded in loading {
             let loaded = loaded.join().map_err(|_| Error::Setup {
                 detail: "a thread that loads instances panicked".to_owned(),
             })?;
-            warm.push(loaded?);
+            instances.push(loaded?);
         }
-        Ok(warm)
+        Ok(instances)
     })
 }
 
-/// What an error of the engine means to the caller.
+/// Converts a wasmtime error into the decider's [`Error`].
 pub(crate) fn failure(decider: &str, limits: &CallLimits, error: &wasmtime::Error) -> Error {
     let decider = decider.to_owned();
     match CallFailure::of(error) {
@@ -333,8 +329,7 @@ mod tests {
         .unwrap()
     }
 
-    /// A pool of two whose instances are numbered; those that `fails` names
-    /// cannot be made.
+    /// Builds a pool of two numbered instances. Creation fails for numbers that match `fails`.
     fn pool(engine: &Engine, fails: impl Fn(usize) -> bool + Send + Sync + 'static) -> Pool<usize> {
         let limits = CallLimits {
             deadline: Duration::from_millis(1),
@@ -351,7 +346,7 @@ mod tests {
                         detail: number.to_string(),
                     });
                 }
-                Ok(Warm::load(&engine, &limits, |_| Ok(number)).unwrap())
+                Ok(PooledInstance::load(&engine, &limits, |_| Ok(number)).unwrap())
             }
         };
         Pool::new(engine, "test", limits, None, Box::new(make)).unwrap()
@@ -361,25 +356,25 @@ mod tests {
         pool.call(|_, number| Ok(*number))
     }
 
-    fn lose(pool: &Pool<usize>) {
+    fn discard(pool: &Pool<usize>) {
         let lost = pool.call(|_, _| Err::<(), _>(Trap::UnreachableCodeReached.into()));
         assert_eq!(lost.unwrap_err().code(), "decider-trapped");
     }
 
     #[test]
-    fn a_call_that_finds_all_instances_in_use_says_so() {
+    fn a_call_fails_as_busy_when_all_instances_are_in_use() {
         let pool = pool(&engine(), |_| false);
         let (done, wait) = mpsc::channel();
         let caller = pool.clone();
         std::thread::spawn(move || {
             done.send(caller.call(|_, _| Ok(caller.call(|_, _| Ok(number(&caller))))))
         });
-        let answer = wait.recv_timeout(WATCHDOG).unwrap();
+        let result = wait.recv_timeout(WATCHDOG).unwrap();
         let busy = Error::Busy {
             decider: "test".into(),
             deadline_ms: 1,
         };
-        assert_eq!(answer, Ok(Ok(Err(busy))));
+        assert_eq!(result, Ok(Ok(Err(busy))));
         assert!(number(&pool).is_ok());
     }
 
@@ -387,16 +382,16 @@ mod tests {
     fn a_lost_instance_is_replaced_without_a_call() {
         let engine = engine();
         let pool = pool(&engine, |_| false);
-        lose(&pool);
-        lose(&pool);
-        // The loader works in order: when this job runs, the others have.
+        discard(&pool);
+        discard(&pool);
+        // The loader runs jobs in order, so this one runs after the refills.
         let (done, wait) = mpsc::channel();
         engine
             .loader()
             .send(Box::new(move || done.send(()).unwrap()))
             .unwrap();
         wait.recv_timeout(WATCHDOG).unwrap();
-        assert_eq!(pool.0.lock().warm.len(), 2);
+        assert_eq!(pool.0.lock().idle.len(), 2);
         assert_eq!(pool.0.lock().missing, 0);
     }
 
@@ -405,8 +400,8 @@ mod tests {
         let engine = engine();
         // The loader's attempts and the first calls' fail; later ones do not.
         let pool = pool(&engine, |number| (2..8).contains(&number));
-        lose(&pool);
-        lose(&pool);
+        discard(&pool);
+        discard(&pool);
         let errors = (0..20).filter(|_| number(&pool).is_err()).count();
         assert!(errors <= 6, "{errors}");
         assert!(number(&pool).unwrap() >= 8);
@@ -431,7 +426,7 @@ mod tests {
         let engine = engine();
         let pool = pool(&engine, |_| false);
         let weak = Arc::downgrade(&pool.0);
-        lose(&pool);
+        discard(&pool);
         drop(pool);
         let (done, wait) = mpsc::channel();
         engine

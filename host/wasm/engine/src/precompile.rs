@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::artifact::{Stamp, sha256};
 use crate::engine::Engine;
 
-/// Why a directory was not precompiled.
+/// Precompiling a directory failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file cannot be read or written.
@@ -16,7 +16,7 @@ pub enum Error {
     File {
         /// The file or directory.
         path: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// The component cannot be compiled.
@@ -24,12 +24,12 @@ pub enum Error {
     Compile {
         /// The component.
         path: PathBuf,
-        /// What the compiler said.
+        /// The compiler's error message.
         detail: String,
     },
 }
 
-/// What happened to one component.
+/// The result of precompiling one component.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// Name of the decider.
@@ -38,20 +38,17 @@ pub struct Outcome {
     pub wasm_bytes: usize,
     /// Size of the machine code, in bytes.
     pub cwasm_bytes: usize,
-    /// False when the code on disk was already the right one.
+    /// False if the code on disk was up to date.
     pub compiled: bool,
 }
 
-/// Compile every `NAME.wasm` of a directory to `NAME.cwasm`, with its
-/// [`Stamp`] in `NAME.cwasm.sha256`; what is up to date stays. The same inputs
-/// give the same bytes. Sorted by name.
-///
-/// # Errors
-/// The first file that cannot be read, compiled or written.
+/// Compiles every `NAME.wasm` in a directory to `NAME.cwasm`, and writes its [`Stamp`] to
+/// `NAME.cwasm.sha256`. Skips up-to-date files and stops at the first error. The output is
+/// reproducible. Results are sorted by name.
 pub fn directory(engine: &Engine, directory: &Path) -> Result<Vec<Outcome>, Error> {
     let mut paths = Vec::new();
-    for entry in fs::read_dir(directory).map_err(at(directory))? {
-        let path = entry.map_err(at(directory))?.path();
+    for entry in fs::read_dir(directory).map_err(file_error(directory))? {
+        let path = entry.map_err(file_error(directory))?.path();
         if path
             .extension()
             .is_some_and(|extension| extension == "wasm")
@@ -68,7 +65,7 @@ fn component(engine: &Engine, path: &Path) -> Result<Outcome, Error> {
     let name = stem.to_string_lossy().into_owned();
     let cwasm_path = path.with_extension("cwasm");
     let stamp_path = path.with_extension("cwasm.sha256");
-    let wasm = fs::read(path).map_err(at(path))?;
+    let wasm = fs::read(path).map_err(file_error(path))?;
     if let Some(cwasm_bytes) = up_to_date(engine, &wasm, &cwasm_path, &stamp_path) {
         return Ok(Outcome {
             name,
@@ -81,10 +78,10 @@ fn component(engine: &Engine, path: &Path) -> Result<Outcome, Error> {
         path: path.to_owned(),
         detail: format!("{error:#}"),
     })?;
-    // The stamp comes last: a build that was cut off leaves none that fits.
+    // Write the stamp last, so that an interrupted build leaves no matching stamp.
     let stamp = Stamp::new(engine, &name, &wasm, &cwasm).to_string();
-    fs::write(&cwasm_path, &cwasm).map_err(at(&cwasm_path))?;
-    fs::write(&stamp_path, stamp).map_err(at(&stamp_path))?;
+    fs::write(&cwasm_path, &cwasm).map_err(file_error(&cwasm_path))?;
+    fs::write(&stamp_path, stamp).map_err(file_error(&stamp_path))?;
     Ok(Outcome {
         name,
         wasm_bytes: wasm.len(),
@@ -93,25 +90,22 @@ fn component(engine: &Engine, path: &Path) -> Result<Outcome, Error> {
     })
 }
 
-/// Machine code of a component, for the processors that this engine compiles for.
-///
-/// # Errors
-/// The compiler's, when the bytes are no valid component.
+/// Compiles a component to machine code for this engine's target.
 pub fn compile(engine: &Engine, wasm: &[u8]) -> wasmtime::Result<Vec<u8>> {
     engine.wasmtime().precompile_component(wasm)
 }
 
-/// Size of the machine code on disk, if it is the right one.
+/// Returns the size of the machine code on disk, if it matches its stamp and this engine.
 fn up_to_date(engine: &Engine, wasm: &[u8], cwasm: &Path, stamp: &Path) -> Option<usize> {
     let stamp = Stamp::parse(&fs::read_to_string(stamp).ok()?)?;
     let cwasm = fs::read(cwasm).ok()?;
-    let fits = stamp.engine == engine.compatibility()
+    let is_current = stamp.engine == engine.compatibility()
         && stamp.wasm == sha256(wasm)
         && stamp.cwasm == sha256(&cwasm);
-    fits.then_some(cwasm.len())
+    is_current.then_some(cwasm.len())
 }
 
-fn at(path: &Path) -> impl FnOnce(io::Error) -> Error {
+fn file_error(path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.to_owned();
     move |source| Error::File { path, source }
 }

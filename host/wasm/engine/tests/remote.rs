@@ -17,13 +17,13 @@ const URL: &str = "http://decide.example";
 
 type Answer = dyn Fn(&str) -> Result<String, String> + Send + Sync;
 
-/// Answers as it is told, and remembers what it was asked.
-struct Elsewhere {
+/// A mock transport that returns scripted responses and records requests.
+struct MockRemote {
     answer: Box<Answer>,
-    asked: Mutex<Vec<(String, String)>>,
+    requests: Mutex<Vec<(String, String)>>,
 }
 
-impl Remote for Elsewhere {
+impl Remote for MockRemote {
     fn url(&self) -> &str {
         URL
     }
@@ -31,36 +31,36 @@ impl Remote for Elsewhere {
     fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
         let body = String::from_utf8(body.unwrap_or_default()).unwrap();
         let answer = (self.answer)(&body);
-        let mut asked = self.asked.lock().unwrap();
-        asked.push((path.to_owned(), body));
+        let mut requests = self.requests.lock().unwrap();
+        requests.push((path.to_owned(), body));
         answer.map(String::into_bytes)
     }
 }
 
-fn elsewhere(
+fn mock_remote(
     answer: impl Fn(&str) -> Result<String, String> + Send + Sync + 'static,
-) -> Arc<Elsewhere> {
-    Arc::new(Elsewhere {
+) -> Arc<MockRemote> {
+    Arc::new(MockRemote {
         answer: Box::new(answer),
-        asked: Mutex::default(),
+        requests: Mutex::default(),
     })
 }
 
-fn always(answer: &str) -> Arc<Elsewhere> {
+fn always(answer: &str) -> Arc<MockRemote> {
     let answer = answer.to_owned();
-    elsewhere(move |_| Ok(answer.clone()))
+    mock_remote(move |_| Ok(answer.clone()))
 }
 
-impl Elsewhere {
+impl MockRemote {
     fn last(&self) -> (String, String) {
-        self.asked.lock().unwrap().last().unwrap().clone()
+        self.requests.lock().unwrap().last().unwrap().clone()
     }
 }
 
 static ENGINE: LazyLock<Engine> = LazyLock::new(|| Engine::new(EngineConfig::default()).unwrap());
 
-/// A router that is asked elsewhere where questions go.
-fn router_at(remote: Arc<Elsewhere>) -> Router {
+/// Builds a router that sends its decisions to `remote`.
+fn router_at(remote: Arc<MockRemote>) -> Router {
     let wasm = component("router", include_str!("hostile/router.wat"));
     Router::remote(&ENGINE, &artifact("router", &wasm), remote).unwrap()
 }
@@ -149,7 +149,7 @@ fn the_router_is_asked_with_all_its_evidence() {
 }
 
 #[test]
-fn what_a_model_said_goes_along_with_the_question() {
+fn the_classifier_result_is_sent_as_evidence() {
     let remote = always(r#"{"decide":{"need":"search"}}"#);
     let classified = router::Classified {
         tier: router::Tier::Words,
@@ -172,13 +172,17 @@ fn what_a_model_said_goes_along_with_the_question() {
     router_at(remote.clone())
         .decide(&question(), &evidence)
         .unwrap();
-    let told = r#""classifier":{"tier":"words","inScope":0.5,"features":{"energy":1.0,"#;
-    assert!(remote.last().1.contains(told), "{}", remote.last().1);
+    let expected_text = r#""classifier":{"tier":"words","inScope":0.5,"features":{"energy":1.0,"#;
+    assert!(
+        remote.last().1.contains(expected_text),
+        "{}",
+        remote.last().1
+    );
 }
 
 #[test]
-fn a_model_is_judged_here_and_nobody_elsewhere_is_asked() {
-    let remote = elsewhere(|_| Err("it is not there".to_owned()));
+fn models_are_evaluated_locally() {
+    let remote = mock_remote(|_| Err("it is not there".to_owned()));
     let table = || router::Examples {
         steps: Vec::new(),
         scales: Vec::new(),
@@ -210,11 +214,11 @@ fn a_model_is_judged_here_and_nobody_elsewhere_is_asked() {
     };
     assert_eq!(model.rank(&vectors, 0), Ok(Vec::new()));
     assert_eq!(model.judge(&vectors, &[]), Ok(None));
-    assert!(remote.asked.lock().unwrap().is_empty());
+    assert!(remote.requests.lock().unwrap().is_empty());
 }
 
 #[test]
-fn a_decision_comes_back_with_the_bits_it_was_made_with() {
+fn floats_in_a_decision_keep_their_exact_value() {
     let decided = r#"{"decide":{"decided":{"agent":"a","cluster":"c","method":"search","confidence":0.91234565,"inScope":0.96,"fallback":false,"reason":"it fits","alternatives":[{"agent":"b","cluster":"c","confidence":1e-10}]}}}"#;
     let step = router_at(always(decided))
         .decide(&question(), &NOTHING)
@@ -229,7 +233,7 @@ fn a_decision_comes_back_with_the_bits_it_was_made_with() {
 
 #[test]
 fn every_function_of_the_pheromone_decider_is_asked_for() {
-    let told = r#"{"kind":"WARNING","source":"ada","emittedAtMs":1,"initialIntensity":0.5,"halfLifeMs":2,"ttlMs":3}"#;
+    let expected_text = r#"{"kind":"WARNING","source":"ada","emittedAtMs":1,"initialIntensity":0.5,"halfLifeMs":2,"ttlMs":3}"#;
     let draft = pheromone::Draft {
         kind: "WARNING".into(),
         source: "ada".into(),
@@ -238,7 +242,7 @@ fn every_function_of_the_pheromone_decider_is_asked_for() {
         target: None,
         ttl_seconds: None,
     };
-    let remote = always(&format!(r#"{{"accept":{{"ok":{told}}}}}"#));
+    let remote = always(&format!(r#"{{"accept":{{"ok":{expected_text}}}}}"#));
     let accepted = Pheromones::remote(remote.clone()).accept(&draft, &["MINE".into()], 9);
     assert_eq!(accepted, Ok(Ok(signal())));
     assert_eq!(
@@ -253,8 +257,8 @@ fn every_function_of_the_pheromone_decider_is_asked_for() {
     let remote = always(r#"{"intensity":0.30000000000000004}"#);
     let intensity = Pheromones::remote(remote.clone()).intensity(&signal(), 9);
     assert_eq!(intensity, Ok(0.1 + 0.2));
-    let asked = format!(r#"{{"intensity":{{"pheromone":{told},"nowMs":9}}}}"#);
-    assert_eq!(remote.last(), ("/v1/decide/pheromone".to_owned(), asked));
+    let requests = format!(r#"{{"intensity":{{"pheromone":{expected_text},"nowMs":9}}}}"#);
+    assert_eq!(remote.last(), ("/v1/decide/pheromone".to_owned(), requests));
 
     let filter = pheromone::Filter {
         kind: None,
@@ -269,14 +273,14 @@ fn every_function_of_the_pheromone_decider_is_asked_for() {
         intensity: 0.25,
     };
     assert_eq!(sensed, Ok(vec![expected]));
-    let asked = format!(
-        r#"{{"sense":{{"pheromones":[{told}],"filter":{{"target":"b","minIntensity":0.0,"limit":2}},"nowMs":9}}}}"#
+    let requests = format!(
+        r#"{{"sense":{{"pheromones":[{expected_text}],"filter":{{"target":"b","minIntensity":0.0,"limit":2}},"nowMs":9}}}}"#
     );
-    assert_eq!(remote.last().1, asked);
+    assert_eq!(remote.last().1, requests);
 }
 
 #[test]
-fn health_is_judged_elsewhere_by_the_same_probes() {
+fn the_health_decider_receives_the_probes() {
     let remote = always(r#"{"judge":{"status":"degraded","reason":"slow"}}"#);
     let probe = |outcome| health::Probe { at_ms: 5, outcome };
     let probes = [
@@ -321,8 +325,8 @@ fn judge(body: &str) -> Result<String, String> {
 }
 
 #[test]
-fn the_policies_go_along_with_every_question() {
-    let remote = elsewhere(judge);
+fn every_request_carries_the_policies() {
+    let remote = mock_remote(judge);
     let decider = Policy::remote(remote.clone());
     assert_eq!(decider.schema().as_deref(), Ok("entity User;"));
     let set = decider.load(&[source("permit(…);")]).unwrap();
@@ -346,7 +350,7 @@ fn the_policies_go_along_with_every_question() {
 }
 
 #[test]
-fn wrong_policies_are_the_problems_of_their_files() {
+fn invalid_policies_are_reported_with_their_line() {
     let problems = r#"{"load":{"err":[{"source":"a.cedar","line":3,"message":"no"}]}}"#;
     let loaded = Policy::remote(always(problems)).load(&[source("x")]);
     let Err(LoadError::Problems(problems)) = loaded else {
@@ -357,8 +361,8 @@ fn wrong_policies_are_the_problems_of_their_files() {
 }
 
 #[test]
-fn policies_that_cannot_go_along_are_refused_with_their_size() {
-    let decider = Policy::remote(elsewhere(judge));
+fn oversized_policies_are_refused_with_their_size() {
+    let decider = Policy::remote(mock_remote(judge));
     let loaded = decider.load(&[source("x".repeat(1_000_000))]);
     let Err(LoadError::Engine(error)) = loaded else {
         panic!("they were loaded")
@@ -374,7 +378,7 @@ fn policies_that_cannot_go_along_are_refused_with_their_size() {
 
 #[test]
 fn more_questions_than_fit_are_asked_in_several_requests() {
-    let remote = elsewhere(judge);
+    let remote = mock_remote(judge);
     let set = Policy::remote(remote.clone())
         .load(&[source("x".repeat(900_000))])
         .unwrap();
@@ -383,9 +387,9 @@ fn more_questions_than_fit_are_asked_in_several_requests() {
     let allowed = verdicts.iter().filter(|verdict| verdict.allowed).count();
     assert_eq!((verdicts.len(), allowed), (2_000, 200));
     assert!(verdicts.iter().step_by(10).all(|verdict| verdict.allowed));
-    let asked = remote.asked.lock().unwrap();
-    assert!(asked.len() > 2);
-    assert!(asked.iter().all(|(_, body)| body.len() <= 1024 * 1024));
+    let requests = remote.requests.lock().unwrap();
+    assert!(requests.len() > 2);
+    assert!(requests.iter().all(|(_, body)| body.len() <= 1024 * 1024));
 
     let error = set
         .evaluate(&subject(), &[query("y".repeat(500_000))])
@@ -397,16 +401,19 @@ fn more_questions_than_fit_are_asked_in_several_requests() {
 }
 
 #[test]
-fn an_answer_that_is_none_fails_by_the_name_of_the_decider_and_its_address() {
+fn an_invalid_response_names_the_decider_and_its_url() {
     let decide = |remote| {
         let answer = router_at(remote).decide(&question(), &NOTHING);
         answer.unwrap_err()
     };
-    let error = decide(elsewhere(|_| Err("connection refused".to_owned())));
+    let error = decide(mock_remote(|_| Err("connection refused".to_owned())));
     assert_eq!(error.decider(), Some("router"));
-    let told = "request to decider `router` at http://decide.example failed: ";
-    assert_eq!(error.to_string(), format!("{told}connection refused"));
-    for (answer, why) in [
+    let expected_text = "request to decider `router` at http://decide.example failed: ";
+    assert_eq!(
+        error.to_string(),
+        format!("{expected_text}connection refused")
+    );
+    for (answer, detail) in [
         (
             "<html>",
             "invalid response: the body is not JSON: expected value at line 1 column 1",
@@ -420,13 +427,16 @@ fn an_answer_that_is_none_fails_by_the_name_of_the_decider_and_its_address() {
             "invalid response: `decide.need` has an unknown field `luck`; known fields: `exact`, `rule`, `conversation`, `cache`, `similar`, `classifier`, `search`, `fallback`",
         ),
     ] {
-        assert_eq!(decide(always(answer)).to_string(), format!("{told}{why}"));
+        assert_eq!(
+            decide(always(answer)).to_string(),
+            format!("{expected_text}{detail}")
+        );
     }
 }
 
 #[test]
 fn verdicts_that_do_not_fit_the_question_allow_nothing() {
-    for (answer, why) in [
+    for (answer, expected) in [
         (
             r#"{"evaluate":{"ok":{"ids":["q"],"verdicts":[{"allowed":true,"policy":"q","checked":[],"errors":[]}]}}}"#,
             "different policies",
@@ -437,14 +447,14 @@ fn verdicts_that_do_not_fit_the_question_allow_nothing() {
         ),
         (r#"{"evaluate":{"err":[]}}"#, "rejects policies"),
     ] {
-        let remote = elsewhere(move |body| match body.starts_with(r#"{"load""#) {
+        let remote = mock_remote(move |body| match body.starts_with(r#"{"load""#) {
             true => judge(body),
             false => Ok(answer.to_owned()),
         });
         let set = Policy::remote(remote).load(&[]).unwrap();
         let error = set.evaluate(&subject(), &[query("a0")]).unwrap_err();
         assert!(
-            matches!(&error, Error::Remote { detail, .. } if detail.contains(why)),
+            matches!(&error, Error::Remote { detail, .. } if detail.contains(expected)),
             "{error}"
         );
     }
@@ -458,7 +468,7 @@ mod reflexes {
         Trigger, Value,
     };
 
-    use super::{always, elsewhere};
+    use super::{always, mock_remote};
 
     fn manifest(name: &str) -> Manifest {
         Manifest {
@@ -489,10 +499,10 @@ mod reflexes {
     }
 
     #[test]
-    fn a_reflex_elsewhere_is_found_and_reacts_as_one_here() {
+    fn remote_reflexes_are_listed_and_run() {
         let listed = serde_json::json!({ "reflexes": [manifest("a"), manifest("b")] });
         let answer = r#"{"ok":{"fired":true,"actions":[{"deny":"late"}],"memory":[]}}"#;
-        let remote = elsewhere(move |body| {
+        let remote = mock_remote(move |body| {
             Ok(match body {
                 "" => listed.to_string(),
                 _ => answer.to_owned(),
@@ -514,12 +524,15 @@ mod reflexes {
             memory: Some(Vec::new()),
         };
         assert_eq!(reaction, expected);
-        let asked = r#"{"stimulus":{"now":{"seconds":7,"nanoseconds":5},"cause":"schedule"},"memory":[{"name":"count","value":{"whole":-1}}]}"#;
-        assert_eq!(remote.last(), ("/reflexes/b".to_owned(), asked.to_owned()));
+        let requests = r#"{"stimulus":{"now":{"seconds":7,"nanoseconds":5},"cause":"schedule"},"memory":[{"name":"count","value":{"whole":-1}}]}"#;
+        assert_eq!(
+            remote.last(),
+            ("/reflexes/b".to_owned(), requests.to_owned())
+        );
     }
 
     #[test]
-    fn a_fault_there_is_one_here_and_no_answer_is_an_error() {
+    fn remote_faults_are_passed_on_and_failed_requests_are_errors() {
         let fault = always(r#"{"err":{"place":"when","reason":"division by zero"}}"#);
         let one = Elsewhere::new(manifest("a"), fault);
         let fault = Fault {
@@ -527,7 +540,7 @@ mod reflexes {
             reason: "division by zero".into(),
         };
         assert_eq!(one.react(&stimulus(), &[]), Ok(Err(fault)));
-        for remote in [always("<html>"), elsewhere(|_| Err("it is gone".into()))] {
+        for remote in [always("<html>"), mock_remote(|_| Err("it is gone".into()))] {
             let error = Elsewhere::new(manifest("a"), remote.clone())
                 .react(&stimulus(), &[])
                 .unwrap_err();

@@ -7,16 +7,12 @@ use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
 
-/// The agents decider, warm.
+/// The agents decider. Always local.
 #[derive(Clone)]
 pub struct Agents(Handle<World>);
 
 impl Agents {
-    /// Load it.
-    ///
-    /// # Errors
-    /// [`Error::Artifact`], [`Error::Imports`], [`Error::World`] or
-    /// [`Error::Instance`].
+    /// Loads the decider and fills its instance pool.
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
         Handle::open(engine, artifact, WorldPre::new, |world, store| {
             world.instantiate(store)
@@ -24,34 +20,24 @@ impl Agents {
         .map(Self)
     }
 
-    /// Where its machine code came from.
+    /// Returns the origin of its machine code.
     pub fn origin(&self) -> Origin {
         self.0.origin
     }
 
-    /// Make an instance and drop it, as a replacement is made: for measuring.
-    ///
-    /// # Errors
-    /// [`Error::Instance`].
+    /// Creates and drops an instance, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
-        self.0.pool.make_one()
+        self.0.pool.instantiate_and_drop()
     }
 
-    /// What the message asks the mesh to do, or why that is unclear.
-    ///
-    /// # Errors
-    /// [`Error::Trapped`], [`Error::Deadline`], [`Error::Memory`] or
-    /// [`Error::Busy`].
+    /// Parses a message into the operation that it requests, or the reason why it is unclear.
     pub fn plan(&self, message: &Message) -> Result<Result<Operation, Unclear>, Error> {
         self.0
             .pool
             .call(|store, guest| guest.kgents_agents_conversing().call_plan(store, message))
     }
 
-    /// The question in a message to n-gent or t-gent; `None` if it is unclear.
-    ///
-    /// # Errors
-    /// As [`Self::plan`].
+    /// Parses a question to n-gent or t-gent; `None` if it is unclear.
     pub fn inquire(&self, agent: &str, text: &str) -> Result<Option<Inquiry>, Error> {
         self.0.pool.call(|store, guest| {
             guest
@@ -60,20 +46,14 @@ impl Agents {
         })
     }
 
-    /// The risk of a proposed change.
-    ///
-    /// # Errors
-    /// As [`Self::plan`].
+    /// Assesses the risk of a proposed change.
     pub fn assess(&self, change: &Change) -> Result<Assessment, Error> {
         self.0
             .pool
             .call(|store, guest| guest.kgents_agents_governing().call_assess(store, change))
     }
 
-    /// Word what the mesh did.
-    ///
-    /// # Errors
-    /// As [`Self::plan`].
+    /// Renders an operation's outcome as a reply.
     pub fn phrase(&self, outcome: &Outcome) -> Result<Reply, Error> {
         self.0
             .pool

@@ -12,11 +12,11 @@ use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
 
-/// The health decider, warm or elsewhere.
+/// The health decider, local or remote.
 #[derive(Clone)]
 pub struct Health(Backing<World>);
 
-/// The question and its answer, as they travel.
+/// Wire format of a remote call.
 #[derive(Serialize)]
 enum Request<'a> {
     Judge {
@@ -32,44 +32,33 @@ enum Response {
 }
 
 impl Health {
-    /// Load it.
-    ///
-    /// # Errors
-    /// [`Error::Artifact`], [`Error::Imports`], [`Error::World`] or
-    /// [`Error::Instance`].
+    /// Loads the decider and fills its instance pool.
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
         Handle::open(engine, artifact, WorldPre::new, |world, store| {
             world.instantiate(store)
         })
-        .map(|handle| Self(Backing::Warm(handle)))
+        .map(|handle| Self(Backing::Local(handle)))
     }
 
-    /// Ask it elsewhere.
+    /// Uses a remote decider.
     pub fn remote(remote: Arc<dyn Remote>) -> Self {
         Self(Backing::Remote(RemoteClient::new("health", remote)))
     }
 
-    /// Where its machine code came from.
+    /// Returns the origin of its machine code.
     pub fn origin(&self) -> Origin {
         self.0.origin()
     }
 
-    /// Make an instance and drop it, as a replacement is made: for measuring.
-    ///
-    /// # Errors
-    /// [`Error::Instance`].
+    /// Creates and drops an instance, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
         self.0.instantiate()
     }
 
-    /// Judge by the probes, oldest first, at `now_ms` since the Unix epoch.
-    ///
-    /// # Errors
-    /// [`Error::Trapped`], [`Error::Deadline`], [`Error::Memory`] or
-    /// [`Error::Busy`]; [`Error::Remote`] where it is asked elsewhere.
+    /// Derives an agent's status from its probes, given oldest first. `now_ms` is Unix time.
     pub fn judge(&self, probes: &[Probe], limits: Limits, now_ms: u64) -> Result<Verdict, Error> {
         match &self.0 {
-            Backing::Warm(handle) => handle.pool.call(|store, guest| {
+            Backing::Local(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_health_judging()
                     .call_judge(store, probes, limits, now_ms)

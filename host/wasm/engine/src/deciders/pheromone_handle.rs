@@ -12,11 +12,11 @@ use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
 
-/// The pheromone decider, warm or elsewhere.
+/// The pheromone decider, local or remote.
 #[derive(Clone)]
 pub struct Pheromones(Backing<World>);
 
-/// The questions as they travel, and an answer to each.
+/// Wire format of a remote call. Each variant has a response type below.
 #[derive(Serialize)]
 enum Request<'a> {
     Accept {
@@ -51,43 +51,31 @@ enum SenseResponse {
 }
 
 impl Pheromones {
-    /// Load it.
-    ///
-    /// # Errors
-    /// [`Error::Artifact`], [`Error::Imports`], [`Error::World`] or
-    /// [`Error::Instance`].
+    /// Loads the decider and fills its instance pool.
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
         Handle::open(engine, artifact, WorldPre::new, |world, store| {
             world.instantiate(store)
         })
-        .map(|handle| Self(Backing::Warm(handle)))
+        .map(|handle| Self(Backing::Local(handle)))
     }
 
-    /// Ask it elsewhere.
+    /// Uses a remote decider.
     pub fn remote(remote: Arc<dyn Remote>) -> Self {
         Self(Backing::Remote(RemoteClient::new("pheromone", remote)))
     }
 
-    /// Where its machine code came from.
+    /// Returns the origin of its machine code.
     pub fn origin(&self) -> Origin {
         self.0.origin()
     }
 
-    /// Make an instance and drop it, as a replacement is made: for measuring.
-    ///
-    /// # Errors
-    /// [`Error::Instance`].
+    /// Creates and drops an instance, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
         self.0.instantiate()
     }
 
-    /// Turn a draft into a pheromone, or say which of its fields are wrong.
-    /// `own_kinds` are the registered types besides the built-in twelve;
-    /// `now_ms` counts from the Unix epoch.
-    ///
-    /// # Errors
-    /// [`Error::Trapped`], [`Error::Deadline`], [`Error::Memory`] or
-    /// [`Error::Busy`]; [`Error::Remote`] where it is asked elsewhere.
+    /// Validates a draft and returns the pheromone, or the problems with its fields. `own_kinds`
+    /// are the registered custom types. `now_ms` is Unix time.
     pub fn accept(
         &self,
         draft: &Draft,
@@ -95,7 +83,7 @@ impl Pheromones {
         now_ms: u64,
     ) -> Result<Result<Pheromone, Vec<Problem>>, Error> {
         match &self.0 {
-            Backing::Warm(handle) => handle.pool.call(|store, guest| {
+            Backing::Local(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_pheromone_sensing()
                     .call_accept(store, draft, own_kinds, now_ms)
@@ -111,13 +99,10 @@ impl Pheromones {
         }
     }
 
-    /// Strength at `now_ms` since the Unix epoch, 0.0 to 1.0.
-    ///
-    /// # Errors
-    /// As [`Self::accept`].
+    /// Computes the intensity, 0.0 to 1.0, at Unix time `now_ms`.
     pub fn intensity(&self, pheromone: &Pheromone, now_ms: u64) -> Result<f64, Error> {
         match &self.0 {
-            Backing::Warm(handle) => handle.pool.call(|store, guest| {
+            Backing::Local(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_pheromone_sensing()
                     .call_intensity(store, pheromone, now_ms)
@@ -130,11 +115,8 @@ impl Pheromones {
         }
     }
 
-    /// What passes the filter at `now_ms`, strongest first, as indices into
+    /// Returns the pheromones that match the filter at `now_ms`, strongest first, as indices into
     /// `pheromones`.
-    ///
-    /// # Errors
-    /// As [`Self::accept`].
     pub fn sense(
         &self,
         pheromones: &[Pheromone],
@@ -142,7 +124,7 @@ impl Pheromones {
         now_ms: u64,
     ) -> Result<Vec<Sensed>, Error> {
         match &self.0 {
-            Backing::Warm(handle) => handle.pool.call(|store, guest| {
+            Backing::Local(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_pheromone_sensing()
                     .call_sense(store, pheromones, filter, now_ms)

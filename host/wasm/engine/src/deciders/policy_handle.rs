@@ -12,18 +12,18 @@ use super::bindings::policy_tools::{Tools, ToolsPre};
 use super::policy::{Problem, Query, Source, Subject, Verdict};
 use super::policy_remote::{self, RemoteSet};
 use super::remote::{Remote, RemoteClient};
-use super::{fitted, no_instance};
+use super::{bind_world, instance_error};
 use crate::artifact::{Artifact, Origin, prepare};
 use crate::config::CallLimits;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::memory_limiter::MemoryLimiter;
-use crate::pool::{Pool, Warm, failure};
+use crate::pool::{Pool, PooledInstance, failure};
 
-/// Why a set of policies was not loaded. The set in use is untouched.
+/// A policy set failed to load. The active set is unaffected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum LoadError {
-    /// The policies are wrong; all problems at once.
+    /// The policies are invalid. Lists all problems.
     #[error("the policies have {} problem(s)", .0.len())]
     Problems(Vec<Problem>),
     /// The decider failed.
@@ -41,13 +41,13 @@ impl LoadError {
     }
 }
 
-/// The policy decider: makes sets of policies.
+/// The policy decider, which loads policy sets.
 #[derive(Clone)]
 pub struct Policy(Backing);
 
 #[derive(Clone)]
 enum Backing {
-    Warm(Arc<Factory>),
+    Local(Arc<Factory>),
     Remote(RemoteClient),
 }
 
@@ -58,25 +58,22 @@ struct Factory {
     world: WorldPre<MemoryLimiter>,
 }
 
-/// One instance with its policies inside.
+/// An instance with its policy set loaded.
 struct Loaded {
     guest: World,
     set: ResourceAny,
 }
 
-/// What became of the policies in one instance.
-type Loading = Result<Loaded, Vec<Problem>>;
+/// The result of loading policies into one instance.
+type LoadResult = Result<Loaded, Vec<Problem>>;
 
 impl Policy {
-    /// Load the decider, with no policies yet.
-    ///
-    /// # Errors
-    /// [`Error::Artifact`], [`Error::Imports`] or [`Error::World`].
+    /// Loads the decider's code, without policies or instances.
     pub fn load_decider(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
         let prepared = prepare(engine, artifact)?;
         let origin = prepared.origin;
-        let (decider, world) = fitted(prepared, WorldPre::new)?;
-        Ok(Self(Backing::Warm(Arc::new(Factory {
+        let (decider, world) = bind_world(prepared, WorldPre::new)?;
+        Ok(Self(Backing::Local(Arc::new(Factory {
             engine: engine.clone(),
             decider,
             origin,
@@ -84,90 +81,77 @@ impl Policy {
         }))))
     }
 
-    /// Ask it elsewhere.
+    /// Uses a remote decider.
     pub fn remote(remote: Arc<dyn Remote>) -> Self {
         Self(Backing::Remote(RemoteClient::new("policy", remote)))
     }
 
-    /// Where its machine code came from.
+    /// Returns the origin of its machine code.
     pub fn origin(&self) -> Origin {
         match &self.0 {
-            Backing::Warm(maker) => maker.origin,
+            Backing::Local(factory) => factory.origin,
             Backing::Remote(_) => Origin::Remote,
         }
     }
 
-    /// Parse and validate policies in one instance, then bring them into all
-    /// instances of a new generation. Returns when all of them are warm.
-    ///
-    /// # Errors
-    /// [`LoadError::Problems`] with everything that is wrong, or the failure of
-    /// the decider.
+    /// Validates policies in one instance, then loads them into a new pool. Blocks until the pool
+    /// is full.
     pub fn load(&self, sources: &[Source]) -> Result<PolicySet, LoadError> {
         self.load_limited(sources, NonZeroUsize::MAX)
     }
 
-    /// As [`Self::load`], with at most this many warm instances.
-    ///
-    /// # Errors
-    /// As [`Self::load`].
+    /// Like [`Self::load`], with at most `instances_max` pooled instances.
     pub fn load_limited(
         &self,
         sources: &[Source],
         instances_max: NonZeroUsize,
     ) -> Result<PolicySet, LoadError> {
-        let maker = match &self.0 {
-            Backing::Warm(maker) => maker,
+        let factory = match &self.0 {
+            Backing::Local(factory) => factory,
             Backing::Remote(client) => {
                 let set = policy_remote::load(client, sources)?;
                 return Ok(PolicySet(Set::Remote(set)));
             }
         };
-        let (first, ids) = maker.first(sources)?;
+        let (first, ids) = factory.first_instance(sources)?;
         let make = {
-            let (maker, sources) = (Arc::clone(maker), sources.to_vec());
-            move || maker.another(&sources)
+            let (factory, sources) = (Arc::clone(factory), sources.to_vec());
+            move || factory.next_instance(&sources)
         };
-        let limits = maker.engine.config().policy;
-        let pool = Pool::of(
-            maker.engine.config().instances.min(instances_max),
-            &maker.engine,
-            &maker.decider,
+        let limits = factory.engine.config().policy;
+        let pool = Pool::with_size(
+            factory.engine.config().instances.min(instances_max),
+            &factory.engine,
+            &factory.decider,
             limits,
             Some(first),
             Box::new(make),
         )?;
-        Ok(PolicySet(Set::Warm { pool, ids }))
+        Ok(PolicySet(Set::Local { pool, ids }))
     }
 
-    /// The Cedar schema that policies are validated against, as text.
-    ///
-    /// # Errors
-    /// [`Error::Trapped`], [`Error::Deadline`] or [`Error::Memory`];
-    /// [`Error::Remote`] where it is asked elsewhere.
+    /// Returns the Cedar schema that policies are validated against, as text.
     pub fn schema(&self) -> Result<String, Error> {
-        let maker = match &self.0 {
-            Backing::Warm(maker) => maker,
+        let factory = match &self.0 {
+            Backing::Local(factory) => factory,
             Backing::Remote(client) => return policy_remote::schema(client),
         };
-        let limits = maker.limits();
+        let limits = factory.limits();
         let mut text = String::new();
-        Warm::load(&maker.engine, &limits, |store| {
-            let guest = maker.world.instantiate(&mut *store)?;
+        PooledInstance::load(&factory.engine, &limits, |store| {
+            let guest = factory.world.instantiate(&mut *store)?;
             let authorization = guest.kgents_policy_authorization();
             text = authorization.call_schema(store)?;
             Ok(())
         })
-        .map_err(|error| failure(&maker.decider, &limits, &error))?;
+        .map_err(|error| failure(&factory.decider, &limits, &error))?;
         Ok(text)
     }
 }
 
 impl Policy {
-    /// For each name, the ids of the policies with that annotation.
-    ///
-    /// # Errors
-    /// When the decider fails, or is remote.
+    /// Returns, for each name, the ids of the policies with that annotation. Fails if the decider
+    /// is remote.
     pub fn annotated(
         &self,
         sources: &[Source],
@@ -184,10 +168,7 @@ impl Policy {
         })
     }
 
-    /// The text in Cedar's standard layout, or why it cannot be parsed.
-    ///
-    /// # Errors
-    /// As [`Self::annotated`].
+    /// Formats Cedar text, or returns its parse error. Fails if the decider is remote.
     pub fn format(&self, text: &str) -> Result<Result<String, String>, Error> {
         self.with_tools(|tools, store| tools.kgents_policy_tooling().call_format(store, text))
     }
@@ -196,20 +177,20 @@ impl Policy {
         &self,
         call: impl FnOnce(&Tools, &mut Store<MemoryLimiter>) -> Outcome<T>,
     ) -> Result<T, Error> {
-        let maker = match &self.0 {
-            Backing::Warm(maker) => maker,
+        let factory = match &self.0 {
+            Backing::Local(factory) => factory,
             Backing::Remote(client) => return Err(client.failed("`@shadow` and `@audit` need the built-in deciders; remove `deciders` from mesh.yaml".to_owned())),
         };
-        let (limits, mut result) = (maker.limits(), None);
-        let loaded = Warm::load(&maker.engine, &limits, |store| {
+        let (limits, mut result) = (factory.limits(), None);
+        let loaded = PooledInstance::load(&factory.engine, &limits, |store| {
             let tools =
-                ToolsPre::new(maker.world.instance_pre().clone())?.instantiate(&mut *store)?;
+                ToolsPre::new(factory.world.instance_pre().clone())?.instantiate(&mut *store)?;
             result = Some(call(&tools, store)?);
             Ok(())
         });
         let result = loaded
             .and_then(|_| result.ok_or_else(|| wasmtime::Error::msg("the call gave no result")));
-        result.map_err(|error| failure(&maker.decider, &limits, &error))
+        result.map_err(|error| failure(&factory.decider, &limits, &error))
     }
 }
 
@@ -218,21 +199,27 @@ impl Factory {
         self.engine.config().policy_load
     }
 
-    fn bring_in(&self, store: &mut Store<MemoryLimiter>, sources: &[Source]) -> Outcome<Loading> {
+    fn instantiate_with_policies(
+        &self,
+        store: &mut Store<MemoryLimiter>,
+        sources: &[Source],
+    ) -> Outcome<LoadResult> {
         let guest = self.world.instantiate(&mut *store)?;
         let sets = guest.kgents_policy_authorization().policy_set();
         let loaded = sets.call_load(store, sources)?;
         Ok(loaded.map(|set| Loaded { guest, set }))
     }
 
-    /// The instance that validates; also reads the ids, which are the same in
-    /// every other.
-    fn first(&self, sources: &[Source]) -> Result<(Warm<Loaded>, Arc<[String]>), LoadError> {
+    /// Creates the first instance, which validates the policies and reports their ids.
+    fn first_instance(
+        &self,
+        sources: &[Source],
+    ) -> Result<(PooledInstance<Loaded>, Arc<[String]>), LoadError> {
         let limits = self.limits();
         let mut ids = Vec::new();
         let mut problems = Vec::new();
-        let warm = Warm::load(&self.engine, &limits, |store| {
-            match self.bring_in(store, sources)? {
+        let warm = PooledInstance::load(&self.engine, &limits, |store| {
+            match self.instantiate_with_policies(store, sources)? {
                 Ok(loaded) => {
                     let sets = loaded.guest.kgents_policy_authorization().policy_set();
                     ids = sets.call_ids(store, loaded.set)?;
@@ -251,32 +238,32 @@ impl Factory {
         }
     }
 
-    /// Another instance with policies that were found valid.
-    fn another(&self, sources: &[Source]) -> Result<Warm<Loaded>, Error> {
+    /// Creates another instance from policies that were already validated.
+    fn next_instance(&self, sources: &[Source]) -> Result<PooledInstance<Loaded>, Error> {
         let limits = self.limits();
-        Warm::load(&self.engine, &limits, |store| {
-            self.bring_in(store, sources)?.map_err(|problems| {
-                let count = problems.len();
-                wasmtime::Error::msg(format!(
-                    "policies that were valid in one instance have {count} problems in another"
-                ))
-            })
+        PooledInstance::load(&self.engine, &limits, |store| {
+            self.instantiate_with_policies(store, sources)?
+                .map_err(|problems| {
+                    let count = problems.len();
+                    wasmtime::Error::msg(format!(
+                        "policies that were valid in one instance have {count} problems in another"
+                    ))
+                })
         })
         .map_err(|error| match failure(&self.decider, &limits, &error) {
-            Error::Trapped { .. } => no_instance(&self.decider, &error),
+            Error::Trapped { .. } => instance_error(&self.decider, &error),
             other => other,
         })
     }
 }
 
-/// A validated set of policies, in warm instances or asked about elsewhere; cheap
-/// to clone.
+/// A validated policy set, local or remote. Cheap to clone.
 #[derive(Clone)]
 pub struct PolicySet(Set);
 
 #[derive(Clone)]
 enum Set {
-    Warm {
+    Local {
         pool: Pool<Loaded>,
         ids: Arc<[String]>,
     },
@@ -284,35 +271,26 @@ enum Set {
 }
 
 impl PolicySet {
-    /// Ids of all policies, sorted; a verdict's `checked` counts into them.
+    /// Returns the sorted ids of all policies. A verdict's `checked` holds indices into them.
     pub fn ids(&self) -> &[String] {
         match &self.0 {
-            Set::Warm { ids, .. } => ids,
+            Set::Local { ids, .. } => ids,
             Set::Remote(set) => set.ids(),
         }
     }
 
-    /// Make an instance, bring the policies in and drop it, as a replacement is
-    /// made: for measuring.
-    ///
-    /// # Errors
-    /// [`Error::Instance`], [`Error::Deadline`] or [`Error::Memory`].
+    /// Creates and drops an instance with these policies, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
         match &self.0 {
-            Set::Warm { pool, .. } => pool.make_one(),
+            Set::Local { pool, .. } => pool.instantiate_and_drop(),
             Set::Remote(_) => Ok(()),
         }
     }
 
-    /// One verdict per query, in order.
-    ///
-    /// # Errors
-    /// [`Error::Trapped`], [`Error::Deadline`], [`Error::Memory`] or
-    /// [`Error::Busy`]; [`Error::Remote`] where it is asked elsewhere; none of them
-    /// allows anything.
+    /// Returns one verdict per query, in order. Callers must treat an error as a denial.
     pub fn evaluate(&self, subject: &Subject, queries: &[Query]) -> Result<Vec<Verdict>, Error> {
         let pool = match &self.0 {
-            Set::Warm { pool, .. } => pool,
+            Set::Local { pool, .. } => pool,
             Set::Remote(set) => return set.evaluate(subject, queries),
         };
         pool.call(|store, loaded| {

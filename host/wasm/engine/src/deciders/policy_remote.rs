@@ -11,15 +11,14 @@ use super::policy_handle::LoadError;
 use super::remote::RemoteClient;
 use crate::error::Error;
 
-/// What is kept free beside the policies for the question itself: some hundred
-/// agents that a caller might be routed to. More are asked about in several
-/// requests.
-const QUESTION_BYTES: usize = 128 * 1024;
+/// Space reserved in a request for the queries: enough for a few hundred candidate agents.
+/// Larger batches are split over several requests.
+const QUERIES_BYTES: usize = 128 * 1024;
 
 /// Largest set of policies, as JSON.
-const SOURCES_BYTES_MAX: usize = BODY_BYTES_MAX - QUESTION_BYTES;
+const SOURCES_BYTES_MAX: usize = BODY_BYTES_MAX - QUERIES_BYTES;
 
-/// The questions as they travel, and an answer to each.
+/// Wire format of a remote call. Each variant has a response type below.
 #[derive(Serialize)]
 enum Request<'a> {
     Evaluate {
@@ -59,7 +58,7 @@ enum SchemaResponse {
     Schema(String),
 }
 
-/// Policies that a decider elsewhere found valid.
+/// Policies that a remote decider has validated.
 #[derive(Clone)]
 pub(super) struct RemoteSet {
     client: RemoteClient,
@@ -67,7 +66,7 @@ pub(super) struct RemoteSet {
     ids: Arc<[String]>,
 }
 
-/// Has policies validated.
+/// Validates policies with the remote decider.
 pub(super) fn load(client: &RemoteClient, sources: &[Source]) -> Result<RemoteSet, LoadError> {
     let body = client.body(&Request::Load { sources })?;
     if body.len() > SOURCES_BYTES_MAX {
@@ -88,7 +87,7 @@ pub(super) fn load(client: &RemoteClient, sources: &[Source]) -> Result<RemoteSe
     })
 }
 
-/// The Cedar schema.
+/// Fetches the Cedar schema.
 pub(super) fn schema(client: &RemoteClient) -> Result<String, Error> {
     let SchemaResponse::Schema(text) = client.ask(&Request::Schema {})?;
     Ok(text)
@@ -99,36 +98,36 @@ impl RemoteSet {
         &self.ids
     }
 
-    /// One verdict per query, in order. A query's verdict does not depend on the
-    /// others, so what is too much for one request is asked in two.
+    /// Returns one verdict per query, in order. Verdicts are independent, so a batch that exceeds
+    /// the request size limit is split in half.
     pub(super) fn evaluate(
         &self,
         subject: &Subject,
         queries: &[Query],
     ) -> Result<Vec<Verdict>, Error> {
-        let ask = Request::Evaluate {
+        let request = Request::Evaluate {
             sources: &self.sources,
             subject,
             queries,
         };
-        let body = self.client.body(&ask)?;
+        let body = self.client.body(&request)?;
         if body.len() > BODY_BYTES_MAX && queries.len() > 1 {
             let (first, second) = queries.split_at(queries.len() / 2);
             let mut verdicts = self.evaluate(subject, first)?;
             verdicts.extend(self.evaluate(subject, second)?);
             return Ok(verdicts);
         }
-        let EvaluateResponse::Evaluate(judged) = self.client.send(body)?;
-        let unlike = |what: &str| self.client.failed(format!("the response {what}"));
+        let EvaluateResponse::Evaluate(evaluation) = self.client.send(body)?;
+        let mismatch = |problem: &str| self.client.failed(format!("the response {problem}"));
         let Evaluation { ids, verdicts } =
-            judged.map_err(|_| unlike("rejects policies that were validated earlier"))?;
+            evaluation.map_err(|_| mismatch("rejects policies that were validated earlier"))?;
         if ids != *self.ids {
-            return Err(unlike(
+            return Err(mismatch(
                 "lists different policies than were validated earlier",
             ));
         }
         if verdicts.len() != queries.len() {
-            return Err(unlike("does not have one verdict per query"));
+            return Err(mismatch("does not have one verdict per query"));
         }
         Ok(verdicts)
     }

@@ -8,26 +8,24 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 
-/// The way to deciders or reflexes that are deployed elsewhere. This crate speaks no HTTP.
+/// Transport to remote deciders or reflexes. It keeps HTTP out of this crate.
 pub trait Remote: Send + Sync {
-    /// Where they are, for messages.
+    /// Returns the base URL, for error messages.
     fn url(&self) -> &str;
 
-    /// Sends `body` to `path` (POST), or asks for what is there (GET) if there is none,
-    /// and returns the body of the answer, if that is a success. Blocks, with a bound of its own: a call may be made from
-    /// async code, and with locks held.
+    /// POSTs `body` to `path`, or sends a GET if there is no body. Returns the body of a successful
+    /// response, or an error message.
     ///
-    /// # Errors
-    /// Why there is no such answer, in words.
+    /// Blocks. Implementations must enforce a timeout, because callers may be async or hold locks.
     fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String>;
 
-    /// Whether they did not answer in time, and have not answered since.
+    /// Whether a request timed out and none has been answered since.
     fn is_silent(&self) -> bool {
         false
     }
 }
 
-/// One decider elsewhere.
+/// Client of one remote decider.
 #[derive(Clone)]
 pub(super) struct RemoteClient {
     decider: &'static str,
@@ -39,20 +37,20 @@ impl RemoteClient {
         Self { decider, remote }
     }
 
-    /// Asks; `Response` is what may be answered to this question.
+    /// Encodes and sends a request, and decodes the response.
     pub(super) fn ask<Response: DeserializeOwned>(
         &self,
-        ask: &impl Serialize,
+        request: &impl Serialize,
     ) -> Result<Response, Error> {
-        self.send(self.body(ask)?)
+        self.send(self.body(request)?)
     }
 
-    /// The question as JSON, whatever its size.
-    pub(super) fn body(&self, ask: &impl Serialize) -> Result<Vec<u8>, Error> {
-        to_json(ask).map_err(|error| self.failed(error.to_string()))
+    /// Encodes a request as JSON, without checking its size.
+    pub(super) fn body(&self, request: &impl Serialize) -> Result<Vec<u8>, Error> {
+        to_json(request).map_err(|error| self.failed(error.to_string()))
     }
 
-    /// Asks with a body made before.
+    /// Sends an encoded request and decodes the response.
     pub(super) fn send<Response: DeserializeOwned>(
         &self,
         body: Vec<u8>,
@@ -63,9 +61,9 @@ impl RemoteClient {
                 "the request is too large ({bytes} bytes, limit {BODY_BYTES_MAX})"
             )));
         }
-        let answer = self.remote.ask(&path(self.decider), Some(body));
-        let answer = answer.map_err(|why| self.failed(why))?;
-        from_json(&answer).map_err(|error| self.failed(format!("invalid response: {error}")))
+        let response = self.remote.ask(&path(self.decider), Some(body));
+        let response = response.map_err(|detail| self.failed(detail))?;
+        from_json(&response).map_err(|error| self.failed(format!("invalid response: {error}")))
     }
 
     pub(super) fn failed(&self, detail: String) -> Error {

@@ -13,16 +13,16 @@ use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
 
-/// The router decider, warm or elsewhere.
+/// The router decider, local or remote.
 #[derive(Clone)]
 pub struct Router {
-    decides: Backing<World>,
+    backing: Backing<World>,
     /// Runs `locate`, which a deployed decider of an earlier release lacks.
-    here: Handle<World>,
+    local: Handle<World>,
     models: Arc<Factory>,
 }
 
-/// The question and its answer, as they travel.
+/// Wire format of a remote call.
 #[derive(Serialize)]
 enum Request<'a> {
     Decide {
@@ -37,66 +37,51 @@ enum Response {
 }
 
 impl Router {
-    /// Load it.
-    ///
-    /// # Errors
-    /// [`Error::Artifact`], [`Error::Imports`], [`Error::World`] or
-    /// [`Error::Instance`].
+    /// Loads the decider and fills its instance pool.
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
         let models = Arc::new(Factory::load(engine, artifact)?);
         let instantiate = {
             let models = Arc::clone(&models);
             move |store: &mut _| models.instantiate(store)
         };
-        let handle = Handle::warm(engine, models.decider(), models.origin(), instantiate)?;
+        let handle = Handle::with_pool(engine, models.decider(), models.origin(), instantiate)?;
         Ok(Self {
-            decides: Backing::Warm(handle.clone()),
-            here: handle,
+            backing: Backing::Local(handle.clone()),
+            local: handle,
             models,
         })
     }
 
-    /// Ask it elsewhere where questions go. Models are judged here all the same,
-    /// by an instance of `artifact`, the same component: what a question to a
-    /// model takes along would be the model, megabytes each time, since a decider
-    /// elsewhere keeps nothing. What it says of a question is evidence, and that
-    /// travels.
+    /// Uses a remote decider for routing decisions. Sends no request yet.
     ///
-    /// # Errors
-    /// [`Error::Artifact`], [`Error::Imports`] or [`Error::World`]. Nothing is
-    /// asked yet.
+    /// Models are still evaluated locally, in `artifact`, and only their output is sent as
+    /// evidence. A remote decider is stateless, so each request would otherwise carry the whole
+    /// model, which may be megabytes.
     pub fn remote(
         engine: &Engine,
         artifact: &Artifact<'_>,
         remote: Arc<dyn Remote>,
     ) -> Result<Self, Error> {
         Ok(Self {
-            decides: Backing::Remote(RemoteClient::new("router", remote)),
+            backing: Backing::Remote(RemoteClient::new("router", remote)),
             ..Self::load(engine, artifact)?
         })
     }
 
-    /// Where the machine code that decides came from.
+    /// Returns the origin of the machine code that makes routing decisions.
     pub fn origin(&self) -> Origin {
-        self.decides.origin()
+        self.backing.origin()
     }
 
-    /// Make an instance and drop it, as a replacement is made: for measuring.
-    ///
-    /// # Errors
-    /// [`Error::Instance`].
+    /// Creates and drops an instance, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
-        self.decides.instantiate()
+        self.backing.instantiate()
     }
 
-    /// Decide, or say which evidence is missing.
-    ///
-    /// # Errors
-    /// [`Error::Trapped`], [`Error::Deadline`], [`Error::Memory`] or
-    /// [`Error::Busy`]; [`Error::Remote`] where it is asked elsewhere.
+    /// Returns a routing decision, or the stage whose evidence is needed next.
     pub fn decide(&self, question: &Question, evidence: &Evidence) -> Result<Step, Error> {
-        match &self.decides {
-            Backing::Warm(handle) => handle.pool.call(|store, guest| {
+        match &self.backing {
+            Backing::Local(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_router_routing()
                     .call_decide(store, question, evidence)
@@ -109,23 +94,16 @@ impl Router {
     }
 
     /// Chooses between this cluster and others; `None` if it needs `sides.remote`.
-    ///
-    /// # Errors
-    /// As [`Self::decide`].
     pub fn locate(&self, sides: &Sides, locality: Locality) -> Result<Option<Located>, Error> {
-        self.here.pool.call(|store, guest| {
+        self.local.pool.call(|store, guest| {
             guest
                 .kgents_router_routing()
                 .call_locate(store, sides, locality)
         })
     }
 
-    /// Take what was learnt into instances of its own. Returns when all of them are
-    /// warm; whoever holds another model keeps it until they let it go.
-    ///
-    /// # Errors
-    /// [`LoadModelError::Tables`] when the tables do not fit each other, or the
-    /// failure of the decider.
+    /// Loads a trained model into a new pool, and blocks until the pool is full. Models loaded
+    /// earlier stay usable.
     pub fn model(&self, tables: &Tables) -> Result<RouterModel, LoadModelError> {
         self.models.model(tables)
     }

@@ -8,18 +8,18 @@ use wasmtime::{Result as Outcome, Store};
 
 use super::bindings::router::{Router as World, RouterPre as WorldPre};
 use super::router::{Among, Classified, Evidence, Question, Ranked, Settled, Tables, Vectors};
-use super::{fitted, no_instance};
+use super::{bind_world, instance_error};
 use crate::artifact::{Artifact, Origin, prepare};
 use crate::config::CallLimits;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::memory_limiter::MemoryLimiter;
-use crate::pool::{Pool, Warm, failure};
+use crate::pool::{Pool, PooledInstance, failure};
 
-/// Why a model was not loaded. The model in use is untouched.
+/// A model failed to load. The active model is unaffected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum LoadModelError {
-    /// The tables do not fit each other; the field, and what is wrong with it.
+    /// The tables are inconsistent. The text names the field and the problem.
     #[error("invalid model tables: {0}")]
     Tables(String),
     /// The decider failed.
@@ -37,7 +37,7 @@ impl LoadModelError {
     }
 }
 
-/// Makes instances of the router, with a model inside or without.
+/// Creates router instances, with or without a model.
 pub(super) struct Factory {
     engine: Engine,
     decider: String,
@@ -45,18 +45,18 @@ pub(super) struct Factory {
     world: WorldPre<MemoryLimiter>,
 }
 
-/// One instance with its model inside.
+/// An instance with its model loaded.
 struct Loaded {
     guest: World,
     model: ResourceAny,
 }
 
 impl Factory {
-    /// Load the component, with no instance yet.
+    /// Loads the component without instantiating it.
     pub(super) fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
         let prepared = prepare(engine, artifact)?;
         let origin = prepared.origin;
-        let (decider, world) = fitted(prepared, WorldPre::new)?;
+        let (decider, world) = bind_world(prepared, WorldPre::new)?;
         Ok(Self {
             engine: engine.clone(),
             decider,
@@ -73,22 +73,21 @@ impl Factory {
         self.origin
     }
 
-    /// An instance without a model.
+    /// Creates an instance without a model.
     pub(super) fn instantiate(&self, store: &mut Store<MemoryLimiter>) -> Outcome<World> {
         self.world.instantiate(store)
     }
 
-    /// Tries the tables in one instance, then takes them into all instances of a new
-    /// generation.
+    /// Validates the tables in one instance, then loads them into a new pool.
     pub(super) fn model(self: &Arc<Self>, tables: &Tables) -> Result<RouterModel, LoadModelError> {
-        let first = self.first(tables)?;
+        let first = self.first_instance(tables)?;
         let make = {
-            let (maker, tables) = (Arc::clone(self), tables.clone());
-            move || maker.another(&tables)
+            let (factory, tables) = (Arc::clone(self), tables.clone());
+            move || factory.next_instance(&tables)
         };
         let config = self.engine.config();
         let instances = config.instances.min(config.router_model_instances);
-        let pool = Pool::of(
+        let pool = Pool::with_size(
             instances,
             &self.engine,
             &self.decider,
@@ -103,7 +102,7 @@ impl Factory {
         self.engine.config().router_model_load
     }
 
-    fn bring_in(
+    fn instantiate_with_model(
         &self,
         store: &mut Store<MemoryLimiter>,
         tables: &Tables,
@@ -114,47 +113,43 @@ impl Factory {
         Ok(loaded.map(|model| Loaded { guest, model }))
     }
 
-    /// The instance that checks the tables.
-    fn first(&self, tables: &Tables) -> Result<Warm<Loaded>, LoadModelError> {
+    /// Creates the first instance, which validates the tables.
+    fn first_instance(&self, tables: &Tables) -> Result<PooledInstance<Loaded>, LoadModelError> {
         let limits = self.limits();
         let mut problem = String::new();
-        let warm = Warm::load(&self.engine, &limits, |store| {
-            let loaded = self.bring_in(store, tables)?;
+        let warm = PooledInstance::load(&self.engine, &limits, |store| {
+            let loaded = self.instantiate_with_model(store, tables)?;
             Ok(loaded.inspect_err(|found| problem.clone_from(found)).ok())
         })
         .map_err(|error| failure(&self.decider, &limits, &error))?;
         warm.filter().ok_or(LoadModelError::Tables(problem))
     }
 
-    /// Another instance with tables that were found to fit.
-    fn another(&self, tables: &Tables) -> Result<Warm<Loaded>, Error> {
+    /// Creates another instance from tables that were already validated.
+    fn next_instance(&self, tables: &Tables) -> Result<PooledInstance<Loaded>, Error> {
         let limits = self.limits();
-        Warm::load(&self.engine, &limits, |store| {
-            self.bring_in(store, tables)?.map_err(|problem| {
-                wasmtime::Error::msg(format!(
-                    "model tables loaded in one instance but failed in another: {problem}"
-                ))
-            })
+        PooledInstance::load(&self.engine, &limits, |store| {
+            self.instantiate_with_model(store, tables)?
+                .map_err(|problem| {
+                    wasmtime::Error::msg(format!(
+                        "model tables loaded in one instance but failed in another: {problem}"
+                    ))
+                })
         })
         .map_err(|error| match failure(&self.decider, &limits, &error) {
-            Error::Trapped { .. } => no_instance(&self.decider, &error),
+            Error::Trapped { .. } => instance_error(&self.decider, &error),
             other => other,
         })
     }
 }
 
-/// What was learnt, in warm instances; cheap to clone. Its records are documented in
-/// `wit/router`.
+/// A trained model in its instance pool. Cheap to clone. `wit/router` documents its records.
 #[derive(Clone)]
 pub struct RouterModel(Pool<Loaded>);
 
 impl RouterModel {
-    /// The best routes for a question, best first; at most `limit`. Empty when a
-    /// vector is not of the model's dimensions.
-    ///
-    /// # Errors
-    /// [`Error::Trapped`], [`Error::Deadline`], [`Error::Memory`] or
-    /// [`Error::Busy`].
+    /// Returns up to `limit` routes for a query, best first. Empty if a vector's dimensions differ
+    /// from the model's.
     pub fn rank(&self, vectors: &Vectors, limit: u32) -> Result<Vec<Ranked>, Error> {
         self.0.call(|store, loaded| {
             let models = loaded.guest.kgents_router_routing().model();
@@ -162,11 +157,7 @@ impl RouterModel {
         })
     }
 
-    /// The probability, 0.0 to 1.0, that a question goes to this agent in this cluster.
-    ///
-    /// # Errors
-    /// [`Error::Trapped`], [`Error::Deadline`], [`Error::Memory`] or
-    /// [`Error::Busy`].
+    /// Returns the probability, 0.0 to 1.0, that a query belongs to this agent in this cluster.
     pub fn share(&self, vectors: &Vectors, (agent, cluster): (&str, &str)) -> Result<f32, Error> {
         self.0.call(|store, loaded| {
             let models = loaded.guest.kgents_router_routing().model();
@@ -174,12 +165,8 @@ impl RouterModel {
         })
     }
 
-    /// Judges among these routes alone, as if there were no others: pass those of
-    /// [`rank`](Self::rank) that the caller may be led to. None when there is none.
-    ///
-    /// # Errors
-    /// [`Error::Trapped`], [`Error::Deadline`], [`Error::Memory`] or
-    /// [`Error::Busy`].
+    /// Classifies a query among the given routes only; `None` if there are none. Pass the results
+    /// of [`rank`](Self::rank) that the caller is allowed to use.
     pub fn judge(&self, vectors: &Vectors, among: &[Ranked]) -> Result<Option<Classified>, Error> {
         self.0.call(|store, loaded| {
             let models = loaded.guest.kgents_router_routing().model();
@@ -187,14 +174,9 @@ impl RouterModel {
         })
     }
 
-    /// Decides as [`Router::decide`](super::Router::decide) does, with what
-    /// [`share`](Self::share) says of a similar text's agent and [`judge`](Self::judge) as
-    /// the classifier's evidence: all in one call. Of the best routes it counts only if the
-    /// caller may be led to each of them.
-    ///
-    /// # Errors
-    /// [`Error::Trapped`], [`Error::Deadline`], [`Error::Memory`] or
-    /// [`Error::Busy`].
+    /// Runs [`share`](Self::share) for a similar query's agent, [`judge`](Self::judge) and
+    /// [`Router::decide`](super::Router::decide) in one call. If `among` asks for the best routes,
+    /// the result is valid only if the caller is allowed to use all of them.
     pub fn settle(
         &self,
         question: &Question,
@@ -208,12 +190,8 @@ impl RouterModel {
         })
     }
 
-    /// Make an instance, take the tables in and drop it, as a replacement is made:
-    /// for measuring.
-    ///
-    /// # Errors
-    /// [`Error::Instance`], [`Error::Deadline`] or [`Error::Memory`].
+    /// Creates and drops an instance with this model, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
-        self.0.make_one()
+        self.0.instantiate_and_drop()
     }
 }

@@ -18,15 +18,14 @@ use super::{Entry, Fault, Reaction, Stimulus};
 use crate::cache::{self, Cache};
 use crate::checksummed::Digest;
 
-/// Mappings that are left to the rest of the process: threads, applications and their
-/// instances, libraries.
-const MAPS_LEFT: usize = 12_000;
+/// Memory mappings reserved for the rest of the process: threads, Spin applications, libraries.
+const MAPS_RESERVED: usize = 12_000;
 
-/// What may be taken where the system does not say: Linux' default.
-const MAPS_ALLOWED: usize = 65_530;
+/// Linux's default `vm.max_map_count`, assumed if the setting cannot be read.
+const MAPS_ALLOWED_DEFAULT: usize = 65_530;
 
-/// Part of those loaded that make room at once, so that looking for them is done rarely.
-const EVICTED_PART: usize = 16;
+/// One eviction removes 1/16 of the loaded reflexes, so that the LRU scan is rare.
+const EVICTION_DIVISOR: usize = 16;
 
 /// Deployed reflexes. Cheap to clone.
 #[derive(Clone)]
@@ -40,14 +39,14 @@ struct Inner {
     maps_max: usize,
     known: Mutex<HashMap<Digest, Weak<Slot>>>,
     loaded: Mutex<Loaded>,
-    /// Reflexes loaded since the start: the time that `Slot::used` is told in. Between
-    /// two of them nobody has to make room, so it does not matter who was used when.
-    time: AtomicU64,
+    /// Logical clock for `Slot::last_used`: the number of loads so far. Eviction happens only on a
+    /// load, so the order of uses between two loads does not matter.
+    clock: AtomicU64,
 }
 
 #[derive(Default)]
 struct Loaded {
-    places: Vec<Weak<Slot>>,
+    slots: Vec<Weak<Slot>>,
     evicted: u64,
     short: Option<ExhaustedResource>,
 }
@@ -56,78 +55,69 @@ struct Loaded {
 struct Slot {
     digest: Digest,
     manifest: Arc<Manifest>,
-    used: AtomicU64,
-    /// INVARIANT: never waited for by who holds `Inner::loaded`.
+    last_used: AtomicU64,
+    /// INVARIANT: a thread that holds `Inner::loaded` never blocks on this lock.
     reflex: Mutex<Option<Reflex>>,
 }
 
-/// A deployed reflex, loaded or not. Cheap to clone; it can be called as long as somebody
-/// has it.
+/// Handle of a deployed reflex, which is loaded on demand. Cheap to clone.
 #[derive(Clone)]
 pub struct Deployed {
-    place: Arc<Slot>,
-    shelf: Arc<Inner>,
+    slot: Arc<Slot>,
+    shared: Arc<Inner>,
 }
 
 impl ComponentCache {
-    /// Opens the folder; nothing is loaded yet.
-    ///
-    /// # Errors
-    /// [`Error::File`] when it cannot be made or closed to others.
+    /// Opens the cache folder, creating it with mode 0700 if needed. Loads nothing.
     pub fn open(engine: &ReflexEngine, config: &ComponentCacheConfig) -> Result<Self, Error> {
         let folder = config.folder.clone();
-        let cache = Cache::open(&folder).map_err(|error| at(&folder, &error))?;
-        let allowed = maps_allowed().unwrap_or(MAPS_ALLOWED);
+        let cache = Cache::open(&folder).map_err(|error| file_error(&folder, &error))?;
+        let allowed = maps_allowed().unwrap_or(MAPS_ALLOWED_DEFAULT);
         let maps_max = config.maps_max;
         Ok(Self(Arc::new(Inner {
             engine: engine.clone(),
             folder,
             cache,
             memory_bytes_max: config.memory_bytes_max,
-            maps_max: maps_max.unwrap_or_else(|| allowed.saturating_sub(MAPS_LEFT)),
+            maps_max: maps_max.unwrap_or_else(|| allowed.saturating_sub(MAPS_RESERVED)),
             known: Mutex::default(),
             loaded: Mutex::default(),
-            time: AtomicU64::new(0),
+            clock: AtomicU64::new(0),
         })))
     }
 
-    /// Deploys a reflex: it is written down and loaded, so that one that cannot run is told
-    /// now. `code` is what [`ReflexEngine::precompile`] made of it; without it that is done
-    /// here. What is deployed already is only found again.
-    ///
-    /// # Errors
-    /// As [`ReflexEngine::load`], and [`Error::File`].
+    /// Stores a reflex on disk and loads it, so that a broken reflex fails now. `code` is the
+    /// output of [`ReflexEngine::precompile`]; without it the component is compiled here. If the
+    /// reflex is already deployed, returns the existing handle.
     pub fn deploy(&self, component: &[u8], code: Option<&[u8]>) -> Result<Deployed, Error> {
-        let shelf = &self.0;
+        let shared = &self.0;
         let digest = Digest::of(component);
         if let Some(deployed) = self.known(&digest) {
             return Ok(deployed);
         }
         let manifest = Arc::new(Manifest::read(component)?);
-        let compatibility = shelf.engine.compatibility();
+        let compatibility = shared.engine.compatibility();
         let usable =
             |code: &&[u8]| crate::checksummed::open(code, compatibility, &digest).is_some();
-        let made;
+        let compiled;
         let code = match code.filter(usable) {
             Some(code) => code,
             None => {
-                made = shelf.engine.precompile(component)?;
-                &made
+                compiled = shared.engine.precompile(component)?;
+                &compiled
             }
         };
-        shelf.make_room();
-        let reflex = shelf.engine.load(component, Some(code))?;
-        shelf.cache.store(compatibility, &digest, code);
-        let path = shelf.component(&digest);
-        cache::write(&shelf.folder, &path, component).map_err(|error| at(&path, &error))?;
-        Ok(self.place(digest, manifest, Some(reflex)))
+        shared.evict_if_full();
+        let reflex = shared.engine.load(component, Some(code))?;
+        shared.cache.store(compatibility, &digest, code);
+        let path = shared.component(&digest);
+        cache::write(&shared.folder, &path, component)
+            .map_err(|error| file_error(&path, &error))?;
+        Ok(self.insert(digest, manifest, Some(reflex)))
     }
 
-    /// A reflex that was deployed before, perhaps by an earlier process; `None` if there is
-    /// none of this digest. It is not loaded yet.
-    ///
-    /// # Errors
-    /// [`Error::File`] when it cannot be read, or is not what was deployed.
+    /// Finds a reflex that this or an earlier process deployed, without loading it. Fails if its
+    /// file is unreadable or does not match the digest.
     pub fn find(&self, digest: &Digest) -> Result<Option<Deployed>, Error> {
         if let Some(deployed) = self.known(digest) {
             return Ok(Some(deployed));
@@ -138,55 +128,48 @@ impl ComponentCache {
         }
         let component = self.0.read(digest)?;
         let manifest = Arc::new(Manifest::read(&component)?);
-        Ok(Some(self.place(*digest, manifest, None)))
+        Ok(Some(self.insert(*digest, manifest, None)))
     }
 
-    /// Deletes what was deployed. Who still has it can call it until it makes room for
-    /// others.
-    ///
-    /// # Errors
-    /// [`Error::File`].
+    /// Deletes a reflex's files. Existing handles work until the reflex is evicted.
     pub fn remove(&self, digest: &Digest) -> Result<(), Error> {
         lock(&self.0.known).remove(digest);
-        let shelf = &self.0;
-        shelf.cache.forget(shelf.engine.compatibility(), digest);
-        let path = shelf.component(digest);
+        let shared = &self.0;
+        shared.cache.forget(shared.engine.compatibility(), digest);
+        let path = shared.component(digest);
         match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(&path, &error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error(&path, &error)),
             _ => Ok(()),
         }
     }
 
-    /// Deletes everything but what `stays`; as [`remove`](Self::remove).
-    ///
-    /// # Errors
-    /// [`Error::File`].
-    pub fn retain(&self, stays: impl Fn(&Digest) -> bool) -> Result<(), Error> {
+    /// [Removes](Self::remove) every reflex for which `keep` returns false.
+    pub fn retain(&self, keep: impl Fn(&Digest) -> bool) -> Result<(), Error> {
         let folder = &self.0.folder;
         for entry in fs::read_dir(folder)
-            .map_err(|error| at(folder, &error))?
+            .map_err(|error| file_error(folder, &error))?
             .flatten()
         {
             let name = entry.file_name().to_string_lossy().into_owned();
             let digest = name
                 .strip_suffix(".wasm")
                 .and_then(|name| name.parse().ok());
-            if let Some(digest) = digest.filter(|digest| !stays(digest)) {
+            if let Some(digest) = digest.filter(|digest| !keep(digest)) {
                 self.remove(&digest)?;
             }
         }
         Ok(())
     }
 
-    /// How full it is.
+    /// Returns the cache's usage and limits.
     pub fn figures(&self) -> Figures {
         let usage = self.0.engine.usage();
         let mut known = lock(&self.0.known);
-        known.retain(|_, place| place.strong_count() > 0);
+        known.retain(|_, slot| slot.strong_count() > 0);
         let deployed = known.len();
         drop(known);
         let mut loaded = lock(&self.0.loaded);
-        loaded.places.retain(|place| place.strong_count() > 0);
+        loaded.slots.retain(|slot| slot.strong_count() > 0);
         let Loaded { evicted, short, .. } = *loaded;
         Figures {
             deployed,
@@ -202,50 +185,48 @@ impl ComponentCache {
     }
 
     fn known(&self, digest: &Digest) -> Option<Deployed> {
-        let place = lock(&self.0.known).get(digest).and_then(Weak::upgrade)?;
-        Some(self.deployed(place))
+        let slot = lock(&self.0.known).get(digest).and_then(Weak::upgrade)?;
+        Some(self.deployed(slot))
     }
 
-    fn deployed(&self, place: Arc<Slot>) -> Deployed {
+    fn deployed(&self, slot: Arc<Slot>) -> Deployed {
         Deployed {
-            place,
-            shelf: Arc::clone(&self.0),
+            slot,
+            shared: Arc::clone(&self.0),
         }
     }
 
-    fn place(&self, digest: Digest, manifest: Arc<Manifest>, reflex: Option<Reflex>) -> Deployed {
+    fn insert(&self, digest: Digest, manifest: Arc<Manifest>, reflex: Option<Reflex>) -> Deployed {
         let is_loaded = reflex.is_some();
-        let place = Arc::new(Slot {
+        let slot = Arc::new(Slot {
             digest,
             manifest,
-            used: AtomicU64::new(self.0.time.load(Relaxed)),
+            last_used: AtomicU64::new(self.0.clock.load(Relaxed)),
             reflex: Mutex::new(reflex),
         });
-        lock(&self.0.known).insert(digest, Arc::downgrade(&place));
+        lock(&self.0.known).insert(digest, Arc::downgrade(&slot));
         if is_loaded {
-            self.0.note(&place);
+            self.0.record_load(&slot);
         }
-        self.deployed(place)
+        self.deployed(slot)
     }
 }
 
 impl Deployed {
-    /// What it says of itself.
+    /// Returns the reflex's manifest.
     pub fn manifest(&self) -> &Manifest {
-        &self.place.manifest
+        &self.slot.manifest
     }
 
-    /// Digest of its component, to [find](Shelf::find) it again.
+    /// Returns the component's digest, the key for [`ComponentCache::find`].
     pub fn digest(&self) -> &Digest {
-        &self.place.digest
+        &self.slot.digest
     }
 
-    /// The reflex for an engine without a compiler. Takes some 15 ms.
-    ///
-    /// # Errors
-    /// [`Error::File`] when it is not on disk as it was deployed.
+    /// Compiles the reflex for an engine without a compiler. Takes about 15 ms. Fails if the file
+    /// on disk is missing or modified.
     pub fn precompiled(&self) -> Result<Precompiled, Error> {
-        let (component, engine) = (self.shelf.read(self.digest())?, &self.shelf.engine);
+        let (component, engine) = (self.shared.read(self.digest())?, &self.shared.engine);
         Ok(Precompiled {
             code: engine.precompile(&component)?,
             compatibility: engine.compatibility().to_owned(),
@@ -253,11 +234,7 @@ impl Deployed {
         })
     }
 
-    /// Lets it react, as [`Reflex::react`]; if it is not loaded, that takes less than a
-    /// millisecond more.
-    ///
-    /// # Errors
-    /// As [`Reflex::react`] and [`reflex`](Self::reflex).
+    /// Calls [`Reflex::react`], after loading the reflex if needed, which takes under 1 ms.
     pub fn react(
         &self,
         stimulus: &Stimulus,
@@ -266,24 +243,22 @@ impl Deployed {
         self.reflex()?.react(stimulus, memory)
     }
 
-    /// The reflex, loaded. While somebody has it, it makes no room for others.
-    ///
-    /// # Errors
-    /// [`Error::File`] when it is not on disk as it was deployed.
+    /// Returns the reflex, loading it if needed. It is not evicted while the result is held.
+    /// Fails if the file on disk is missing or modified.
     pub fn reflex(&self) -> Result<Reflex, Error> {
-        let now = self.shelf.time.load(Relaxed);
-        // Written only when it changed: others read what lies beside it.
-        if self.place.used.load(Relaxed) != now {
-            self.place.used.store(now, Relaxed);
+        let now = self.shared.clock.load(Relaxed);
+        // Skip a redundant store, which would invalidate a cache line that other threads read.
+        if self.slot.last_used.load(Relaxed) != now {
+            self.slot.last_used.store(now, Relaxed);
         }
-        let mut reflex = lock(&self.place.reflex);
+        let mut reflex = lock(&self.slot.reflex);
         if let Some(reflex) = &*reflex {
             return Ok(reflex.clone());
         }
-        self.shelf.make_room();
-        let loaded = self.shelf.load(&self.place)?;
+        self.shared.evict_if_full();
+        let loaded = self.shared.load(&self.slot)?;
         *reflex = Some(loaded.clone());
-        self.shelf.note(&self.place);
+        self.shared.record_load(&self.slot);
         Ok(loaded)
     }
 }
@@ -293,10 +268,10 @@ impl Inner {
         self.folder.join(format!("{digest}.wasm"))
     }
 
-    /// A component, if it is what was deployed.
+    /// Reads a component from disk and verifies its digest.
     fn read(&self, digest: &Digest) -> Result<Vec<u8>, Error> {
         let path = self.component(digest);
-        let component = fs::read(&path).map_err(|error| at(&path, &error))?;
+        let component = fs::read(&path).map_err(|error| file_error(&path, &error))?;
         if Digest::of(&component) == *digest {
             return Ok(component);
         }
@@ -306,30 +281,30 @@ impl Inner {
         })
     }
 
-    fn load(&self, place: &Slot) -> Result<Reflex, Error> {
-        let kept = self
+    fn load(&self, slot: &Slot) -> Result<Reflex, Error> {
+        let cached = self
             .engine
-            .load_kept(&self.cache, &place.manifest, &place.digest);
-        if let Some(kept) = kept {
-            return kept;
+            .load_cached(&self.cache, &slot.manifest, &slot.digest);
+        if let Some(cached) = cached {
+            return cached;
         }
-        // No machine code, or none for this engine: it is made from the component.
-        let component = self.read(&place.digest)?;
+        // No machine code is cached for this engine, so compile the component.
+        let component = self.read(&slot.digest)?;
         let code = self.engine.precompile(&component)?;
         let compatibility = self.engine.compatibility();
-        self.cache.store(compatibility, &place.digest, &code);
+        self.cache.store(compatibility, &slot.digest, &code);
         self.engine.load(&component, Some(&code))
     }
 
-    /// Counts a reflex that was just loaded.
-    fn note(&self, place: &Arc<Slot>) {
-        let now = self.time.fetch_add(1, Relaxed) + 1;
-        place.used.store(now, Relaxed);
-        lock(&self.loaded).places.push(Arc::downgrade(place));
+    /// Adds a newly loaded reflex to the LRU list.
+    fn record_load(&self, slot: &Arc<Slot>) {
+        let now = self.clock.fetch_add(1, Relaxed) + 1;
+        slot.last_used.store(now, Relaxed);
+        lock(&self.loaded).slots.push(Arc::downgrade(slot));
     }
 
-    /// What there is not enough of for one more reflex and its instance.
-    fn short(&self) -> Option<ExhaustedResource> {
+    /// Returns the resource that is too low for one more reflex and its instance, if any.
+    fn exhausted_resource(&self) -> Option<ExhaustedResource> {
         let usage = self.engine.usage();
         if usage.maps() + MAPS_PER_LOADED + MAPS_PER_INSTANCE > self.maps_max {
             return Some(ExhaustedResource::Maps);
@@ -337,34 +312,36 @@ impl Inner {
         (usage.memory_bytes() >= self.memory_bytes_max).then_some(ExhaustedResource::Memory)
     }
 
-    /// Lets those go that were not used for longest, if there is no room for another.
-    fn make_room(&self) {
-        let Some(short) = self.short() else { return };
+    /// Evicts the least recently used reflexes if there is no room for another.
+    fn evict_if_full(&self) {
+        let Some(short) = self.exhausted_resource() else {
+            return;
+        };
         let mut loaded = lock(&self.loaded);
-        // Somebody else may just have done it.
-        if self.short().is_none() {
+        // Another thread may have evicted while this one waited for the lock.
+        if self.exhausted_resource().is_none() {
             return;
         }
         if loaded.short != Some(short) {
-            self.tell(short);
+            self.log_eviction(short);
         }
         loaded.short = Some(short);
-        let mut places: Vec<Arc<Slot>> = loaded.places.iter().filter_map(Weak::upgrade).collect();
-        places.sort_by_cached_key(|place| place.used.load(Relaxed));
-        let mut left = places.len().div_ceil(EVICTED_PART);
-        places.retain(|place| {
-            if left == 0 {
+        let mut slots: Vec<Arc<Slot>> = loaded.slots.iter().filter_map(Weak::upgrade).collect();
+        slots.sort_by_cached_key(|slot| slot.last_used.load(Relaxed));
+        let mut to_evict = slots.len().div_ceil(EVICTION_DIVISOR);
+        slots.retain(|slot| {
+            if to_evict == 0 {
                 return true;
             }
-            let gone = place.let_go();
-            left -= usize::from(gone);
-            loaded.evicted += u64::from(gone);
-            !gone
+            let unloaded = slot.try_unload();
+            to_evict -= usize::from(unloaded);
+            loaded.evicted += u64::from(unloaded);
+            !unloaded
         });
-        loaded.places = places.iter().map(Arc::downgrade).collect();
+        loaded.slots = slots.iter().map(Arc::downgrade).collect();
     }
 
-    fn tell(&self, short: ExhaustedResource) {
+    fn log_eviction(&self, short: ExhaustedResource) {
         let usage = self.engine.usage();
         match short {
             ExhaustedResource::Maps => tracing::warn!(
@@ -383,12 +360,12 @@ impl Inner {
 }
 
 impl Slot {
-    /// Drops its code and instances, unless it is in use. Whether it is gone.
-    fn let_go(&self) -> bool {
+    /// Drops the code and instances unless the reflex is in use. Returns whether it is unloaded.
+    fn try_unload(&self) -> bool {
         let mut reflex = match self.reflex.try_lock() {
             Ok(reflex) => reflex,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            // Somebody is about to call it.
+            // Another thread is about to call it.
             Err(TryLockError::WouldBlock) => return false,
         };
         // INVARIANT: a reflex is cloned under this lock only, or from a clone.
@@ -401,7 +378,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn at(path: &Path, error: &io::Error) -> Error {
+fn file_error(path: &Path, error: &io::Error) -> Error {
     Error::File {
         path: path.display().to_string(),
         detail: error.to_string(),

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What a reaction may cost, and how many instances there may be.
+/// Time, memory and instance limits for reflexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReflexConfig {
     /// Processor time of one reaction, counted in ticks of 10 ms. Reactions take
@@ -11,40 +11,39 @@ pub struct ReflexConfig {
     pub deadline: Duration,
     /// Memory of one instance, in bytes; a multiple of 64 KiB.
     pub memory_bytes_max: usize,
-    /// Instances at once, warm ones included. Costs address space only, the memory
-    /// bound for each.
+    /// Limit on instances, including idle ones. Each slot reserves `memory_bytes_max` of address
+    /// space, but no memory.
     pub instances_max: u32,
 }
 
 impl Default for ReflexConfig {
     fn default() -> Self {
         Self {
-            // A thousand times what a reaction takes, and no harm to its neighbours.
+            // About 1,000 times a typical run, yet short enough not to delay other reflexes.
             deadline: Duration::from_millis(20),
-            // Sixteen times what an empty one holds: for a stimulus with thousands of
-            // pheromones.
+            // 16 times an empty instance: enough for a stimulus with thousands of pheromones.
             memory_bytes_max: 1024 * 1024,
-            // More than a process may have mappings for.
+            // The process runs out of memory mappings before it reaches this.
             instances_max: 32_768,
         }
     }
 }
 
-/// Where reflexes are kept, and how much they may take.
+/// Location and limits of the reflex cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ComponentCacheConfig {
-    /// Made with mode 0700 where it is absent. Nobody else may be able to write there:
-    /// what is in it runs.
+    /// Created with mode 0700 if missing. It holds executable code, so other users must not be
+    /// able to write to it.
     pub folder: PathBuf,
-    /// Memory that loaded reflexes may take, in bytes.
+    /// Memory limit for all loaded reflexes.
     pub memory_bytes_max: usize,
-    /// Mappings that they may take; `None`: what the system allows, less some for the rest
-    /// of the process.
+    /// Limit on their memory mappings. `None` uses the system's limit, minus a reserve for the
+    /// rest of the process.
     pub maps_max: Option<usize>,
 }
 
 impl ComponentCacheConfig {
-    /// In this folder, with room for some ten thousand at once.
+    /// Uses `folder`, with enough memory for about 10,000 loaded reflexes.
     pub fn new(folder: &Path) -> Self {
         Self {
             folder: folder.to_owned(),

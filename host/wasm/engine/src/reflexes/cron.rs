@@ -7,23 +7,21 @@ use croner::{CivilDate, CivilDateTime, CivilTime, CronDateTime, CronError, Resol
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
 
-/// A line of cron such as `0 3 * * *`.
+/// A cron expression such as `0 3 * * *`.
 #[derive(Clone, Debug)]
 pub struct Cron(croner::Cron);
 
-/// 2000-01-01T00:00:00Z: a line that matches nothing after it matches nothing ever.
-const SOME_DAY: i64 = 946_684_800;
+/// 2000-01-01T00:00:00Z. An expression that matches no later date never matches.
+const YEAR_2000: i64 = 946_684_800;
 
 impl Cron {
-    /// Reads a line: minute, hour, day of the month, month, day of the week.
-    ///
-    /// # Errors
-    /// What is wrong with it, with what would be right.
+    /// Parses minute, hour, day of the month, month and day of the week. The error is a message
+    /// for the user.
     pub fn parse(line: &str) -> Result<Self, String> {
-        let right = "write minute, hour, day, month and weekday, for example `0 3 * * *`";
+        let hint = "write minute, hour, day, month and weekday, for example `0 3 * * *`";
         if line.split_whitespace().count() != 5 || !line.is_ascii() {
             return Err(format!(
-                "cron expression `{line}` must have five fields; {right}"
+                "cron expression `{line}` must have five fields; {hint}"
             ));
         }
         let parser = CronParser::builder()
@@ -33,27 +31,26 @@ impl Cron {
         let cron = parser
             .parse(line)
             .map(Self)
-            .map_err(|_| format!("invalid cron expression `{line}`; {right}"))?;
-        match cron.after(SOME_DAY) {
+            .map_err(|_| format!("invalid cron expression `{line}`; {hint}"))?;
+        match cron.after(YEAR_2000) {
             Some(_) => Ok(cron),
             None => Err(format!("cron expression `{line}` never matches a date")),
         }
     }
 
-    /// The first time after `seconds`, both in seconds since the Unix epoch; none once
-    /// the years have run out.
+    /// Returns the first match after `seconds`, both in Unix time; `None` past the last supported year.
     pub fn after(&self, seconds: i64) -> Option<i64> {
         let next = self.0.find_next_occurrence(&Utc(seconds), false).ok()?;
         Some(next.0)
     }
 
-    /// The same in words, for example `At 03:00`.
+    /// Describes the schedule in English, for example `At 03:00`.
     pub fn words(&self) -> String {
         self.0.describe().trim_end_matches('.').to_owned()
     }
 }
 
-/// Seconds since the Unix epoch, as croner walks through them.
+/// Unix time in seconds, adapted to croner's date-time trait.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Utc(pub i64);
 
@@ -111,7 +108,7 @@ mod tests {
     const NEW_YEAR: i64 = 1_767_225_600;
 
     #[test]
-    fn a_line_says_when_it_comes_next() {
+    fn the_next_occurrence_is_found() {
         for (line, days, seconds) in [
             ("* * * * *", 0, 60),
             ("0 3 * * *", 0, 3 * 3_600),
@@ -132,27 +129,27 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_line_says_what_is_missing() {
+    fn an_invalid_expression_explains_the_problem() {
         for (line, message) in [
             ("@daily", "must have five fields"),
             ("0 0 0 * * *", "must have five fields"),
             ("61 * * * *", "invalid cron expression"),
             ("0 0 30 2 *", "never matches a date"),
         ] {
-            let said = Cron::parse(line).unwrap_err();
-            assert!(said.contains(message), "{said}");
+            let error = Cron::parse(line).unwrap_err();
+            assert!(error.contains(message), "{error}");
         }
     }
 
     proptest! {
         #[test]
-        fn a_time_is_the_same_there_and_back(seconds in -62_135_596_800_i64..253_402_300_799) {
+        fn civil_time_round_trips(seconds in -62_135_596_800_i64..253_402_300_799) {
             let resolved = Utc(seconds).resolve_civil(Utc(seconds).to_civil());
             prop_assert!(matches!(resolved, Ok(Resolution::Single(Utc(same))) if same == seconds));
         }
 
         #[test]
-        fn no_line_makes_the_reader_panic(line in "\\PC{0,20}", near in "([0-9A-Z*/,?#LW+-]{1,5} ){5}") {
+        fn parsing_never_panics(line in "\\PC{0,20}", near in "([0-9A-Z*/,?#LW+-]{1,5} ){5}") {
             let _ = (Cron::parse(&line), Cron::parse(&near));
         }
     }

@@ -14,15 +14,14 @@ use crate::cache::Cache;
 use crate::checksummed::{self, Code, Digest};
 use crate::engine::{spawn, tick};
 
-/// Stack that a reflex may use, in bytes: the calling thread has two mebibytes, and
-/// rules are not deep.
+/// Stack limit of a reflex. The calling thread has 2 MiB, and rules do not nest deeply.
 const STACK_BYTES_MAX: usize = 256 * 1024;
 
-/// Memory of an instance that is cleared in place when it is dropped, in bytes: giving
-/// pages back and taking them again is most of what a fresh instance costs.
+/// Memory that is zeroed in place when an instance is dropped. Releasing pages and faulting them
+/// back in is most of the cost of a new instance.
 const KEEP_RESIDENT_BYTES: usize = 64 * 1024;
 
-/// Functions that one reflex may call by pointer; the compiler makes a handful.
+/// Function table limit. Our compiler emits only a few entries.
 const TABLE_ELEMENTS_MAX: usize = 512;
 
 /// A reflex with its machine code.
@@ -30,9 +29,9 @@ const TABLE_ELEMENTS_MAX: usize = 512;
 pub struct Precompiled {
     /// The component.
     pub component: Vec<u8>,
-    /// What [`ReflexEngine::precompile`] made of it.
+    /// The output of [`ReflexEngine::precompile`].
     pub code: Vec<u8>,
-    /// The [`ReflexEngine::compatibility`] of the engine that did.
+    /// The [`ReflexEngine::compatibility`] of the engine that compiled it.
     pub compatibility: String,
 }
 
@@ -49,10 +48,7 @@ pub struct ReflexEngine {
 }
 
 impl ReflexEngine {
-    /// Sets it up.
-    ///
-    /// # Errors
-    /// [`Error::Setup`] when the machine cannot run it.
+    /// Creates an engine that can compile reflexes.
     #[cfg(feature = "compile")]
     pub fn new(config: ReflexConfig) -> Result<Self, Error> {
         let engine = Self::without_compiler(config, "")?;
@@ -66,9 +62,6 @@ impl ReflexEngine {
     /// Creates an engine that loads only code precompiled by another engine, whose
     /// [`compatibility`](Self::compatibility) is given. Code that does not suit this
     /// machine or `config` is rejected when it is loaded.
-    ///
-    /// # Errors
-    /// [`Error::Setup`] when the machine cannot run it.
     pub fn without_compiler(config: ReflexConfig, compatibility: &str) -> Result<Self, Error> {
         let setup = |detail: String| Error::Setup { detail };
         let wasmtime = new_wasmtime(&config).map_err(|error| setup(format!("{error:#}")))?;
@@ -89,17 +82,14 @@ impl ReflexEngine {
         &self.wasmtime
     }
 
-    /// The settings it was made with.
+    /// Returns the engine's limits.
     pub fn config(&self) -> &ReflexConfig {
         &self.config
     }
 
-    /// Machine code of a reflex, for [`load`](Self::load) of this engine and of every
-    /// other with the same `memory_bytes_max`, version and architecture. It is run as it
-    /// is: keep it where nobody else can write.
-    ///
-    /// # Errors
-    /// [`Error::Manifest`] or [`Error::Component`].
+    /// Compiles a reflex for [`load`](Self::load) in any engine with the same `memory_bytes_max`,
+    /// version and architecture. The code runs unchecked, so store it where other users cannot
+    /// write.
     pub fn precompile(&self, component: &[u8]) -> Result<Vec<u8>, Error> {
         let manifest = Manifest::read(component)?;
         #[cfg(feature = "compile")]
@@ -108,19 +98,15 @@ impl ReflexEngine {
                 Some(module) => self.wasmtime.precompile_module(module),
                 None => self.wasmtime.precompile_component(component),
             };
-            let code = code.map_err(|error| broken(&manifest, &error))?;
+            let code = code.map_err(|error| compile_error(&manifest, &error))?;
             let digest = Digest::of(component);
             return Ok(checksummed::seal(&self.compatibility, &digest, &code));
         }
         Err(no_compiler(&manifest))
     }
 
-    /// Loads a reflex: from `code` if [`precompile`](Self::precompile) made it for this
-    /// component and this engine, else it is compiled now, which takes some 15 ms.
-    ///
-    /// # Errors
-    /// [`Error::Manifest`], [`Error::Component`], [`Error::Imports`] or
-    /// [`Error::World`].
+    /// Loads a reflex. Uses `code` if [`precompile`](Self::precompile) produced it for this
+    /// component and engine. Otherwise compiles the component, which takes about 15 ms.
     pub fn load(&self, component: &[u8], code: Option<&[u8]>) -> Result<Reflex, Error> {
         let manifest = Manifest::read(component)?;
         let digest = Digest::of(component);
@@ -129,46 +115,45 @@ impl ReflexEngine {
             Some(code) => self.compiled(code),
             #[cfg(feature = "compile")]
             None if self.can_compile => match super::shell::module(component) {
-                Some(module) => wasmtime::Module::new(&self.wasmtime, module).map(Compiled::Own),
+                Some(module) => wasmtime::Module::new(&self.wasmtime, module).map(Compiled::Core),
                 None => wasmtime::component::Component::new(&self.wasmtime, component)
                     .map(Compiled::Foreign),
             },
             None => return Err(no_compiler(&manifest)),
         };
-        let compiled = compiled.map_err(|error| broken(&manifest, &error))?;
-        self.fit(manifest.into(), &compiled)
+        let compiled = compiled.map_err(|error| compile_error(&manifest, &error))?;
+        self.link(manifest.into(), &compiled)
     }
 
     fn compiled(&self, code: Code<'_>) -> wasmtime::Result<Compiled> {
         match code.is_component() {
             true => code.load(&self.wasmtime).map(Compiled::Foreign),
-            false => code.load_module(&self.wasmtime).map(Compiled::Own),
+            false => code.load_module(&self.wasmtime).map(Compiled::Core),
         }
     }
 
     /// Loads a reflex whose machine code is in `cache`; `None` if it is not.
-    pub(super) fn load_kept(
+    pub(super) fn load_cached(
         &self,
         cache: &Cache,
         manifest: &Arc<Manifest>,
         digest: &Digest,
     ) -> Option<Result<Reflex, Error>> {
         let compiled = cache.load_as(&self.compatibility, digest, |code| self.compiled(code))?;
-        Some(self.fit(Arc::clone(manifest), &compiled))
+        Some(self.link(Arc::clone(manifest), &compiled))
     }
 
-    /// What its reflexes take of the machine.
+    /// Returns the resource counters of this engine's reflexes.
     pub(super) fn usage(&self) -> &Arc<Usage> {
         &self.usage
     }
 
-    /// Hex SHA-256 over everything that machine code must agree on to be run by this
-    /// engine.
+    /// Returns the hex SHA-256 of all engine settings that compiled code must match.
     pub fn compatibility(&self) -> &str {
         &self.compatibility
     }
 
-    fn fit(&self, manifest: Arc<Manifest>, compiled: &Compiled) -> Result<Reflex, Error> {
+    fn link(&self, manifest: Arc<Manifest>, compiled: &Compiled) -> Result<Reflex, Error> {
         if let Some(import) = compiled.import(&self.wasmtime) {
             return Err(Error::Imports {
                 reflex: manifest.name.clone(),
@@ -196,15 +181,15 @@ fn no_compiler(manifest: &Manifest) -> Error {
     }
 }
 
-fn broken(manifest: &Manifest, error: &wasmtime::Error) -> Error {
+fn compile_error(manifest: &Manifest, error: &wasmtime::Error) -> Error {
     Error::Component {
         reflex: manifest.name.clone(),
         detail: format!("{error:#}"),
     }
 }
 
-/// Set for many small instances: a mapping costs more than a bounds check, since a process
-/// may have few of them (see [`Usage`]). So no guards, and no images of first memories.
+/// Builds an engine for many small instances. Memory mappings are scarce (see [`Usage`]), so it
+/// uses bounds checks instead of guard pages, and no copy-on-write memory images.
 fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
     let slots = config.instances_max;
     let mut pool = PoolingAllocationConfig::new();
@@ -216,17 +201,16 @@ fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
         .max_memories_per_component(1)
         .max_tables_per_component(1)
         .max_memory_size(config.memory_bytes_max)
-        // A slot that was used keeps its mappings: it is taken before a new one.
+        // Prefer used slots to new ones, because a used slot keeps its mappings.
         .max_unused_warm_slots(0)
         .table_elements(TABLE_ELEMENTS_MAX)
         .linear_memory_keep_resident(KEEP_RESIDENT_BYTES)
-        // Where the kernel tells which pages were written (Linux 6.7), only these are
-        // cleared; else all are, and each slot that was used holds a whole page of wasm.
+        // With PAGEMAP_SCAN (Linux 6.7), only dirty pages are zeroed. Without it all are, so
+        // every used slot keeps a 64 KiB Wasm page resident.
         .pagemap_scan(Enabled::Auto)
         .table_keep_resident(TABLE_ELEMENTS_MAX * size_of::<usize>());
     let mut settings = Config::new();
-    // The target is named, so that the compiler uses only what every processor of the
-    // architecture has: code made on the build machine then runs on any other.
+    // An explicit target disables CPU feature detection, so precompiled code is portable.
     settings.target(&target_lexicon::HOST.to_string())?;
     #[cfg(feature = "compile")]
     crate::compiler::configure(&mut settings);
@@ -243,8 +227,8 @@ fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
         .memory_may_move(false)
         .generate_address_map(false)
         .wasm_backtrace_max_frames(None);
-    // The system's list of what can be unwound is searched from its beginning whenever a
-    // reflex is unloaded: a millisecond when there are ten thousand. Windows needs it.
+    // Unloading a reflex scans the system's unwind table linearly, which takes 1 ms with 10,000
+    // reflexes. Windows requires the table.
     if cfg!(unix) {
         settings.native_unwind_info(false);
     }

@@ -2,104 +2,103 @@
 
 use super::{Fault, manifest};
 
-/// What a rule says that used up its memory, in the words of `host/wasm/reflex-compiler/runtime`.
-const USED_UP: &str = "more memory than a reflex may have";
+/// The fault reason for memory exhaustion. It must match `host/wasm/reflex-compiler/runtime`.
+const OUT_OF_MEMORY: &str = "more memory than a reflex may have";
 
-/// A reflex cannot be loaded, or did not answer. What its rule says of itself
-/// (a division by zero) is no error but a [`Fault`].
+/// A reflex failed to load or run. An error in the rule itself, such as a division by zero, is
+/// a [`Fault`] instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The engine cannot be set up on this machine.
     #[error("the reflex engine cannot start: {detail}")]
     Setup {
-        /// What the engine or the operating system said.
+        /// The error from wasmtime or the operating system.
         detail: String,
     },
-    /// The component does not say what it is.
+    /// The component has no valid manifest.
     #[error(transparent)]
     Manifest(#[from] manifest::Error),
     /// The component cannot be compiled.
     #[error("reflex `{reflex}` cannot be compiled: {detail}")]
     Component {
-        /// Its name.
+        /// The reflex's name.
         reflex: String,
-        /// What the compiler said.
+        /// The compiler's error message.
         detail: String,
     },
-    /// The component asks for something from outside; a reflex may not.
+    /// The component has an import, which reflexes may not have.
     #[error("reflex `{reflex}` imports `{import}`; reflexes must have no imports")]
     Imports {
-        /// Its name.
+        /// The reflex's name.
         reflex: String,
         /// The first import, as the component names it.
         import: String,
     },
-    /// The component does not export `kgents:reflex/react` as it is here.
+    /// The component does not export this version of `kgents:reflex/react`.
     #[error(
         "reflex `{reflex}` is incompatible with this engine: {detail}; rebuild it with this \
          version"
     )]
     World {
-        /// Its name.
+        /// The reflex's name.
         reflex: String,
-        /// Which export is missing or differs.
+        /// The missing or mismatched export.
         detail: String,
     },
-    /// What is deployed cannot be read or written.
+    /// A file in the component cache cannot be read or written.
     #[error("`{path}`: {detail}")]
     File {
         /// The file or folder.
         path: String,
-        /// What the operating system said.
+        /// The I/O error or digest mismatch.
         detail: String,
     },
-    /// There is no room for another instance.
+    /// Another instance cannot be allocated.
     #[error("failed to allocate an instance of reflex `{reflex}`: {detail}")]
     Room {
-        /// Its name.
+        /// The reflex's name.
         reflex: String,
-        /// What there is too little of.
+        /// The error from wasmtime, which names the exhausted resource.
         detail: String,
     },
-    /// It did not come to an end.
+    /// The reflex exceeded its CPU time limit.
     #[error("reflex `{reflex}` was stopped after {deadline_ms} ms of processor time")]
     Deadline {
-        /// Its name.
+        /// The reflex's name.
         reflex: String,
-        /// What one reaction may take, in milliseconds.
+        /// The limit for one run.
         deadline_ms: u64,
     },
-    /// It asked for more memory than an instance may hold.
+    /// The reflex exceeded its memory limit.
     #[error("reflex `{reflex}` requested more than {memory_bytes_max} bytes of memory")]
     Memory {
-        /// Its name.
+        /// The reflex's name.
         reflex: String,
-        /// The bound, in bytes.
+        /// The limit.
         memory_bytes_max: usize,
     },
-    /// It stopped on an invalid operation, or gave an answer that is none.
+    /// The reflex trapped or returned a malformed result.
     #[error("reflex `{reflex}` trapped: {detail}")]
     Trapped {
-        /// Its name.
+        /// The reflex's name.
         reflex: String,
         /// The trap.
         detail: String,
     },
-    /// It is asked elsewhere, and there is no answer that can be used. Asking again later
-    /// may succeed.
+    /// A request to remote reflexes failed, or its response is invalid. A retry may succeed.
     #[error("request to the reflexes at {url} failed: {detail}")]
     Elsewhere {
-        /// Where they are.
+        /// Their base URL.
         url: String,
-        /// What went wrong.
+        /// The transport or decoding error.
         detail: String,
     },
-    /// It is asked elsewhere, where nobody answers in time, whatever is asked.
+    /// The server of the remote reflexes is timing out on all requests.
     #[error("reflexes at {url} are not responding: {detail}")]
     Silent {
-        /// Where they are.
+        /// Their base URL.
         url: String,
-        /// How long that was waited for, or since when it is not.
+        /// The timeout, or how long the server has been unresponsive.
         detail: String,
     },
 }
@@ -125,8 +124,8 @@ impl Error {
 }
 
 impl Fault {
-    /// Whether the rule used up its memory: it might have judged something smaller.
+    /// Whether the rule ran out of memory. It might succeed with a smaller input.
     pub fn is_memory(&self) -> bool {
-        self.reason == USED_UP
+        self.reason == OUT_OF_MEMORY
     }
 }

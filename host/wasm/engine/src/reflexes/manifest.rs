@@ -8,53 +8,51 @@ use serde::{Deserialize, Serialize};
 
 use super::{Entry, Moment, Pheromone, Value};
 
-/// Most pheromones that a reflex is shown at once, the strongest: with more, what one
-/// run can cost would have no bound.
+/// Limit on the pheromones passed to one run, strongest first. It bounds the cost of a run.
 pub const SENSED_MAX: usize = 1_000;
 
 /// Name of the custom section; its content is JSON.
 const SECTION: &str = "kgents:reflex";
-/// Of every component: magic, and the version that tells it from a module.
+/// Magic number and version of a component, as opposed to a core module.
 const PREAMBLE: [u8; 8] = *b"\0asm\x0d\0\x01\0";
 /// Id of custom sections.
 const CUSTOM: u8 = 0;
 
-/// What a compiled reflex says of itself.
+/// The metadata of a compiled reflex.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
     /// An RFC 1123 label, unique among the reflexes of a mesh.
     pub name: String,
-    /// One sentence for a person.
+    /// A one-sentence description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// Tells this rule from other versions of it: hexadecimal digits.
+    /// Identifies this version of the rule, in hexadecimal digits.
     pub version: String,
-    /// What wakes it.
+    /// The event that runs the reflex.
     pub trigger: Trigger,
-    /// What it remembers.
+    /// The variables that persist between runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub memory: Vec<Cell>,
-    /// What it may do; the mesh does nothing else for it.
+    /// The permitted actions. The mesh executes no others.
     pub may: Vec<Deed>,
-    /// Names of the counters it adds to.
+    /// Names of the counters that it increments.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub counts: Vec<String>,
-    /// Of one that senses: with less in the air its condition is false, and it need not
-    /// be run.
+    /// For a `sense` trigger: with fewer pheromones than this, the condition is false and the
+    /// run can be skipped.
     #[serde(default, skip_serializing_if = "Least::is_nothing")]
     pub least: Least,
-    /// While that holds its condition is false, and it need not be run.
+    /// A cooldown during which the condition is false and the run can be skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<Pause>,
-    /// Whether it looks at what a caller wrote: a request's text or headers. One that does
-    /// not need not be shown them.
+    /// Whether it reads a request's text or headers. If not, the host may omit them.
     #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
     pub reads_words: bool,
     /// Whether it reads `request.skill`, which is known only after routing unless the caller names it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_skill: bool,
-    /// Most that one run can cost, in steps.
+    /// Worst-case cost of one run, in steps.
     pub cost: u64,
 }
 
@@ -62,35 +60,35 @@ const fn yes() -> bool {
     true
 }
 
-/// So many pheromones, each at least so strong.
+/// A threshold: at least `count` pheromones of at least `intensity`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Least {
-    /// How many.
+    /// Minimum number of pheromones.
     pub count: u32,
-    /// 0.0 to 1.0.
+    /// Minimum intensity of each, 0.0 to 1.0.
     pub intensity: f64,
 }
 
 impl Least {
-    /// It may act with nothing in the air.
+    /// No threshold: the reflex may fire without any pheromones.
     pub const NOTHING: Self = Self {
         count: 0,
         intensity: 0.0,
     };
-    /// More than anybody is ever shown.
+    /// A threshold that is never met.
     pub const NEVER: Self = Self {
         count: u32::MAX,
         intensity: 0.0,
     };
 
-    /// Whether that much is among these, strongest first.
+    /// Whether `sensed`, sorted strongest first, meets the threshold.
     pub fn is_in(&self, sensed: &[Pheromone]) -> bool {
         let Some(last) = self.count.checked_sub(1) else {
             return true;
         };
         let last = sensed.get(last as usize);
-        last.is_some_and(|one| one.intensity >= self.intensity)
+        last.is_some_and(|pheromone| pheromone.intensity >= self.intensity)
     }
 
     fn is_nothing(&self) -> bool {
@@ -104,100 +102,101 @@ impl Default for Least {
     }
 }
 
-/// A time that it remembers is less than so long ago, as in "not again within a minute".
+/// A cooldown that starts at a stored timestamp, as in "not again within a minute".
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pause {
-    /// The timestamp in its memory.
+    /// Name of the memory variable that holds the timestamp.
     pub since: String,
-    /// In nanoseconds.
+    /// Duration in nanoseconds.
     pub lasts: i64,
 }
 
 impl Pause {
-    /// Whether it holds at `now`, with these memories. A time to come, which a clock that
-    /// was ahead leaves behind, is for the rule to judge.
+    /// Whether the cooldown is active at `now`. A future timestamp, left by a clock that ran ahead,
+    /// returns false so that the rule decides.
     pub fn holds(&self, now: Moment, memory: &[Entry]) -> bool {
         let since = memory.iter().find(|entry| entry.name == self.since);
         let Some(Value::Moment(since)) = since.map(|entry| &entry.value) else {
             return false;
         };
-        let at = |moment: Moment| {
+        let nanoseconds_of = |moment: Moment| {
             i128::from(moment.seconds) * 1_000_000_000 + i128::from(moment.nanoseconds)
         };
-        // What is no duration of 64 bits is a fault, and for the rule to tell.
-        i64::try_from(at(now) - at(*since)).is_ok_and(|passed| (0..self.lasts).contains(&passed))
+        // If the difference overflows 64 bits, run the rule so that it reports the fault.
+        i64::try_from(nanoseconds_of(now) - nanoseconds_of(*since))
+            .is_ok_and(|elapsed| (0..self.lasts).contains(&elapsed))
     }
 }
 
-/// What wakes a reflex. What is filtered here never reaches it, and costs nothing.
+/// The event that runs a reflex. The host applies these filters, so other events cost no run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Trigger {
-    /// Looks at the pheromones of one type, again and again.
+    /// Polls the pheromones of one type.
     Sense {
         /// The type, for example `WARNING`.
         kind: String,
-        /// Between two looks; 10 ms to 1 h.
+        /// Polling interval, 10 ms to 1 h.
         every: Duration,
-        /// Runs once for each value that pheromones have here.
+        /// Runs once for each distinct value of this pheromone field.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         group_by: Option<GroupBy>,
     },
     /// Sees each request before it is routed.
     Request {
-        /// Only those that name this agent.
+        /// Only requests that name this agent.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         to: Option<String>,
-        /// Only those of this caller.
+        /// Only requests from this caller.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         from: Option<String>,
     },
-    /// At its time.
+    /// Runs on a schedule.
     Schedule(Schedule),
-    /// When an agent's health changes.
+    /// Runs when an agent's health changes.
     Health {
-        /// Only this agent's.
+        /// Only changes of this agent.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         agent: Option<String>,
     },
 }
 
-/// When a scheduled reflex runs.
+/// The times at which a scheduled reflex runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Schedule {
-    /// So often, from a minute on at whole multiples of it since the Unix epoch; 1 s to 24 h.
+    /// A fixed interval, 1 s to 24 h. Intervals of a minute or more are aligned to the Unix epoch.
     Every(Duration),
-    /// Five fields of cron, in UTC.
+    /// A five-field cron expression, in UTC.
     Cron(String),
 }
 
-/// What pheromones are grouped by.
+/// The field that pheromones are grouped by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GroupBy {
-    /// Whom they are meant for; broadcasts are in no group.
+    /// The target agent. Broadcasts belong to no group.
     Target,
-    /// Who emitted them.
+    /// The emitter.
     Source,
 }
 
-/// One thing that a reflex remembers.
+/// A variable that persists between runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Cell {
-    /// As expressions call it: `memory.NAME`.
+    /// Expressions refer to it as `memory.NAME`.
     pub name: String,
-    /// What it holds.
+    /// The variable's type.
     #[serde(rename = "type")]
     pub of: Scalar,
 }
 
-/// What a memory can hold, by the names of CEL.
+/// The CEL type of a memory variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(missing_docs, reason = "the names are the types'")]
+#[expect(missing_docs, reason = "the variants are named after CEL's types")]
 pub enum Scalar {
     Bool,
     Int,
@@ -208,21 +207,21 @@ pub enum Scalar {
     Duration,
 }
 
-/// Closed list of what a reflex can have done.
+/// The kinds of action that a reflex can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Deed {
     /// Emit pheromones.
     Emit,
-    /// Send agents messages.
+    /// Send messages to agents.
     Call,
-    /// Lead requests to agents.
+    /// Route requests to agents.
     Route,
-    /// Let requests pass.
+    /// Allow requests.
     Allow,
     /// Refuse requests.
     Deny,
-    /// Hold requests back.
+    /// Rate-limit requests.
     Limit,
     /// Set an agent's health.
     Mark,
@@ -240,16 +239,16 @@ pub enum Deed {
     Propose,
 }
 
-/// A component that is no reflex, or a broken one.
+/// A component's manifest cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Not the bytes of a component.
+    /// The bytes are not a component.
     #[error("not a WebAssembly component")]
     NoComponent,
-    /// A component without the section.
+    /// The component has no manifest section.
     #[error("the component is not a reflex: it has no manifest declaring a trigger")]
     NoReflex,
-    /// A section that cannot be read.
+    /// The manifest section is invalid.
     #[error("invalid reflex manifest: {0}")]
     Unclear(String),
 }
@@ -266,18 +265,19 @@ impl Error {
 }
 
 impl Manifest {
-    /// Reads it out of a component.
-    ///
-    /// # Errors
-    /// When the bytes are no component, or none with a manifest that can be read.
+    /// Reads the manifest from a component's custom section.
     pub fn read(component: &[u8]) -> Result<Self, Error> {
         let mut rest = component
             .strip_prefix(&PREAMBLE)
             .ok_or(Error::NoComponent)?;
         while let Some((&id, after)) = rest.split_first() {
-            let (content, next) = sized(after).ok_or(Error::NoComponent)?;
+            let (content, next) = split_length_prefixed(after).ok_or(Error::NoComponent)?;
             rest = next;
-            let named = if id == CUSTOM { sized(content) } else { None };
+            let named = if id == CUSTOM {
+                split_length_prefixed(content)
+            } else {
+                None
+            };
             if let Some((name, json)) = named
                 && name == SECTION.as_bytes()
             {
@@ -294,21 +294,21 @@ impl Manifest {
         Err(Error::NoReflex)
     }
 
-    /// Puts it at the end of a component, which has none yet.
+    /// Appends the manifest to a component that has none.
     pub fn add(&self, component: &mut Vec<u8>) {
-        // Every field has a JSON form.
+        // Serializing these fields cannot fail.
         let json = serde_json::to_vec(self).unwrap_or_default();
         let mut content = Vec::with_capacity(json.len() + SECTION.len() + 2);
-        number(SECTION.len(), &mut content);
+        write_leb128(SECTION.len(), &mut content);
         content.extend(SECTION.as_bytes());
         content.extend(json);
         component.push(CUSTOM);
-        number(content.len(), component);
+        write_leb128(content.len(), component);
         component.extend(content);
     }
 }
 
-/// Whether a name can stand in paths, URLs and manifests as it is.
+/// Whether `name` is an RFC 1123 label, and so needs no escaping in paths, URLs and manifests.
 fn is_label(name: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     name.len() <= 63
@@ -318,20 +318,20 @@ fn is_label(name: &str) -> bool {
         && !name.ends_with('-')
 }
 
-/// What a length in LEB128 stands before, and what comes after that.
-fn sized(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+/// Splits off a LEB128-length-prefixed slice. Returns the slice and the remaining bytes.
+fn split_length_prefixed(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut length = 0_usize;
-    for (place, byte) in bytes.iter().enumerate().take(5) {
-        length |= usize::from(byte & 0x7f) << (7 * place);
+    for (index, byte) in bytes.iter().enumerate().take(5) {
+        length |= usize::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {
-            return bytes.get(place + 1..)?.split_at_checked(length);
+            return bytes.get(index + 1..)?.split_at_checked(length);
         }
     }
     None
 }
 
 /// Writes a length as LEB128.
-fn number(mut length: usize, into: &mut Vec<u8>) {
+fn write_leb128(mut length: usize, into: &mut Vec<u8>) {
     while length >= 0x80 {
         into.push((length & 0x7f) as u8 | 0x80);
         length >>= 7;
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_component_says_what_it_is() {
+    fn a_manifest_round_trips() {
         for length in [0, 1, 127, 128, 20_000] {
             let manifest = manifest(&"x".repeat(length));
             let mut component = PREAMBLE.to_vec();
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_is_over_after_its_time_and_holds_for_no_time_to_come() {
+    fn a_pause_expires_and_ignores_future_timestamps() {
         let pause = Pause {
             since: "last".into(),
             lasts: 60_000_000_000,
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reflex_says_so() {
+    fn invalid_components_are_rejected() {
         assert_eq!(Manifest::read(b"\0asm\x01\0\0\0"), Err(Error::NoComponent));
         assert_eq!(Manifest::read(&PREAMBLE), Err(Error::NoReflex));
         for name in ["", "../x", "A", "-a", "a-", "a b", &"a".repeat(64)] {

@@ -6,7 +6,7 @@ use super::engine::ReflexEngine;
 use super::error::Error;
 use super::instance::Instance;
 use super::manifest::Manifest;
-use super::usage::LoadedShare;
+use super::usage::LoadedGuard;
 use super::world::World;
 use super::{Entry, Fault, Reaction, Stimulus};
 use crate::memory_limiter::CallFailure;
@@ -19,20 +19,19 @@ struct Loaded {
     manifest: Arc<Manifest>,
     world: World,
     engine: ReflexEngine,
-    warm: Mutex<Warm>,
-    _share: LoadedShare,
+    idle: Mutex<IdleInstances>,
+    _usage: LoadedGuard,
 }
 
-/// Instances that did well and wait for the next call: as many as there were calls at once,
-/// and so mostly one. That one lies in place: with ten thousand reflexes each step further is
-/// a wait for memory.
+/// Idle instances. There are as many as the peak number of concurrent calls, usually one. The
+/// first is stored inline: with 10,000 reflexes, each pointer indirection is a CPU cache miss.
 #[derive(Default)]
-struct Warm {
+struct IdleInstances {
     first: Option<Instance>,
     more: Vec<Instance>,
 }
 
-impl Warm {
+impl IdleInstances {
     fn take(&mut self) -> Option<Instance> {
         self.first.take().or_else(|| self.more.pop())
     }
@@ -52,81 +51,77 @@ impl Reflex {
         engine: ReflexEngine,
         code_bytes: usize,
     ) -> Self {
-        let share = LoadedShare::new(engine.usage(), code_bytes);
+        let usage = LoadedGuard::new(engine.usage(), code_bytes);
         Self(Arc::new(Loaded {
             manifest,
             world,
             engine,
-            warm: Mutex::default(),
-            _share: share,
+            idle: Mutex::default(),
+            _usage: usage,
         }))
     }
 
-    /// What it says of itself.
+    /// Returns the reflex's manifest.
     pub fn manifest(&self) -> &Manifest {
         &self.0.manifest
     }
 
-    /// Lets it react to `stimulus`, with what it remembers: in a warm instance, or a new
-    /// one. It takes microseconds and never blocks, so async code may call it.
-    ///
-    /// # Errors
-    /// [`Error::Room`], [`Error::Deadline`], [`Error::Memory`] or [`Error::Trapped`].
-    /// That instance is gone then, and the next call has another.
+    /// Runs the reflex on `stimulus` and its stored `memory`, in an idle or a new instance. Takes
+    /// microseconds and never blocks, so async code may call it. An error discards the instance.
     pub fn react(
         &self,
         stimulus: &Stimulus,
         memory: &[Entry],
     ) -> Result<Result<Reaction, Fault>, Error> {
-        let warm = self.warm().take();
-        let mut instance = match warm {
+        let idle = self.idle().take();
+        let mut instance = match idle {
             Some(instance) => instance,
             None => self.instance()?,
         };
-        let answer = instance
+        let result = instance
             .react(stimulus, memory)
-            .map_err(|error| self.fallen(&error))?;
-        // One that grew for a large stimulus would hold that memory for ever.
+            .map_err(|error| self.call_error(&error))?;
+        // Discard an instance that grew, because linear memory never shrinks.
         if !instance.has_grown() {
-            self.warm().put(instance);
+            self.idle().put(instance);
         }
-        Ok(answer)
+        Ok(result)
     }
 
-    /// Drops the instances that wait for a call; the next one makes another.
+    /// Drops the idle instances. The next call creates a new one.
     pub fn cool(&self) {
-        let idle = std::mem::take(&mut *self.warm());
+        let idle = std::mem::take(&mut *self.idle());
         drop(idle);
     }
 
-    /// Whether nobody else has it: no call is under way, and none can begin.
+    /// Whether this is the only handle, so no call is running or can start.
     pub(super) fn is_idle(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 
-    fn warm(&self) -> MutexGuard<'_, Warm> {
-        self.0.warm.lock().unwrap_or_else(PoisonError::into_inner)
+    fn idle(&self) -> MutexGuard<'_, IdleInstances> {
+        self.0.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn instance(&self) -> Result<Instance, Error> {
-        Instance::make(&self.0.world, &self.0.engine).map_err(|error| {
+        Instance::new(&self.0.world, &self.0.engine).map_err(|error| {
             match CallFailure::of(&error) {
                 CallFailure::Trapped(detail) => Error::Room {
                     reflex: self.name(),
                     detail,
                 },
-                fall => self.told(fall),
+                failure => self.to_error(failure),
             }
         })
     }
 
-    fn fallen(&self, error: &wasmtime::Error) -> Error {
-        self.told(CallFailure::of(error))
+    fn call_error(&self, error: &wasmtime::Error) -> Error {
+        self.to_error(CallFailure::of(error))
     }
 
-    fn told(&self, fall: CallFailure) -> Error {
+    fn to_error(&self, failure: CallFailure) -> Error {
         let (reflex, config) = (self.name(), self.0.engine.config());
-        match fall {
+        match failure {
             CallFailure::Memory => Error::Memory {
                 reflex,
                 memory_bytes_max: config.memory_bytes_max,

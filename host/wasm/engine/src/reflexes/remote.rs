@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 use super::{Entry, Error, Fault, Manifest, Reaction, Stimulus};
 use crate::deciders::Remote;
 
-/// Where the list of reflexes is; each is below it, under its name.
+/// Path of the reflex list. Each reflex is at `PATH/NAME`.
 const PATH: &str = "/reflexes";
 
-/// A reflex elsewhere. Cheap to clone.
+/// A reflex that runs remotely. Cheap to clone.
 #[derive(Clone)]
 pub struct Elsewhere {
     manifest: Arc<Manifest>,
     remote: Arc<dyn Remote>,
 }
 
-/// What is asked, as it travels.
+/// The request body for running a remote reflex.
 #[derive(Serialize)]
 pub struct Ask<'a> {
     stimulus: &'a Stimulus,
@@ -26,14 +26,13 @@ pub struct Ask<'a> {
 }
 
 impl<'a> Ask<'a> {
-    /// What a reflex is asked, as it is sent to one elsewhere.
+    /// Borrows the inputs of one run.
     pub const fn new(stimulus: &'a Stimulus, memory: &'a [Entry]) -> Self {
         Self { stimulus, memory }
     }
 }
 
-/// Records of `wit/reflex` by the names that they travel under, for whoever reads them as
-/// JSON; null for numbers that JSON does not have.
+/// Converts records of `wit/reflex` to JSON with their wire names. Non-finite numbers become null.
 pub fn worded(records: &impl Serialize) -> serde_json::Value {
     let json = to_json(records).unwrap_or_default();
     serde_json::from_slice(&json).unwrap_or_default()
@@ -45,7 +44,7 @@ struct List {
 }
 
 impl Elsewhere {
-    /// The reflex of this name there.
+    /// Creates a client for the remote reflex that `manifest` names.
     pub fn new(manifest: Manifest, remote: Arc<dyn Remote>) -> Self {
         Self {
             manifest: Arc::new(manifest),
@@ -53,13 +52,10 @@ impl Elsewhere {
         }
     }
 
-    /// All that are there, as they say of themselves. Asks, and blocks.
-    ///
-    /// # Errors
-    /// [`Error::Elsewhere`].
+    /// Fetches the manifests of all remote reflexes. Blocks.
     pub fn all(remote: Arc<dyn Remote>) -> Result<Vec<Self>, Error> {
         let list = remote.ask(PATH, None);
-        let list = list.map_err(|why| failed(&*remote, why))?;
+        let list = list.map_err(|detail| failed(&*remote, detail))?;
         let List { reflexes } = serde_json::from_slice(&list).map_err(|error| {
             failed(
                 &*remote,
@@ -72,16 +68,16 @@ impl Elsewhere {
             .collect())
     }
 
-    /// What it says of itself.
+    /// Returns the reflex's manifest.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
-    /// Lets it react there. Blocks for the time of a request.
+    /// Runs the reflex remotely. Blocks for one request.
     ///
     /// # Errors
-    /// [`Error::Silent`] when nobody answers there; else [`Error::Elsewhere`], also when it
-    /// looped, took too much memory or trapped: there these look alike.
+    /// [`Error::Silent`] if the server is timing out, otherwise [`Error::Elsewhere`]. The server
+    /// does not distinguish deadlines, memory limits and traps.
     pub fn react(
         &self,
         stimulus: &Stimulus,
@@ -90,15 +86,15 @@ impl Elsewhere {
         let body = to_json(&Ask::new(stimulus, memory))
             .map_err(|error| failed(&*self.remote, error.to_string()))?;
         let path = format!("{PATH}/{}", self.manifest.name);
-        let answer = self.remote.ask(&path, Some(body));
-        let answer = answer.map_err(|detail| match self.remote.is_silent() {
+        let response = self.remote.ask(&path, Some(body));
+        let response = response.map_err(|detail| match self.remote.is_silent() {
             true => Error::Silent {
                 url: self.remote.url().to_owned(),
                 detail,
             },
             false => failed(&*self.remote, detail),
         })?;
-        from_json(&answer).map_err(|error| {
+        from_json(&response).map_err(|error| {
             failed(
                 &*self.remote,
                 format!("invalid reaction in the response: {error}"),

@@ -1,20 +1,20 @@
 //! Wraps a reflex's core module as a component. All reflexes have the same export, so the
 //! wrapper is a fixed byte string; a library to derive it would add 90 s to the build.
 
-/// Of every component: magic, and the version that tells it from a module.
+/// Magic number and version of a component, as opposed to a core module.
 const PREAMBLE: &[u8] = b"\0asm\x0d\0\x01\0";
 /// Id of the section that holds a module.
 const MODULE: u8 = 1;
-/// Id of a section that engines pass over.
+/// Id of custom sections, which engines ignore.
 const CUSTOM: u8 = 0;
-/// All that follows the module. A test derives it from `wit/reflex` and holds the two
-/// together.
-const REST: &[u8] = include_bytes!("shell.bin");
+/// The sections that follow the module. A test checks them against `wit/reflex`.
+const WRAPPER_SECTIONS: &[u8] = include_bytes!("shell.bin");
 
-/// A module that exports what the compiler's runtime does, as a component.
+/// Wraps a core module from the reflex compiler as a component.
 #[must_use]
 pub fn around(module: &[u8]) -> Vec<u8> {
-    let mut component = Vec::with_capacity(PREAMBLE.len() + 6 + module.len() + REST.len());
+    let mut component =
+        Vec::with_capacity(PREAMBLE.len() + 6 + module.len() + WRAPPER_SECTIONS.len());
     component.extend(PREAMBLE);
     component.push(MODULE);
     let mut length = module.len();
@@ -24,32 +24,32 @@ pub fn around(module: &[u8]) -> Vec<u8> {
     }
     component.push(length as u8);
     component.extend(module);
-    component.extend(REST);
+    component.extend(WRAPPER_SECTIONS);
     component
 }
 
-/// The module in a component, if [`around`] made that, whatever was written behind it for
-/// people and hosts.
+/// Extracts the core module from a component that [`around`] built. Ignores trailing custom
+/// sections.
 #[must_use]
 pub fn module(component: &[u8]) -> Option<&[u8]> {
     let sections = component.strip_prefix(PREAMBLE)?;
-    let (module, behind) = section(sections, MODULE)?;
-    let mut behind = behind.strip_prefix(REST)?;
-    while !behind.is_empty() {
-        behind = section(behind, CUSTOM)?.1;
+    let (module, tail) = section(sections, MODULE)?;
+    let mut tail = tail.strip_prefix(WRAPPER_SECTIONS)?;
+    while !tail.is_empty() {
+        tail = section(tail, CUSTOM)?.1;
     }
     Some(module)
 }
 
-/// What is in the first section, if it has this id, and what is behind it.
+/// Splits off the first section if it has this id. Returns its content and the remaining bytes.
 fn section(sections: &[u8], id: u8) -> Option<(&[u8], &[u8])> {
     let mut rest = sections.strip_prefix(&[id])?;
     let mut length = 0_usize;
-    for place in 0..5 {
-        let (digit, behind) = rest.split_first()?;
-        rest = behind;
-        length |= usize::from(digit & 0x7f) << (7 * place);
-        if digit & 0x80 == 0 {
+    for index in 0..5 {
+        let (byte, tail) = rest.split_first()?;
+        rest = tail;
+        length |= usize::from(byte & 0x7f) << (7 * index);
+        if byte & 0x80 == 0 {
             return rest.split_at_checked(length);
         }
     }
@@ -61,18 +61,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_module_of_what_was_made_here_comes_out() {
+    fn only_our_wrapper_is_unwrapped() {
         for length in [0, 1, 127, 128, 20_000] {
             let inner = vec![7; length];
-            let whole = around(&inner);
-            assert_eq!(module(&whole), Some(&inner[..]));
-            let noted = [&whole[..], &[CUSTOM, 3, 1, b'n', 9]].concat();
-            assert_eq!(module(&noted), Some(&inner[..]));
+            let component = around(&inner);
+            assert_eq!(module(&component), Some(&inner[..]));
+            let with_custom_section = [&component[..], &[CUSTOM, 3, 1, b'n', 9]].concat();
+            assert_eq!(module(&with_custom_section), Some(&inner[..]));
             for other in [
-                &whole[1..],
-                &whole[..whole.len() - 1],
-                &[&whole[..], &[MODULE, 0]].concat(),
-                &[&whole[..], &[CUSTOM, 9, 1]].concat(),
+                &component[1..],
+                &component[..component.len() - 1],
+                &[&component[..], &[MODULE, 0]].concat(),
+                &[&component[..], &[CUSTOM, 9, 1]].concat(),
             ] {
                 assert_eq!(module(other), None);
             }

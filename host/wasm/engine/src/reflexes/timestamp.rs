@@ -14,7 +14,7 @@ const SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799
 impl FromStr for Moment {
     type Err = String;
 
-    /// Reads `2026-01-01T00:00:00Z`, with a fraction and an offset if there are any.
+    /// Parses `2026-01-01T00:00:00Z`, with an optional fraction and UTC offset.
     fn from_str(text: &str) -> Result<Self, String> {
         read(text).ok_or_else(|| {
             format!("invalid timestamp `{text}`; use RFC 3339, like `2026-01-01T00:00:00Z`")
@@ -25,11 +25,12 @@ impl FromStr for Moment {
 fn read(text: &str) -> Option<Moment> {
     let field = |from: usize, to: usize| {
         let digits = text.get(from..to)?;
-        let plain = digits.bytes().all(|digit| digit.is_ascii_digit());
-        plain.then(|| digits.parse::<u32>().ok())?
+        let all_digits = digits.bytes().all(|digit| digit.is_ascii_digit());
+        all_digits.then(|| digits.parse::<u32>().ok())?
     };
-    for (at, marks) in [(4, "-"), (7, "-"), (10, "Tt"), (13, ":"), (16, ":")] {
-        text.get(at..=at).filter(|mark| marks.contains(*mark))?;
+    for (at, separators) in [(4, "-"), (7, "-"), (10, "Tt"), (13, ":"), (16, ":")] {
+        text.get(at..=at)
+            .filter(|separator| separators.contains(*separator))?;
     }
     let civil = CivilDateTime::from_ymd_hms_opt(
         i32::try_from(field(0, 4)?).ok()?,
@@ -59,7 +60,7 @@ fn read(text: &str) -> Option<Moment> {
     })
 }
 
-/// Reads an offset from UTC such as `+02:00`, in seconds.
+/// Parses a UTC offset such as `+02:00` into seconds.
 pub fn offset(text: &str) -> Option<i64> {
     let sign = match text.get(..1)? {
         "+" => 1,
@@ -67,10 +68,10 @@ pub fn offset(text: &str) -> Option<i64> {
         _ => return None,
     };
     let (hours, minutes) = text.get(1..)?.split_once(':')?;
-    let part = |digits: &str, most: i64| {
-        let two = digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_digit());
-        let value = two.then(|| digits.parse::<i64>().ok())??;
-        (value <= most).then_some(value)
+    let part = |digits: &str, max: i64| {
+        let is_two_digits = digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_digit());
+        let value = is_two_digits.then(|| digits.parse::<i64>().ok())??;
+        (value <= max).then_some(value)
     };
     Some(sign * (part(hours, 23)? * 3_600 + part(minutes, 59)? * 60))
 }
@@ -92,7 +93,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn points_in_time_are_read() {
+    fn timestamps_are_parsed() {
         for (text, expected) in [
             ("1970-01-01T00:00:00Z", Some((0, 0))),
             ("2026-01-01T00:00:00Z", Some((1_767_225_600, 0))),
@@ -124,13 +125,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_reads_back(seconds in SECONDS, nanoseconds in 0_u32..1_000_000_000) {
+        fn formatting_round_trips(seconds in SECONDS, nanoseconds in 0_u32..1_000_000_000) {
             let moment = Moment { seconds, nanoseconds };
             prop_assert_eq!(moment.to_string().parse(), Ok(moment));
         }
 
         #[test]
-        fn no_text_makes_the_reader_panic(text in "\\PC{0,30}", near in "[0-9.:TZ+é-]{0,40}") {
+        fn parsing_never_panics(text in "\\PC{0,30}", near in "[0-9.:TZ+é-]{0,40}") {
             let _ = (text.parse::<Moment>(), near.parse::<Moment>());
         }
     }

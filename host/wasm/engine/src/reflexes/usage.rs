@@ -6,17 +6,16 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Mappings of a loaded reflex: its machine code, and what lies before and after it.
+/// Mappings of a loaded reflex: its machine code and the sections before and after it.
 pub(super) const MAPS_PER_LOADED: usize = 3;
-/// Mappings of an instance: its memory, and what is left of its slot.
+/// Mappings of an instance: its memory and the unused rest of its slot.
 pub(super) const MAPS_PER_INSTANCE: usize = 2;
 /// Memory of a loaded reflex besides its machine code, in bytes: its types and tables.
 const LOADED_BYTES: usize = 24 * 1024;
-/// Memory of an instance, in bytes: the pages it touched, its store, and the kernel's
-/// tables for them.
+/// Memory of an instance: its dirty pages, its store and the kernel's page tables.
 const INSTANCE_BYTES: usize = 28 * 1024;
 
-/// What the reflexes of one engine take.
+/// Resource counters for the reflexes of one engine.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     loaded: AtomicUsize,
@@ -33,28 +32,28 @@ impl Usage {
         self.instances.load(Relaxed)
     }
 
-    /// Instances, with one for each that is loaded and will soon have one.
-    fn instances_due(&self) -> usize {
+    /// Counts instances, assuming at least one for each loaded reflex.
+    fn expected_instances(&self) -> usize {
         self.instances().max(self.loaded())
     }
 
     pub(super) fn maps(&self) -> usize {
-        self.loaded() * MAPS_PER_LOADED + self.instances_due() * MAPS_PER_INSTANCE
+        self.loaded() * MAPS_PER_LOADED + self.expected_instances() * MAPS_PER_INSTANCE
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
         let code = self.code_bytes.load(Relaxed);
-        code + self.loaded() * LOADED_BYTES + self.instances_due() * INSTANCE_BYTES
+        code + self.loaded() * LOADED_BYTES + self.expected_instances() * INSTANCE_BYTES
     }
 }
 
-/// While it lives, a reflex is loaded.
-pub(super) struct LoadedShare {
+/// Counts a loaded reflex until dropped.
+pub(super) struct LoadedGuard {
     usage: Arc<Usage>,
     code_bytes: usize,
 }
 
-impl LoadedShare {
+impl LoadedGuard {
     pub(super) fn new(usage: &Arc<Usage>, code_bytes: usize) -> Self {
         usage.loaded.fetch_add(1, Relaxed);
         usage.code_bytes.fetch_add(code_bytes, Relaxed);
@@ -65,70 +64,68 @@ impl LoadedShare {
     }
 }
 
-impl Drop for LoadedShare {
+impl Drop for LoadedGuard {
     fn drop(&mut self) {
         self.usage.loaded.fetch_sub(1, Relaxed);
         self.usage.code_bytes.fetch_sub(self.code_bytes, Relaxed);
     }
 }
 
-/// While it lives, there is an instance.
-pub(super) struct InstanceShare(Arc<Usage>);
+/// Counts an instance until dropped.
+pub(super) struct InstanceGuard(Arc<Usage>);
 
-impl InstanceShare {
+impl InstanceGuard {
     pub(super) fn new(usage: &Arc<Usage>) -> Self {
         usage.instances.fetch_add(1, Relaxed);
         Self(Arc::clone(usage))
     }
 }
 
-impl Drop for InstanceShare {
+impl Drop for InstanceGuard {
     fn drop(&mut self) {
         self.0.instances.fetch_sub(1, Relaxed);
     }
 }
 
-/// What there can be too little of.
+/// The resource whose limit forced an eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExhaustedResource {
-    /// Memory, as configured.
+    /// The configured memory limit.
     Memory,
-    /// Mappings, as the system allows (`vm.max_map_count`).
+    /// The limit on memory mappings (`vm.max_map_count`).
     Maps,
 }
 
-/// How full a shelf is.
+/// Usage and limits of the component cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Figures {
     /// Reflexes that can be called.
     pub deployed: usize,
-    /// Those of them whose machine code is in memory.
+    /// Reflexes whose machine code is in memory.
     pub loaded: usize,
-    /// Their instances.
+    /// Instances of loaded reflexes.
     pub instances: usize,
-    /// Memory that they take, in bytes: machine code as it is, the rest by what was
-    /// measured.
+    /// Memory in use: exact for machine code, estimated for the rest.
     pub memory_bytes: usize,
-    /// Most that they may take, in bytes.
+    /// The memory limit.
     pub memory_bytes_max: usize,
-    /// Mappings that they take.
+    /// Memory mappings in use.
     pub maps: usize,
-    /// Most that they may take.
+    /// The limit on mappings.
     pub maps_max: usize,
-    /// How often one made room for another, since the start.
+    /// Evictions since startup.
     pub evicted: u64,
-    /// What was short when that happened last.
+    /// The cause of the last eviction.
     pub short: Option<ExhaustedResource>,
 }
 
-/// Mappings that the system lets this process have; `None` where it does not say.
+/// Reads the system's limit on mappings per process, if available.
 pub(super) fn maps_allowed() -> Option<usize> {
     let text = fs::read_to_string("/proc/sys/vm/max_map_count").ok()?;
     text.trim().parse().ok()
 }
 
-/// Mappings that this process has now; `None` where the system does not say. Takes
-/// milliseconds when there are many.
+/// Counts this process's mappings, if available. Takes milliseconds when there are many.
 pub fn open_maps() -> Option<usize> {
     let text = fs::read("/proc/self/maps").ok()?;
     Some(text.iter().filter(|byte| **byte == b'\n').count())

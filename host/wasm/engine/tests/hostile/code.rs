@@ -38,20 +38,20 @@ fn a_component_of_another_world_is_refused() {
 }
 
 #[test]
-fn what_is_no_component_is_refused() {
+fn bytes_that_are_not_a_component_are_refused() {
     for wasm in [&b"nonsense"[..], &wat::parse_str("(module)").unwrap(), &[]] {
         assert_eq!(refused(wasm).code(), "decider-artifact");
     }
 }
 
 #[test]
-fn a_component_that_needs_too_much_at_start_has_no_instance() {
+fn instantiation_fails_if_the_initial_memory_exceeds_the_limit() {
     let greedy = TEXT.replace(r#"(export "memory") 1"#, r#"(export "memory") 2048"#);
     let error = refused(&component("health", &greedy));
     assert_eq!(error.code(), "decider-instance", "{error}");
 }
 
-/// The origin of the code, after it answered a question.
+/// Loads the decider, checks that it works and returns the origin of its code.
 fn origin(wasm: &[u8], cwasm: &[u8], stamp: &str) -> Origin {
     let artifact = Artifact {
         name: "health",
@@ -90,8 +90,8 @@ fn machine_code_is_run_only_when_its_stamp_fits() {
     foreign.engine = "0".repeat(64);
     assert_eq!(origin(&wasm, &cwasm, &foreign.to_string()), Origin::Foreign);
 
-    let vouched = Stamp::new(&engine, "health", &wasm, b"no machine code");
-    let origin = origin(&wasm, b"no machine code", &vouched.to_string());
+    let matching_stamp = Stamp::new(&engine, "health", &wasm, b"no machine code");
+    let origin = origin(&wasm, b"no machine code", &matching_stamp.to_string());
     assert_eq!(origin, Origin::Refused);
 }
 

@@ -3,7 +3,7 @@
 use kgents_engine::deciders::health::{Limits, Outcome, Probe, Status, Verdict};
 use kgents_engine::{Engine, Error, Health};
 
-use super::{HASTE_MS, artifact, component, engine, hasty_engine};
+use super::{SHORT_DEADLINE_MS, artifact, component, engine, short_deadline_engine};
 
 pub const TEXT: &str = include_str!("health.wat");
 
@@ -16,7 +16,7 @@ fn hostile_in(engine: &Engine) -> Health {
     Health::load(engine, &artifact("health", &wasm)).unwrap()
 }
 
-/// Ask for `fault`; 0 is good behaviour.
+/// Calls the decider and triggers fault number `fault`; 0 means no fault.
 pub fn judge(health: &Health, fault: u32) -> Result<Verdict, Error> {
     let probes = [Probe {
         at_ms: 1,
@@ -30,7 +30,7 @@ pub fn judge(health: &Health, fault: u32) -> Result<Verdict, Error> {
     health.judge(&probes, limits, 3)
 }
 
-/// The fault gives the error, and every later call a fresh instance.
+/// Checks that the fault gives `expected`, and that later calls get a fresh instance.
 fn check(health: &Health, fault: u32, expected: &Error) {
     for _ in 0..3 {
         assert_eq!(judge(health, fault).as_ref(), Err(expected));
@@ -52,15 +52,15 @@ fn an_endless_loop_ends_at_its_deadline() {
     super::with_watchdog(|| {
         let deadline = Error::Deadline {
             decider: "health".into(),
-            deadline_ms: HASTE_MS,
+            deadline_ms: SHORT_DEADLINE_MS,
         };
         assert_eq!(deadline.code(), "decider-deadline");
-        check(&hostile_in(&hasty_engine()), 1, &deadline);
+        check(&hostile_in(&short_deadline_engine()), 1, &deadline);
     });
 }
 
 #[test]
-fn a_memory_storm_ends_at_its_bound() {
+fn unbounded_allocation_stops_at_the_memory_limit() {
     let memory = Error::Memory {
         decider: "health".into(),
         memory_bytes_max: 64 * 1024 * 1024,
@@ -82,7 +82,7 @@ fn endless_recursion_traps() {
 }
 
 #[test]
-fn an_answer_that_is_none_costs_one_instance() {
+fn a_malformed_result_costs_one_instance() {
     for fault in [5, 6] {
         let health = hostile();
         let error = judge(&health, fault).unwrap_err();
@@ -93,7 +93,7 @@ fn an_answer_that_is_none_costs_one_instance() {
 }
 
 #[test]
-fn an_instance_that_outgrew_what_is_kept_answers_once() {
+fn an_instance_that_grew_too_much_is_replaced_after_the_call() {
     let health = hostile();
     for _ in 0..20 {
         assert_eq!(judge(&health, 7).unwrap().status, Status::Healthy);
@@ -101,7 +101,7 @@ fn an_instance_that_outgrew_what_is_kept_answers_once() {
 }
 
 #[test]
-fn an_instance_that_did_well_is_used_again() {
+fn a_healthy_instance_is_reused() {
     let health = hostile();
     let faultless = 8;
     assert_eq!(judge(&health, faultless).unwrap().status, Status::Healthy);
@@ -109,7 +109,7 @@ fn an_instance_that_did_well_is_used_again() {
 }
 
 #[test]
-fn callers_beside_a_fault_are_served() {
+fn a_fault_does_not_affect_concurrent_callers() {
     let health = hostile();
     std::thread::scope(|scope| {
         for caller in 0..8 {

@@ -40,19 +40,18 @@ fn with_watchdog(test: impl FnOnce() + Send + 'static) {
     test.join().unwrap();
 }
 
-/// One instance and a spare, and a deadline that only an endless loop misses.
+/// Builds an engine with one instance, a spare, and a deadline that only an endless loop misses.
 fn engine() -> Engine {
     bounded(Duration::from_secs(60))
 }
 
-/// The same with a deadline short enough to wait for.
-fn hasty_engine() -> Engine {
-    bounded(Duration::from_millis(HASTE_MS))
+/// Builds the same engine with a deadline short enough to wait for.
+fn short_deadline_engine() -> Engine {
+    bounded(Duration::from_millis(SHORT_DEADLINE_MS))
 }
 
-/// Deadline of [`hasty_engine`]; long enough for good behaviour on a machine
-/// that does much else.
-const HASTE_MS: u64 = 300;
+/// Deadline of [`short_deadline_engine`]. A correct guest meets it even on a busy machine.
+const SHORT_DEADLINE_MS: u64 = 300;
 
 fn bounded(deadline: Duration) -> Engine {
     let bounded = |limits: CallLimits| CallLimits { deadline, ..limits };

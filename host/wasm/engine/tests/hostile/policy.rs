@@ -4,7 +4,7 @@
 use kgents_engine::deciders::policy::{Kind, Query, Source, Subject, Verdict};
 use kgents_engine::{Engine, Error, LoadError, Policy, PolicySet};
 
-use super::{artifact, component, engine, hasty_engine};
+use super::{artifact, component, engine, short_deadline_engine};
 
 fn hostile() -> Policy {
     hostile_in(&engine())
@@ -51,7 +51,7 @@ fn a_set_knows_its_ids_and_answers() {
 #[test]
 fn a_failed_load_leaves_the_set_in_use_untouched() {
     super::with_watchdog(|| {
-        let policy = hostile_in(&hasty_engine());
+        let policy = hostile_in(&short_deadline_engine());
         let set = policy.load(&[]).unwrap();
         let cases = [
             (1, "policy-problems"),

@@ -8,7 +8,7 @@ use kgents_engine::reflexes::{
 use super::component;
 
 pub const TEXT: &str = include_str!("reflex.wat");
-/// Good behaviour that marks its instance.
+/// The fault number that behaves correctly but marks its instance, to detect reuse.
 const FAULTLESS: u32 = 8;
 
 fn manifest(version: u32) -> Manifest {
@@ -32,7 +32,7 @@ pub fn built(text: &str) -> Vec<u8> {
     version(&component("reflex", text), 0)
 }
 
-/// The same reflex under another digest.
+/// Adds a manifest with this version, which gives the reflex a distinct digest.
 pub fn version(component: &[u8], version: u32) -> Vec<u8> {
     let mut component = component.to_vec();
     manifest(version).add(&mut component);
@@ -51,7 +51,7 @@ fn hostile() -> Reflex {
     engine().load(&built(TEXT), None).unwrap()
 }
 
-/// Ask for `fault`; 0 is good behaviour.
+/// Runs the reflex and triggers fault number `fault`; 0 means no fault.
 fn react(reflex: &Reflex, fault: u32) -> Result<Reaction, Error> {
     let answer = reflex.react(&stimulus(fault), &memory())?;
     Ok(answer.unwrap())
@@ -89,13 +89,13 @@ pub fn good(fired: bool) -> Reaction {
     }
 }
 
-/// The fault gives the error, and every later call a fresh instance.
-fn check(fault: u32, code: &str, told: &str) {
+/// Checks that the fault gives this error, and that later calls get a fresh instance.
+fn check(fault: u32, code: &str, message: &str) {
     let reflex = hostile();
     for _ in 0..3 {
         let error = react(&reflex, fault).unwrap_err();
         assert_eq!(error.code(), code, "{error}");
-        assert!(error.to_string().contains(told), "{error}");
+        assert!(error.to_string().contains(message), "{error}");
         for _ in 0..3 {
             assert_eq!(react(&reflex, 0), Ok(good(true)));
         }
@@ -103,7 +103,7 @@ fn check(fault: u32, code: &str, told: &str) {
 }
 
 #[test]
-fn looping_allocating_and_trapping_are_told_apart_and_cost_one_instance() {
+fn each_fault_has_its_error_code_and_costs_one_instance() {
     super::with_watchdog(|| {
         check(1, "reflex-deadline", "after 20 ms of processor time");
         check(2, "reflex-memory", "more than 1048576 bytes");
@@ -115,7 +115,7 @@ fn looping_allocating_and_trapping_are_told_apart_and_cost_one_instance() {
 }
 
 #[test]
-fn an_instance_that_did_well_is_used_again_unless_it_grew() {
+fn a_healthy_instance_is_reused_unless_it_grew() {
     let reflex = hostile();
     assert_eq!(react(&reflex, FAULTLESS), Ok(good(true)));
     assert_eq!(react(&reflex, 0), Ok(good(false)));
@@ -143,7 +143,7 @@ fn neighbours_of_a_reflex_that_loops_are_served() {
 }
 
 #[test]
-fn machine_code_that_was_changed_or_is_anothers_is_not_run() {
+fn modified_or_mismatched_machine_code_is_not_run() {
     let engine = engine();
     let component = built(TEXT);
     let code = engine.precompile(&component).unwrap();
@@ -171,7 +171,7 @@ fn an_engine_without_a_compiler_runs_precompiled_code_only() {
 }
 
 #[test]
-fn what_is_no_reflex_is_refused_by_name() {
+fn invalid_reflexes_are_refused_with_their_error_code() {
     let mut importing = wat::parse_str(r#"(component (import "clock" (func)))"#).unwrap();
     let mut empty = wat::parse_str("(component)").unwrap();
     let unnamed = empty.clone();
@@ -183,9 +183,9 @@ fn what_is_no_reflex_is_refused_by_name() {
         (&unnamed, "reflex-no-manifest", "not a reflex"),
         (b"#!/bin/sh", "reflex-no-component", "not a WebAssembly"),
     ];
-    for (component, code, told) in cases {
+    for (component, code, message) in cases {
         let error = engine().load(component, None).err().unwrap();
         assert_eq!(error.code(), code, "{error}");
-        assert!(error.to_string().contains(told), "{error}");
+        assert!(error.to_string().contains(message), "{error}");
     }
 }

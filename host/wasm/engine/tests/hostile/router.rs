@@ -6,15 +6,15 @@ use kgents_engine::deciders::router::{
 };
 use kgents_engine::{Engine, Error, LoadModelError, Router, RouterModel};
 
-use super::{artifact, component, engine, hasty_engine};
+use super::{artifact, component, engine, short_deadline_engine};
 
 fn hostile_in(engine: &Engine) -> Router {
     let wasm = component("router", include_str!("router.wat"));
     Router::load(engine, &artifact("router", &wasm)).unwrap()
 }
 
-/// Nothing but what tells the router how to behave.
-fn tables(how: u32) -> Tables {
+/// Builds empty tables whose `dimensions` field selects the router's fault.
+fn tables(fault: u32) -> Tables {
     let logistic = || Logistic {
         intercept: 0.0,
         weights: Vec::new(),
@@ -26,7 +26,7 @@ fn tables(how: u32) -> Tables {
     Tables {
         routes: Vec::new(),
         words: Head {
-            dimensions: how,
+            dimensions: fault,
             weights: Vec::new(),
             biases: Vec::new(),
         },
@@ -63,7 +63,7 @@ fn a_model_answers() {
 #[test]
 fn a_failed_load_leaves_the_model_in_use_untouched() {
     super::with_watchdog(|| {
-        let router = hostile_in(&hasty_engine());
+        let router = hostile_in(&short_deadline_engine());
         let model = router.model(&tables(0)).unwrap();
         let cases = [
             (1, "router-tables"),
@@ -71,9 +71,9 @@ fn a_failed_load_leaves_the_model_in_use_untouched() {
             (3, "decider-deadline"),
             (4, "decider-memory"),
         ];
-        for (how, code) in cases {
-            let Err(error) = router.model(&tables(how)) else {
-                panic!("{how}: it was loaded");
+        for (fault, code) in cases {
+            let Err(error) = router.model(&tables(fault)) else {
+                panic!("{fault}: it was loaded");
             };
             assert_eq!(error.code(), code, "{error}");
             assert_eq!(rank(&model, 0), Ok(Vec::new()));
@@ -97,9 +97,11 @@ fn a_trap_in_a_question_costs_one_loaded_instance() {
 }
 
 #[test]
-fn a_question_without_end_is_ended() {
+fn an_endless_query_stops_at_its_deadline() {
     super::with_watchdog(|| {
-        let model = hostile_in(&hasty_engine()).model(&tables(0)).unwrap();
+        let model = hostile_in(&short_deadline_engine())
+            .model(&tables(0))
+            .unwrap();
         assert_eq!(rank(&model, 2).unwrap_err().code(), "decider-deadline");
         assert_eq!(rank(&model, 0), Ok(Vec::new()));
     });

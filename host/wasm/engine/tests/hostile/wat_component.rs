@@ -5,7 +5,7 @@ use std::path::Path;
 use kgents_engine::Artifact;
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 
-/// A core module in text, as a component of the decider's own world.
+/// Builds a component of `world` from a core module in text format.
 pub fn component(world: &str, text: &str) -> Vec<u8> {
     let mut module = wat::parse_str(text).unwrap();
     let wit = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -23,7 +23,7 @@ pub fn component(world: &str, text: &str) -> Vec<u8> {
         .unwrap()
 }
 
-/// As the engine takes it: without machine code.
+/// Builds an artifact without precompiled code.
 pub fn artifact<'a>(name: &'a str, wasm: &'a [u8]) -> Artifact<'a> {
     Artifact {
         name,
