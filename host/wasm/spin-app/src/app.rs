@@ -9,7 +9,7 @@ use crate::limits::Limits;
 use crate::lock::LockedApp;
 use crate::template::Template;
 
-/// An application with everything it needs: what is pushed to a registry and pulled from it.
+/// A self-contained application, as it is pushed to and pulled from a registry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Packed {
     /// The application; every source in it is a digest, and components are composed.
@@ -18,104 +18,104 @@ pub struct Packed {
     pub blobs: BTreeMap<Digest, Bytes>,
 }
 
-/// An application of which everything is there and everything is supported.
+/// A validated application: all its content is present and all its features are supported.
 #[derive(Debug, Clone)]
 pub struct App {
-    /// Its name.
+    /// The application's name.
     pub name: String,
-    /// Its version, or nothing.
+    /// The application's version, or an empty string.
     pub version: String,
     /// The variables an operator sets, by name.
     pub variables: BTreeMap<String, Variable>,
-    /// Which requests go where; at least one.
+    /// The HTTP routes; at least one.
     pub triggers: Vec<HttpTrigger>,
-    /// The components that a trigger names, each once, by name.
+    /// The components that triggers refer to, sorted by id.
     pub components: Vec<Component>,
 }
 
 /// A variable an operator sets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Variable {
-    /// Its value when nobody sets it; without one it has to be set.
+    /// The default value. A variable without one is required.
     pub default: Option<String>,
     /// Whether its value must not be shown.
     pub secret: bool,
 }
 
-/// Which requests go where.
+/// Maps a route to a component or a static response.
 #[derive(Debug, Clone)]
 pub struct HttpTrigger {
-    /// Its name, once in an application.
+    /// Unique within the application.
     pub id: String,
-    /// The paths it is for.
+    /// The paths that it matches.
     pub route: Route,
-    /// What answers.
+    /// The handler of matching requests.
     pub target: Target,
 }
 
-/// The paths a trigger is for.
+/// The paths that a trigger matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Route {
     /// `/exact`, `/with/:name`, `/below/...`
     Path(String),
-    /// None from outside; only from within the application, as `NAME.spin.internal`.
+    /// Reachable only from within the application, as `NAME.spin.internal`.
     Private,
 }
 
-/// What answers.
+/// The handler of a trigger.
 #[derive(Debug, Clone)]
 pub enum Target {
-    /// The component of this name.
+    /// The component with this id.
     Component(String),
-    /// Always the same.
+    /// A fixed response.
     Static(StaticResponse),
 }
 
-/// An answer without a component.
+/// A response that the runner sends without running a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StaticResponse {
     /// 200 to 599.
     pub status: u16,
-    /// Valid names and values, by name.
+    /// Validated headers, sorted by name.
     pub headers: Vec<(String, String)>,
     /// The body.
     pub body: Bytes,
 }
 
-/// A component and what it may have.
+/// A component with its permissions and limits.
 #[derive(Debug, Clone)]
 pub struct Component {
-    /// Its name, once in an application.
+    /// Unique within the application.
     pub id: String,
     /// A WebAssembly component that exports `wasi:http/incoming-handler@0.2`, composed.
     pub wasm: Bytes,
     /// The digest of `wasm`.
     pub digest: Digest,
-    /// The environment it sees.
+    /// Its environment variables.
     pub environment: BTreeMap<String, String>,
-    /// The variables it sees; each names only variables of the application.
+    /// Its variables, as templates that refer only to the application's variables.
     pub variables: BTreeMap<String, Template>,
-    /// The files it sees, read only, each path once.
+    /// Its read-only files, with unique paths.
     pub files: Vec<GuestFile>,
-    /// For [`AllowedHosts`](crate::AllowedHosts).
+    /// The egress allowlist, resolved by [`AllowedHosts`](crate::AllowedHosts).
     pub allowed_outbound_hosts: Vec<Template>,
     /// The labels of the stores it may open.
     pub key_value_stores: Vec<String>,
-    /// What it may use.
+    /// Memory, time and reuse limits.
     pub limits: Limits,
 }
 
 /// A file that a component sees.
 #[derive(Debug, Clone)]
 pub struct GuestFile {
-    /// Absolute, with `/` between its parts, and none of them `.` or `..`.
+    /// An absolute, `/`-separated path without `.` or `..` segments.
     pub path: String,
-    /// What is in it.
+    /// The file's content.
     pub bytes: Bytes,
 }
 
 impl std::fmt::Debug for Variable {
-    /// The default of a secret is not shown either.
+    /// Redacts the default of a secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let default = match (&self.default, self.secret) {
             (Some(_), true) => Some("…"),

@@ -9,18 +9,17 @@ use crate::problem::Problem;
 /// A component larger than this is refused; interpreters of scripting languages take 40 MiB.
 pub(crate) const BYTES_MAX: u64 = 128 << 20;
 
-/// The interfaces and plain names at the outside of a component, in the order it has them.
+/// A component's top-level imports and exports, in declaration order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Interfaces {
-    /// What it needs: `wasi:io/streams@0.2.6`.
+    /// Import names, such as `wasi:io/streams@0.2.6`.
     pub imports: Vec<String>,
-    /// What it offers: `wasi:http/incoming-handler@0.2.0`.
+    /// Export names, such as `wasi:http/incoming-handler@0.2.0`.
     pub exports: Vec<String>,
 }
 
-/// Reads the imports and exports of a component. Its code is not looked at.
-///
-/// Fails for a core module, and for what is not WebAssembly.
+/// Reads a component's imports and exports without validating its code. Fails for a core module
+/// or invalid WebAssembly.
 pub fn interfaces(wasm: &[u8]) -> Result<Interfaces, Problem> {
     let mut interfaces = Interfaces::default();
     let mut depth = 0usize;
@@ -29,11 +28,11 @@ pub fn interfaces(wasm: &[u8]) -> Result<Interfaces, Problem> {
             "is not WebAssembly; build the component and point to its `.wasm` file",
         ));
     }
-    let damaged = |error: wasmparser::BinaryReaderError| {
+    let invalid = |error: wasmparser::BinaryReaderError| {
         Problem::new(format!("is not valid WebAssembly ({error})"))
     };
     for payload in Parser::new(0).parse_all(wasm) {
-        match payload.map_err(damaged)? {
+        match payload.map_err(invalid)? {
             Payload::Version {
                 encoding: Encoding::Module,
                 ..
@@ -43,21 +42,21 @@ pub fn interfaces(wasm: &[u8]) -> Result<Interfaces, Problem> {
                      with `wasm-tools component new`",
                 ));
             }
-            // What is inside of a component begins with its section and ends with `End`.
+            // A nested module or component starts with its section and ends with `End`.
             Payload::ModuleSection { .. } | Payload::ComponentSection { .. } => depth += 1,
             Payload::End(_) => depth = depth.saturating_sub(1),
             Payload::ComponentImportSection(imports) if depth == 0 => {
                 for import in imports {
                     interfaces
                         .imports
-                        .push(import.map_err(damaged)?.name.name.to_owned());
+                        .push(import.map_err(invalid)?.name.name.to_owned());
                 }
             }
             Payload::ComponentExportSection(exports) if depth == 0 => {
                 for export in exports {
                     interfaces
                         .exports
-                        .push(export.map_err(damaged)?.name.name.to_owned());
+                        .push(export.map_err(invalid)?.name.name.to_owned());
                 }
             }
             _ => {}
@@ -66,7 +65,7 @@ pub fn interfaces(wasm: &[u8]) -> Result<Interfaces, Problem> {
     Ok(interfaces)
 }
 
-/// Checks that a component answers HTTP requests in the one way that is run here.
+/// Checks that a component exports `wasi:http/incoming-handler@0.2`, the only supported handler.
 pub(crate) fn check_http_handler(interfaces: &Interfaces, at: &str) -> Result<(), AppError> {
     const HANDLER: &str = "wasi:http/incoming-handler@0.2.";
     let rebuild = "build it with spin-sdk 5.2 or another toolchain that exports \
@@ -121,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_outside_of_a_component_counts() {
+    fn only_top_level_imports_and_exports_are_listed() {
         let component = wat(r#"(component
                  (import "a:b/c@0.1.0" (instance $c))
                  (component
@@ -147,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn handlers_that_are_not_run_here_are_refused_by_name() {
+    fn unsupported_handlers_are_refused_by_name() {
         let check = |export: &str| {
             let interfaces = Interfaces {
                 imports: vec![],

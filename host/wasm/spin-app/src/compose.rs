@@ -1,14 +1,12 @@
 //! Composes a component with its dependencies, as Spin does.
 //!
-//! It is done with the crate Spin uses, and each dependency is registered as Spin registers it:
-//! under the name of its package, without interface and version. So two dependencies of one
-//! package collide, as they do there.
+//! It uses the same crate as Spin. Like Spin, it registers each dependency under its package
+//! name, without interface or version, so two dependencies from one package collide.
 //!
-//! **What a dependency may use.** In Spin a dependency has the permissions of its component only
-//! as far as it inherits them (`inherit_configuration`); every other import that is a permission
-//! is plugged with an adapter that traps. There is no such adapter here: a dependency that
-//! imports only what it inherits, or nothing that is a permission, is composed as it is, which is
-//! what Spin does with it too. One that imports more is refused by name.
+//! **Permissions.** In Spin a dependency gets only the permissions that it inherits
+//! (`inherit_configuration`), and an adapter that traps satisfies its other privileged imports.
+//! This crate has no such adapter, so it rejects a dependency with a privileged import that it
+//! does not inherit. Other dependencies are composed unchanged, as in Spin.
 //!
 //! Composition is one level deep. A dependency that needs another dependency is refused.
 
@@ -24,54 +22,57 @@ use crate::error::AppError;
 use crate::lock::Inherit;
 use crate::names::{DependencyName, ImportName, quoted};
 
-/// What imports of a component are satisfied with.
+/// A component that satisfies imports of another.
 #[derive(Debug, Clone)]
 pub struct Dependency {
-    /// Which imports.
+    /// The imports that it satisfies.
     pub name: DependencyName,
-    /// A component.
+    /// The dependency's WebAssembly component.
     pub wasm: Bytes,
-    /// Its export to use, where that has not the name of the import.
+    /// The export to use, if its name differs from the import's.
     pub export: Option<String>,
-    /// What of the component's permissions it may use.
+    /// The permissions that it inherits from the importing component.
     pub inherit: Inherit,
 }
 
-/// Composes the component `id` with its dependencies; without any it stays as it is.
+/// Composes the component `id` with its dependencies. Without any, returns it unchanged.
 ///
-/// Fails for what is no component, for a dependency that the component does not import or that
-/// does not export what is imported, that needs permissions it does not inherit, or that needs
-/// another dependency, and for two dependencies of one import or one package.
+/// Fails if an input is not a component, if two dependencies share an import or a package, or if
+/// a dependency matches no import, lacks the export, needs a permission that it does not inherit
+/// or has a dependency of its own.
 pub fn compose(id: &str, wasm: &Bytes, dependencies: &[Dependency]) -> Result<Bytes, AppError> {
-    let place = format!("component.{id}");
-    let outside = interfaces(wasm).map_err(|problem| problem.at(format!("{place}.source")))?;
+    let location = format!("component.{id}");
+    let component_interfaces =
+        interfaces(wasm).map_err(|problem| problem.at(format!("{location}.source")))?;
     if dependencies.is_empty() {
         return Ok(wasm.clone());
     }
-    let place = format!("{place}.dependencies");
-    let wanted = imports_by_dependency(&outside, dependencies, &place)?;
+    let location = format!("{location}.dependencies");
+    let matched_imports = imports_by_dependency(&component_interfaces, dependencies, &location)?;
     for dependency in dependencies {
-        check_dependency(dependency, &place)?;
+        check_dependency(dependency, &location)?;
     }
-    // The crate asserts what it expects of a component, and these come from strangers.
-    let plugged = catch_unwind(AssertUnwindSafe(|| plug(id, wasm, dependencies, &wanted)));
-    plugged
+    // `wac-graph` panics on some unexpected components, and these are untrusted.
+    let composed = catch_unwind(AssertUnwindSafe(|| {
+        encode_composition(id, wasm, dependencies, &matched_imports)
+    }));
+    composed
         .unwrap_or_else(|_| Err("a component has a structure that cannot be composed".to_owned()))
         .map(Bytes::from)
-        .map_err(|problem| AppError::invalid(place, problem))
+        .map_err(|problem| AppError::invalid(location, problem))
 }
 
-/// The imports that each dependency is for, by its place in the list; no import twice.
+/// Lists the imports that each dependency satisfies, in the order of `dependencies`.
 fn imports_by_dependency(
-    outside: &Interfaces,
+    component_interfaces: &Interfaces,
     dependencies: &[Dependency],
-    place: &str,
+    location: &str,
 ) -> Result<Vec<Vec<String>>, AppError> {
     let mut taken: BTreeMap<&str, &DependencyName> = BTreeMap::new();
     let mut packages: BTreeMap<String, &DependencyName> = BTreeMap::new();
-    let mut wanted = Vec::with_capacity(dependencies.len());
+    let mut matched_imports = Vec::with_capacity(dependencies.len());
     for Dependency { name, .. } in dependencies {
-        let imports: Vec<String> = outside
+        let imports: Vec<String> = component_interfaces
             .imports
             .iter()
             .filter(|import| name.matches(import))
@@ -79,18 +80,22 @@ fn imports_by_dependency(
             .collect();
         if imports.is_empty() {
             return Err(AppError::invalid(
-                place,
+                location,
                 format!(
                     "no import of the component matches {}; it imports {}",
                     quoted(&name.to_string()),
-                    shown(&outside.imports)
+                    format_names(&component_interfaces.imports)
                 ),
             ));
         }
-        for import in outside.imports.iter().filter(|import| name.matches(import)) {
+        for import in component_interfaces
+            .imports
+            .iter()
+            .filter(|import| name.matches(import))
+        {
             if let Some(other) = taken.insert(import, name) {
                 return Err(AppError::invalid(
-                    place,
+                    location,
                     format!(
                         "{} and {} both match the import {}; an import can have only one source",
                         quoted(&other.to_string()),
@@ -102,7 +107,7 @@ fn imports_by_dependency(
         }
         if let Some(other) = packages.insert(registered_name(name), name) {
             return Err(AppError::invalid(
-                place,
+                location,
                 format!(
                     "{} and {} belong to the same package, and Spin allows one dependency per \
                      package; compose them first",
@@ -111,9 +116,9 @@ fn imports_by_dependency(
                 ),
             ));
         }
-        wanted.push(imports);
+        matched_imports.push(imports);
     }
-    Ok(wanted)
+    Ok(matched_imports)
 }
 
 fn registered_name(name: &DependencyName) -> String {
@@ -123,7 +128,7 @@ fn registered_name(name: &DependencyName) -> String {
     }
 }
 
-fn shown(names: &[String]) -> String {
+fn format_names(names: &[String]) -> String {
     const SHOWN: usize = 20;
     match names {
         [] => "nothing".to_owned(),
@@ -136,34 +141,37 @@ fn shown(names: &[String]) -> String {
     }
 }
 
-/// Checks what a dependency needs itself.
-fn check_dependency(dependency: &Dependency, place: &str) -> Result<(), AppError> {
-    let place = format!("{place}.{}", quoted(&dependency.name.to_string()));
-    let outside = interfaces(&dependency.wasm).map_err(|problem| problem.at(&place))?;
-    for import in &outside.imports {
-        let need = need_of(import);
-        let inherited = match (&need, &dependency.inherit) {
-            (Need::Nothing, _) => true,
-            (Need::Dependency, _) => {
+/// Checks that a dependency's own imports are harmless or inherited.
+fn check_dependency(dependency: &Dependency, location: &str) -> Result<(), AppError> {
+    let location = format!("{location}.{}", quoted(&dependency.name.to_string()));
+    let component_interfaces =
+        interfaces(&dependency.wasm).map_err(|problem| problem.at(&location))?;
+    for import in &component_interfaces.imports {
+        let requirement = classify_import(import);
+        let inherited = match (&requirement, &dependency.inherit) {
+            (Requirement::Nothing, _) => true,
+            (Requirement::Dependency, _) => {
                 return Err(AppError::unsupported(
-                    place,
+                    location,
                     format!("a dependency that itself depends on {}", quoted(import)),
                     "composition is one level deep, so compose the two first with `wac plug`",
                 ));
             }
             (_, Inherit::All) => true,
-            (Need::Permission(name), Inherit::Some(named)) => named.iter().any(|n| n == name),
-            (Need::Unknown, Inherit::Some(_)) => false,
+            (Requirement::Permission(name), Inherit::Some(named)) => {
+                named.iter().any(|n| n == name)
+            }
+            (Requirement::Unknown, Inherit::Some(_)) => false,
         };
         if !inherited {
             return Err(AppError::unsupported(
-                place,
+                location,
                 format!(
                     "a dependency that imports {} without inheriting it",
                     quoted(import)
                 ),
-                match need {
-                    Need::Permission(name) => format!(
+                match requirement {
+                    Requirement::Permission(name) => format!(
                         "add `inherit_configuration = [\"{name}\"]` to share the component's \
                          permission, or build the dependency without that import"
                     ),
@@ -177,87 +185,91 @@ fn check_dependency(dependency: &Dependency, place: &str) -> Result<(), AppError
     Ok(())
 }
 
-/// What an import of a dependency needs of the component it is composed with.
+/// The requirement behind one import of a dependency.
 #[derive(Debug, PartialEq, Eq)]
-enum Need {
-    /// No permission: time, randomness, its own output.
+enum Requirement {
+    /// No permission, for example clocks, randomness or stdout.
     Nothing,
-    /// The permission of this name, as it can be inherited.
+    /// The inheritable permission with this name.
     Permission(&'static str),
-    /// Something of the host of which it is not known what it permits.
+    /// A host interface whose permission is unknown.
     Unknown,
-    /// Something that is no host's.
+    /// Another component, since it is not a host interface.
     Dependency,
 }
 
-/// Sorts the import of a host by what it permits, as Spin's adapter does; whatever its version.
-fn need_of(import: &str) -> Need {
+/// Classifies an import as Spin's adapter does, ignoring its version.
+fn classify_import(import: &str) -> Requirement {
     let Some(ImportName {
         package, interface, ..
     }) = ImportName::of(import)
     else {
-        return Need::Dependency;
+        return Requirement::Dependency;
     };
     match (package, interface) {
-        ("wasi:io" | "wasi:clocks" | "wasi:random", _) => Need::Nothing,
-        ("wasi:cli", "environment") => Need::Permission("environment"),
-        ("wasi:cli", _) => Need::Nothing,
-        ("wasi:http" | "wasi:filesystem", "types") => Need::Nothing,
-        ("wasi:http", "outgoing-handler" | "client") => Need::Permission("allowed_outbound_hosts"),
-        ("wasi:sockets", "network" | "instance-network" | "types") => Need::Nothing,
-        ("wasi:sockets", _) => Need::Permission("allowed_outbound_hosts"),
-        ("wasi:filesystem", "preopens") => Need::Permission("files"),
-        ("wasi:keyvalue", _) => Need::Permission("key_value_stores"),
-        ("wasi:config", _) => Need::Permission("variables"),
+        ("wasi:io" | "wasi:clocks" | "wasi:random", _) => Requirement::Nothing,
+        ("wasi:cli", "environment") => Requirement::Permission("environment"),
+        ("wasi:cli", _) => Requirement::Nothing,
+        ("wasi:http" | "wasi:filesystem", "types") => Requirement::Nothing,
+        ("wasi:http", "outgoing-handler" | "client") => {
+            Requirement::Permission("allowed_outbound_hosts")
+        }
+        ("wasi:sockets", "network" | "instance-network" | "types") => Requirement::Nothing,
+        ("wasi:sockets", _) => Requirement::Permission("allowed_outbound_hosts"),
+        ("wasi:filesystem", "preopens") => Requirement::Permission("files"),
+        ("wasi:keyvalue", _) => Requirement::Permission("key_value_stores"),
+        ("wasi:config", _) => Requirement::Permission("variables"),
         ("fermyon:spin", "http" | "mysql" | "postgres" | "redis" | "mqtt")
         | ("spin:mqtt" | "spin:mysql" | "spin:postgres" | "spin:redis", _) => {
-            Need::Permission("allowed_outbound_hosts")
+            Requirement::Permission("allowed_outbound_hosts")
         }
         ("fermyon:spin", "key-value") | ("spin:key-value", _) => {
-            Need::Permission("key_value_stores")
+            Requirement::Permission("key_value_stores")
         }
         ("fermyon:spin", "variables" | "config") | ("spin:variables", _) => {
-            Need::Permission("variables")
+            Requirement::Permission("variables")
         }
-        ("fermyon:spin", "sqlite") | ("spin:sqlite", _) => Need::Permission("sqlite_databases"),
-        ("fermyon:spin", "llm") => Need::Permission("ai_models"),
+        ("fermyon:spin", "sqlite") | ("spin:sqlite", _) => {
+            Requirement::Permission("sqlite_databases")
+        }
+        ("fermyon:spin", "llm") => Requirement::Permission("ai_models"),
         (package, _)
             if ["wasi:", "spin:", "fermyon:"]
                 .iter()
                 .any(|host| package.starts_with(host)) =>
         {
-            Need::Unknown
+            Requirement::Unknown
         }
-        _ => Need::Dependency,
+        _ => Requirement::Dependency,
     }
 }
 
-/// Registers, connects and encodes, in the order in which Spin does it.
-fn plug(
+/// Builds and encodes the composition graph, in the same order as Spin.
+fn encode_composition(
     id: &str,
     wasm: &Bytes,
     dependencies: &[Dependency],
-    wanted: &[Vec<String>],
+    matched_imports: &[Vec<String>],
 ) -> Result<Vec<u8>, String> {
     let mut graph = CompositionGraph::new();
     let (root, exports) = register(&mut graph, id, wasm)?;
-    for (dependency, imports) in dependencies.iter().zip(wanted) {
+    for (dependency, imports) in dependencies.iter().zip(matched_imports) {
         let name = registered_name(&dependency.name);
-        let (instance, offered) = register(&mut graph, &name, &dependency.wasm)?;
+        let (instance, dependency_exports) = register(&mut graph, &name, &dependency.wasm)?;
         for import in imports {
             let export = dependency.export.as_ref().unwrap_or(import);
-            if !offered.contains(export) {
+            if !dependency_exports.contains(export) {
                 return Err(format!(
                     "{} does not export {} for the import {}; it exports {}",
                     quoted(&dependency.name.to_string()),
                     quoted(export),
                     quoted(import),
-                    shown(&offered)
+                    format_names(&dependency_exports)
                 ));
             }
             let argument = graph
                 .alias_instance_export(instance, export)
-                .map_err(|error| chain(&error))?;
+                .map_err(|error| error_chain(&error))?;
             graph
                 .set_instantiation_argument(root, import, argument)
                 .map_err(|error| {
@@ -266,7 +278,7 @@ fn plug(
                      build both from the same WIT",
                         quoted(&dependency.name.to_string()),
                         quoted(export),
-                        chain(&error)
+                        error_chain(&error)
                     )
                 })?;
         }
@@ -274,17 +286,17 @@ fn plug(
     for export in exports {
         let alias = graph
             .alias_instance_export(root, &export)
-            .map_err(|error| chain(&error))?;
+            .map_err(|error| error_chain(&error))?;
         graph
             .export(alias, &export)
-            .map_err(|error| chain(&error))?;
+            .map_err(|error| error_chain(&error))?;
     }
     graph
         .encode(EncodeOptions::default())
-        .map_err(|error| chain(&error))
+        .map_err(|error| error_chain(&error))
 }
 
-/// An instance of a component in the graph, and the names of its exports.
+/// Adds an instance of a component to the graph. Returns its node and its export names.
 fn register(
     graph: &mut CompositionGraph,
     name: &str,
@@ -296,21 +308,21 @@ fn register(
     let world = package.ty();
     let package = graph
         .register_package(package)
-        .map_err(|error| in_component(chain(&error)))?;
+        .map_err(|error| in_component(error_chain(&error)))?;
     let exports = graph.types()[world].exports.keys().cloned().collect();
     Ok((graph.instantiate(package), exports))
 }
 
-/// An error with what caused it, in one line.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut words = error.to_string();
+/// Formats an error and its sources on one line.
+fn error_chain(error: &dyn std::error::Error) -> String {
+    let mut message = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        words.push_str(": ");
-        words.push_str(&error.to_string());
+        message.push_str(": ");
+        message.push_str(&error.to_string());
         cause = error.source();
     }
-    words
+    message
 }
 
 #[cfg(test)]
@@ -345,9 +357,15 @@ mod tests {
             ],
         )
         .unwrap();
-        let outside = interfaces(&composed).unwrap();
-        assert!(outside.imports.is_empty(), "{outside:?}");
-        assert_eq!(outside.exports, ["wasi:http/incoming-handler@0.2.0"]);
+        let component_interfaces = interfaces(&composed).unwrap();
+        assert!(
+            component_interfaces.imports.is_empty(),
+            "{component_interfaces:?}"
+        );
+        assert_eq!(
+            component_interfaces.exports,
+            ["wasi:http/incoming-handler@0.2.0"]
+        );
     }
 
     #[test]

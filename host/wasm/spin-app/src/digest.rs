@@ -8,18 +8,18 @@ use sha2::{Digest as _, Sha256};
 
 use crate::problem::Problem;
 
-/// A SHA-256, written `sha256:` and 64 small hexadecimal digits.
+/// A SHA-256 digest, written as `sha256:` and 64 lowercase hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Digest([u8; 32]);
 
 impl Digest {
-    /// The digest of `bytes`.
+    /// Hashes `bytes`.
     pub fn of(bytes: &[u8]) -> Digest {
         Digest(Sha256::digest(bytes).into())
     }
 
-    /// From 32 bytes computed elsewhere, such as over a stream.
+    /// Wraps a hash that was already computed, for example over a stream.
     pub fn from_bytes(bytes: [u8; 32]) -> Digest {
         Digest(bytes)
     }
@@ -29,7 +29,7 @@ impl Digest {
         &self.0
     }
 
-    /// The 64 hexadecimal digits without `sha256:`, fit for a file name.
+    /// Returns the 64 hexadecimal digits without `sha256:`, for use as a file name.
     pub fn hex(&self) -> String {
         hex::encode(self.0)
     }
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_reads_what_it_writes() {
+    fn a_digest_round_trips() {
         let digest = Digest::of(b"abc");
         assert_eq!(
             digest.to_string(),
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_digest_is_refused() {
+    fn invalid_digests_are_refused() {
         for text in [
             "",
             "sha256:",

@@ -6,63 +6,63 @@ use crate::digest::Digest;
 use crate::problem::Problem;
 
 impl Problem {
-    /// The same problem at its place, such as `component.web.variables.token`.
-    pub fn at(self, place: impl AsRef<str>) -> AppError {
-        AppError::invalid(place, self.0)
+    /// Attaches the field's path, such as `component.web.variables.token`.
+    pub fn at(self, location: impl AsRef<str>) -> AppError {
+        AppError::invalid(location, self.0)
     }
 }
 
-/// An application, or a configuration for it, that cannot be used.
+/// An application or its runtime configuration is invalid or unsupported.
 #[derive(Debug, thiserror::Error)]
 pub enum AppError {
     /// A file or folder could not be read.
     #[error("{at}: cannot read `{path}`")]
     Read {
-        /// What names the file: a field, or the argument.
+        /// The field or argument that names the file.
         at: String,
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// A document is not TOML or JSON, or does not have the form of its kind.
+    /// A document is not valid TOML or JSON, or does not match its schema.
     #[error("{document}: {problem}")]
     Document {
-        /// Which document: its file as it was named, else its kind: `locked application`.
+        /// The file name if known, otherwise the kind of document, such as `locked application`.
         document: String,
-        /// Where and what, with the offending key.
+        /// The problem, with its line or key.
         problem: String,
     },
-    /// A value has the right type and makes no sense.
+    /// A field has the right type but an invalid value.
     #[error("{at}: {problem}")]
     Invalid {
         /// The field, as a path from the document's root.
         at: String,
-        /// What is wrong, and the fix.
+        /// The problem and its fix.
         problem: String,
     },
-    /// Spin knows it and this runner does not.
+    /// A Spin feature that this runner does not support.
     #[error("{at}: {what} is not supported; {hint}")]
     Unsupported {
         /// The field, as a path from the document's root.
         at: String,
-        /// What it is.
+        /// The feature.
         what: String,
-        /// What to do instead.
+        /// A suggested alternative.
         hint: String,
     },
-    /// Content, or a sum of contents, is over its bound.
+    /// Content exceeds a size limit.
     #[error("{at}: too large ({bytes} bytes, limit {bytes_max})")]
     TooLarge {
         /// The field, as a path from the document's root.
         at: String,
-        /// Its size, bytes.
+        /// The actual size.
         bytes: u64,
-        /// The bound, bytes.
+        /// The limit.
         bytes_max: u64,
     },
-    /// Content is not what its digest says.
+    /// Content does not match its digest.
     #[error(
         "{at}: digest mismatch (found {found}, expected {expected}); the content was modified \
          or corrupted, so fetch it again"
@@ -70,12 +70,12 @@ pub enum AppError {
     Digest {
         /// The field, as a path from the document's root.
         at: String,
-        /// The digest that was written down.
+        /// The declared digest.
         expected: Digest,
-        /// The digest of the bytes that are there.
+        /// The digest of the actual content.
         found: Digest,
     },
-    /// Content that is referred to is not there.
+    /// Referenced content is missing.
     #[error("{at}: the application has no content with digest {digest}")]
     Missing {
         /// The field, as a path from the document's root.
@@ -86,7 +86,7 @@ pub enum AppError {
 }
 
 impl AppError {
-    /// A stable word for metrics and tests, one a variant.
+    /// Returns the variant's stable code, for metrics and tests.
     pub fn code(&self) -> &'static str {
         match self {
             AppError::Read { .. } => "unreadable",
@@ -125,7 +125,7 @@ impl AppError {
         }
     }
 
-    /// The same of the document in `file`, which is a `kind`: it is named as its reader knows it.
+    /// Adds the file's name to the error. A location that is just `kind` is replaced by the name.
     pub(crate) fn in_file(mut self, file: &Path, kind: &str) -> AppError {
         let name = printable(&file.display().to_string());
         match &mut self {
@@ -139,19 +139,18 @@ impl AppError {
                     format!("{name}: {at}")
                 };
             }
-            // The one tells its file already, the others are of contents.
+            // `Read` already has a path, and the other two concern blobs.
             AppError::Read { .. } | AppError::Digest { .. } | AppError::Missing { .. } => {}
         }
         self
     }
 }
 
-/// Errors quote keys of strangers, and what a parser said of them. Neither may begin a line of
-/// its own in a log, or fill it.
-fn printable(words: &str) -> String {
+/// Escapes control characters and truncates, because errors quote untrusted input and are logged.
+fn printable(text: &str) -> String {
     const CHARS_MAX: usize = 2000;
-    let mut line = String::with_capacity(words.len().min(CHARS_MAX));
-    for (count, c) in words.chars().enumerate() {
+    let mut line = String::with_capacity(text.len().min(CHARS_MAX));
+    for (count, c) in text.chars().enumerate() {
         if count == CHARS_MAX {
             line.push('…');
             break;
@@ -165,7 +164,7 @@ fn printable(words: &str) -> String {
     line
 }
 
-/// The complaint and its line, without the text of the line: it may hold a secret.
+/// Converts a TOML error, with its line number but not the line's text, which may hold a secret.
 pub(crate) fn document_error(document: &str, text: &str, error: &toml::de::Error) -> AppError {
     let line = error
         .span()

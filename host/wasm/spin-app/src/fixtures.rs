@@ -34,12 +34,12 @@ fn exported(exports: &[&str]) -> String {
         .collect()
 }
 
-/// Answers HTTP, as far as anybody can see, and has these imports.
+/// Builds a component with these imports and a stub HTTP handler.
 pub(crate) fn front(imports: &[&str]) -> Bytes {
     with_imports(imports, "wasi:http/incoming-handler@0.2.0")
 }
 
-/// Has these imports and this export.
+/// Builds a component with these imports and this export.
 pub(crate) fn with_imports(imports: &[&str], export: &str) -> Bytes {
     component(&format!(
         "{}{}{}",
@@ -49,7 +49,7 @@ pub(crate) fn with_imports(imports: &[&str], export: &str) -> Bytes {
     ))
 }
 
-/// Imports nothing and has these exports.
+/// Builds a component with these exports and no imports.
 pub(crate) fn decider(exports: &[&str]) -> Bytes {
     component(&format!("{}{}", instance("ask"), exported(exports)))
 }

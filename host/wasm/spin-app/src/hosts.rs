@@ -13,7 +13,7 @@ use crate::problem::Problem;
 use crate::template::Template;
 use crate::variables::{Variables, environment_name};
 
-/// Below this name are the components of the application itself.
+/// Service chaining addresses a component as `ID.spin.internal`.
 const CHAINING_SUFFIX: &str = ".spin.internal";
 
 /// One entry of `allowed_outbound_hosts`: `scheme://host:port`, each of them possibly `*`.
@@ -33,9 +33,9 @@ enum Scheme {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum HostRule {
     Any,
-    /// With the dot: `.example.com`.
-    Below(String),
-    /// The application itself, where requests have no host of their own.
+    /// Any subdomain. The suffix includes the dot: `.example.com`.
+    Subdomains(String),
+    /// The application itself (`self`), including requests without a host.
     Itself,
     Only(Host),
     Net(IpNet),
@@ -44,12 +44,11 @@ enum HostRule {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Ports {
     Any,
-    /// From the first to before the last, as Spin reads `8000..9000`; a port by itself is a
-    /// range of one, and `u32` so that it has an end.
+    /// A half-open range, as Spin reads `8000..9000`. It is `u32` so that port 65535 has an end.
     Only(Range<u32>),
 }
 
-/// A host in one spelling, so that spellings of one host are equal.
+/// A normalized host, so that different spellings compare equal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Host {
     Name(String),
@@ -60,10 +59,10 @@ impl HostPattern {
     fn allows(&self, scheme: &str, host: &Host, port: Option<u16>) -> bool {
         let host_is_allowed = match (&self.host, host) {
             (HostRule::Any, _) => true,
-            (HostRule::Below(suffix), Host::Name(name)) => name.ends_with(suffix.as_str()),
+            (HostRule::Subdomains(suffix), Host::Name(name)) => name.ends_with(suffix.as_str()),
             (HostRule::Only(only), host) => only == host,
             (HostRule::Net(net), Host::Address(address)) => net.contains(address),
-            (HostRule::Below(_) | HostRule::Net(_) | HostRule::Itself, _) => false,
+            (HostRule::Subdomains(_) | HostRule::Net(_) | HostRule::Itself, _) => false,
         };
         let port_is_allowed = match &self.ports {
             Ports::Any => true,
@@ -106,7 +105,7 @@ impl FromStr for HostPattern {
     }
 }
 
-/// Parts the port off, which is what follows the last colon unless that is inside of an address.
+/// Splits at the last colon, unless it is part of an IPv6 address.
 fn host_and_port(rest: &str) -> Result<(&str, &str), Problem> {
     match rest.rsplit_once(':') {
         None => Ok((rest, "")),
@@ -153,7 +152,7 @@ fn host_rule(host: &str) -> Result<HostRule, Problem> {
     }
     if let Some(domain) = host.strip_prefix("*.") {
         return match Host::of(domain) {
-            Some(Host::Name(name)) => Ok(HostRule::Below(format!(".{name}"))),
+            Some(Host::Name(name)) => Ok(HostRule::Subdomains(format!(".{name}"))),
             _ => Err(Problem::new(format!(
                 "invalid wildcard domain {}; use the form `*.example.com`",
                 quoted(domain)
@@ -219,8 +218,8 @@ fn default_port(scheme: &str) -> Option<u16> {
 }
 
 impl Host {
-    /// `None` for what is no host. A number that is not an address written out in full (`127.1`,
-    /// `0x7f.1`) is no host either: what it would reach is not what it reads like.
+    /// Parses a host. Rejects abbreviated and hexadecimal IP addresses (`127.1`, `0x7f.1`), which
+    /// would disguise their real target.
     fn of(text: &str) -> Option<Host> {
         if let Some(inside) = text.strip_prefix('[') {
             let address = inside.strip_suffix(']')?.parse::<Ipv6Addr>().ok()?;
@@ -249,50 +248,50 @@ fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '-' || c == '_'
 }
 
-/// Components of the application itself.
+/// The components that a `*.spin.internal` entry allows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ChainedTo {
     All,
     Component(String),
 }
 
-/// Where one component may send requests.
+/// A component's resolved egress allowlist.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AllowedHosts {
     patterns: Vec<HostPattern>,
 }
 
 impl AllowedHosts {
-    /// Puts in the variables. `*.spin.internal` stands for `component_ids`, the components of
-    /// this application, and nothing else. An entry that is empty, or `http://` or `https://`
-    /// alone, once the variables are in is left out: an address that nobody has set.
+    /// Substitutes variables and parses the entries. `*.spin.internal` expands to exactly
+    /// `component_ids`. An entry that renders as empty, `http://` or `https://` is an unset address
+    /// and is skipped.
     ///
-    /// `place` is for errors: `component.x.allowed_outbound_hosts`.
+    /// `location` is for errors: `component.x.allowed_outbound_hosts`.
     pub fn resolve(
         templates: &[Template],
         variables: &Variables,
         component_ids: &[String],
-        place: &str,
+        location: &str,
     ) -> Result<AllowedHosts, AppError> {
         let mut patterns = Vec::new();
         for template in templates {
             let text = variables
                 .render(template)
-                .map_err(|problem| problem.at(place))?;
+                .map_err(|problem| problem.at(location))?;
             if !template.is_literal() && matches!(text.as_str(), "" | "http://" | "https://") {
                 continue;
             }
-            // The value may be secret: the template is shown in its place.
+            // A variable's value may be secret, so the error shows the template.
             let pattern: HostPattern = text.parse().map_err(|problem: Problem| {
                 if template.is_literal() {
-                    problem.at(place)
+                    problem.at(location)
                 } else {
                     let names: Vec<String> = template
                         .variables()
                         .map(|name| format!("`{name}` ({})", environment_name(None, name)))
                         .collect();
                     AppError::invalid(
-                        place,
+                        location,
                         format!(
                             "after substituting {}, {} is not a valid host pattern; it must \
                              expand to `scheme://host` or `scheme://host:port`",
@@ -302,7 +301,7 @@ impl AllowedHosts {
                     )
                 }
             })?;
-            if pattern.host == HostRule::Below(CHAINING_SUFFIX.to_owned()) {
+            if pattern.host == HostRule::Subdomains(CHAINING_SUFFIX.to_owned()) {
                 patterns.extend(component_ids.iter().map(|id| HostPattern {
                     host: HostRule::Only(Host::Name(
                         format!("{id}{CHAINING_SUFFIX}").to_ascii_lowercase(),
@@ -316,15 +315,15 @@ impl AllowedHosts {
         Ok(AllowedHosts { patterns })
     }
 
-    /// Whether a request of this scheme may go anywhere.
+    /// Whether any entry allows this scheme.
     pub fn allows_scheme(&self, scheme: &str) -> bool {
         self.patterns
             .iter()
             .any(|pattern| pattern.scheme.allows(scheme))
     }
 
-    /// Whether a request may go there. `host` as it stands in an address: a name, `127.0.0.1`,
-    /// `[::1]`. Without a port it is the usual one of the scheme.
+    /// Whether a request to this destination is allowed. `host` is in URL form: a name, `127.0.0.1`
+    /// or `[::1]`. The port defaults to the scheme's.
     pub fn allows(&self, scheme: &str, host: &str, port: Option<u16>) -> bool {
         Host::of(host).is_some_and(|host| {
             self.patterns
@@ -333,8 +332,7 @@ impl AllowedHosts {
         })
     }
 
-    /// Whether a request without a host of its own, or to `http://self`, may go to the
-    /// application itself.
+    /// Whether requests to the application itself (`http://self`, or no host) are allowed.
     pub fn allows_self(&self, scheme: &str) -> bool {
         self.patterns.iter().any(|pattern| {
             pattern.scheme.allows(scheme)
@@ -347,7 +345,7 @@ impl AllowedHosts {
         self.patterns.is_empty()
     }
 
-    /// What an entry can be checked for before the variables have values.
+    /// Validates an entry that has no variables. Others are validated by [`Self::resolve`].
     pub(crate) fn check(template: &Template) -> Result<(), Problem> {
         if template.is_literal() {
             template.to_string().parse::<HostPattern>()?;
@@ -355,11 +353,11 @@ impl AllowedHosts {
         Ok(())
     }
 
-    /// The components of the application that an entry without variables is for.
+    /// Returns the components that a literal `*.spin.internal` entry allows.
     pub(crate) fn chained_to(template: &Template) -> Option<ChainedTo> {
         let pattern = template.to_string().parse::<HostPattern>().ok()?;
         match &pattern.host {
-            HostRule::Below(suffix) if suffix == CHAINING_SUFFIX => Some(ChainedTo::All),
+            HostRule::Subdomains(suffix) if suffix == CHAINING_SUFFIX => Some(ChainedTo::All),
             HostRule::Only(Host::Name(name)) => {
                 let id = name.strip_suffix(CHAINING_SUFFIX)?;
                 Some(ChainedTo::Component(id.to_owned()))
@@ -377,7 +375,7 @@ impl fmt::Display for HostPattern {
         }
         match &self.host {
             HostRule::Any => f.write_str("*")?,
-            HostRule::Below(suffix) => write!(f, "*{suffix}")?,
+            HostRule::Subdomains(suffix) => write!(f, "*{suffix}")?,
             HostRule::Itself => f.write_str("self")?,
             HostRule::Only(Host::Name(name)) => f.write_str(name)?,
             HostRule::Only(Host::Address(IpAddr::V4(address))) => write!(f, "{address}")?,
@@ -454,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn chaining_by_wildcard_means_the_components_that_are_there() {
+    fn a_chaining_wildcard_allows_only_existing_components() {
         let hosts = hosts(&["http://*.spin.internal"]);
         assert!(hosts.allows("http", "decide.spin.internal", None));
         assert!(!hosts.allows("http", "other.spin.internal", None));
@@ -473,14 +471,14 @@ mod tests {
     }
 
     #[test]
-    fn a_scheme_is_allowed_that_a_pattern_is_for() {
+    fn a_scheme_is_allowed_if_any_pattern_has_it() {
         assert!(hosts(&["http://a", "https://b"]).allows_scheme("https"));
         assert!(hosts(&["*://a:1"]).allows_scheme("https"));
         assert!(!hosts(&["http://a"]).allows_scheme("https"));
     }
 
     #[test]
-    fn entries_that_are_no_hosts_are_refused() {
+    fn invalid_entries_are_refused() {
         for text in [
             "",
             "*",
@@ -510,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_put_in_and_their_values_stay_out_of_errors() {
+    fn variables_are_substituted_and_their_values_stay_out_of_errors() {
         use crate::app::Variable;
         use std::collections::BTreeMap;
         let variable = |value: &str| Variable {

@@ -29,7 +29,7 @@
 //!
 //! Design:
 //! - This crate has no engine, so it can be fuzzed and tested in milliseconds.
-//! - A dependency that needs capabilities runs only if it inherits all of its parent's.
+//! - A dependency that needs a permission runs only if it inherits that permission.
 
 mod app;
 mod component;

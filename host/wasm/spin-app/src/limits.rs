@@ -7,31 +7,29 @@ use serde::{Deserialize, Serialize};
 use crate::error::AppError;
 use crate::problem::Problem;
 
-/// Without a limit in the manifest. A guest of a Spin SDK needs 2 to 20 MiB; this is room for
-/// garbage-collected languages, and still keeps a hundred greedy guests within a server.
+/// A guest built with a Spin SDK needs 2 to 20 MiB. This also fits garbage-collected languages,
+/// and 100 guests at the limit still fit on one server.
 const MEMORY_BYTES_DEFAULT: u64 = 128 << 20;
-/// WebAssembly memory of 32 bits ends here.
+/// The size of a 32-bit Wasm address space.
 const MEMORY_BYTES_MAX: u64 = 4 << 30;
 /// One page of WebAssembly memory.
 const MEMORY_BYTES_MIN: u64 = 64 << 10;
-/// Without a limit in the manifest. Streams that live longer say so in their manifest.
+/// A component with slower responses sets its own timeout in the manifest.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// Enough that the cost of a fresh instance vanishes; more would only let leaks grow.
+/// At this count instantiation cost is negligible, and more reuse would only let leaks grow.
 const REUSE_MAX: u32 = 1_000_000;
 
-/// What one component may use.
+/// The resource limits of one component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Linear memory of one instance, bytes, 64 KiB to 4 GiB. `memory = "64MiB"`; 128 MiB when
-    /// not given.
+    /// Linear memory per instance, 64 KiB to 4 GiB, as in `memory = "64MiB"`. Default: 128 MiB.
     pub memory_bytes: u64,
-    /// The longest time until the head of an answer is there, and from then on the longest time in
-    /// which nothing of its body is written or taken, at most a day. `timeout = "30s"`; 30 s when
-    /// not given.
+    /// Timeout for the response headers, and then for each gap between body frames, as in
+    /// `timeout = "30s"`. At most a day. Default: 30 s.
     pub timeout: Duration,
-    /// How many requests one instance may serve, one after the other, 1 to a million.
-    /// `reuse = 1000`; absent: a fresh instance for each request, which is Spin's rule.
+    /// Requests that one instance may serve in sequence, 1 to 1,000,000, as in `reuse = 1000`.
+    /// Default: a new instance per request, as in Spin.
     pub reuse: Option<u32>,
 }
 
@@ -45,7 +43,7 @@ impl Default for Limits {
     }
 }
 
-/// The table as people write it; the lock keeps it in the same words.
+/// The limits as written in the manifest. The lock stores them in the same form.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LimitsTable {
@@ -58,21 +56,21 @@ pub(crate) struct LimitsTable {
 }
 
 impl LimitsTable {
-    /// The limits that the table at `place` asks for.
-    pub fn limits(&self, place: &str) -> Result<Limits, AppError> {
+    /// Parses and validates the limits. `location` is the table's path, for errors.
+    pub fn limits(&self, location: &str) -> Result<Limits, AppError> {
         let mut limits = Limits::default();
         if let Some(memory) = &self.memory {
             limits.memory_bytes =
-                bytes(memory).map_err(|problem| problem.at(format!("{place}.memory")))?;
+                parse_memory(memory).map_err(|problem| problem.at(format!("{location}.memory")))?;
         }
         if let Some(timeout) = &self.timeout {
-            limits.timeout =
-                time(timeout).map_err(|problem| problem.at(format!("{place}.timeout")))?;
+            limits.timeout = parse_timeout(timeout)
+                .map_err(|problem| problem.at(format!("{location}.timeout")))?;
         }
         if let Some(reuse) = self.reuse {
             if !(1..=REUSE_MAX).contains(&reuse) {
                 return Err(AppError::invalid(
-                    format!("{place}.reuse"),
+                    format!("{location}.reuse"),
                     format!(
                         "{reuse} requests per instance is out of range; use 1 to {REUSE_MAX}, \
                          or omit it for a fresh instance per request"
@@ -85,7 +83,7 @@ impl LimitsTable {
     }
 }
 
-fn bytes(text: &str) -> Result<u64, Problem> {
+fn parse_memory(text: &str) -> Result<u64, Problem> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at_checked(digits).unwrap_or((text, ""));
     let scale = match unit.trim_start() {
@@ -107,7 +105,7 @@ fn bytes(text: &str) -> Result<u64, Problem> {
         })
 }
 
-fn time(text: &str) -> Result<Duration, Problem> {
+fn parse_timeout(text: &str) -> Result<Duration, Problem> {
     humantime::parse_duration(text)
         .ok()
         .filter(|time| *time >= Duration::from_millis(1) && *time <= TIMEOUT_MAX)
@@ -129,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_read_in_words_people_write() {
+    fn limits_are_parsed_with_units() {
         let limits = table(r#"{"memory":"64MiB","timeout":"1m 30s","reuse":1000}"#)
             .limits("x")
             .unwrap();
@@ -145,8 +143,8 @@ mod tests {
     }
 
     #[test]
-    fn limits_that_make_no_sense_are_refused_at_their_place() {
-        for (json, place) in [
+    fn invalid_limits_are_refused_with_their_field() {
+        for (json, location) in [
             (r#"{"memory":"64"}"#, "x.memory"),
             (r#"{"memory":"64MB"}"#, "x.memory"),
             (r#"{"memory":"1KiB"}"#, "x.memory"),
@@ -157,16 +155,16 @@ mod tests {
             (r#"{"reuse":0}"#, "x.reuse"),
         ] {
             let error = table(json).limits("x").unwrap_err();
-            assert!(error.to_string().starts_with(place), "{json}: {error}");
+            assert!(error.to_string().starts_with(location), "{json}: {error}");
         }
         assert!(serde_json::from_str::<LimitsTable>(r#"{"cpu":"1"}"#).is_err());
     }
 
     proptest! {
         #[test]
-        fn any_words_are_read_or_refused(memory in "\\PC{0,20}", timeout in "\\PC{0,20}") {
-            let _ = bytes(&memory);
-            let _ = time(&timeout);
+        fn parsing_never_panics(memory in "\\PC{0,20}", timeout in "\\PC{0,20}") {
+            let _ = parse_memory(&memory);
+            let _ = parse_timeout(&timeout);
         }
     }
 }

@@ -1,8 +1,7 @@
 //! Reads and writes Spin's locked-app JSON, which refers to all content by digest.
 //!
-//! The names and the shape are Spin's (`spin.json`, the last layer of its artefacts). As Spin
-//! does, a reader skips fields it does not know, and refuses what is marked as not to be skipped:
-//! `must_understand`, and requirements of the host that are `required`.
+//! The format is Spin's `spin.json`, the last layer of its artefacts. As in Spin, unknown fields
+//! are ignored, but unknown `must_understand` entries and `required` host requirements are errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,18 +14,18 @@ use serde_json::{Map, Value};
 use crate::error::AppError;
 use crate::names::{DependencyName, quoted};
 
-/// The media type of the JSON where it is a layer of an artefact.
+/// The media type of the lock's layer in an artefact.
 pub const MEDIA_TYPE: &str = "application/vnd.fermyon.spin.application.v1+config";
 
-/// A lock larger than this is refused unread: small files are inside, large ones are not.
+/// Size limit of a lock, checked before parsing. Only small files are inlined in it.
 pub const BYTES_MAX: u64 = 16 << 20;
 
-/// The newest version of the form that is read.
+/// The highest supported `spin_lock_version`.
 const VERSION_MAX: u64 = 1;
 
-/// What the host must have for `*.spin.internal`, in `host_requirements`.
+/// The `host_requirements` key for `*.spin.internal` support.
 pub(crate) const SERVICE_CHAINING: &str = "local_service_chaining";
-/// Said of such a requirement.
+/// The value of a mandatory host requirement.
 pub(crate) const REQUIRED: &str = "required";
 const OPTIONAL: &str = "optional";
 
@@ -35,23 +34,23 @@ const COMPONENT_HOST_REQUIREMENTS: &str = "component_host_requirements";
 
 const DOCUMENT: &str = "locked application";
 
-/// An application with everything it needs, by digest.
+/// An application that refers to all its content by digest.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct LockedApp {
     spin_lock_version: u64,
-    /// Parts that a host must act on, or refuse the application.
+    /// Sections that a host must support, or else reject the application.
     #[serde(default)]
     pub must_understand: Vec<String>,
     /// `name`, `version`, `description`, `authors`, `triggers`, `trigger`.
     #[serde(default)]
     pub metadata: Map<String, Value>,
-    /// What the host must have for the whole application.
+    /// Host features that the application needs.
     #[serde(default)]
     pub host_requirements: Map<String, Value>,
     /// The variables that an operator sets.
     #[serde(default)]
     pub variables: BTreeMap<String, LockedVariable>,
-    /// What starts which component.
+    /// The triggers, which route events to components.
     pub triggers: Vec<LockedTrigger>,
     /// The components.
     pub components: Vec<LockedComponent>,
@@ -60,10 +59,10 @@ pub struct LockedApp {
 /// A variable that an operator sets.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct LockedVariable {
-    /// For people.
+    /// A human-readable description.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
-    /// Its value when nobody sets it; without one it has to be set.
+    /// The default value. A variable without one is required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<String>,
     /// Whether its value must not be shown.
@@ -71,16 +70,16 @@ pub struct LockedVariable {
     pub secret: bool,
 }
 
-/// What starts a component.
+/// An event source that runs a component.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LockedTrigger {
-    /// Its name, once in an application.
+    /// Unique within the application.
     pub id: String,
     /// `http`, or a kind that is not supported here.
     pub trigger_type: String,
-    /// What the kind wants to know: component, route.
+    /// Settings for the trigger type. For HTTP, the component and the route.
     pub trigger_config: Value,
-    /// Components around the component (middleware); not supported here.
+    /// Middleware components, which are not supported.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub trigger_dependencies: BTreeMap<String, Vec<LockedDependency>>,
 }
@@ -88,46 +87,46 @@ pub struct LockedTrigger {
 /// A component.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LockedComponent {
-    /// Its name, once in an application.
+    /// Unique within the application.
     pub id: String,
     /// `allowed_outbound_hosts`, `key_value_stores`, `description` and more.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub metadata: Map<String, Value>,
     /// Its WebAssembly.
     pub source: LockedSource,
-    /// The environment it sees.
+    /// Its environment variables.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
-    /// The files it sees.
+    /// Its static files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<LockedFile>,
-    /// The variables it sees, as templates over the application's.
+    /// Its variables, as templates that refer to the application's variables.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub config: BTreeMap<String, String>,
-    /// What its imports are to be satisfied with; empty once it is composed.
+    /// Components that satisfy its imports. Empty after composition.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub dependencies: BTreeMap<DependencyName, LockedDependency>,
-    /// Components around it (middleware); not supported here.
+    /// Middleware components, which are not supported.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub trigger_dependencies: BTreeMap<String, Vec<LockedDependency>>,
-    /// What the host must have for this component.
+    /// Host features that this component needs.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub host_requirements: Map<String, Value>,
 }
 
-/// What an import is to be satisfied with.
+/// A component that satisfies an import of another.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LockedDependency {
     /// Its WebAssembly.
     pub source: LockedSource,
-    /// The export to use instead of the one of the import's name.
+    /// The export to use, if its name differs from the import's.
     pub export: Option<String>,
-    /// What of the component's permissions it may use as well.
+    /// The permissions that it inherits from the importing component.
     #[serde(default, skip_serializing_if = "Inherit::is_nothing")]
     pub inherit: Inherit,
 }
 
-/// What of a component's permissions its dependency may use as well.
+/// The permissions that a dependency inherits from the importing component.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Inherit {
     /// All of them.
@@ -153,7 +152,7 @@ impl Inherit {
 pub struct LockedSource {
     /// `application/wasm`.
     pub content_type: String,
-    /// Where it is.
+    /// The reference to the binary.
     #[serde(flatten)]
     pub content: ContentRef,
 }
@@ -161,17 +160,17 @@ pub struct LockedSource {
 /// A file and the path at which a component sees it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LockedFile {
-    /// Where its bytes are.
+    /// The reference to the file's content.
     #[serde(flatten)]
     pub content: ContentRef,
-    /// The path; `/` goes before it where it does not begin with one.
+    /// The guest path. A leading `/` is implied.
     pub path: String,
 }
 
-/// Where content is: inside, or beside the lock under its digest.
+/// A reference to content: inline bytes, or the digest of a blob.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ContentRef {
-    /// An address on the machine that made the lock. Never followed.
+    /// A URL on the machine that made the lock. Never read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
     /// The bytes themselves. Spin puts files of up to 128 bytes here.
@@ -183,7 +182,7 @@ pub struct ContentRef {
 }
 
 impl LockedApp {
-    /// An application without anything.
+    /// Creates an empty application.
     pub fn new() -> LockedApp {
         LockedApp {
             spin_lock_version: 0,
@@ -196,11 +195,8 @@ impl LockedApp {
         }
     }
 
-    /// Reads the JSON.
-    ///
-    /// Fails for anything over [`BYTES_MAX`] bytes, that is not JSON of this form, that two
-    /// triggers or components of one name are in, or that requires of a host what this one does
-    /// not have.
+    /// Parses a lock. Fails if it exceeds [`BYTES_MAX`], is malformed, has duplicate trigger or
+    /// component ids, or requires an unsupported host feature.
     pub fn from_json(json: &[u8]) -> Result<LockedApp, AppError> {
         let bytes = u64::try_from(json.len()).unwrap_or(u64::MAX);
         if bytes > BYTES_MAX {
@@ -211,27 +207,28 @@ impl LockedApp {
             });
         }
         let mut reader = serde_json::Deserializer::from_slice(json);
-        let told = |error: &dyn std::fmt::Display| AppError::document(DOCUMENT, &error.to_string());
+        let malformed =
+            |error: &dyn std::fmt::Display| AppError::document(DOCUMENT, &error.to_string());
         let mut lock: LockedApp =
-            serde_path_to_error::deserialize(&mut reader).map_err(|error| told(&error))?;
-        reader.end().map_err(|error| told(&error))?;
+            serde_path_to_error::deserialize(&mut reader).map_err(|error| malformed(&error))?;
+        reader.end().map_err(|error| malformed(&error))?;
         lock.check()?;
         lock.normalize();
         Ok(lock)
     }
 
-    /// Writes the JSON; what was written reads as the same application.
+    /// Serializes the lock as JSON.
     pub fn to_json(&self) -> Result<Vec<u8>, AppError> {
         serde_json::to_vec_pretty(self)
             .map_err(|error| AppError::document(DOCUMENT, &error.to_string()))
     }
 
-    /// The component of that name.
+    /// Finds a component by id.
     pub fn component(&self, id: &str) -> Option<&LockedComponent> {
         self.components.iter().find(|component| component.id == id)
     }
 
-    /// Fails when it requires what this host does not have, or a name is there twice.
+    /// Rejects unsupported versions and host requirements, and duplicate ids.
     pub(crate) fn check(&self) -> Result<(), AppError> {
         if self.spin_lock_version > VERSION_MAX {
             return Err(AppError::unsupported(
@@ -252,10 +249,10 @@ impl LockedApp {
                 ));
             }
         }
-        meets(&self.host_requirements, HOST_REQUIREMENTS)?;
+        check_requirements(&self.host_requirements, HOST_REQUIREMENTS)?;
         for component in &self.components {
-            let place = format!("component {}: {HOST_REQUIREMENTS}", quoted(&component.id));
-            meets(&component.host_requirements, &place)?;
+            let location = format!("component {}: {HOST_REQUIREMENTS}", quoted(&component.id));
+            check_requirements(&component.host_requirements, &location)?;
         }
         check_unique(
             "components",
@@ -269,8 +266,8 @@ impl LockedApp {
         )
     }
 
-    /// Leaves out requirements that are optional, and marks what is not to be skipped, so that
-    /// what is written says the same as what was read.
+    /// Drops optional host requirements, and recomputes `must_understand` and the version, so that
+    /// the lock round-trips through JSON.
     pub(crate) fn normalize(&mut self) {
         let is_required = |_: &String, value: &mut Value| value.as_str() != Some(OPTIONAL);
         self.host_requirements.retain(is_required);
@@ -292,7 +289,7 @@ impl LockedApp {
         self.spin_lock_version = self.version();
     }
 
-    /// The version is 0 as long as nothing is in it that a reader of version 0 must not skip.
+    /// Returns 1 if the lock has a section that a version 0 reader would wrongly ignore, else 0.
     fn version(&self) -> u64 {
         u64::from(!self.must_understand.is_empty() || !self.host_requirements.is_empty())
     }
@@ -304,15 +301,15 @@ impl Default for LockedApp {
     }
 }
 
-/// Fails for what is required and not there.
-fn meets(requirements: &Map<String, Value>, place: &str) -> Result<(), AppError> {
+/// Fails if a required host feature is not supported.
+fn check_requirements(requirements: &Map<String, Value>, location: &str) -> Result<(), AppError> {
     let missing = requirements.iter().find(|(name, value)| {
         name.as_str() != SERVICE_CHAINING && value.as_str() != Some(OPTIONAL)
     });
     match missing {
         None => Ok(()),
         Some((name, _)) => Err(AppError::unsupported(
-            place,
+            location,
             quoted(name),
             "run the application on a host that provides it",
         )),
@@ -334,9 +331,9 @@ fn check_unique<'a>(what: &str, ids: impl Iterator<Item = &'a str>) -> Result<()
 
 impl Serialize for LockedApp {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        /// The written form: the version follows from the rest.
+        /// The serialized form, with a computed version.
         #[derive(Serialize)]
-        struct Written<'a> {
+        struct SerializedLock<'a> {
             spin_lock_version: u64,
             #[serde(skip_serializing_if = "<[String]>::is_empty")]
             must_understand: &'a [String],
@@ -349,7 +346,7 @@ impl Serialize for LockedApp {
             triggers: &'a [LockedTrigger],
             components: &'a [LockedComponent],
         }
-        Written {
+        SerializedLock {
             spin_lock_version: self.version(),
             must_understand: &self.must_understand,
             metadata: &self.metadata,
@@ -362,7 +359,7 @@ impl Serialize for LockedApp {
     }
 }
 
-/// Base64 as Spin writes it, without padding; padding is read as well.
+/// Writes Base64 without padding, as Spin does. Reads it with or without.
 mod inline {
     use super::*;
 
@@ -403,8 +400,8 @@ mod tests {
         LockedApp::from_json(lock.to_string().as_bytes())
     }
 
-    /// What Spin itself wrote for an application of one component with a file.
-    fn spins() -> Value {
+    /// Returns a lock in Spin's format, for one component with a file.
+    fn spin_lock() -> Value {
         json!({
             "spin_lock_version": 1,
             "must_understand": ["component_host_requirements"],
@@ -428,33 +425,33 @@ mod tests {
     }
 
     #[test]
-    fn what_spin_wrote_is_written_the_same_again() {
-        let lock = read(&spins()).unwrap();
+    fn a_lock_from_spin_round_trips() {
+        let lock = read(&spin_lock()).unwrap();
         assert_eq!(
             lock.components[0].files[0].content.inline.as_deref(),
             Some(&b"hi"[..])
         );
         let written: Value = serde_json::from_slice(&lock.to_json().unwrap()).unwrap();
-        assert_eq!(written, spins());
+        assert_eq!(written, spin_lock());
     }
 
     #[test]
     fn fields_from_the_future_are_skipped_and_optional_needs_dropped() {
-        let mut lock = spins();
+        let mut lock = spin_lock();
         lock["future"] = json!(1);
         lock["components"][0]["future"] = json!({"a": []});
         lock["host_requirements"] = json!({"telepathy": "optional"});
         lock["must_understand"] = json!(["host_requirements", "component_host_requirements"]);
         let written: Value =
             serde_json::from_slice(&read(&lock).unwrap().to_json().unwrap()).unwrap();
-        assert_eq!(written, spins());
+        assert_eq!(written, spin_lock());
     }
 
     #[test]
-    fn what_must_be_understood_and_is_not_is_refused_by_name() {
-        let check = |spoil: &dyn Fn(&mut Value), words: &[&str]| {
-            let mut lock = spins();
-            spoil(&mut lock);
+    fn unsupported_or_invalid_locks_are_refused_by_name() {
+        let check = |modify: &dyn Fn(&mut Value), words: &[&str]| {
+            let mut lock = spin_lock();
+            modify(&mut lock);
             let error = read(&lock).unwrap_err().to_string();
             for word in words {
                 assert!(error.contains(word), "no {word:?} in {error:?}");
@@ -553,14 +550,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_lock_reads_what_it_writes(lock in any_lock()) {
+        fn any_lock_round_trips(lock in any_lock()) {
             let read = LockedApp::from_json(&lock.to_json().unwrap());
             prop_assert_eq!(read.unwrap(), lock);
         }
 
         #[test]
         fn a_lock_with_a_piece_gone_is_read_or_refused(from in 0usize..1200, length in 0usize..30) {
-            let mut text = spins().to_string();
+            let mut text = spin_lock().to_string();
             let end = (from + length).min(text.len());
             text.drain(from.min(end)..end);
             let _ = LockedApp::from_json(text.as_bytes());

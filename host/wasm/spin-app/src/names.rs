@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::problem::Problem;
 
-/// Quotes what a stranger wrote: escaped, and never longer than a line.
+/// Escapes, truncates and quotes untrusted text for an error message.
 pub(crate) fn quoted(text: &str) -> String {
     const CHARS_SHOWN: usize = 120;
     let mut shown: String = text.escape_debug().take(CHARS_SHOWN).collect();
@@ -18,25 +18,24 @@ pub(crate) fn quoted(text: &str) -> String {
     format!("`{shown}`")
 }
 
-/// Checks the name of a component: words of small (or capital) letters and digits, with `-`
-/// between them.
+/// Validates a component id: `-`-separated words, each all lowercase or all uppercase, with digits.
 pub(crate) fn component_id(text: &str) -> Result<(), Problem> {
-    words(text, '-')
+    check_words(text, '-')
 }
 
-/// Checks the label of a key-value store: words with `-`, or words with `_`.
+/// Validates a store label: words separated either by `-` or by `_`.
 pub(crate) fn store_label(text: &str) -> Result<(), Problem> {
-    words(text, '-').or_else(|problem| words(text, '_').map_err(|_| problem))
+    check_words(text, '-').or_else(|problem| check_words(text, '_').map_err(|_| problem))
 }
 
-/// Checks the name of a variable: small letters, digits and single `_` inside.
+/// Validates a variable name: lowercase letters and digits, separated by single `_`.
 pub(crate) fn variable_name(text: &str) -> Result<(), Problem> {
     let rule = "start with a letter, and use lowercase letters and digits, separated by single `_`";
-    let starts = text.starts_with(|c: char| c.is_ascii_lowercase());
-    let inside = text
+    let starts_with_letter = text.starts_with(|c: char| c.is_ascii_lowercase());
+    let has_valid_chars = text
         .chars()
         .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
-    if starts && inside && !text.ends_with('_') && !text.contains("__") {
+    if starts_with_letter && has_valid_chars && !text.ends_with('_') && !text.contains("__") {
         return Ok(());
     }
     Err(Problem::new(format!(
@@ -45,28 +44,29 @@ pub(crate) fn variable_name(text: &str) -> Result<(), Problem> {
     )))
 }
 
-fn words(text: &str, between: char) -> Result<(), Problem> {
+fn check_words(text: &str, separator: char) -> Result<(), Problem> {
     let word_is_good = |word: &str| {
         let Some(first) = word.chars().next() else {
             return false;
         };
-        let capital = first.is_ascii_uppercase();
+        let is_uppercase = first.is_ascii_uppercase();
         first.is_ascii_alphabetic()
             && word.chars().all(|c| {
-                c.is_ascii_digit() || (c.is_ascii_alphabetic() && c.is_ascii_uppercase() == capital)
+                c.is_ascii_digit()
+                    || (c.is_ascii_alphabetic() && c.is_ascii_uppercase() == is_uppercase)
             })
     };
-    if text.split(between).all(word_is_good) {
+    if text.split(separator).all(word_is_good) {
         return Ok(());
     }
     Err(Problem::new(format!(
         "invalid name {}; use words of lowercase letters and digits, each starting with a \
-         letter, separated by `{between}`",
+         letter, separated by `{separator}`",
         quoted(text)
     )))
 }
 
-/// What a component imports, as `dependencies` in a manifest name it.
+/// A key of a manifest's `dependencies`, which selects imports.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum DependencyName {
@@ -84,7 +84,7 @@ pub enum DependencyName {
 }
 
 impl DependencyName {
-    /// Whether the import `import` (`namespace:name/interface@version`, or a plain name) is meant.
+    /// Whether this selects `import`, given as `namespace:name/interface@version` or a plain name.
     pub fn matches(&self, import: &str) -> bool {
         match (self, ImportName::of(import)) {
             (DependencyName::Plain(name), None) => name == import,
@@ -110,7 +110,7 @@ impl DependencyName {
         }
     }
 
-    /// Whether there can be an import that both mean.
+    /// Whether one import could match both names.
     pub fn overlaps(&self, other: &DependencyName) -> bool {
         let (
             DependencyName::Package {
@@ -139,7 +139,7 @@ impl DependencyName {
     }
 }
 
-/// The first of the versions that can stand in for `version` by the rules of semantic versions.
+/// Returns the lowest version that is semver-compatible with `version`.
 fn compatible_version(version: &Version) -> Version {
     let Version {
         major,
@@ -159,7 +159,7 @@ fn compatible_version(version: &Version) -> Version {
     first
 }
 
-/// An import or export that is an interface of a package, taken apart.
+/// The parts of an interface name, `PACKAGE/INTERFACE@VERSION`.
 pub(crate) struct ImportName<'a> {
     pub package: &'a str,
     pub interface: &'a str,
@@ -190,7 +190,7 @@ impl FromStr for DependencyName {
             Problem::new(format!("invalid import name {}: {problem}", quoted(text)))
         };
         if !text.contains([':', '/']) {
-            words(text, '-').map_err(in_name)?;
+            check_words(text, '-').map_err(in_name)?;
             return Ok(DependencyName::Plain(text.to_owned()));
         }
         let (name, version) = match text.split_once('@') {
@@ -218,7 +218,7 @@ impl FromStr for DependencyName {
             .into_iter()
             .flatten()
         {
-            words(word, '-').map_err(in_name)?;
+            check_words(word, '-').map_err(in_name)?;
         }
         Ok(DependencyName::Package {
             package: package.to_owned(),

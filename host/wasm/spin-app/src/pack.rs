@@ -22,9 +22,9 @@ use crate::names::quoted;
 use crate::open::no_such_component;
 use crate::template::Template;
 
-/// The name of a manifest in a folder.
+/// The default manifest file name.
 const MANIFEST: &str = "spin.toml";
-/// What a file is that is given instead, whatever its name.
+/// The manifest's name in errors, until `in_file` replaces it with the path.
 const KIND: &str = "manifest";
 
 /// How to pack an application.
@@ -37,13 +37,12 @@ pub struct PackOptions {
 }
 
 impl Packed {
-    /// Packs the application of a folder with a `spin.toml`, or of a manifest of any name.
+    /// Packs an application, given its manifest or a folder with a `spin.toml`.
     ///
-    /// Reads the manifest, the WebAssembly and the files it names, from this machine only. The
-    /// same content packs to the same result. Components that no trigger names are left out:
-    /// nothing can reach them, and as dependencies they are composed into others.
+    /// Reads only local files, and the result is reproducible. Components without a trigger get no
+    /// entry, since they are unreachable or already composed into others.
     ///
-    /// Fails for whatever [`App::open`] would not run, so that what is packed can be run.
+    /// Also runs the checks of [`App::open`], so a packed application is runnable.
     pub fn from_folder_or_manifest(path: &Path, options: &PackOptions) -> Result<Packed, AppError> {
         let file = if path.is_dir() {
             path.join(MANIFEST)
@@ -68,7 +67,7 @@ impl Packed {
     }
 }
 
-/// An application on its way into blobs.
+/// Collects an application's content as blobs.
 struct Packer {
     folder: PathBuf,
     blobs: BTreeMap<Digest, Bytes>,
@@ -76,8 +75,8 @@ struct Packer {
 
 impl Packer {
     fn pack(mut self, manifest: Manifest, options: &PackOptions) -> Result<Packed, AppError> {
-        let chosen = &options.component_ids;
-        for id in chosen {
+        let selected = &options.component_ids;
+        for id in selected {
             if !manifest.components.contains_key(id) {
                 return Err(no_such_component(id, manifest.component_ids()));
             }
@@ -88,9 +87,9 @@ impl Packer {
         let mut named = BTreeSet::new();
         for trigger in manifest.triggers {
             let component = trigger.config.get("component").and_then(Value::as_str);
-            let is_chosen = chosen.is_empty()
-                || component.is_some_and(|component| chosen.iter().any(|id| id == component));
-            if !is_chosen {
+            let is_selected = selected.is_empty()
+                || component.is_some_and(|component| selected.iter().any(|id| id == component));
+            if !is_selected {
                 continue;
             }
             named.extend(component.map(str::to_owned));
@@ -118,11 +117,11 @@ impl Packer {
         id: &str,
         component: &ManifestComponent,
     ) -> Result<LockedComponent, AppError> {
-        let place = format!("component.{id}");
-        let wasm = self.wasm(&component.source, &format!("{place}.source"))?;
+        let location = format!("component.{id}");
+        let wasm = self.wasm(&component.source, &format!("{location}.source"))?;
         let mut dependencies = Vec::with_capacity(component.dependencies.len());
         for (name, dependency) in &component.dependencies {
-            let at = format!("{place}.dependencies.{}", quoted(&name.to_string()));
+            let at = format!("{location}.dependencies.{}", quoted(&name.to_string()));
             dependencies.push(Dependency {
                 name: name.clone(),
                 wasm: self.wasm(&dependency.source, &at)?,
@@ -135,23 +134,23 @@ impl Packer {
             &self.folder,
             &component.files,
             &component.exclude_files,
-            &place,
+            &location,
         )?;
         let source = LockedSource {
             content_type: "application/wasm".to_owned(),
-            content: self.keep(wasm),
+            content: self.add_blob(wasm),
         };
         let files = files
             .into_iter()
             .map(|file| LockedFile {
-                // Spin writes them without the slash.
+                // Spin omits the leading slash.
                 path: file.path.trim_start_matches('/').to_owned(),
-                content: self.keep(file.bytes),
+                content: self.add_blob(file.bytes),
             })
             .collect();
         Ok(LockedComponent {
             id: id.to_owned(),
-            metadata: component_metadata(component, &place)?,
+            metadata: component_metadata(component, &location)?,
             source,
             env: component.environment.clone(),
             files,
@@ -166,7 +165,7 @@ impl Packer {
         read(&self.folder.join(&source.0), at, component::BYTES_MAX)
     }
 
-    fn keep(&mut self, bytes: Bytes) -> ContentRef {
+    fn add_blob(&mut self, bytes: Bytes) -> ContentRef {
         let digest = Digest::of(&bytes);
         self.blobs.insert(digest, bytes);
         ContentRef {
@@ -197,7 +196,7 @@ fn metadata(manifest: &Manifest) -> Map<String, Value> {
 
 fn component_metadata(
     component: &ManifestComponent,
-    place: &str,
+    location: &str,
 ) -> Result<Map<String, Value>, AppError> {
     let mut metadata = Map::new();
     if !component.description.is_empty() {
@@ -216,15 +215,15 @@ fn component_metadata(
     }
     if let Some(limits) = &component.limits {
         let limits = serde_json::to_value(limits).map_err(|error| {
-            AppError::invalid(format!("{place}.tool.kgents"), error.to_string())
+            AppError::invalid(format!("{location}.tool.kgents"), error.to_string())
         })?;
         metadata.insert("kgents".to_owned(), limits);
     }
     Ok(metadata)
 }
 
-/// Components that call others of the application by `NAME.spin.internal` need a host that has
-/// that; as in Spin, only entries without variables tell.
+/// Requires service chaining if the component allows a `NAME.spin.internal` host. As in Spin, only
+/// entries without variables count.
 fn host_requirements(component: &ManifestComponent) -> Map<String, Value> {
     let chains = component.allowed_outbound_hosts.iter().any(|text| {
         text.parse::<Template>()
@@ -404,8 +403,8 @@ mod tests {
     }
 
     #[test]
-    fn what_a_manifest_names_and_is_not_there_is_refused_with_its_place() {
-        for (path, place) in [
+    fn missing_files_are_refused_with_their_field() {
+        for (path, location) in [
             ("target/gateway.wasm", "component.gateway.source"),
             (
                 "target/router.wasm",
@@ -422,15 +421,15 @@ mod tests {
                 fs::remove_file(path).unwrap();
             }
             let error = pack(&folder).unwrap_err().to_string();
-            assert!(error.contains(place), "{error}");
+            assert!(error.contains(location), "{error}");
         }
     }
 
     #[test]
-    fn what_is_wrong_with_a_manifest_is_told_by_the_name_that_its_file_has() {
+    fn manifest_errors_name_the_actual_file() {
         let folder = folder();
         let manifest = folder.path().join("other.toml");
-        for (text, place) in [
+        for (text, location) in [
             ("name = ", "other.toml: line 1: "),
             ("name = 1", "other.toml: spin_manifest_version: "),
             ("\u{0}", "other.toml: "),
@@ -439,13 +438,13 @@ mod tests {
             let error = Packed::from_folder_or_manifest(&manifest, &PackOptions::default())
                 .unwrap_err()
                 .to_string();
-            assert!(error.contains(place), "{error}");
+            assert!(error.contains(location), "{error}");
             assert!(!error.contains("spin.toml"), "{error}");
         }
     }
 
     #[test]
-    fn a_source_that_is_not_there_is_told_with_its_component_and_the_path_looked_for() {
+    fn a_missing_source_names_its_component_and_path() {
         let folder = folder();
         let path = folder.path().join("target/gateway.wasm");
         fs::remove_file(&path).unwrap();

@@ -1,14 +1,13 @@
 //! The error of a parser for a single value.
 
-/// What is wrong with one value, without its place: parsers of single values return it, and
-/// whoever knows the place makes an [`AppError`] of it.
+/// An error in one value, without its location. [`Problem::at`] adds the field's path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Problem(pub(crate) String);
 
 impl Problem {
-    /// A problem in words, with the fix where there is one; starts small, ends without a stop.
-    pub fn new(words: impl Into<String>) -> Problem {
-        Problem(words.into())
+    /// Wraps a message that starts in lower case, has no final period and suggests a fix if possible.
+    pub fn new(message: impl Into<String>) -> Problem {
+        Problem(message.into())
     }
 }

@@ -1,7 +1,7 @@
 //! Matches a request path to a trigger, exactly as Spin does.
 //!
-//! The matching is done by the crate, in the version, that Spin uses. Not every text is safe to
-//! give to it as a route, so what a route may be is checked here first.
+//! Matching uses the same version of `routefinder` as Spin. That crate does not handle every
+//! string safely, so routes are validated here first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use crate::problem::Problem;
 /// Requests below this path are answered by the runner itself.
 const WELL_KNOWN_PREFIX: &str = "/.well-known/spin/";
 
-/// A route over this is a mistake.
+/// Length limit of a route.
 const ROUTE_BYTES_MAX: usize = 1024;
 
-/// Which trigger a path is for.
+/// Maps request paths to triggers.
 #[derive(Debug, Clone)]
 pub struct Router {
-    found: Arc<routefinder::Router<Destination>>,
+    routes: Arc<routefinder::Router<Destination>>,
 }
 
 #[derive(Debug)]
@@ -29,44 +29,41 @@ struct Destination {
     route: String,
 }
 
-/// The trigger that a path is for, and what the component is told about it.
+/// A matched trigger, with the values for the `spin-*` headers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteMatch<'a> {
-    /// Its place in the list the router was made of.
+    /// Index into the triggers that the router was built from.
     pub trigger: usize,
-    /// The route as it was written: `/v1/...`. Header `spin-raw-component-route`, and, without a
-    /// slash at its end, `spin-matched-route`.
+    /// The route as written: `/v1/...`. Header `spin-raw-component-route` and, without a trailing
+    /// slash, `spin-matched-route`.
     pub raw_route: &'a str,
-    /// The route without `/...` at its end: `/v1`. Header `spin-component-route`.
+    /// The route without its trailing `/...`: `/v1`. Header `spin-component-route`.
     pub component_route: &'a str,
-    /// What `/...` stood for, with the `/` before it; empty for another kind of route. Header
+    /// The part of the path that `/...` matched, with its leading `/`. Empty for other routes. Header
     /// `spin-path-info`.
     pub path_info: String,
-    /// What each `:name` stood for, in order. Headers `spin-path-match-<name>`.
+    /// The values of the `:name` parameters, in order. Headers `spin-path-match-<name>`.
     pub named: Vec<(String, String)>,
 }
 
 impl Router {
-    /// A router for the routes of the triggers, without those that are private.
-    ///
-    /// Fails for a route that is none, that two triggers have, or that lies where the runner
-    /// itself answers.
+    /// Builds a router for the public triggers. Fails for an invalid, duplicate or reserved route.
     pub fn new(triggers: &[HttpTrigger]) -> Result<Router, AppError> {
-        let mut found = routefinder::Router::new();
+        let mut routes = routefinder::Router::new();
         let mut taken: BTreeMap<String, &HttpTrigger> = BTreeMap::new();
         for (index, trigger) in triggers.iter().enumerate() {
             let Route::Path(route) = &trigger.route else {
                 continue;
             };
-            let place = format!("{}: route", trigger.place());
-            check(route).map_err(|problem| problem.at(&place))?;
+            let location = format!("{}: route", trigger.location());
+            check(route).map_err(|problem| problem.at(&location))?;
             if let Some(other) = taken.insert(shape(route), trigger) {
                 return Err(AppError::invalid(
-                    place,
+                    location,
                     format!(
                         "{} matches the same paths as the route of the {}",
                         quoted(route),
-                        other.place()
+                        other.location()
                     ),
                 ));
             }
@@ -74,23 +71,22 @@ impl Router {
                 trigger: index,
                 route: route.clone(),
             };
-            found
+            routes
                 .add(pattern(route), destination)
-                .map_err(|error| AppError::invalid(place, error))?;
+                .map_err(|error| AppError::invalid(location, error))?;
         }
         Ok(Router {
-            found: Arc::new(found),
+            routes: Arc::new(routes),
         })
     }
 
-    /// The trigger that `path` is for: an exact part of a route goes before `:name`, and that
-    /// before `/...`.
+    /// Finds the trigger for `path`. A literal segment wins over `:name`, which wins over `/...`.
     pub fn matches(&self, path: &str) -> Option<RouteMatch<'_>> {
-        let best = self.found.best_match(path)?;
+        let best = self.routes.best_match(path)?;
         let captures = best.captures();
         let Destination { trigger, route } = best.handler();
         let path_info = captures.wildcard().map(|rest| {
-            // A slash at the end of the path belongs to it; the router has taken it off.
+            // `routefinder` strips a trailing slash, so restore it.
             let begin = if rest.is_empty() { "" } else { "/" };
             let end = if path.ends_with('/') { "/" } else { "" };
             format!("{begin}{rest}{end}")
@@ -109,7 +105,7 @@ impl Router {
     }
 }
 
-/// A route as the matching crate wants it.
+/// Converts a Spin route to `routefinder`'s syntax.
 fn pattern(route: &str) -> String {
     let route = route.strip_suffix('/').unwrap_or(route);
     match route.strip_suffix("/...") {
@@ -118,7 +114,7 @@ fn pattern(route: &str) -> String {
     }
 }
 
-/// Routes of one shape are for the same paths: which name a part has makes no difference.
+/// Erases parameter names, so that routes that match the same paths compare equal.
 fn shape(route: &str) -> String {
     pattern(route)
         .split('/')
@@ -128,16 +124,16 @@ fn shape(route: &str) -> String {
         .join("/")
 }
 
-/// Whether a text is a route.
+/// Validates a route.
 pub(crate) fn check(route: &str) -> Result<(), Problem> {
-    let problem = |words: &str| Err(Problem::new(format!("{} {words}", quoted(route))));
+    let problem = |message: &str| Err(Problem::new(format!("{} {message}", quoted(route))));
     if !route.starts_with('/') {
         return problem("is not a valid route; it must start with `/`");
     }
     if route.len() > ROUTE_BYTES_MAX {
         return problem("is not a valid route; it is longer than 1,024 bytes");
     }
-    // What is not ASCII is percent-encoded in a path and would never be equal to it.
+    // Request paths are percent-encoded, so a non-ASCII route would never match.
     if !route.chars().all(|c| c.is_ascii_graphic()) || route.contains(['?', '#']) {
         return problem("is not a valid route; use a percent-encoded ASCII path without a query");
     }
@@ -232,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_wildcard_stood_for_keeps_its_slashes() {
+    fn a_wildcard_match_keeps_its_slashes() {
         for (route, path, info) in [
             ("/...", "/1/2/3", "/1/2/3"),
             ("/1/...", "/1/2/3", "/2/3"),
@@ -251,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_name_stood_for_is_told() {
+    fn named_parameters_are_captured() {
         let router = router(&["/users/:id/files/..."]);
         let found = router.matches("/users/42/files/a/b").unwrap();
         assert_eq!(found.named, [("id".to_owned(), "42".to_owned())]);
@@ -273,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_route_is_refused() {
+    fn invalid_routes_are_refused() {
         for route in [
             "",
             "a",

@@ -10,26 +10,26 @@ use crate::error::AppError;
 use crate::files::read_document;
 use crate::names::{quoted, store_label, variable_name};
 
-/// A configuration over this is a mistake.
+/// Size limit of the file, far above any real one.
 const BYTES_MAX: u64 = 1 << 20;
 
 const DOCUMENT: &str = "runtime configuration";
 
-/// What an operator adds to an application.
+/// The operator's settings for an application's stores and variables.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RuntimeConfig {
-    /// Where each key-value store is, by label. A store that is not here is the runner's own.
+    /// Key-value store backends by label. Only the `default` store works without an entry.
     pub key_value_stores: BTreeMap<String, KeyValueStore>,
-    /// Where values of variables come from, the first first.
+    /// Variable providers, in order of precedence.
     pub variables_providers: Vec<VariablesProvider>,
 }
 
-/// Where a key-value store is.
+/// The backend of a key-value store.
 #[derive(Clone, PartialEq, Eq)]
 pub enum KeyValueStore {
-    /// On this machine; `path` as it was written, for the runner to place.
+    /// A local file.
     Spin {
-        /// A file, absolute or below the runner's folder for data.
+        /// Absolute, or relative to the runner's data folder.
         path: Option<PathBuf>,
     },
     /// On a Redis server.
@@ -39,22 +39,22 @@ pub enum KeyValueStore {
     },
 }
 
-/// Where values of variables come from.
+/// A source of variable values.
 #[derive(Clone, PartialEq, Eq)]
 pub enum VariablesProvider {
     /// The environment: `<prefix>_<NAME>`, `SPIN_VARIABLE_<NAME>` without a prefix.
     Env {
-        /// What stands before the name.
+        /// Replaces `SPIN_VARIABLE`.
         prefix: Option<String>,
     },
     /// Written in the configuration.
     Static {
-        /// By name.
+        /// Values by variable name.
         values: BTreeMap<String, String>,
     },
 }
 
-/// Keys of Spin's that are refused by name, with what to do instead.
+/// Unsupported Spin keys, each with a hint for the error.
 const NOT_SUPPORTED: [(&str, &str); 9] = [
     (
         "sqlite_database",
@@ -95,8 +95,8 @@ const NOT_SUPPORTED: [(&str, &str); 9] = [
 ];
 
 impl RuntimeConfig {
-    /// Reads the file; a file that is not there is an empty configuration, because SpinKube
-    /// names one whether or not there is anything to configure.
+    /// Reads the file. A missing file is an empty configuration, because SpinKube always passes a
+    /// path.
     pub fn read(path: &Path) -> Result<RuntimeConfig, AppError> {
         let read = read_document(path, DOCUMENT, BYTES_MAX);
         match read.and_then(|text| RuntimeConfig::parse(&text)) {
@@ -107,10 +107,8 @@ impl RuntimeConfig {
         }
     }
 
-    /// Reads the text of the file.
-    ///
-    /// Fails for a key that is unknown, or that is Spin's and not supported. No value from the
-    /// text is in the error: passwords and tokens stand there.
+    /// Parses the TOML, and rejects unknown and unsupported keys. Errors never quote values, which
+    /// may be passwords or tokens.
     pub fn parse(text: &str) -> Result<RuntimeConfig, AppError> {
         let table: Table = toml::from_str(text)
             .map_err(|error| crate::error::document_error(DOCUMENT, text, &error))?;
@@ -136,7 +134,7 @@ impl RuntimeConfig {
                             Some((name, hint)) => {
                                 AppError::unsupported(DOCUMENT, quoted(name), *hint)
                             }
-                            None => unknown(
+                            None => unknown_key_error(
                                 DOCUMENT,
                                 other,
                                 "`key_value_store` and `variables_provider`",
@@ -154,8 +152,8 @@ fn stores(value: Value) -> Result<BTreeMap<String, KeyValueStore>, AppError> {
     let mut stores = BTreeMap::new();
     for (label, store) in table(value, "key_value_store")? {
         store_label(&label).map_err(|problem| problem.at("key_value_store"))?;
-        let place = format!("key_value_store.{label}");
-        let mut fields = Fields::of(store, &place)?;
+        let location = format!("key_value_store.{label}");
+        let mut fields = Fields::of(store, &location)?;
         let store = match fields.text("type")?.as_deref() {
             Some("spin") => KeyValueStore::Spin {
                 path: fields.text("path")?.map(PathBuf::from),
@@ -166,15 +164,15 @@ fn stores(value: Value) -> Result<BTreeMap<String, KeyValueStore>, AppError> {
                     .filter(|url| url.starts_with("redis://") || url.starts_with("rediss://"));
                 let url = url.ok_or_else(|| {
                     AppError::invalid(
-                        format!("{place}.url"),
+                        format!("{location}.url"),
                         "expected a server URL such as `redis://host:port`",
                     )
                 })?;
                 KeyValueStore::Redis { url }
             }
-            other => return Err(kind(other, &place, "`spin` or `redis`")),
+            other => return Err(type_error(other, &location, "`spin` or `redis`")),
         };
-        fields.end("`type`, and `path` or `url`")?;
+        fields.reject_unknown("`type`, and `path` or `url`")?;
         stores.insert(label, store);
     }
     Ok(stores)
@@ -189,13 +187,13 @@ fn providers(value: Value, key: &str) -> Result<Vec<VariablesProvider>, AppError
     };
     let mut providers = Vec::new();
     for (index, entry) in entries.into_iter().enumerate() {
-        let place = format!("{key}[{index}]");
-        let mut fields = Fields::of(entry, &place)?;
+        let location = format!("{key}[{index}]");
+        let mut fields = Fields::of(entry, &location)?;
         let provider = match fields.text("type")?.as_deref() {
             Some("env") => {
                 if fields.rest.contains_key("dotenv_path") {
                     return Err(AppError::unsupported(
-                        place,
+                        location,
                         "`dotenv_path`",
                         "load the file into the environment before starting",
                     ));
@@ -207,25 +205,28 @@ fn providers(value: Value, key: &str) -> Result<Vec<VariablesProvider>, AppError
             Some("static") => VariablesProvider::Static {
                 values: values(&mut fields)?,
             },
-            other => return Err(kind(other, &place, "`env` or `static`")),
+            other => return Err(type_error(other, &location, "`env` or `static`")),
         };
-        fields.end("`type`, and `prefix` or `values`")?;
+        fields.reject_unknown("`type`, and `prefix` or `values`")?;
         providers.push(provider);
     }
     Ok(providers)
 }
 
 fn values(fields: &mut Fields) -> Result<BTreeMap<String, String>, AppError> {
-    let place = format!("{}.values", fields.place);
+    let location = format!("{}.values", fields.location);
     let value = fields.rest.remove("values").ok_or_else(|| {
-        AppError::invalid(&place, "is missing; write `values = { name = \"value\" }`")
+        AppError::invalid(
+            &location,
+            "is missing; write `values = { name = \"value\" }`",
+        )
     })?;
     let mut values = BTreeMap::new();
-    for (name, value) in table(value, &place)? {
-        variable_name(&name).map_err(|problem| problem.at(&place))?;
+    for (name, value) in table(value, &location)? {
+        variable_name(&name).map_err(|problem| problem.at(&location))?;
         let Value::String(value) = value else {
             return Err(AppError::invalid(
-                format!("{place}.{name}"),
+                format!("{location}.{name}"),
                 "must be a string; put the value in quotes",
             ));
         };
@@ -234,17 +235,17 @@ fn values(fields: &mut Fields) -> Result<BTreeMap<String, String>, AppError> {
     Ok(values)
 }
 
-/// The fields of one table, taken one by one; what is left is unknown.
+/// Removes a table's fields as they are read, so that leftovers can be reported as unknown.
 struct Fields {
-    place: String,
+    location: String,
     rest: Table,
 }
 
 impl Fields {
-    fn of(value: Value, place: &str) -> Result<Fields, AppError> {
+    fn of(value: Value, location: &str) -> Result<Fields, AppError> {
         Ok(Fields {
-            place: place.to_owned(),
-            rest: table(value, place)?,
+            location: location.to_owned(),
+            rest: table(value, location)?,
         })
     }
 
@@ -253,42 +254,42 @@ impl Fields {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text)),
             Some(_) => Err(AppError::invalid(
-                format!("{}.{key}", self.place),
+                format!("{}.{key}", self.location),
                 "must be a string; put the value in quotes",
             )),
         }
     }
 
-    fn end(self, known: &str) -> Result<(), AppError> {
+    fn reject_unknown(self, known: &str) -> Result<(), AppError> {
         match self.rest.keys().next() {
             None => Ok(()),
-            Some(key) => Err(unknown(&self.place, key, known)),
+            Some(key) => Err(unknown_key_error(&self.location, key, known)),
         }
     }
 }
 
-fn table(value: Value, place: &str) -> Result<Table, AppError> {
+fn table(value: Value, location: &str) -> Result<Table, AppError> {
     match value {
         Value::Table(table) => Ok(table),
-        _ => Err(AppError::invalid(place, "must be a table")),
+        _ => Err(AppError::invalid(location, "must be a table")),
     }
 }
 
-fn unknown(place: &str, key: &str, known: &str) -> AppError {
+fn unknown_key_error(location: &str, key: &str, known: &str) -> AppError {
     AppError::invalid(
-        place,
+        location,
         format!("unknown key {}; expected {known}", quoted(key)),
     )
 }
 
-fn kind(found: Option<&str>, place: &str, known: &str) -> AppError {
+fn type_error(found: Option<&str>, location: &str, known: &str) -> AppError {
     match found {
         None => AppError::invalid(
-            format!("{place}.type"),
+            format!("{location}.type"),
             format!("is missing; write {known}"),
         ),
         Some(found) => AppError::unsupported(
-            format!("{place}.type"),
+            format!("{location}.type"),
             quoted(found),
             format!("write {known}"),
         ),
@@ -296,7 +297,7 @@ fn kind(found: Option<&str>, place: &str, known: &str) -> AppError {
 }
 
 impl fmt::Debug for KeyValueStore {
-    /// Without the address: a password may be in it.
+    /// Omits the Redis URL, which may contain a password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             KeyValueStore::Spin { path } => f.debug_struct("Spin").field("path", path).finish(),
@@ -306,7 +307,7 @@ impl fmt::Debug for KeyValueStore {
 }
 
 impl fmt::Debug for VariablesProvider {
-    /// Names without values.
+    /// Omits the values, which may be secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             VariablesProvider::Env { prefix } => {
@@ -353,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_or_not_supported_is_refused_by_name_and_without_values() {
+    fn unknown_and_unsupported_keys_are_named_without_their_values() {
         for (text, word) in [
             ("x = 1", "`x`"),
             ("state_dir = 'hush'", "`state_dir`"),
@@ -402,17 +403,17 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_there_configures_nothing() {
+    fn a_missing_file_is_an_empty_configuration() {
         let folder = tempfile::tempdir().unwrap();
         let config = RuntimeConfig::read(&folder.path().join("runtime-config.toml")).unwrap();
         assert_eq!(config, RuntimeConfig::default());
     }
 
     #[test]
-    fn what_is_wrong_with_the_file_is_told_by_its_name() {
+    fn errors_name_the_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("mine.toml");
-        for (text, place) in [
+        for (text, location) in [
             ("x = ", "mine.toml: line 1: "),
             ("x = 1", "mine.toml: unknown key `x`"),
             (
@@ -422,7 +423,7 @@ mod tests {
         ] {
             std::fs::write(&path, text).unwrap();
             let error = RuntimeConfig::read(&path).unwrap_err().to_string();
-            assert!(error.contains(place), "{error}");
+            assert!(error.contains(location), "{error}");
         }
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::names::variable_name;
 use crate::problem::Problem;
 
-/// A text with `{{ name }}` where the value of a variable of the application goes.
+/// A string with `{{ name }}` placeholders for the application's variables.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Template {
@@ -22,12 +22,12 @@ enum Part {
 }
 
 impl Template {
-    /// Whether there is no variable in it.
+    /// Whether it has no placeholders.
     pub fn is_literal(&self) -> bool {
         self.parts.iter().all(|part| matches!(part, Part::Text(_)))
     }
 
-    /// The variables in it, in order, each as often as it stands there.
+    /// Iterates over the variable names in order, including repeats.
     pub fn variables(&self) -> impl Iterator<Item = &str> {
         self.parts.iter().filter_map(|part| match part {
             Part::Text(_) => None,
@@ -35,8 +35,11 @@ impl Template {
         })
     }
 
-    /// Reads a template in which only variables of an application are.
-    pub(crate) fn over(text: &str, is_known: impl Fn(&str) -> bool) -> Result<Template, Problem> {
+    /// Parses a template and rejects undeclared variables.
+    pub(crate) fn parse_checked(
+        text: &str,
+        is_known: impl Fn(&str) -> bool,
+    ) -> Result<Template, Problem> {
         let template: Template = text.parse()?;
         let unknown = template
             .variables()
@@ -50,10 +53,8 @@ impl Template {
         }
     }
 
-    /// The text with the value of each variable in its place. What a value holds is never read
-    /// as a template again.
-    ///
-    /// Fails with the error of `value` for the first variable it has none for.
+    /// Substitutes the variables, without expanding placeholders in their values. Returns the first
+    /// error from `value`.
     pub fn render<'v, E>(
         &self,
         mut value: impl FnMut(&str) -> Result<&'v str, E>,
@@ -61,7 +62,7 @@ impl Template {
         let mut text = String::new();
         for part in &self.parts {
             match part {
-                Part::Text(words) => text.push_str(words),
+                Part::Text(literal) => text.push_str(literal),
                 Part::Variable(name) => text.push_str(value(name)?),
             }
         }
@@ -76,12 +77,12 @@ impl FromStr for Template {
         let mut parts = Vec::new();
         let mut rest = text;
         while !rest.is_empty() {
-            let Some((words, after)) = rest.split_once("{{") else {
+            let Some((literal, after)) = rest.split_once("{{") else {
                 parts.push(Part::Text(rest.to_owned()));
                 break;
             };
-            if !words.is_empty() {
-                parts.push(Part::Text(words.to_owned()));
+            if !literal.is_empty() {
+                parts.push(Part::Text(literal.to_owned()));
             }
             let Some((name, after)) = after.split_once("}}") else {
                 return Err(Problem::new("`{{` has no closing `}}`"));
@@ -98,7 +99,7 @@ impl FromStr for Template {
 impl fmt::Display for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.parts.iter().try_for_each(|part| match part {
-            Part::Text(words) => f.write_str(words),
+            Part::Text(literal) => f.write_str(literal),
             Part::Variable(name) => write!(f, "{{{{ {name} }}}}"),
         })
     }
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_put_in_and_their_values_are_not_read_again() {
+    fn substitution_is_not_recursive() {
         for (template, text) in [
             ("", ""),
             ("plain }} text", "plain }} text"),
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_template_is_refused() {
+    fn invalid_templates_are_refused() {
         for text in [
             "{{",
             "{{ host",
@@ -167,7 +168,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused_and_what_was_read_reads_the_same_again(text in "\\PC{0,40}|([{} a_z]{0,20})") {
+        fn parsing_never_panics_and_round_trips(text in "\\PC{0,40}|([{} a_z]{0,20})") {
             if let Ok(template) = text.parse::<Template>() {
                 prop_assert_eq!(template.to_string().parse::<Template>(), Ok(template));
             }

@@ -29,9 +29,9 @@ struct StaticConfig {
     body: Option<String>,
 }
 
-/// A trigger for an error, as its author knows it: by its id, or, where that was made up, by its
-/// route and component.
-pub(crate) fn trigger_place(id: &str, config: &Value) -> String {
+/// Describes a trigger for an error message: by its id, or by its route and component if the id
+/// was generated.
+pub(crate) fn trigger_location(id: &str, config: &Value) -> String {
     let component = config.get("component").and_then(Value::as_str);
     match config.get("route") {
         Some(Value::String(route)) => describe(id, Some(route), component),
@@ -40,7 +40,7 @@ pub(crate) fn trigger_place(id: &str, config: &Value) -> String {
     }
 }
 
-/// `route` is `None` for a trigger that is private.
+/// `route` is `None` for a private trigger.
 fn describe(id: &str, route: Option<&str>, component: Option<&str>) -> String {
     if !is_generated_id(id) {
         return format!("trigger {}", quoted(id));
@@ -55,7 +55,7 @@ fn describe(id: &str, route: Option<&str>, component: Option<&str>) -> String {
     }
 }
 
-/// Whether an id has the form that Spin gives to a trigger without one.
+/// Whether an id has the form that Spin generates.
 fn is_generated_id(id: &str) -> bool {
     id.ends_with("-http-trigger")
         || id
@@ -64,8 +64,8 @@ fn is_generated_id(id: &str) -> bool {
 }
 
 impl HttpTrigger {
-    /// The trigger for an error; see [`trigger_place`].
-    pub(crate) fn place(&self) -> String {
+    /// Describes the trigger for an error message; see [`trigger_location`].
+    pub(crate) fn location(&self) -> String {
         let route = match &self.route {
             Route::Path(path) => Some(path.as_str()),
             Route::Private => None,
@@ -78,28 +78,26 @@ impl HttpTrigger {
     }
 }
 
-/// The HTTP trigger `id` with what is configured for it.
-///
-/// Fails for what is unknown or makes no sense. Whether there is such a component, and whether
-/// its route is free, is for whoever knows the others.
-pub(crate) fn trigger_of(id: &str, config: &Value) -> Result<HttpTrigger, AppError> {
-    let place = trigger_place(id, config);
+/// Parses and validates one HTTP trigger. The caller checks that the component exists and that
+/// the route is unique.
+pub(crate) fn parse_trigger(id: &str, config: &Value) -> Result<HttpTrigger, AppError> {
+    let location = trigger_location(id, config);
     let config = Config::deserialize(config)
-        .map_err(|error| AppError::invalid(&place, error.to_string()))?;
-    check_executor(config.executor.as_ref(), &place)?;
+        .map_err(|error| AppError::invalid(&location, error.to_string()))?;
+    check_executor(config.executor.as_ref(), &location)?;
     let target = match (config.component, config.static_response) {
         (Some(component), None) => Target::Component(component),
-        (None, Some(response)) => Target::Static(static_response(response, &place)?),
+        (None, Some(response)) => Target::Static(static_response(response, &location)?),
         (None, None) | (Some(_), Some(_)) => {
             return Err(AppError::invalid(
-                place,
+                location,
                 "set either `component` or `static_response`",
             ));
         }
     };
     let route = match &config.route {
         Value::String(path) => {
-            routes::check(path).map_err(|problem| problem.at(format!("{place}: route")))?;
+            routes::check(path).map_err(|problem| problem.at(format!("{location}: route")))?;
             Route::Path(path.clone())
         }
         Value::Object(fields)
@@ -109,7 +107,7 @@ pub(crate) fn trigger_of(id: &str, config: &Value) -> Result<HttpTrigger, AppErr
         }
         _ => {
             return Err(AppError::invalid(
-                format!("{place}: route"),
+                format!("{location}: route"),
                 "is not a valid route; use a path such as `\"/v1/...\"`, or `{ private = true }`",
             ));
         }
@@ -121,46 +119,49 @@ pub(crate) fn trigger_of(id: &str, config: &Value) -> Result<HttpTrigger, AppErr
     })
 }
 
-fn check_executor(executor: Option<&Map<String, Value>>, place: &str) -> Result<(), AppError> {
+fn check_executor(executor: Option<&Map<String, Value>>, location: &str) -> Result<(), AppError> {
     let Some(executor) = executor else {
         return Ok(());
     };
-    let place = format!("{place}: executor");
+    let location = format!("{location}: executor");
     match executor.get("type").and_then(Value::as_str) {
         Some("http" | "spin") => match executor.keys().find(|key| *key != "type") {
             None => Ok(()),
             Some(key) => Err(AppError::invalid(
-                place,
+                location,
                 format!("unknown key {}", quoted(key)),
             )),
         },
         Some(kind) => Err(AppError::unsupported(
-            place,
+            location,
             format!("the executor {}", quoted(kind)),
             "remove `executor` and use a component that exports `wasi:http/incoming-handler@0.2`",
         )),
-        None => Err(AppError::invalid(place, "has no `type`; remove `executor`")),
+        None => Err(AppError::invalid(
+            location,
+            "has no `type`; remove `executor`",
+        )),
     }
 }
 
-fn static_response(config: StaticConfig, place: &str) -> Result<StaticResponse, AppError> {
-    let place = format!("{place}: static_response");
+fn static_response(config: StaticConfig, location: &str) -> Result<StaticResponse, AppError> {
+    let location = format!("{location}: static_response");
     let status = config.status_code.unwrap_or(200);
     if !(200..=599).contains(&status) {
         return Err(AppError::invalid(
-            format!("{place}.status_code"),
+            format!("{location}.status_code"),
             format!("invalid response status {status}; use 200 to 599"),
         ));
     }
     for (name, value) in &config.headers {
         let is_valid = HeaderName::try_from(name).is_ok() && HeaderValue::try_from(value).is_ok();
-        // How the body is sent is for the server to say.
+        // The server controls message framing.
         let is_framing = ["content-length", "transfer-encoding", "connection"]
             .iter()
             .any(|framing| name.eq_ignore_ascii_case(framing));
         if !is_valid || is_framing {
             return Err(AppError::invalid(
-                format!("{place}.headers"),
+                format!("{location}.headers"),
                 format!("{} is not allowed as a response header", quoted(name)),
             ));
         }
@@ -179,14 +180,14 @@ mod tests {
 
     #[test]
     fn triggers_name_a_component_or_an_answer() {
-        let trigger = trigger_of("t", &json!({"component": "web", "route": "/v1/..."})).unwrap();
+        let trigger = parse_trigger("t", &json!({"component": "web", "route": "/v1/..."})).unwrap();
         assert_eq!(trigger.route, Route::Path("/v1/...".to_owned()));
         assert!(matches!(&trigger.target, Target::Component(id) if id == "web"));
         let config = json!({
             "route": "/", "executor": {"type": "http"},
             "static_response": {"status_code": 404, "headers": {"x": "y"}, "body": "gone"},
         });
-        let Target::Static(response) = trigger_of("t", &config).unwrap().target else {
+        let Target::Static(response) = parse_trigger("t", &config).unwrap().target else {
             panic!("not static")
         };
         let expected = StaticResponse {
@@ -196,12 +197,12 @@ mod tests {
         };
         assert_eq!(response, expected);
         let private = json!({"component": "web", "route": {"private": true}});
-        assert_eq!(trigger_of("t", &private).unwrap().route, Route::Private);
+        assert_eq!(parse_trigger("t", &private).unwrap().route, Route::Private);
     }
 
     #[test]
-    fn a_trigger_whose_id_was_made_up_is_told_by_its_route_and_component() {
-        for (id, config, place) in [
+    fn a_trigger_with_a_generated_id_is_described_by_route_and_component() {
+        for (id, config, location) in [
             ("front", json!({"route": "/a"}), "trigger `front`"),
             ("http-trigger1", json!({"route": "/a"}), "trigger for `/a`"),
             (
@@ -216,15 +217,18 @@ mod tests {
             ),
             ("http-trigger3", json!([]), "trigger `http-trigger3`"),
         ] {
-            assert_eq!(trigger_place(id, &config), place);
+            assert_eq!(trigger_location(id, &config), location);
         }
         let private = json!({"route": {"private": true}, "component": "web"});
-        let trigger = trigger_of("http-trigger2", &private).unwrap();
-        assert_eq!(trigger.place(), trigger_place("http-trigger2", &private));
+        let trigger = parse_trigger("http-trigger2", &private).unwrap();
+        assert_eq!(
+            trigger.location(),
+            trigger_location("http-trigger2", &private)
+        );
     }
 
     #[test]
-    fn a_trigger_that_makes_no_sense_is_refused_by_name() {
+    fn invalid_triggers_are_refused_by_name() {
         for (config, word) in [
             (json!({"component": "web"}), "route"),
             (json!({"route": "/"}), "either"),
@@ -278,7 +282,7 @@ mod tests {
             ),
             (json!([]), "trigger `t`"),
         ] {
-            let error = trigger_of("t", &config).unwrap_err().to_string();
+            let error = parse_trigger("t", &config).unwrap_err().to_string();
             assert!(
                 error.starts_with("trigger `t`") && error.contains(word),
                 "{config}: {error}"

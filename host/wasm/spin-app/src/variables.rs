@@ -9,13 +9,13 @@ use crate::problem::Problem;
 use crate::runtime::VariablesProvider;
 use crate::template::Template;
 
-/// Environment variables begin with this where no provider says otherwise.
+/// Default prefix of environment variables.
 const ENVIRONMENT_PREFIX: &str = "SPIN_VARIABLE";
 
-/// A value over this is a mistake: a file was put where its name belongs.
+/// Size limit of a value. A larger one is probably a file's content instead of its path.
 const VALUE_BYTES_MAX: usize = 1 << 20;
 
-/// The value of each variable of an application, found once at start.
+/// The values of an application's variables, resolved once at startup.
 ///
 /// [`fmt::Debug`] shows names only.
 #[derive(Clone, Default)]
@@ -24,11 +24,10 @@ pub struct Variables {
 }
 
 impl Variables {
-    /// Finds a value for each variable: from the providers in their order, then from
-    /// `SPIN_VARIABLE_<NAME>` of the environment, then its default. `environment` gives the value
-    /// of an environment variable; the caller is who reads it.
+    /// Resolves each variable from the providers in order, then from `SPIN_VARIABLE_<NAME>`, then
+    /// from its default. `environment` looks up an environment variable.
     ///
-    /// Fails for variables that have no value, with all their names, and for a value over 1 MiB.
+    /// Fails if a value exceeds 1 MiB, or with the names of all variables that have none.
     pub fn find(
         declared: &BTreeMap<String, Variable>,
         providers: &[VariablesProvider],
@@ -86,9 +85,7 @@ impl Variables {
         self.values.get(name).map(String::as_str)
     }
 
-    /// The text of a template.
-    ///
-    /// Fails when a variable in it is not one of the application.
+    /// Renders a template. Fails if it uses an undeclared variable.
     pub fn render(&self, template: &Template) -> Result<String, Problem> {
         template.render(|name| {
             self.get(name).ok_or_else(|| {
@@ -98,7 +95,7 @@ impl Variables {
     }
 }
 
-/// The environment variable that a variable is read from.
+/// Returns the name of the environment variable that sets `name`.
 pub(crate) fn environment_name(prefix: Option<&str>, name: &str) -> String {
     format!(
         "{}_{}",

@@ -14,40 +14,39 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 
-/// The body of an answer of a [`crate::Runner`]. Dropping it before its end tells
-/// the component that wrote it to stop: its instance goes with it.
+/// The response body of a [`crate::Runner`]. Dropping it before its end cancels the component
+/// and discards the instance.
 pub struct RunnerBody(Kind);
 
 enum Kind {
-    /// All of it is here.
+    /// The complete body, in memory.
     Buffered(Buffered),
     /// A component is still writing it.
     StreamingBody(StreamingBody),
 }
 
-/// An answer could not be given whole, after its head had left.
+/// The response body failed after its headers were sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// The component gave up, trapped, ran out of time, or was stopped.
+    /// The component abandoned the body, trapped, timed out or was stopped.
     #[error("the component aborted its response")]
-    BrokenOff,
+    Aborted,
 }
 
-/// Frames in hand.
+/// Frames in memory.
 struct Buffered {
     frames: VecDeque<Result<Frame<Bytes>, BodyError>>,
-    /// Bytes in them; `None` when trailers or an error follow, which a length
-    /// given in advance would forbid.
+    /// Total length. `None` if trailers or an error follow, which rule out a `Content-Length`.
     bytes: Option<u64>,
 }
 
-/// What the body and whoever runs its component tell each other.
+/// State shared between a streaming body and the task that runs its component.
 pub(crate) struct StreamProgress {
     started: Instant,
-    /// When a piece was last taken, in milliseconds since `started`.
-    moved_ms: AtomicU64,
-    broken: AtomicBool,
-    /// Told when the end was taken, or the body dropped.
+    /// Time of the last frame read, in milliseconds since `started`.
+    last_frame_ms: AtomicU64,
+    aborted: AtomicBool,
+    /// Notified when the body is read to its end or dropped.
     done: Notify,
 }
 
@@ -55,29 +54,29 @@ impl StreamProgress {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             started: Instant::now(),
-            moved_ms: AtomicU64::new(0),
-            broken: AtomicBool::new(false),
+            last_frame_ms: AtomicU64::new(0),
+            aborted: AtomicBool::new(false),
             done: Notify::new(),
         })
     }
 
-    fn moved(&self) {
+    fn record_frame(&self) {
         let ms = self.started.elapsed().as_millis();
         let ms = u64::try_from(ms).unwrap_or(u64::MAX);
-        self.moved_ms.store(ms, Ordering::Relaxed);
+        self.last_frame_ms.store(ms, Ordering::Relaxed);
     }
 
-    /// The body cannot be finished. Said before the instance goes, whose end the
-    /// body would otherwise take for its own.
+    /// Marks the body as incomplete. Call this before dropping the instance, or the closed stream
+    /// looks like a normal end of the body.
     pub(crate) fn abort(&self) {
-        self.broken.store(true, Ordering::Release);
+        self.aborted.store(true, Ordering::Release);
     }
 
-    /// Wait until no piece was taken for `timeout`.
+    /// Waits until no frame has been read for `timeout`.
     pub(crate) async fn stalled(&self, timeout: Duration) {
         loop {
-            let moved = Duration::from_millis(self.moved_ms.load(Ordering::Relaxed));
-            let Some(until) = (self.started + moved).checked_add(timeout) else {
+            let last_frame = Duration::from_millis(self.last_frame_ms.load(Ordering::Relaxed));
+            let Some(until) = (self.started + last_frame).checked_add(timeout) else {
                 return std::future::pending().await;
             };
             if until <= Instant::now() {
@@ -87,35 +86,35 @@ impl StreamProgress {
         }
     }
 
-    /// Wait until the body was taken to its end or dropped.
+    /// Waits until the body is read to its end or dropped.
     pub(crate) async fn done(&self) {
         self.done.notified().await;
     }
 }
 
-/// A body that a component still writes.
+/// A body that a component is still writing.
 struct StreamingBody {
     body: HyperOutgoingBody,
-    flow: Arc<StreamProgress>,
-    /// Whoever runs the component.
+    progress: Arc<StreamProgress>,
+    /// The task that runs the component.
     task: Option<AbortHandle>,
-    /// Bytes still to come, where the head told how many: a server that has them
-    /// all does not ask whether there are more.
-    left: Option<u64>,
+    /// Bytes remaining of the `Content-Length`, if there is one. A server stops polling once it has
+    /// received them all.
+    remaining: Option<u64>,
 }
 
 impl StreamingBody {
     fn end(&mut self) {
         self.task = None;
-        self.flow.done.notify_one();
+        self.progress.done.notify_one();
     }
 
-    /// Note whether this was the last frame.
-    fn passed(&mut self, frame: &Frame<Bytes>) {
-        if let (Some(left), Some(data)) = (&mut self.left, frame.data_ref()) {
-            *left = left.saturating_sub(length(data));
+    /// Counts a frame, and ends the stream if it is the last.
+    fn count_frame(&mut self, frame: &Frame<Bytes>) {
+        if let (Some(remaining), Some(data)) = (&mut self.remaining, frame.data_ref()) {
+            *remaining = remaining.saturating_sub(length(data));
         }
-        if frame.is_trailers() || self.left == Some(0) {
+        if frame.is_trailers() || self.remaining == Some(0) {
             self.end();
         }
     }
@@ -128,20 +127,20 @@ impl StreamingBody {
             Poll::Ready(frame) => frame,
             Poll::Pending => return Poll::Pending,
         };
-        self.flow.moved();
+        self.progress.record_frame();
         Poll::Ready(match frame {
             Some(Ok(frame)) => {
-                self.passed(&frame);
+                self.count_frame(&frame);
                 Some(Ok(frame))
             }
             Some(Err(error)) => {
                 tracing::debug!(%error, "a component aborted its response");
                 self.end();
-                Some(Err(BodyError::BrokenOff))
+                Some(Err(BodyError::Aborted))
             }
-            None if self.flow.broken.load(Ordering::Acquire) => {
+            None if self.progress.aborted.load(Ordering::Acquire) => {
                 self.end();
-                Some(Err(BodyError::BrokenOff))
+                Some(Err(BodyError::Aborted))
             }
             None => {
                 self.end();
@@ -155,19 +154,19 @@ impl Drop for StreamingBody {
     fn drop(&mut self) {
         if let Some(task) = self.task.take() {
             task.abort();
-            self.flow.done.notify_one();
+            self.progress.done.notify_one();
         }
     }
 }
 
 impl RunnerBody {
-    /// A body without a byte.
+    /// Creates an empty body.
     pub fn empty() -> Self {
-        Self::whole(Bytes::new())
+        Self::from_bytes(Bytes::new())
     }
 
-    /// A body of these bytes.
-    pub fn whole(bytes: Bytes) -> Self {
+    /// Creates a body from bytes in memory.
+    pub fn from_bytes(bytes: Bytes) -> Self {
         let count = length(&bytes);
         let frames = if bytes.is_empty() {
             VecDeque::new()
@@ -180,11 +179,10 @@ impl RunnerBody {
         }))
     }
 
-    /// What a component wrote that has finished: all that is in hand. Tells
-    /// whether the component finished the body, too.
-    pub(crate) fn taken(body: &mut HyperOutgoingBody) -> (Self, bool) {
+    /// Buffers all frames that are ready, without waiting. Also returns whether the body ended.
+    pub(crate) fn drain_ready(body: &mut HyperOutgoingBody) -> (Self, bool) {
         let mut cx = Context::from_waker(Waker::noop());
-        let mut whole = Buffered {
+        let mut buffered = Buffered {
             frames: VecDeque::new(),
             bytes: Some(0),
         };
@@ -192,48 +190,48 @@ impl RunnerBody {
             match Pin::new(&mut *body).poll_frame(&mut cx) {
                 Poll::Pending => break false,
                 Poll::Ready(None) => break true,
-                Poll::Ready(Some(Ok(frame))) => whole.push(frame),
+                Poll::Ready(Some(Ok(frame))) => buffered.push(frame),
                 Poll::Ready(Some(Err(error))) => {
                     tracing::debug!(%error, "a component aborted its response");
-                    whole.bytes = None;
-                    whole.frames.push_back(Err(BodyError::BrokenOff));
+                    buffered.bytes = None;
+                    buffered.frames.push_back(Err(BodyError::Aborted));
                     break true;
                 }
             }
         };
-        (Self(Kind::Buffered(whole)), ended)
+        (Self(Kind::Buffered(buffered)), ended)
     }
 
-    /// Put what another body holds behind this one. Both are whole.
+    /// Appends another buffered body to this one.
     pub(crate) fn append(&mut self, more: Self) {
-        if let (Kind::Buffered(whole), Kind::Buffered(more)) = (&mut self.0, more.0) {
-            whole.bytes = whole
+        if let (Kind::Buffered(buffered), Kind::Buffered(more)) = (&mut self.0, more.0) {
+            buffered.bytes = buffered
                 .bytes
                 .zip(more.bytes)
                 .and_then(|(have, more)| have.checked_add(more));
-            whole.frames.extend(more.frames);
+            buffered.frames.extend(more.frames);
         }
     }
 
-    /// What a component is still writing, run by `task`; `left` bytes of it, where
-    /// the head says how many.
-    pub(crate) fn written(
+    /// Streams a body that the component in `task` is still writing. `remaining` is its
+    /// `Content-Length`, if known.
+    pub(crate) fn streaming(
         body: HyperOutgoingBody,
-        left: Option<u64>,
-        flow: Arc<StreamProgress>,
+        remaining: Option<u64>,
+        progress: Arc<StreamProgress>,
         task: AbortHandle,
     ) -> Self {
-        let mut written = StreamingBody {
+        let mut stream = StreamingBody {
             body,
-            flow,
+            progress,
             task: Some(task),
-            left,
+            remaining,
         };
-        if left == Some(0) {
-            // Nobody will ask for what is not to come.
-            written.end();
+        if remaining == Some(0) {
+            // A server never polls a body of length 0.
+            stream.end();
         }
-        Self(Kind::StreamingBody(written))
+        Self(Kind::StreamingBody(stream))
     }
 }
 
@@ -263,9 +261,9 @@ impl Body for RunnerBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut self.0 {
-            Kind::Buffered(whole) => {
-                let frame = whole.frames.pop_front();
-                if let Some(bytes) = &mut whole.bytes
+            Kind::Buffered(buffered) => {
+                let frame = buffered.frames.pop_front();
+                if let Some(bytes) = &mut buffered.bytes
                     && let Some(Ok(frame)) = &frame
                     && let Some(data) = frame.data_ref()
                 {
@@ -273,13 +271,13 @@ impl Body for RunnerBody {
                 }
                 Poll::Ready(frame)
             }
-            Kind::StreamingBody(written) => written.poll_frame(cx),
+            Kind::StreamingBody(stream) => stream.poll_frame(cx),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
-            Kind::Buffered(whole) => whole.frames.is_empty(),
+            Kind::Buffered(buffered) => buffered.frames.is_empty(),
             Kind::StreamingBody(_) => false,
         }
     }
@@ -308,8 +306,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_in_hand_tells_its_length() {
-        let (body, ended) = RunnerBody::taken(&mut hyper("hello"));
+    async fn a_buffered_body_has_an_exact_length() {
+        let (body, ended) = RunnerBody::drain_ready(&mut hyper("hello"));
         assert!(ended);
         assert_eq!(body.size_hint().exact(), Some(5));
         assert!(!body.is_end_stream());
@@ -326,7 +324,7 @@ mod tests {
         let mut body = hyper("x")
             .with_trailers(std::future::ready(Some(Ok(trailers))))
             .boxed_unsync();
-        let (body, ended) = RunnerBody::taken(&mut body);
+        let (body, ended) = RunnerBody::drain_ready(&mut body);
         assert!(ended);
         assert_eq!(body.size_hint().exact(), None);
         let collected = body.collect().await.unwrap();
@@ -334,72 +332,79 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_end_of_an_instance_is_not_taken_for_the_end_of_its_answer() {
-        let flow = StreamProgress::new();
+    async fn an_aborted_stream_ends_with_an_error() {
+        let progress = StreamProgress::new();
         let task = tokio::spawn(std::future::pending::<()>());
-        let body = RunnerBody::written(hyper("half"), None, Arc::clone(&flow), task.abort_handle());
-        flow.abort();
+        let body = RunnerBody::streaming(
+            hyper("half"),
+            None,
+            Arc::clone(&progress),
+            task.abort_handle(),
+        );
+        progress.abort();
         let error = body.collect().await.map(|_| ()).unwrap_err();
-        assert_eq!(error, BodyError::BrokenOff);
-        flow.done().await;
+        assert_eq!(error, BodyError::Aborted);
+        progress.done().await;
         task.abort();
     }
 
     #[tokio::test]
-    async fn a_caller_who_goes_away_stops_the_component() {
-        let flow = StreamProgress::new();
+    async fn dropping_the_body_cancels_the_component() {
+        let progress = StreamProgress::new();
         let task = tokio::spawn(std::future::pending::<()>());
-        let body = RunnerBody::written(hyper("x"), None, Arc::clone(&flow), task.abort_handle());
+        let body =
+            RunnerBody::streaming(hyper("x"), None, Arc::clone(&progress), task.abort_handle());
         drop(body);
-        flow.done().await;
+        progress.done().await;
         assert!(task.await.unwrap_err().is_cancelled());
     }
 
     #[tokio::test]
-    async fn a_component_may_go_on_after_its_answer_was_taken() {
-        let flow = StreamProgress::new();
+    async fn a_component_keeps_running_after_its_body_was_read() {
+        let progress = StreamProgress::new();
         let task = tokio::spawn(async { 7 });
-        let body = RunnerBody::written(hyper("x"), None, Arc::clone(&flow), task.abort_handle());
+        let body =
+            RunnerBody::streaming(hyper("x"), None, Arc::clone(&progress), task.abort_handle());
         body.collect().await.unwrap();
-        flow.done().await;
+        progress.done().await;
         assert_eq!(task.await.unwrap(), 7);
     }
 
     #[tokio::test]
-    async fn a_body_of_a_told_length_ends_with_its_last_byte() {
-        let flow = StreamProgress::new();
+    async fn a_body_with_a_content_length_ends_at_its_last_byte() {
+        let progress = StreamProgress::new();
         let task = tokio::spawn(async { 7 });
-        let mut body = RunnerBody::written(
+        let mut body = RunnerBody::streaming(
             hyper("five!"),
             Some(5),
-            Arc::clone(&flow),
+            Arc::clone(&progress),
             task.abort_handle(),
         );
         assert!(body.frame().await.unwrap().is_ok());
         drop(body);
-        flow.done().await;
+        progress.done().await;
         assert_eq!(task.await.unwrap(), 7);
     }
 
     #[tokio::test]
-    async fn an_answer_is_stalled_when_nobody_took_a_piece_for_long() {
-        let began = Instant::now();
-        let flow = StreamProgress::new();
+    async fn a_stream_stalls_when_no_frame_is_read_within_the_timeout() {
+        let started = Instant::now();
+        let progress = StreamProgress::new();
         tokio::time::sleep(Duration::from_millis(40)).await;
-        flow.moved();
-        flow.stalled(Duration::from_millis(60)).await;
-        // Never sooner; how much later is the machine's business.
-        assert!(began.elapsed() >= Duration::from_millis(100));
+        progress.record_frame();
+        progress.stalled(Duration::from_millis(60)).await;
+        // Check only the lower bound, since the delay depends on the machine's load.
+        assert!(started.elapsed() >= Duration::from_millis(100));
     }
 
     #[test]
-    fn an_error_in_hand_is_passed_on_behind_what_came_before() {
+    fn a_buffered_error_follows_the_earlier_frames() {
         let pieces = [
             Ok(Frame::data(Bytes::from_static(b"x"))),
             Err(Error::HttpProtocolError),
         ];
         let stream = StreamBody::new(futures_util::stream::iter(pieces));
-        let (mut body, ended) = RunnerBody::taken(&mut stream.boxed_unsync());
+        let (mut body, ended) = RunnerBody::drain_ready(&mut stream.boxed_unsync());
         assert!(ended);
         assert_eq!(body.size_hint().exact(), None);
         let mut cx = Context::from_waker(Waker::noop());

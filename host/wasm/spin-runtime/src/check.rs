@@ -5,8 +5,8 @@ use wasmtime::component::Component;
 
 use crate::error::RunError;
 
-/// The packages of WASI 0.2 that guests get, and Spin's own interfaces.
-const OFFERED: [(&str, &[&str]); 8] = [
+/// The interfaces that guests may import, by package: WASI 0.2 and Spin's.
+const SUPPORTED_IMPORTS: [(&str, &[&str]); 8] = [
     ("wasi:io", &["error", "poll", "streams"]),
     ("wasi:clocks", &["monotonic-clock", "wall-clock"]),
     ("wasi:random", &["random", "insecure", "insecure-seed"]),
@@ -27,8 +27,7 @@ const OFFERED: [(&str, &[&str]); 8] = [
     ),
     ("wasi:filesystem", &["types", "preopens"]),
     (
-        // Linked because every guest built with a standard library imports them;
-        // each use of a socket is refused.
+        // Linked because standard libraries import them. Every socket operation is denied.
         "wasi:sockets",
         &[
             "network",
@@ -63,27 +62,27 @@ impl<'a> Name<'a> {
         })
     }
 
-    fn offered(&self) -> bool {
+    fn is_supported(&self) -> bool {
         let version = if self.package == "fermyon:spin" {
             self.version == "2.0.0"
         } else {
-            stable(self.version)
+            is_stable_wasi_0_2(self.version)
         };
         let listed = |(package, interfaces): &(&str, &[&str])| {
             *package == self.package && interfaces.contains(&self.interface)
         };
-        version && OFFERED.iter().any(listed)
+        version && SUPPORTED_IMPORTS.iter().any(listed)
     }
 }
 
 /// Whether this is a released version of WASI 0.2.
-fn stable(version: &str) -> bool {
+fn is_stable_wasi_0_2(version: &str) -> bool {
     version
         .strip_prefix("0.2.")
         .is_some_and(|patch| !patch.is_empty() && patch.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// What to do about an import that is not offered.
+/// Suggests a fix for an unsupported import.
 fn hint(import: &str) -> &'static str {
     let Some(name) = Name::parse(import) else {
         return "compose it with a component that exports it (`dependencies` in spin.toml)";
@@ -105,7 +104,7 @@ fn hint(import: &str) -> &'static str {
         }
         ("wasi:http" | "wasi:cli" | "wasi:io" | "wasi:clocks" | "wasi:random", _)
         | ("wasi:filesystem" | "wasi:sockets", _)
-            if !stable(name.version) =>
+            if !is_stable_wasi_0_2(name.version) =>
         {
             "build it for WASI 0.2 (target wasm32-wasip2, spin-sdk 5)"
         }
@@ -113,10 +112,7 @@ fn hint(import: &str) -> &'static str {
     }
 }
 
-/// Refuse a component that imports what is not offered or answers no requests.
-///
-/// # Errors
-/// [`RunError::Import`] or [`RunError::Export`].
+/// Rejects a component that has an unsupported import or exports no HTTP handler.
 pub(crate) fn component(
     id: &str,
     engine: &wasmtime::Engine,
@@ -124,14 +120,14 @@ pub(crate) fn component(
 ) -> Result<(), RunError> {
     let kind = component.component_type();
     let imports = kind.imports(engine).map(|(name, _)| name);
-    imported(id, imports)?;
+    check_imports(id, imports)?;
     let exports: Vec<&str> = kind.exports(engine).map(|(name, _)| name).collect();
-    exported(id, &exports)
+    check_exports(id, &exports)
 }
 
-fn imported<'a>(id: &str, imports: impl Iterator<Item = &'a str>) -> Result<(), RunError> {
+fn check_imports<'a>(id: &str, imports: impl Iterator<Item = &'a str>) -> Result<(), RunError> {
     for import in imports {
-        if !Name::parse(import).is_some_and(|name| name.offered()) {
+        if !Name::parse(import).is_some_and(|name| name.is_supported()) {
             return Err(RunError::Import {
                 component: id.to_owned(),
                 import: import.to_owned(),
@@ -142,21 +138,22 @@ fn imported<'a>(id: &str, imports: impl Iterator<Item = &'a str>) -> Result<(), 
     Ok(())
 }
 
-fn exported(id: &str, exports: &[&str]) -> Result<(), RunError> {
+fn check_exports(id: &str, exports: &[&str]) -> Result<(), RunError> {
     let names = || exports.iter().filter_map(|export| Name::parse(export));
-    let handles = |name: Name<'_>| {
-        (name.package, name.interface) == ("wasi:http", "incoming-handler") && stable(name.version)
+    let is_handler = |name: Name<'_>| {
+        (name.package, name.interface) == ("wasi:http", "incoming-handler")
+            && is_stable_wasi_0_2(name.version)
     };
-    if names().any(handles) {
+    if names().any(is_handler) {
         return Ok(());
     }
-    let near = |name: &Name<'_>| {
+    let is_other_handler = |name: &Name<'_>| {
         matches!(
             (name.package, name.interface),
             ("wasi:http", "handler" | "incoming-handler") | ("fermyon:spin", "inbound-http")
         )
     };
-    let (found, hint) = match names().find(near) {
+    let (found, hint) = match names().find(is_other_handler) {
         Some(name) if name.package == "wasi:http" => (
             exported_name(name),
             "build it for WASI 0.2: spin-sdk 5 with `#[http_component]`",
@@ -192,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_guests_of_the_sdk_import_is_offered() {
+    fn the_imports_of_the_spin_sdk_are_supported() {
         let imports = [
             "wasi:io/poll@0.2.0",
             "wasi:io/streams@0.2.6",
@@ -202,7 +199,7 @@ mod tests {
             "fermyon:spin/key-value@2.0.0",
             "fermyon:spin/variables@2.0.0",
         ];
-        assert!(imported("web", imports.into_iter()).is_ok());
+        assert!(check_imports("web", imports.into_iter()).is_ok());
     }
 
     #[test]
@@ -221,7 +218,7 @@ mod tests {
             "log",
             "",
         ] {
-            let error = imported("web", [import].into_iter()).unwrap_err();
+            let error = check_imports("web", [import].into_iter()).unwrap_err();
             let text = error.to_string();
             assert!(text.contains("`web`"), "{text}");
             assert!(text.contains(&format!("`{import}`")), "{text}");
@@ -229,10 +226,10 @@ mod tests {
     }
 
     #[test]
-    fn a_component_must_answer_requests_and_is_told_what_it_does_instead() {
-        assert!(exported("web", &["wasi:http/incoming-handler@0.2.0"]).is_ok());
-        assert!(exported("web", &["x", "wasi:http/incoming-handler@0.2.6"]).is_ok());
-        for (exports, told) in [
+    fn a_missing_handler_is_reported_with_the_export_found() {
+        assert!(check_exports("web", &["wasi:http/incoming-handler@0.2.0"]).is_ok());
+        assert!(check_exports("web", &["x", "wasi:http/incoming-handler@0.2.6"]).is_ok());
+        for (exports, expected) in [
             (
                 &["wasi:http/handler@0.3.0"][..],
                 "`wasi:http/handler@0.3.0`",
@@ -245,8 +242,8 @@ mod tests {
             (&["wasi:cli/run@0.2.0"], "no HTTP handler"),
             (&[], "no HTTP handler"),
         ] {
-            let text = exported("web", exports).unwrap_err().to_string();
-            assert!(text.contains(told), "{text}");
+            let text = check_exports("web", exports).unwrap_err().to_string();
+            assert!(text.contains(expected), "{text}");
         }
     }
 }

@@ -18,55 +18,48 @@ use wasmtime::{
 use crate::error::RunError;
 use crate::low_priority_pool::LowPriorityPool;
 
-/// How often guests that compute give way to others. As in Spin: fine enough for
-/// a bound on time, and a hundred wake-ups a second cost nothing measurable.
+/// Interval at which busy guests yield, as in Spin. It is precise enough for timeouts, and 100
+/// wake-ups a second have no measurable cost.
 const TICK: Duration = Duration::from_millis(10);
 
-/// Instances that run at once, unless told otherwise; Spin's number.
+/// Default limit on running instances, as in Spin.
 const INSTANCES_MAX: u32 = 1000;
 
-/// Instances that wait to be used again, of all components together. Each keeps
-/// its memory, so there are few.
+/// Limit on idle instances across all components. It is low because each keeps its memory.
 pub(crate) const IDLE_INSTANCES_MAX: u32 = 256;
 
-/// Linear memories a composed component has at most: its own, and one for each
-/// dependency. Spin's number.
+/// Limit on the linear memories of a composed component, as in Spin. Each dependency adds one.
 const MEMORIES_PER_COMPONENT_MAX: u32 = 32;
 
-/// Memories and tables set aside for each instance on the average. It is address
-/// space only; most components have one memory.
+/// Memory slots reserved per instance, on average. They cost only address space, and most
+/// components have one memory.
 const MEMORIES_PER_INSTANCE: u32 = 2;
 
-/// Address space of one memory, in bytes: all that a 32-bit memory can reach, so
-/// that no access needs a bounds check. What an instance may use of it is bounded
-/// by its component's limits.
+/// Address space reserved per memory: the full 32-bit range, which removes bounds checks. The
+/// component's memory limit caps the actual use.
 const ADDRESS_BYTES: usize = 4 << 30;
 
-/// Memory of a finished instance that is cleared in place instead of being given
-/// back, in bytes. Page faults are most of what a fresh instance costs: 12
-/// microseconds without this, 4 with it, for a small guest.
+/// Memory of a finished instance that is zeroed in place instead of released. Page faults
+/// dominate instantiation: a small guest takes 12 µs without this and 4 µs with it.
 const KEEP_RESIDENT_BYTES: usize = 128 * 1024;
 
-/// Elements one table may have. The largest guest known, with Cedar in it, has
-/// some ten thousand functions.
+/// Table size limit. The largest known guest, which contains Cedar, has about 10,000 functions.
 pub(crate) const TABLE_ELEMENTS_MAX: usize = 100_000;
 
-/// Stack of a guest's own code, in bytes.
+/// Stack limit for a guest's Wasm frames.
 const WASM_STACK_BYTES: usize = 1 << 20;
 
-/// Stack of a guest and of the host's functions it calls, in bytes.
+/// Total stack size, including the host functions that a guest calls.
 const STACK_BYTES: usize = 2 << 20;
 
 /// How an [`Engine`] is set up.
 #[derive(Clone, Debug)]
 pub struct EngineSettings {
-    /// Instances that run at once, of all applications of this engine; whoever
-    /// comes then waits. Default: 1000. A component that calls another counts
-    /// twice while it waits for the answer.
+    /// Limit on running instances across all applications; further requests wait. Default: 1000.
+    /// A chained call uses two instances, the caller's and the callee's.
     pub instances_max: u32,
-    /// Folder for compiled components, made with mode 0700 where it is absent;
-    /// `None`: components are compiled anew at each start. Nobody else may be
-    /// able to write there: what is in it runs.
+    /// Cache folder for compiled components, created with mode 0700. It holds executable code, so
+    /// other users must not be able to write to it. `None` compiles at every start.
     pub cache: Option<PathBuf>,
 }
 
@@ -79,25 +72,22 @@ impl Default for EngineSettings {
     }
 }
 
-/// Runs guests. Cheap to clone; give one to several [`crate::Runner`]s and their
-/// applications share its memory and its bounds.
+/// Runs guests. Cheap to clone. [`crate::Runner`]s with the same engine share its memory pool
+/// and limits.
 #[derive(Clone)]
 pub struct Engine {
     wasmtime: wasmtime::Engine,
     compatibility: Arc<str>,
     cache: Option<Arc<Cache>>,
     instances: u32,
-    places: Arc<Semaphore>,
+    instance_permits: Arc<Semaphore>,
     idle: Arc<Semaphore>,
     low_priority_pool: Arc<LowPriorityPool>,
 }
 
 impl Engine {
-    /// Set the engine up and start its tick.
-    ///
-    /// # Errors
-    /// [`RunError::Engine`] when the machine cannot give what the settings ask
-    /// for; [`RunError::Cache`] when the folder cannot be used.
+    /// Creates the engine and starts its epoch ticker. Fails if the machine lacks the address space
+    /// or the cache folder is unusable.
     pub fn new(settings: &EngineSettings) -> Result<Self, RunError> {
         let instances = settings.instances_max.max(1);
         let wasmtime = wasmtime::Engine::new(&config(instances)).map_err(|error| {
@@ -121,13 +111,13 @@ impl Engine {
         let low_priority_pool = LowPriorityPool::new().map_err(|error| RunError::Engine {
             detail: error.to_string(),
         })?;
-        let permissions = |count: u32| Arc::new(Semaphore::new(count as usize));
+        let semaphore = |count: u32| Arc::new(Semaphore::new(count as usize));
         Ok(Self {
             compatibility: fingerprint(&wasmtime).into(),
             wasmtime,
             cache: cache.map(Arc::new),
-            places: permissions(instances),
-            idle: permissions(IDLE_INSTANCES_MAX),
+            instance_permits: semaphore(instances),
+            idle: semaphore(IDLE_INSTANCES_MAX),
             instances,
             low_priority_pool: Arc::new(low_priority_pool),
         })
@@ -137,48 +127,44 @@ impl Engine {
         &self.wasmtime
     }
 
-    /// How many instances one of so many components may run at once: all of them
-    /// when it is alone, else half, so that none can take the others' room.
-    pub(crate) fn share(&self, components: usize) -> usize {
+    /// Returns the limit on one component's running instances: the engine's limit for a lone
+    /// component, otherwise half, so that it cannot starve the others.
+    pub(crate) fn instances_per_component(&self, components: usize) -> usize {
         let all = self.instances as usize;
         if components < 2 { all } else { all.div_ceil(2) }
     }
 
-    /// One permit for each instance that may run.
-    pub(crate) fn places(&self) -> &Arc<Semaphore> {
-        &self.places
+    /// Returns the semaphore that limits running instances.
+    pub(crate) fn instance_permits(&self) -> &Arc<Semaphore> {
+        &self.instance_permits
     }
 
-    /// One permit for each instance that may wait to be used again.
+    /// Returns the semaphore that limits idle instances.
     pub(crate) fn idle(&self) -> &Arc<Semaphore> {
         &self.idle
     }
 
-    /// Where guests go on that compute for long.
+    /// Returns the threads that run CPU-bound guests.
     pub(crate) fn low_priority_pool(&self) -> &Arc<LowPriorityPool> {
         &self.low_priority_pool
     }
 
-    /// Machine code for the component `id`: from the cache if it can be trusted, else
-    /// compiled now (and kept there). Takes up to seconds; call it where blocking
-    /// is allowed.
-    ///
-    /// # Errors
-    /// What wasmtime says of the component.
+    /// Loads a component from the cache, or compiles and caches it. May block for seconds.
     pub(crate) fn compile(&self, id: &str, wasm: &[u8]) -> wasmtime::Result<Component> {
         let digest = Digest::of(wasm);
-        let kept = self.cache.as_deref();
-        let known = kept.and_then(|kept| kept.load(&self.wasmtime, &self.compatibility, &digest));
-        if let Some(component) = known {
+        let cache = self.cache.as_deref();
+        let cached =
+            cache.and_then(|cache| cache.load(&self.wasmtime, &self.compatibility, &digest));
+        if let Some(component) = cached {
             return Ok(component);
         }
         tracing::info!(component = id, bytes = wasm.len(), "compiling");
         let component = Component::from_binary(&self.wasmtime, wasm)?;
-        if let Some(kept) = kept {
+        if let Some(cache) = cache {
             match component.serialize() {
                 Ok(code) => {
                     let sealed = seal(&self.compatibility, &digest, &code);
-                    kept.store(&self.compatibility, &digest, &sealed);
+                    cache.store(&self.compatibility, &digest, &sealed);
                 }
                 Err(error) => {
                     tracing::warn!(component = id, %error, "cannot cache the compiled component")
@@ -206,13 +192,13 @@ fn config(instances: u32) -> Config {
         .table_elements(TABLE_ELEMENTS_MAX)
         .linear_memory_keep_resident(KEEP_RESIDENT_BYTES)
         .table_keep_resident(KEEP_RESIDENT_BYTES)
-        // Where the kernel tells which pages were written (Linux 6.7), these are
-        // cleared, and not the first ones, which are mostly unused stack.
+        // With PAGEMAP_SCAN (Linux 6.7), the dirty pages are kept resident instead of the first
+        // ones, which are mostly unused stack.
         .pagemap_scan(Enabled::Auto);
     let mut config = Config::new();
     config
         .wasm_component_model(true)
-        // Nothing of WASI 0.3 is offered, and stores are cheaper without it.
+        // WASI 0.3 is not supported, and stores are cheaper without its concurrency.
         .concurrency_support(false)
         .epoch_interruption(true)
         .cranelift_opt_level(OptLevel::Speed)
@@ -225,7 +211,7 @@ fn config(instances: u32) -> Config {
     config
 }
 
-/// Advance the clock that guests yield by, until the engine is gone.
+/// Increments the epoch, which makes guests yield, until the engine is dropped.
 fn tick(engine: &EngineWeak) {
     while let Some(engine) = engine.upgrade() {
         engine.increment_epoch();
@@ -239,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_engines_agree_on_what_code_they_run() {
+    fn two_engines_have_the_same_fingerprint() {
         let settings = EngineSettings {
             instances_max: 2,
             cache: None,
@@ -257,7 +243,7 @@ mod tests {
             cache: None,
         });
         let weak = engine.unwrap().wasmtime().weak();
-        // The tick holds the engine only while it adds one.
+        // The ticker holds a strong reference only while it increments the epoch.
         while weak.upgrade().is_some() {
             thread::yield_now();
         }

@@ -8,10 +8,10 @@ use kgents_spin_app::AppError;
 /// An application cannot be run. Each variant says what to change.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The machine cannot run the engine as it is set up.
+    /// The engine cannot start with these settings on this machine.
     #[error("cannot create the engine: {detail}")]
     Engine {
-        /// What the machine said.
+        /// The error from wasmtime or the operating system.
         detail: String,
     },
     /// The folder for compiled components cannot be used.
@@ -19,77 +19,77 @@ pub enum RunError {
     Cache {
         /// The folder.
         folder: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
     /// The default key-value store cannot be opened.
     #[error("cannot open the key-value store `{path}`: {detail}", path = path.display())]
     Store {
-        /// Its file.
+        /// The store's file.
         path: PathBuf,
-        /// What the database said.
+        /// The database error.
         detail: String,
     },
-    /// A component's static files cannot be laid out for it.
+    /// A component's static files cannot be written to disk.
     #[error("component `{component}`: cannot write its static files")]
     Files {
-        /// Its id.
+        /// The component's id.
         component: String,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// A component is not one that can be compiled.
+    /// A component cannot be compiled or linked.
     #[error("cannot compile component `{component}`: {detail}")]
     Wasm {
-        /// Its id.
+        /// The component's id.
         component: String,
-        /// What the compiler said.
+        /// The error from wasmtime.
         detail: String,
     },
-    /// A component imports what this runner does not have.
+    /// A component has an unsupported import.
     #[error(
         "component `{component}` imports `{import}`, which this runner does not provide: {hint}"
     )]
     Import {
-        /// Its id.
+        /// The component's id.
         component: String,
         /// Name of the import.
         import: String,
-        /// What to do.
+        /// A suggested fix.
         hint: String,
     },
-    /// A component does not answer HTTP requests in a way that this runner knows.
+    /// A component exports no supported HTTP handler.
     #[error("component `{component}` {found}, not `wasi:http/incoming-handler@0.2`: {hint}")]
     Export {
-        /// Its id.
+        /// The component's id.
         component: String,
-        /// What it exports instead.
+        /// A description of its exports.
         found: String,
-        /// What to do.
+        /// A suggested fix.
         hint: String,
     },
-    /// A component uses a key-value store that nobody configured.
+    /// A component uses a key-value store that is not configured.
     #[error(
         "component `{component}`: `key_value_stores` names `{label}`, which is not configured: \
          add `[key_value_store.{label}]` to the runtime configuration"
     )]
     StoreLabel {
-        /// Its id.
+        /// The component's id.
         component: String,
         /// The label.
         label: String,
     },
-    /// A key-value store's configuration makes no sense.
+    /// A key-value store's configuration is invalid.
     #[error("`key_value_store.{label}`: {detail}")]
     StoreConfig {
         /// The label.
         label: String,
-        /// What is wrong.
+        /// The problem and its fix.
         detail: String,
     },
-    /// A trigger names a component that is not there.
+    /// A trigger names an unknown component.
     #[error("trigger `{trigger}` refers to unknown component `{component}`")]
     Target {
         /// The trigger's id.
@@ -103,7 +103,7 @@ pub enum RunError {
          requires; install the `ca-certificates` package"
     )]
     Roots(#[source] io::Error),
-    /// Variables, allowed hosts or routes of the application make no sense.
+    /// The application's variables, allowed hosts or routes are invalid.
     #[error(transparent)]
     App(#[from] AppError),
 }

@@ -7,27 +7,23 @@ use std::path::{Component, Path, PathBuf};
 use kgents_spin_app::GuestFile;
 use tempfile::TempDir;
 
-/// Write the files below a new folder, which goes when the value does.
-///
-/// # Errors
-/// What the system says; a path that leads out of the folder.
+/// Writes the files to a temporary folder, which is deleted on drop. Rejects path traversal.
 pub(crate) fn write_files(files: &[GuestFile]) -> io::Result<TempDir> {
     let folder = tempfile::Builder::new().prefix("kgents-files-").tempdir()?;
     for file in files {
-        let path = folder.path().join(inside(&file.path)?);
+        let path = folder.path().join(relative_path(&file.path)?);
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
         }
-        // The application was checked for two files of one path; here a second
-        // one would mean that something is wrong.
+        // Duplicate paths were rejected when the application was opened, so never overwrite.
         let mut created = fs::File::create_new(&path)?;
         io::Write::write_all(&mut created, &file.bytes)?;
     }
     Ok(folder)
 }
 
-/// A guest's path as one below the folder.
-fn inside(guest: &str) -> io::Result<PathBuf> {
+/// Converts a guest path to a relative path. Rejects `..`.
+fn relative_path(guest: &str) -> io::Result<PathBuf> {
     let mut path = PathBuf::new();
     for part in Path::new(guest).components() {
         match part {
@@ -55,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_where_the_guest_looks_for_them_and_go_with_the_runner() {
+    fn files_are_written_at_their_guest_paths_and_deleted_on_drop() {
         let folder = write_files(&[file("/a.txt", "a"), file("/d/e/b.txt", "b")]).unwrap();
         let read = |path: &str| fs::read_to_string(folder.path().join(path)).unwrap();
         assert_eq!((read("a.txt"), read("d/e/b.txt")), ("a".into(), "b".into()));
@@ -65,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_leads_out_is_refused() {
+    fn path_traversal_is_refused() {
         for path in ["/../a", "..", "/a/../../b"] {
             assert!(write_files(&[file(path, "a")]).is_err(), "{path}");
         }

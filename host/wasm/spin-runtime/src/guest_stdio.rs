@@ -14,21 +14,19 @@ use tokio::io::AsyncWrite;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamResult};
 
-/// Longest line, in bytes; a longer one is told in pieces.
+/// Longer lines are split.
 const LINE_BYTES_MAX: usize = 4 * 1024;
 
-/// What one request may write to each of stdout and stderr, in bytes: enough for
-/// a backtrace or a request dumped for debugging.
+/// Output limit per request and stream. It fits a backtrace or a request dump.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
-/// What one component may write in a second, in bytes, of all its requests
-/// together.
+/// Output limit per component and second, across all its requests.
 const SECOND_BYTES_MAX: usize = 256 * 1024;
 
-/// What a guest may write at once, in bytes.
+/// Size limit of a single write.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
 
-/// What a component may still write in this second.
+/// A fixed-window rate limiter for one component's log output.
 #[derive(Debug)]
 pub(crate) struct LogBudget {
     state: Mutex<Window>,
@@ -36,17 +34,17 @@ pub(crate) struct LogBudget {
 
 #[derive(Debug)]
 struct Window {
-    began: Instant,
+    started: Instant,
     bytes: usize,
     warned: bool,
 }
 
-/// What is to become of a line.
+/// The rate limiter's decision for one line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LogDecision {
     /// Write it.
     Write,
-    /// Write that from here on something is missing.
+    /// Drop it, and warn once that output is being dropped.
     WarnDropped,
     /// Drop it.
     Drop,
@@ -56,19 +54,19 @@ impl LogBudget {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             state: Mutex::new(Window {
-                began: now,
+                started: now,
                 bytes: 0,
                 warned: false,
             }),
         }
     }
 
-    /// Take `bytes` from what is left of the second that `now` is in.
+    /// Charges `bytes` to the one-second window that contains `now`.
     pub(crate) fn take(&self, bytes: usize, now: Instant) -> LogDecision {
         let mut state = self.state.lock();
-        if now.saturating_duration_since(state.began) >= Duration::from_secs(1) {
+        if now.saturating_duration_since(state.started) >= Duration::from_secs(1) {
             *state = Window {
-                began: now,
+                started: now,
                 bytes: 0,
                 warned: false,
             };
@@ -86,7 +84,7 @@ impl LogBudget {
     }
 }
 
-/// Which of the two streams.
+/// A guest's output stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Channel {
     /// Standard output.
@@ -104,14 +102,14 @@ impl Channel {
     }
 }
 
-/// Who speaks, for the log.
+/// Logs a component's output with its name, within its rate limit.
 #[derive(Clone, Debug)]
 pub(crate) struct GuestLogger {
     /// Name of the application.
     pub(crate) app: Arc<str>,
     /// Id of the component.
     pub(crate) component: Arc<str>,
-    /// What the component may still write.
+    /// Shared by all requests of the component.
     pub(crate) budget: Arc<LogBudget>,
 }
 
@@ -135,67 +133,66 @@ impl GuestLogger {
     }
 }
 
-/// One of the two streams of one request.
+/// The stdout or stderr of one request.
 #[derive(Clone)]
 pub(crate) struct GuestOutput {
     logger: GuestLogger,
     channel: Channel,
-    // A guest may hold several handles of the one stream.
+    // Shared, because a guest may hold several handles to one stream.
     lines: Arc<Mutex<LineBuffer>>,
 }
 
-/// Bytes on their way to being lines.
+/// Splits output into lines and enforces the per-request limit.
 #[derive(Debug, Default)]
 struct LineBuffer {
-    begun: Vec<u8>,
+    pending: Vec<u8>,
     bytes: usize,
 }
 
 impl LineBuffer {
-    /// Take what was written and hand on what has become whole lines.
-    fn write(&mut self, bytes: &[u8], mut line: impl FnMut(&str)) {
-        let left = REQUEST_BYTES_MAX.saturating_sub(self.bytes);
-        let (taken, dropped) = bytes.split_at(left.min(bytes.len()));
+    /// Appends `bytes`, and calls `emit` for each complete line.
+    fn write(&mut self, bytes: &[u8], mut emit: impl FnMut(&str)) {
+        let remaining = REQUEST_BYTES_MAX.saturating_sub(self.bytes);
+        let (accepted, dropped) = bytes.split_at(remaining.min(bytes.len()));
         self.bytes = self.bytes.saturating_add(bytes.len());
-        for piece in taken.split_inclusive(|byte| *byte == b'\n') {
+        for piece in accepted.split_inclusive(|byte| *byte == b'\n') {
             for piece in piece.chunks(LINE_BYTES_MAX) {
-                if self.begun.len() + piece.len() > LINE_BYTES_MAX {
-                    self.finish(&mut line);
+                if self.pending.len() + piece.len() > LINE_BYTES_MAX {
+                    self.finish(&mut emit);
                 }
-                self.begun.extend_from_slice(piece);
+                self.pending.extend_from_slice(piece);
             }
-            if self.begun.ends_with(b"\n") {
-                self.finish(&mut line);
+            if self.pending.ends_with(b"\n") {
+                self.finish(&mut emit);
             }
         }
-        if left > 0 && !dropped.is_empty() {
-            self.finish(&mut line);
-            line("output limit for one request exceeded; dropping the rest");
+        if remaining > 0 && !dropped.is_empty() {
+            self.finish(&mut emit);
+            emit("output limit for one request exceeded; dropping the rest");
         }
     }
 
-    /// Hand on the line that was begun.
-    fn finish(&mut self, mut line: impl FnMut(&str)) {
-        let text = readable(&self.begun);
-        self.begun.clear();
+    /// Emits the buffered line, even if it is incomplete.
+    fn finish(&mut self, mut emit: impl FnMut(&str)) {
+        let text = sanitize(&self.pending);
+        self.pending.clear();
         if !text.is_empty() {
-            line(&text);
+            emit(&text);
         }
     }
 }
 
-/// A line without its end, and without what could be taken for something else in
-/// a terminal or a log.
-fn readable(bytes: &[u8]) -> String {
+/// Strips the line ending and escapes control characters, to prevent log and terminal injection.
+fn sanitize(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let text = text.trim_end_matches(['\r', '\n']);
-    let strange = |c: char| c.is_control() && c != '\t';
-    if !text.contains(strange) {
+    let needs_escape = |c: char| c.is_control() && c != '\t';
+    if !text.contains(needs_escape) {
         return text.to_owned();
     }
     let mut safe = String::with_capacity(text.len());
     for c in text.chars() {
-        if strange(c) {
+        if needs_escape(c) {
             safe.extend(c.escape_default());
         } else {
             safe.push(c);
@@ -215,18 +212,18 @@ impl GuestOutput {
 
     fn log_bytes(&self, bytes: &[u8]) {
         let now = Instant::now();
-        let say = |line: &str| self.logger.log(self.channel, line, now);
-        self.lines.lock().write(bytes, say);
+        let emit = |line: &str| self.logger.log(self.channel, line, now);
+        self.lines.lock().write(bytes, emit);
     }
 }
 
 impl Drop for GuestOutput {
     fn drop(&mut self) {
-        // The last handle: what was begun is all there will be.
+        // This is the last handle, so flush the incomplete line.
         if Arc::strong_count(&self.lines) == 1 {
             let now = Instant::now();
-            let say = |line: &str| self.logger.log(self.channel, line, now);
-            self.lines.lock().finish(say);
+            let emit = |line: &str| self.logger.log(self.channel, line, now);
+            self.lines.lock().finish(emit);
         }
     }
 }
@@ -282,7 +279,7 @@ impl OutputStream for GuestOutput {
 }
 
 impl Pollable for GuestOutput {
-    // Written out as the trait's macro would: it is always ready.
+    // The expansion of `#[async_trait]`, written by hand. The stream is always ready.
     fn ready<'a, 'b>(&'a mut self) -> Pin<Box<dyn Future<Output = ()> + Send + 'b>>
     where
         'a: 'b,
@@ -299,16 +296,16 @@ mod tests {
 
     fn logged(writes: &[&[u8]]) -> Vec<String> {
         let mut lines = LineBuffer::default();
-        let mut said = Vec::new();
+        let mut output = Vec::new();
         for write in writes {
-            lines.write(write, |line| said.push(line.to_owned()));
+            lines.write(write, |line| output.push(line.to_owned()));
         }
-        lines.finish(|line| said.push(line.to_owned()));
-        said
+        lines.finish(|line| output.push(line.to_owned()));
+        output
     }
 
     #[test]
-    fn lines_are_told_whole_however_they_are_written() {
+    fn lines_are_reassembled_across_writes() {
         assert_eq!(
             logged(&[b"one\ntw", b"o\r\n", b"\n", b"three"]),
             ["one", "two", "three"]
@@ -316,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_terminal_would_obey_is_told_in_letters() {
+    fn control_characters_are_escaped() {
         assert_eq!(
             logged(&[b"a\x1b[2Jb\tc\n"]),
             [String::from("a\\u{1b}[2Jb\tc")]
@@ -324,18 +321,20 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_told_once_that_it_wrote_too_much() {
+    fn the_request_limit_is_reported_once() {
         let line = [b'x'; 1000];
         let flood: Vec<&[u8]> = (0..1000).map(|_| &line[..]).collect();
-        let said = logged(&flood);
-        let bytes: usize = said.iter().map(String::len).sum();
+        let output = logged(&flood);
+        let bytes: usize = output.iter().map(String::len).sum();
         assert!(bytes < REQUEST_BYTES_MAX + 100, "{bytes}");
-        let warned = said.iter().filter(|line| line.starts_with("output limit"));
+        let warned = output
+            .iter()
+            .filter(|line| line.starts_with("output limit"));
         assert_eq!(warned.count(), 1);
     }
 
     #[test]
-    fn a_component_that_floods_is_heard_again_in_the_next_second() {
+    fn the_rate_limit_resets_each_second() {
         let now = Instant::now();
         let budget = LogBudget::new(now);
         assert_eq!(budget.take(SECOND_BYTES_MAX, now), LogDecision::Write);
@@ -351,10 +350,10 @@ mod tests {
             writes in prop::collection::vec("[a-z\n]{0,6000}", 0..8),
         ) {
             let bytes: Vec<&[u8]> = writes.iter().map(String::as_bytes).collect();
-            let said = logged(&bytes);
+            let output = logged(&bytes);
             let written: String = writes.concat().replace('\n', "");
-            prop_assert!(said.iter().all(|line| line.len() <= LINE_BYTES_MAX));
-            prop_assert_eq!(said.concat(), written);
+            prop_assert!(output.iter().all(|line| line.len() <= LINE_BYTES_MAX));
+            prop_assert_eq!(output.concat(), written);
         }
     }
 }

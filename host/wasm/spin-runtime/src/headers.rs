@@ -1,6 +1,5 @@
-//! The headers that tell a component how its request was routed, as Spin sets
-//! them. What a client sends under these names is dropped: a component may rely
-//! on them. (Real Spin lets a client add a second value.)
+//! Sets the `spin-*` headers that describe how a request was routed. Client-sent values are
+//! dropped, so components can trust them. (Spin itself lets a client add a second value.)
 
 use std::net::SocketAddr;
 
@@ -16,18 +15,18 @@ const RAW_COMPONENT_ROUTE: HeaderName = HeaderName::from_static("spin-raw-compon
 const COMPONENT_ROUTE: HeaderName = HeaderName::from_static("spin-component-route");
 const CLIENT_ADDR: HeaderName = HeaderName::from_static("spin-client-addr");
 
-/// What each `:name` of a route stood for follows this.
+/// Prefix of the headers that carry a route's `:name` parameters.
 const PATH_MATCH: &str = "spin-path-match-";
 
-/// Host of the full URL where a request names none.
-const NO_HOST: &str = "localhost";
+/// Fallback host for `spin-full-url`.
+const DEFAULT_HOST: &str = "localhost";
 
-/// The route of a component that another one calls by its name.
+/// The route that a component sees in a chained call.
 pub(crate) const CHAINED_ROUTE: &str = "/...";
 
-/// How a request came to its component.
+/// The routing details that the `spin-*` headers report.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Routed<'a> {
+pub(crate) struct RouteInfo<'a> {
     raw_route: &'a str,
     matched_route: &'a str,
     component_route: &'a str,
@@ -35,12 +34,12 @@ pub(crate) struct Routed<'a> {
     named: Vec<(String, String)>,
 }
 
-impl<'a> Routed<'a> {
-    /// By the routes of the application.
+impl<'a> RouteInfo<'a> {
+    /// Describes a request that matched one of the application's routes.
     pub(crate) fn matched(found: RouteMatch<'a>) -> Self {
         Self {
             raw_route: found.raw_route,
-            // Without the slash at its end.
+            // Spin omits the trailing slash here.
             matched_route: found.raw_route.strip_suffix('/').unwrap_or(found.raw_route),
             component_route: found.component_route,
             path_info: found.path_info,
@@ -48,9 +47,9 @@ impl<'a> Routed<'a> {
         }
     }
 
-    /// By its name, from another component.
-    pub(crate) fn chained(path: &str) -> Routed<'static> {
-        Routed {
+    /// Describes a chained call from another component.
+    pub(crate) fn chained(path: &str) -> RouteInfo<'static> {
+        RouteInfo {
             raw_route: CHAINED_ROUTE,
             matched_route: CHAINED_ROUTE,
             component_route: "",
@@ -59,9 +58,9 @@ impl<'a> Routed<'a> {
         }
     }
 
-    /// Set the headers of a request for it. `uri` as it was asked for.
+    /// Replaces the routing headers. `uri` is the request's absolute URI.
     pub(crate) fn set(&self, headers: &mut HeaderMap, uri: &Uri, client: SocketAddr) {
-        // Only meaningful between two servers; trouble for who passes it on.
+        // A hop-by-hop header, which would break a component that forwards the request.
         headers.remove(header::CONNECTION);
         let sent: Vec<HeaderName> = headers
             .keys()
@@ -74,7 +73,7 @@ impl<'a> Routed<'a> {
         let full = full_url(headers, uri);
         let mut set = |name: HeaderName, value: &str| match HeaderValue::from_str(value) {
             Ok(value) => drop(headers.insert(name, value)),
-            // What cannot be a value was dropped by Spin, too.
+            // Spin also omits invalid header values.
             Err(_) => drop(headers.remove(name)),
         };
         set(PATH_INFO, &self.path_info);
@@ -98,16 +97,16 @@ impl<'a> Routed<'a> {
 
 fn full_url(headers: &HeaderMap, uri: &Uri) -> String {
     let scheme = uri.scheme_str().unwrap_or("http");
-    let named = headers
+    let host_header = headers
         .get(header::HOST)
         .and_then(|host| host.to_str().ok());
-    // HTTP/2 has it in the address. (Real Spin says `localhost` then.)
-    let host = named.or_else(|| uri.authority().map(Authority::as_str));
+    // HTTP/2 has the host in the URI. (Spin reports `localhost` in that case.)
+    let host = host_header.or_else(|| uri.authority().map(Authority::as_str));
     let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    format!("{scheme}://{}{path}", host.unwrap_or(NO_HOST))
+    format!("{scheme}://{}{path}", host.unwrap_or(DEFAULT_HOST))
 }
 
-/// Why a request is not one for an application.
+/// The request's host is missing, invalid or ambiguous.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadHost {
     #[error("the request has no host; send a `Host` header")]
@@ -118,19 +117,18 @@ pub(crate) enum BadHost {
     Ambiguous,
 }
 
-/// Complete the address of a request with the host that it is for.
-///
-/// # Errors
-/// [`BadHost`] when that cannot be told for sure.
-pub(crate) fn address(headers: &HeaderMap, uri: &Uri, scheme: Scheme) -> Result<Uri, BadHost> {
-    let named: Option<Authority> = match headers.get(header::HOST) {
+/// Builds the absolute request URI from the `Host` header or the URI's authority.
+pub(crate) fn absolute_uri(headers: &HeaderMap, uri: &Uri, scheme: Scheme) -> Result<Uri, BadHost> {
+    let host_header: Option<Authority> = match headers.get(header::HOST) {
         Some(host) => Some(Authority::try_from(host.as_bytes()).map_err(|_| BadHost::Malformed)?),
         None => None,
     };
-    let authority = match (named, uri.authority()) {
+    let authority = match (host_header, uri.authority()) {
         (None, None) => return Err(BadHost::Absent),
-        (Some(named), Some(other)) if named != *other => return Err(BadHost::Ambiguous),
-        (Some(named), _) => named,
+        (Some(host_header), Some(other)) if host_header != *other => {
+            return Err(BadHost::Ambiguous);
+        }
+        (Some(host_header), _) => host_header,
         (None, Some(authority)) => authority.clone(),
     };
     let path = uri.path_and_query().cloned();
@@ -149,18 +147,18 @@ mod tests {
 
     const CLIENT: &str = "127.0.0.1:8777";
 
-    fn set(routed: &Routed<'_>, uri: &str, sent: &[(&str, &str)]) -> HeaderMap {
+    fn set(route_info: &RouteInfo<'_>, uri: &str, sent: &[(&str, &str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();
         for (name, value) in sent {
             let name = HeaderName::try_from(*name).unwrap();
             headers.append(name, HeaderValue::from_str(value).unwrap());
         }
-        routed.set(&mut headers, &uri.parse().unwrap(), CLIENT.parse().unwrap());
+        route_info.set(&mut headers, &uri.parse().unwrap(), CLIENT.parse().unwrap());
         headers
     }
 
-    fn routed() -> Routed<'static> {
-        Routed {
+    fn route_info() -> RouteInfo<'static> {
+        RouteInfo {
             raw_route: "/foo/:user_id/...",
             matched_route: "/foo/:user_id/...",
             component_route: "/foo/:user_id",
@@ -170,9 +168,9 @@ mod tests {
     }
 
     #[test]
-    fn a_component_is_told_how_its_request_was_routed() {
+    fn the_routing_headers_are_set() {
         let uri = "https://fermyon.dev/foo/42/bar?key1=value1&key2=value2";
-        let headers = set(&routed(), uri, &[("host", "fermyon.dev"), ("x", "y")]);
+        let headers = set(&route_info(), uri, &[("host", "fermyon.dev"), ("x", "y")]);
         for (name, value) in [
             ("spin-full-url", uri),
             ("spin-path-info", "/bar"),
@@ -189,14 +187,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_says_under_these_names_is_dropped() {
+    fn client_sent_routing_headers_are_dropped() {
         let sent = [
             ("spin-client-addr", "10.0.0.1:1"),
             ("spin-client-addr", "10.0.0.2:1"),
             ("spin-path-match-admin", "yes"),
             ("connection", "close"),
         ];
-        let headers = set(&routed(), "http://a/foo/42/bar", &sent);
+        let headers = set(&route_info(), "http://a/foo/42/bar", &sent);
         let addresses: Vec<_> = headers.get_all("spin-client-addr").iter().collect();
         assert_eq!(addresses, [CLIENT]);
         assert!(!headers.contains_key("spin-path-match-admin"));
@@ -204,21 +202,25 @@ mod tests {
     }
 
     #[test]
-    fn a_component_called_by_a_neighbour_sees_all_of_the_path() {
-        let headers = set(&Routed::chained("/a/b"), "http://x.spin.internal/a/b", &[]);
+    fn a_chained_call_sees_the_full_path() {
+        let headers = set(
+            &RouteInfo::chained("/a/b"),
+            "http://x.spin.internal/a/b",
+            &[],
+        );
         assert_eq!(headers.get("spin-path-info").unwrap(), "/a/b");
         assert_eq!(headers.get("spin-raw-component-route").unwrap(), "/...");
         assert_eq!(headers.get("spin-component-route").unwrap(), "");
     }
 
     #[test]
-    fn the_host_must_be_told_and_told_once() {
+    fn the_host_must_be_present_and_unambiguous() {
         let host = |host: Option<&str>, uri: &str| {
             let mut headers = HeaderMap::new();
             if let Some(host) = host {
                 headers.insert("host", HeaderValue::from_str(host).unwrap());
             }
-            address(&headers, &uri.parse().unwrap(), Scheme::HTTP).map(|uri| uri.to_string())
+            absolute_uri(&headers, &uri.parse().unwrap(), Scheme::HTTP).map(|uri| uri.to_string())
         };
         assert_eq!(host(Some("a:80"), "/x?y").unwrap(), "http://a:80/x?y");
         assert_eq!(host(None, "http://a/x").unwrap(), "http://a/x");

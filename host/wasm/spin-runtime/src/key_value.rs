@@ -7,11 +7,11 @@ use crate::bindings::fermyon::spin::key_value::{Error, Host, HostStore};
 use crate::state::Guest;
 use crate::store::{Store, check_key, check_value};
 
-/// Stores that an instance may have open at once; Spin's number.
+/// Limit on open stores per instance, as in Spin.
 const OPEN_MAX: usize = 256;
 
 impl Guest {
-    fn opened(&self, store: &Resource<OpenStore>) -> wasmtime::Result<Store> {
+    fn resolve_store(&self, store: &Resource<OpenStore>) -> wasmtime::Result<Store> {
         let OpenStore { label } = self.table.get(store)?;
         let store = self.permissions.stores.get(label).cloned();
         store.ok_or_else(|| wasmtime::format_err!("unknown store `{label}`"))
@@ -41,7 +41,7 @@ impl HostStore for Guest {
         store: Resource<OpenStore>,
         key: String,
     ) -> wasmtime::Result<Result<Option<Vec<u8>>, Error>> {
-        let store = self.opened(&store)?;
+        let store = self.resolve_store(&store)?;
         Ok(match check_key(&key) {
             Ok(()) => store.get(key).await,
             Err(error) => Err(error),
@@ -54,7 +54,7 @@ impl HostStore for Guest {
         key: String,
         value: Vec<u8>,
     ) -> wasmtime::Result<Result<(), Error>> {
-        let store = self.opened(&store)?;
+        let store = self.resolve_store(&store)?;
         Ok(match check_key(&key).and_then(|()| check_value(&value)) {
             Ok(()) => store.set(key, value).await,
             Err(error) => Err(error),
@@ -66,7 +66,7 @@ impl HostStore for Guest {
         store: Resource<OpenStore>,
         key: String,
     ) -> wasmtime::Result<Result<(), Error>> {
-        let store = self.opened(&store)?;
+        let store = self.resolve_store(&store)?;
         Ok(match check_key(&key) {
             Ok(()) => store.delete(key).await,
             Err(error) => Err(error),
@@ -78,7 +78,7 @@ impl HostStore for Guest {
         store: Resource<OpenStore>,
         key: String,
     ) -> wasmtime::Result<Result<bool, Error>> {
-        let store = self.opened(&store)?;
+        let store = self.resolve_store(&store)?;
         Ok(match check_key(&key) {
             Ok(()) => store.exists(key).await,
             Err(error) => Err(error),
@@ -89,7 +89,7 @@ impl HostStore for Guest {
         &mut self,
         store: Resource<OpenStore>,
     ) -> wasmtime::Result<Result<Vec<String>, Error>> {
-        let store = self.opened(&store)?;
+        let store = self.resolve_store(&store)?;
         Ok(store.keys().await)
     }
 

@@ -13,20 +13,17 @@ use crate::bindings::fermyon::spin::{key_value, variables};
 use crate::outbound::SELF_HOST;
 use crate::state::Guest;
 
-/// The interface that requests are sent by. The version stands for all of 0.2.
-const SENDING: &str = "wasi:http/outgoing-handler@0.2.12";
+/// The interface for outbound requests. The linker matches it to any 0.2 version.
+const OUTGOING_HANDLER: &str = "wasi:http/outgoing-handler@0.2.12";
 
-/// A linker with all that guests are offered; see `check` for the list.
-///
-/// # Errors
-/// Never in truth: when one name is defined twice.
+/// Builds a linker with the interfaces listed in `check`.
 pub(crate) fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<Guest>> {
     let mut linker = Linker::new(engine);
     let l = &mut linker;
     wasmtime_wasi::p2::add_to_linker_async(l)?;
     let options = types::LinkOptions::default();
     types::add_to_linker::<_, WasiHttp>(l, &options, Guest::http)?;
-    l.instance(SENDING)?.func_wrap(
+    l.instance(OUTGOING_HANDLER)?.func_wrap(
         "handle",
         |mut store: StoreContextMut<'_, Guest>, (request, options)| match send(
             store.data_mut(),
@@ -34,7 +31,7 @@ pub(crate) fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<Guest
             options,
         ) {
             Ok(response) => Ok((Ok(response),)),
-            // What is no answer for the guest is a trap.
+            // Errors that are not WASI error codes become traps.
             Err(error) => Ok((Err(error.downcast()?),)),
         },
     )?;
@@ -43,18 +40,18 @@ pub(crate) fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<Guest
     Ok(linker)
 }
 
-/// Send a request of a guest. As WASI has it, and besides: a request without a
-/// host is for the guest's own application.
+/// Sends a guest's request like wasi:http does, except that a request without a host goes to
+/// the guest's own application.
 fn send(
     guest: &mut Guest,
     request: Resource<HostOutgoingRequest>,
     options: Option<Resource<RequestOptions>>,
 ) -> HttpResult<Resource<HostFutureIncomingResponse>> {
     let mut http = guest.http();
-    let sent = http.table.get_mut(&request)?;
-    if sent.authority.as_deref().is_none_or(str::is_empty) {
-        sent.authority = Some(SELF_HOST.to_owned());
-        sent.scheme = Some(Scheme::Http);
+    let outgoing = http.table.get_mut(&request)?;
+    if outgoing.authority.as_deref().is_none_or(str::is_empty) {
+        outgoing.authority = Some(SELF_HOST.to_owned());
+        outgoing.scheme = Some(Scheme::Http);
     }
     http.handle(request, options)
 }

@@ -16,35 +16,30 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 
-/// Computing without a wait for this long, twice in a row, makes a guest one that
-/// computes for long: half of the tick that makes it give way.
-const LONG: Duration = Duration::from_millis(5);
+/// A guest counts as CPU-bound after two consecutive polls this long. It is half the epoch tick.
+const CPU_BOUND_POLL: Duration = Duration::from_millis(5);
 
-/// How long a component is remembered for it, after the last time it did: its
-/// requests begin in the lane. So a flood of requests that compute costs its
-/// neighbours nothing either.
-const REMEMBERED: Duration = Duration::from_secs(10);
+/// How long a component stays demoted after it was last CPU-bound. Meanwhile its requests start
+/// in the pool, so a flood of them does not delay other components.
+const DEMOTION_PERIOD: Duration = Duration::from_secs(10);
 
-/// How much its threads stand back, from 0 (not) to 19. Not all the way: they share
-/// locks with the others (memory, the pool), and who is put aside for long while
-/// it holds one holds everybody up.
+/// Nice value of the pool's threads. It is below the maximum of 19 to limit priority inversion:
+/// they share the locks of the memory allocator and the instance pool with other threads.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 
-/// The threads.
+/// A Tokio runtime with low-priority threads.
 pub(crate) struct LowPriorityPool {
     runtime: Option<Runtime>,
 }
 
 impl LowPriorityPool {
-    /// # Errors
-    /// When there are no more threads to be had.
     pub(crate) fn new() -> io::Result<Self> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(available_parallelism().map_or(1, usize::from))
             .thread_name("kgents-compute")
             .on_thread_start(lower_priority)
-            // Guests go on waiting for time and sockets there.
+            // Demoted guests still need timers and I/O.
             .enable_all()
             .build()?;
         Ok(Self {
@@ -62,8 +57,7 @@ impl LowPriorityPool {
 
 impl Drop for LowPriorityPool {
     fn drop(&mut self) {
-        // It may be dropped where nothing may block, and even by one of its own
-        // threads.
+        // Do not block: the drop may happen in async code, even on one of the pool's threads.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
@@ -71,63 +65,65 @@ impl Drop for LowPriorityPool {
 }
 
 fn lower_priority() {
-    // Of this thread alone, on Linux; elsewhere it would be the whole process.
+    // Linux applies this to the calling thread. Other systems would apply it to the process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
         tracing::debug!(%error, "cannot lower the priority of CPU-bound guests");
     }
 }
 
-/// How one component computes.
+/// Tracks whether a component was recently CPU-bound.
 pub(crate) struct CpuUsage {
     pool: Arc<LowPriorityPool>,
-    began: Instant,
-    /// When it last computed for long, in milliseconds since `began`, and one more;
-    /// 0: never.
-    long_ms: AtomicU64,
+    started: Instant,
+    /// When it was last CPU-bound, in milliseconds since `started`, plus 1. 0 means never.
+    cpu_bound_at_ms: AtomicU64,
 }
 
 impl CpuUsage {
     pub(crate) fn new(pool: Arc<LowPriorityPool>) -> Self {
         Self {
             pool,
-            began: Instant::now(),
-            long_ms: AtomicU64::new(0),
+            started: Instant::now(),
+            cpu_bound_at_ms: AtomicU64::new(0),
         }
     }
 
     fn now_ms(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn remember(&self) {
+    fn mark_cpu_bound(&self) {
         let now = self.now_ms().saturating_add(1);
-        self.long_ms.store(now, Ordering::Relaxed);
+        self.cpu_bound_at_ms.store(now, Ordering::Relaxed);
     }
 
-    fn remembered(&self) -> bool {
-        let long = self.long_ms.load(Ordering::Relaxed);
-        // No clock is read for those who never computed for long.
-        long != 0 && {
-            let since = self.now_ms().saturating_add(1).saturating_sub(long);
-            u128::from(since) < REMEMBERED.as_millis()
+    fn is_demoted(&self) -> bool {
+        let cpu_bound_at_ms = self.cpu_bound_at_ms.load(Ordering::Relaxed);
+        // Skip the clock read for components that were never CPU-bound.
+        cpu_bound_at_ms != 0 && {
+            let since = self
+                .now_ms()
+                .saturating_add(1)
+                .saturating_sub(cpu_bound_at_ms);
+            u128::from(since) < DEMOTION_PERIOD.as_millis()
         }
     }
 }
 
-/// Work that goes to the lane once it computes for long. Dropping it stops it.
+/// A future that moves to the low-priority pool once it is CPU-bound. Dropping it cancels it.
 pub(crate) struct Demotable<T> {
     cpu_usage: Arc<CpuUsage>,
-    place: Placement<T>,
-    /// It was long at work without a wait; whether it computed or the machine had
-    /// other things to do is measured the next time.
-    suspect: bool,
+    placement: Placement<T>,
+    /// The last poll was slow in wall time. The next one is measured in CPU time, to tell a busy
+    /// guest from a busy machine.
+    last_poll_was_slow: bool,
 }
 
 enum Placement<T> {
     Inline(Pin<Box<dyn Future<Output = T> + Send>>),
     Demoted(JoinHandle<T>),
-    /// It was finished.
+    /// The future has completed.
     Finished,
 }
 
@@ -136,54 +132,56 @@ impl<T: Send + 'static> Demotable<T> {
         work: Pin<Box<dyn Future<Output = T> + Send>>,
         cpu_usage: &Arc<CpuUsage>,
     ) -> Self {
-        let mut paced = Self {
+        let mut demotable = Self {
             cpu_usage: Arc::clone(cpu_usage),
-            place: Placement::Inline(work),
-            suspect: false,
+            placement: Placement::Inline(work),
+            last_poll_was_slow: false,
         };
-        if cpu_usage.remembered() {
-            paced.demote();
+        if cpu_usage.is_demoted() {
+            demotable.demote();
         }
-        paced
+        demotable
     }
 
     fn demote(&mut self) {
-        if let Placement::Inline(work) = std::mem::replace(&mut self.place, Placement::Finished) {
+        if let Placement::Inline(work) = std::mem::replace(&mut self.placement, Placement::Finished)
+        {
             let cpu_usage = Arc::clone(&self.cpu_usage);
             let work = Metered { cpu_usage, work };
             if let Some(handle) = self.cpu_usage.pool.spawn(work) {
-                self.place = Placement::Demoted(handle);
+                self.placement = Placement::Demoted(handle);
             }
         }
     }
 }
 
 impl<T: Send + 'static> Future for Demotable<T> {
-    /// An error when the work panicked or the lane was closed.
+    /// Fails if the work panicked or the pool shut down.
     type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        if let Placement::Inline(work) = &mut this.place {
-            let began = Instant::now();
-            let before = this.suspect.then(computed);
+        if let Placement::Inline(work) = &mut this.placement {
+            let started = Instant::now();
+            let before = this.last_poll_was_slow.then(thread_cpu_time);
             if let Poll::Ready(done) = work.as_mut().poll(cx) {
-                this.place = Placement::Finished;
+                this.placement = Placement::Finished;
                 return Poll::Ready(Ok(done));
             }
-            if began.elapsed() < LONG {
-                this.suspect = false;
+            if started.elapsed() < CPU_BOUND_POLL {
+                this.last_poll_was_slow = false;
                 return Poll::Pending;
             }
-            let long = before.is_some_and(|before| computed().saturating_sub(before) >= LONG);
-            this.suspect = true;
-            if !long {
+            let is_cpu_bound = before
+                .is_some_and(|before| thread_cpu_time().saturating_sub(before) >= CPU_BOUND_POLL);
+            this.last_poll_was_slow = true;
+            if !is_cpu_bound {
                 return Poll::Pending;
             }
-            this.cpu_usage.remember();
+            this.cpu_usage.mark_cpu_bound();
             this.demote();
         }
-        match &mut this.place {
+        match &mut this.placement {
             Placement::Demoted(handle) => Pin::new(handle).poll(cx),
             Placement::Inline(_) | Placement::Finished => Poll::Pending,
         }
@@ -192,14 +190,13 @@ impl<T: Send + 'static> Future for Demotable<T> {
 
 impl<T> Drop for Demotable<T> {
     fn drop(&mut self) {
-        if let Placement::Demoted(handle) = &self.place {
+        if let Placement::Demoted(handle) = &self.placement {
             handle.abort();
         }
     }
 }
 
-/// Work in the lane: while it goes on computing for long, its component is
-/// remembered for it.
+/// A demoted future. It extends its component's demotion while it stays CPU-bound.
 struct Metered<T> {
     cpu_usage: Arc<CpuUsage>,
     work: Pin<Box<dyn Future<Output = T> + Send>>,
@@ -209,17 +206,17 @@ impl<T> Future for Metered<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let before = computed();
+        let before = thread_cpu_time();
         let polled = self.work.as_mut().poll(cx);
-        if computed().saturating_sub(before) >= LONG {
-            self.cpu_usage.remember();
+        if thread_cpu_time().saturating_sub(before) >= CPU_BOUND_POLL {
+            self.cpu_usage.mark_cpu_bound();
         }
         polled
     }
 }
 
-/// Processor time of this thread.
-fn computed() -> Duration {
+/// Returns the calling thread's CPU time.
+fn thread_cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(
         u64::try_from(time.tv_sec).unwrap_or(0),
@@ -237,10 +234,10 @@ mod tests {
         thread::current().name().unwrap_or_default().to_owned()
     }
 
-    /// Computes for so long without a wait.
+    /// Spins for `time` of CPU time.
     fn compute(time: Duration) {
-        let began = computed();
-        while computed().saturating_sub(began) < time {
+        let started = thread_cpu_time();
+        while thread_cpu_time().saturating_sub(started) < time {
             std::hint::spin_loop();
         }
     }
@@ -260,60 +257,62 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_who_computes_for_long_goes_elsewhere() {
+    async fn only_cpu_bound_work_is_demoted() {
         let cpu_usage = cpu_usage();
         let short = Demotable::new(work(Duration::ZERO), &cpu_usage)
             .await
             .unwrap();
         assert_ne!(short, "kgents-compute");
-        assert!(!cpu_usage.remembered());
-        let long = Demotable::new(work(LONG * 2), &cpu_usage).await.unwrap();
+        assert!(!cpu_usage.is_demoted());
+        let long = Demotable::new(work(CPU_BOUND_POLL * 2), &cpu_usage)
+            .await
+            .unwrap();
         assert_eq!(long, "kgents-compute");
     }
 
     #[tokio::test]
-    async fn a_component_that_computed_for_long_is_remembered_for_a_while() {
+    async fn a_cpu_bound_component_stays_demoted_for_a_while() {
         let cpu_usage = cpu_usage();
-        cpu_usage.remember();
-        assert!(cpu_usage.remembered());
+        cpu_usage.mark_cpu_bound();
+        assert!(cpu_usage.is_demoted());
         let next = Demotable::new(work(Duration::ZERO), &cpu_usage)
             .await
             .unwrap();
         assert_eq!(next, "kgents-compute");
-        // What is short there does not keep the memory alive.
-        let at = cpu_usage.long_ms.load(Ordering::Relaxed);
+        // Short polls in the pool do not extend the demotion.
+        let at = cpu_usage.cpu_bound_at_ms.load(Ordering::Relaxed);
         let next = Demotable::new(work(Duration::ZERO), &cpu_usage)
             .await
             .unwrap();
         assert_eq!(next, "kgents-compute");
-        assert_eq!(cpu_usage.long_ms.load(Ordering::Relaxed), at);
+        assert_eq!(cpu_usage.cpu_bound_at_ms.load(Ordering::Relaxed), at);
         let later = CpuUsage {
-            began: cpu_usage.began.checked_sub(REMEMBERED).unwrap(),
+            started: cpu_usage.started.checked_sub(DEMOTION_PERIOD).unwrap(),
             pool: Arc::clone(&cpu_usage.pool),
-            long_ms: AtomicU64::new(1),
+            cpu_bound_at_ms: AtomicU64::new(1),
         };
-        assert!(!later.remembered());
+        assert!(!later.is_demoted());
     }
 
     #[tokio::test]
-    async fn who_went_elsewhere_is_stopped_when_nobody_waits() {
+    async fn demoted_work_is_cancelled_on_drop() {
         let (held, gone) = oneshot::channel::<()>();
-        let (told, there) = oneshot::channel();
+        let (name_sender, thread_name) = oneshot::channel();
         let work = Box::pin(async move {
             let _held = held;
             for _ in 0..3 {
-                compute(LONG * 2);
+                compute(CPU_BOUND_POLL * 2);
                 tokio::task::yield_now().await;
             }
-            let _ = told.send(name());
+            let _ = name_sender.send(name());
             std::future::pending::<()>().await;
         });
-        let paced = Demotable::new(work, &cpu_usage());
+        let demotable = Demotable::new(work, &cpu_usage());
         tokio::select! {
-            _ = paced => panic!("it never ends"),
-            there = there => assert_eq!(there.unwrap(), "kgents-compute"),
+            _ = demotable => panic!("it never ends"),
+            thread_name = thread_name => assert_eq!(thread_name.unwrap(), "kgents-compute"),
         }
-        // Its end is seen by what it held.
+        // Cancelling the future drops the sender that it holds.
         assert!(gone.await.is_err());
     }
 }

@@ -4,9 +4,8 @@ use wasmtime::{ResourceLimiter, Result};
 
 use crate::engine::TABLE_ELEMENTS_MAX;
 
-/// The memory bound of one guest. A growth beyond it fails, as WebAssembly has
-/// it: a guest may cope; most end themselves, and [`MemoryLimiter::refused`] then tells
-/// why.
+/// The memory limit of one guest. Beyond it `memory.grow` fails without a trap. Most guests then
+/// abort, and [`MemoryLimiter::refused`] shows the cause.
 #[derive(Debug)]
 pub(crate) struct MemoryLimiter {
     memory_bytes_max: usize,
@@ -23,7 +22,7 @@ impl MemoryLimiter {
         }
     }
 
-    /// Whether it asked for more than it may hold.
+    /// Whether the guest has hit the limit.
     pub(crate) fn refused(&self) -> bool {
         self.refused
     }
@@ -36,7 +35,7 @@ impl ResourceLimiter for MemoryLimiter {
         desired: usize,
         _maximum: Option<usize>,
     ) -> Result<bool> {
-        // A component may have several memories: the bound is on their sum.
+        // A component may have several memories. The limit applies to their sum.
         let sum = self
             .memory_bytes
             .saturating_sub(current)
@@ -64,19 +63,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bound_is_on_the_sum_of_all_memories() {
-        let mut bound = MemoryLimiter::new(100);
-        assert!(bound.memory_growing(0, 60, None).unwrap());
-        assert!(bound.memory_growing(60, 70, None).unwrap());
-        assert!(!bound.refused());
-        assert!(!bound.memory_growing(0, 31, None).unwrap());
-        assert!(bound.refused());
-        assert!(bound.memory_growing(0, 30, None).unwrap());
+    fn the_limit_applies_to_the_sum_of_all_memories() {
+        let mut limiter = MemoryLimiter::new(100);
+        assert!(limiter.memory_growing(0, 60, None).unwrap());
+        assert!(limiter.memory_growing(60, 70, None).unwrap());
+        assert!(!limiter.refused());
+        assert!(!limiter.memory_growing(0, 31, None).unwrap());
+        assert!(limiter.refused());
+        assert!(limiter.memory_growing(0, 30, None).unwrap());
     }
 
     #[test]
-    fn a_table_storm_is_refused() {
-        let mut bound = MemoryLimiter::new(100);
-        assert!(!bound.table_growing(0, 100_001, None).unwrap());
+    fn an_oversized_table_is_refused() {
+        let mut limiter = MemoryLimiter::new(100);
+        assert!(!limiter.table_growing(0, 100_001, None).unwrap());
     }
 }

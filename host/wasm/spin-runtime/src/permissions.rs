@@ -8,20 +8,20 @@ use kgents_spin_app::{AllowedHosts, Limits};
 use crate::guest_stdio::GuestLogger;
 use crate::store::Store;
 
-/// What one component may do; the same for all its requests.
+/// The capabilities of one component, shared by all its requests.
 pub(crate) struct Permissions {
-    /// Who it is, for the log, and what it may write there.
+    /// Logs its output within its rate limit.
     pub(crate) logger: GuestLogger,
-    /// Its environment.
+    /// Environment variables.
     pub(crate) environment: Vec<(String, String)>,
     /// Folder with its static files, if it has any.
     pub(crate) files: Option<PathBuf>,
-    /// Where it may call.
+    /// The allowlist for outbound requests.
     pub(crate) hosts: AllowedHosts,
     /// Its variables, resolved.
     pub(crate) variables: BTreeMap<String, String>,
     /// The stores it may open, by label.
     pub(crate) stores: BTreeMap<String, Store>,
-    /// What it may use.
+    /// Memory, time and reuse limits.
     pub(crate) limits: Limits,
 }

@@ -13,23 +13,23 @@ pub type Environment = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 /// How a [`crate::Runner`] runs its application.
 #[derive(Clone)]
 pub struct RunnerSettings {
-    /// What its components run in.
+    /// The engine that runs its components.
     pub engine: Engine,
-    /// Where its stores are and its variables come from.
+    /// Key-value stores and variable providers.
     pub runtime: RuntimeConfig,
     /// The environment that variables are looked up in, as `SPIN_VARIABLE_NAME`;
     /// components do not see it.
     pub environment: Environment,
     /// Folder of the default key-value store (`key-value.redb`, one process at a
-    /// time). `None` keeps it in memory, and it is lost at the end.
+    /// time). `None` keeps the store in memory.
     pub data: Option<PathBuf>,
-    /// Host and port under which the application is reached: what its components
-    /// see when they call it as `http://self`. Default: `localhost`.
+    /// The application's host and port, which a component sees in requests to `http://self`.
+    /// Default: `localhost`.
     pub origin: Option<String>,
 }
 
 impl RunnerSettings {
-    /// No configuration, no variables, nothing kept.
+    /// Creates settings without runtime configuration, environment or persistence.
     pub fn new(engine: Engine) -> Self {
         Self {
             engine,

@@ -11,15 +11,14 @@ use crate::memory_limiter::MemoryLimiter;
 use crate::outbound::Outbound;
 use crate::permissions::Permissions;
 
-/// Resources (bodies, streams, headers, stores) that a guest may hold at once.
-/// Each costs the host memory that is not the guest's. One request takes some ten
-/// of them, and each request that it sends another six.
+/// Limit on a guest's resource handles (bodies, streams, headers, stores), which use host memory.
+/// A request needs about ten, and each outbound request six more.
 const RESOURCES_MAX: usize = 2000;
 
-/// What the headers in one place may hold, in bytes.
+/// Size limit of one header map.
 const FIELDS_BYTES_MAX: usize = 64 * 1024;
 
-/// What wasmtime keeps for one guest.
+/// The store data of one instance.
 pub(crate) struct Guest {
     pub(crate) permissions: Arc<Permissions>,
     pub(crate) limiter: MemoryLimiter,
@@ -32,8 +31,7 @@ pub(crate) struct Guest {
 }
 
 impl Guest {
-    /// # Errors
-    /// When the folder of static files cannot be opened.
+    /// Builds the guest's WASI context. Fails if its static files cannot be opened.
     pub(crate) fn new(
         permissions: &Arc<Permissions>,
         outbound: Outbound,
@@ -44,8 +42,7 @@ impl Guest {
         wasi.envs(&permissions.environment)
             .stdout(GuestOutput::new(&permissions.logger, Channel::Stdout))
             .stderr(GuestOutput::new(&permissions.logger, Channel::Stderr))
-            // Sockets are linked, since every standard library imports them, and
-            // nothing about them is allowed.
+            // Sockets are linked because standard libraries import them, but all use is denied.
             .allow_tcp(false)
             .allow_udp(false)
             .allow_ip_name_lookup(false);

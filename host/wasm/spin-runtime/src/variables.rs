@@ -3,15 +3,15 @@
 use crate::bindings::fermyon::spin::variables::{Error, Host};
 use crate::state::Guest;
 
-/// Longest name that is repeated in an error, in bytes.
-const NAME_BYTES_TOLD: usize = 100;
+/// A name is truncated to this many characters in an error.
+const NAME_CHARS_SHOWN: usize = 100;
 
 impl Host for Guest {
     async fn get(&mut self, name: String) -> wasmtime::Result<Result<String, Error>> {
         if let Some(value) = self.permissions.variables.get(&name) {
             return Ok(Ok(value.clone()));
         }
-        let shown: String = name.chars().take(NAME_BYTES_TOLD).collect();
+        let shown: String = name.chars().take(NAME_CHARS_SHOWN).collect();
         Ok(Err(if is_name(&name) {
             Error::Undefined(format!("the component declares no variable `{shown}`"))
         } else {
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_variables_are_told_from_others_as_spin_does() {
+    fn variable_names_are_validated_as_in_spin() {
         for good in ["a", "nucleus_url", "body_max_2"] {
             assert!(is_name(good), "{good}");
         }

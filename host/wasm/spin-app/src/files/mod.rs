@@ -16,21 +16,21 @@ use crate::error::AppError;
 use crate::names::quoted;
 use crate::problem::Problem;
 
-/// One file of a component. Larger content belongs in a store.
+/// Size limit of one static file. Larger content belongs in a store.
 pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
-/// All files of a component; they are held in memory.
+/// Size limit of all files of a component, which are held in memory.
 pub(crate) const FILES_BYTES_MAX: u64 = 256 << 20;
-/// How many files a component may see.
+/// Limit on the number of files per component.
 pub(crate) const FILES_MAX: usize = 10_000;
-/// A path that a component sees.
+/// Length limit of a guest path.
 const PATH_BYTES_MAX: usize = 1024;
 
-/// Which files a component sees, as a manifest says it.
+/// One entry of a component's `files`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Mount {
-    /// At the path they have below the application's folder.
+    /// Matching files keep their path relative to the application's folder.
     Pattern(String),
-    /// A file or folder, somewhere else.
+    /// A file or folder mounted at `destination`.
     Placed { source: String, destination: String },
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn read_document(
     })
 }
 
-/// Reads a file of at most `bytes_max` bytes; `at` names what refers to it.
+/// Reads a file of at most `bytes_max` bytes. `at` names the referring field, for errors.
 pub(crate) fn read(path: &Path, at: &str, bytes_max: u64) -> Result<Bytes, AppError> {
     let failed = |source| AppError::Read {
         at: at.to_owned(),
@@ -74,7 +74,7 @@ pub(crate) fn read(path: &Path, at: &str, bytes_max: u64) -> Result<Bytes, AppEr
         return Err(too_large(metadata.len()));
     }
     let mut bytes = Vec::new();
-    // It may grow while it is read.
+    // Limit the read too, since the file may grow after the size check.
     let file = fs::File::open(path).map_err(failed)?;
     let read = file
         .take(bytes_max.saturating_add(1))
@@ -86,9 +86,8 @@ pub(crate) fn read(path: &Path, at: &str, bytes_max: u64) -> Result<Bytes, AppEr
     }
 }
 
-/// The path at which a component sees a file: absolute, without empty parts or `.`.
-///
-/// Fails for a path that is empty, too long, or would lead out with `..`.
+/// Normalizes a guest path to an absolute one without empty or `.` segments. Fails if it is
+/// empty, too long or contains `..`.
 pub(crate) fn guest_path(path: &str) -> Result<String, Problem> {
     let mut absolute = String::new();
     for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
@@ -110,7 +109,7 @@ pub(crate) fn guest_path(path: &str) -> Result<String, Problem> {
     Ok(absolute)
 }
 
-/// The files of one component by path, within the bounds.
+/// A component's files by path, with limits on their number and total size.
 #[derive(Debug, Default)]
 pub(crate) struct FileTree {
     files: BTreeMap<String, Bytes>,
@@ -118,7 +117,7 @@ pub(crate) struct FileTree {
 }
 
 impl FileTree {
-    /// Adds a file; one that was at its path before is gone.
+    /// Adds a file, replacing any at the same path.
     pub fn add(&mut self, path: String, bytes: Bytes, at: &str) -> Result<(), AppError> {
         self.bytes = self
             .bytes
@@ -151,9 +150,7 @@ impl FileTree {
         self.files.contains_key(path)
     }
 
-    /// The files by path.
-    ///
-    /// Fails when one is where another needs a folder.
+    /// Returns the files sorted by path. Fails if one path is used as both a file and a folder.
     pub fn into_files(self, at: &str) -> Result<Vec<GuestFile>, AppError> {
         for path in self.files.keys() {
             let mut folders = path
@@ -178,25 +175,27 @@ impl FileTree {
     }
 }
 
-/// Reads the files of one component. Patterns in `exclude` apply, as in Spin, to what a pattern
-/// or a folder brought in, not to a file that is named. Later mounts go over earlier ones.
+/// Reads a component's files. Later mounts override earlier ones. As in Spin, `exclude` applies
+/// to files from a pattern or a folder, not to a file that is named explicitly.
 ///
-/// `root` is the folder of the application: everything has to be in it, links included.
+/// All files and symlink targets must be inside `root`, the application's folder.
 pub(crate) fn collect(
     root: &Path,
     mounts: &[Mount],
     exclude: &[String],
-    place: &str,
+    location: &str,
 ) -> Result<Vec<GuestFile>, AppError> {
-    let at = format!("{place}.files");
+    let at = format!("{location}.files");
     let excluded = exclude
         .iter()
-        .map(|text| pattern(text).map_err(|problem| problem.at(format!("{place}.exclude_files"))))
+        .map(|text| {
+            pattern(text).map_err(|problem| problem.at(format!("{location}.exclude_files")))
+        })
         .collect::<Result<Vec<_>, _>>()?;
     let mut walk = Walk::new(root, &at)?;
     let mut tree = FileTree::default();
     for mount in mounts {
-        for (source, destination) in walk.mounted(mount)? {
+        for (source, destination) in walk.resolve_mount(mount)? {
             let Destination { path, named } = destination;
             let relative = walk.relative(&source);
             if !named
@@ -307,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn later_mounts_go_over_earlier_ones() {
+    fn later_mounts_override_earlier_ones() {
         let files = collect(
             folder().path(),
             &[pattern_of("a.txt"), placed("dir/b.txt", "/a.txt")],
@@ -320,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_outside_or_no_file_is_refused_with_its_place() {
+    fn invalid_mounts_are_refused_with_their_field() {
         for (mount, word) in [
             (pattern_of("none.txt"), "does not exist"),
             (pattern_of("dir/*.none"), "matches no file"),

@@ -7,13 +7,13 @@ use super::{Mount, pattern};
 use crate::error::AppError;
 use crate::names::quoted;
 
-/// How many folder entries the patterns of a component may look at: `**` from the wrong folder
-/// ends here.
+/// Limit on the directory entries that one component's patterns may scan. It stops a `**` in the
+/// wrong folder.
 const ENTRIES_MAX: usize = 100_000;
-/// How deep below the application's folder files may be.
+/// Limit on directory nesting.
 const DEPTH_MAX: usize = 64;
 
-/// Where a file goes, and whether it was named rather than found.
+/// A file's guest path, and whether the manifest named the file explicitly.
 pub(super) struct Destination {
     pub path: String,
     pub named: bool,
@@ -21,15 +21,15 @@ pub(super) struct Destination {
 
 /// Looks for files below the folder of the application.
 pub(super) struct Walk {
-    /// The folder, without links in its path.
+    /// The application's folder, canonicalized.
     root: PathBuf,
-    /// For errors.
+    /// The manifest field, for errors.
     at: String,
     entries: usize,
 }
 
 impl Walk {
-    /// Begins in `root`, the folder of the application; `at` names the field for errors.
+    /// Starts a walk in `root`, the application's folder.
     pub fn new(root: &Path, at: &str) -> Result<Walk, AppError> {
         let root = root.canonicalize().map_err(|source| AppError::Read {
             at: at.to_owned(),
@@ -43,15 +43,17 @@ impl Walk {
         })
     }
 
-    /// The path of a file below the folder, for patterns.
+    /// Returns a file's path relative to the root, for matching patterns.
     pub fn relative<'p>(&self, file: &'p Path) -> &'p Path {
         file.strip_prefix(&self.root).unwrap_or(file)
     }
 
-    /// The files that a mount brings in, by path, and where each goes.
-    ///
-    /// Fails for a mount without files, and for one that leads out of the folder.
-    pub fn mounted(&mut self, mount: &Mount) -> Result<Vec<(PathBuf, Destination)>, AppError> {
+    /// Lists a mount's files with their guest paths. Fails if the source does not exist, matches no
+    /// file or is outside the root.
+    pub fn resolve_mount(
+        &mut self,
+        mount: &Mount,
+    ) -> Result<Vec<(PathBuf, Destination)>, AppError> {
         let (source, destination) = match mount {
             Mount::Pattern(pattern) => (pattern, None),
             Mount::Placed {
@@ -66,7 +68,7 @@ impl Walk {
             .collect();
         let mut found = Vec::new();
         let base = if path.exists() {
-            self.inside(&path)?;
+            self.check_inside_root(&path)?;
             if !path.is_dir() {
                 let path_inside = destination.map_or_else(|| parts.join("/"), str::to_owned);
                 return Ok(vec![(
@@ -82,7 +84,7 @@ impl Walk {
                     self.invalid(source, "is the whole directory; write `**/*` to include it")
                 );
             }
-            self.below(&path, &mut found, 0)?;
+            self.collect_all(&path, &mut found, 0)?;
             if destination.is_some() {
                 path.clone()
             } else {
@@ -102,21 +104,21 @@ impl Walk {
         found.dedup();
         let mut placed = Vec::with_capacity(found.len());
         for file in found {
-            let inside = file.strip_prefix(&base).unwrap_or(&file);
-            let Some(inside) = inside.to_str() else {
+            let relative = file.strip_prefix(&base).unwrap_or(&file);
+            let Some(relative) = relative.to_str() else {
                 return Err(self.invalid(&file.to_string_lossy(), "is not a valid UTF-8 name"));
             };
-            let path = format!("{}/{inside}", destination.unwrap_or(""));
+            let path = format!("{}/{relative}", destination.unwrap_or(""));
             placed.push((file, Destination { path, named: false }));
         }
         Ok(placed)
     }
 
-    fn invalid(&self, what: &str, words: &str) -> AppError {
-        AppError::invalid(&self.at, format!("{} {words}", quoted(what)))
+    fn invalid(&self, path: &str, problem: &str) -> AppError {
+        AppError::invalid(&self.at, format!("{} {problem}", quoted(path)))
     }
 
-    /// The parts of a path below the folder of the application.
+    /// Splits a relative path into segments. Rejects absolute paths and `..`.
     fn parts<'p>(&self, path: &'p str) -> Result<Vec<&'p str>, AppError> {
         let mut parts = Vec::new();
         for part in Path::new(path).components() {
@@ -137,8 +139,8 @@ impl Walk {
         Ok(parts)
     }
 
-    /// Fails when a link leads out of the folder of the application.
-    fn inside(&self, path: &Path) -> Result<(), AppError> {
+    /// Fails if `path` resolves to a location outside the root.
+    fn check_inside_root(&self, path: &Path) -> Result<(), AppError> {
         let real = path.canonicalize().map_err(|source| AppError::Read {
             at: self.at.clone(),
             path: path.to_owned(),
@@ -153,7 +155,7 @@ impl Walk {
         ))
     }
 
-    /// The entries of a folder, by name.
+    /// Lists a folder's entries, sorted by name.
     fn entries(&mut self, folder: &Path) -> Result<Vec<PathBuf>, AppError> {
         let failed = |source| AppError::Read {
             at: self.at.clone(),
@@ -175,8 +177,8 @@ impl Walk {
         Ok(paths)
     }
 
-    /// All files below a folder.
-    fn below(
+    /// Collects all files under a folder, recursively.
+    fn collect_all(
         &mut self,
         folder: &Path,
         found: &mut Vec<PathBuf>,
@@ -186,7 +188,7 @@ impl Walk {
             return Err(self.invalid(&folder.display().to_string(), "is nested too deeply"));
         }
         for path in self.entries(folder)? {
-            self.inside(&path)?;
+            self.check_inside_root(&path)?;
             if path.is_symlink() && path.is_dir() {
                 return Err(self.invalid(
                     &path.display().to_string(),
@@ -194,7 +196,7 @@ impl Walk {
                 ));
             }
             if path.is_dir() {
-                self.below(&path, found, depth + 1)?;
+                self.collect_all(&path, found, depth + 1)?;
             } else if path.is_file() {
                 found.push(path);
             } else {
@@ -207,7 +209,7 @@ impl Walk {
         Ok(())
     }
 
-    /// The files that a pattern means, part by part.
+    /// Collects the files that match a pattern, one segment at a time.
     fn expand(
         &mut self,
         folder: &Path,
@@ -222,16 +224,12 @@ impl Walk {
             return Ok(());
         };
         if *part == "**" {
-            // `**` at the end means the files below, not only the folders as a shell has it.
-            let (rest, again) = if rest.is_empty() {
-                (&["*"][..], parts)
-            } else {
-                (rest, parts)
-            };
+            // Unlike in a shell, a trailing `**` matches files and not only folders.
+            let rest = if rest.is_empty() { &["*"][..] } else { rest };
             self.expand(folder, rest, found, depth + 1)?;
             for path in self.entries(folder)? {
                 if path.is_dir() && !path.is_symlink() {
-                    self.expand(&path, again, found, depth + 1)?;
+                    self.expand(&path, parts, found, depth + 1)?;
                 }
             }
             return Ok(());
@@ -244,10 +242,10 @@ impl Walk {
             }
             let is_last = rest.is_empty();
             if path.is_dir() && !is_last {
-                self.inside(&path)?;
+                self.check_inside_root(&path)?;
                 self.expand(&path, rest, found, depth + 1)?;
             } else if path.is_file() && is_last {
-                self.inside(&path)?;
+                self.check_inside_root(&path)?;
                 found.push(path);
             }
         }

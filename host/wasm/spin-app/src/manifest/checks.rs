@@ -15,12 +15,12 @@ use crate::hosts::AllowedHosts;
 use crate::lock::LockedVariable;
 use crate::names::{component_id, quoted, store_label, variable_name};
 use crate::template::Template;
-use crate::trigger::{trigger_of, trigger_place};
+use crate::trigger::{parse_trigger, trigger_location};
 
-/// An application of more than this is a mistake, or an attack.
+/// Far more than a real application has. It bounds the work on untrusted input.
 const TRIGGERS_MAX: usize = 1000;
 
-/// A manifest that fits together, or the first thing that does not.
+/// Validates a manifest and applies `profile`. Stops at the first error.
 pub(super) fn manifest(document: Document, profile: Option<&str>) -> Result<Manifest, AppError> {
     let Document {
         application,
@@ -79,10 +79,10 @@ fn check_application(application: &Application) -> Result<(), AppError> {
         ));
     }
     for (kind, settings) in &application.trigger {
-        let place = format!("application.trigger.{kind}");
+        let location = format!("application.trigger.{kind}");
         if kind != "http" {
             return Err(AppError::unsupported(
-                place,
+                location,
                 format!("the trigger {}", quoted(kind)),
                 "remove its settings",
             ));
@@ -90,13 +90,13 @@ fn check_application(application: &Application) -> Result<(), AppError> {
         for (key, value) in settings {
             if key != "base" {
                 return Err(AppError::invalid(
-                    place,
+                    location,
                     format!("unknown key {}", quoted(key)),
                 ));
             }
             if value.as_str() != Some("/") {
                 return Err(AppError::unsupported(
-                    format!("{place}.base"),
+                    format!("{location}.base"),
                     "a base path for all routes",
                     "put the prefix in each `route`, as Spin also requires",
                 ));
@@ -107,11 +107,11 @@ fn check_application(application: &Application) -> Result<(), AppError> {
 }
 
 fn variable(name: &str, table: VariableTable) -> Result<LockedVariable, AppError> {
-    let place = format!("variables.{name}");
+    let location = format!("variables.{name}");
     variable_name(name).map_err(|problem| problem.at("variables"))?;
     if table.required == table.default.is_some() {
         return Err(AppError::invalid(
-            place,
+            location,
             "set either `required = true` or a `default`",
         ));
     }
@@ -122,8 +122,7 @@ fn variable(name: &str, table: VariableTable) -> Result<LockedVariable, AppError
     })
 }
 
-/// Gives each trigger a name as Spin does, and moves components that are written inside of a
-/// trigger to the others.
+/// Generates missing trigger ids as Spin does, and moves inline components into `components`.
 fn triggers(
     tables: Vec<HttpTable>,
     components: &mut BTreeMap<String, ComponentTable>,
@@ -167,7 +166,7 @@ fn triggers(
         let component = config.get("component").and_then(Value::as_str);
         if let Some(component) = component.filter(|name| !components.contains_key(*name)) {
             return Err(AppError::invalid(
-                format!("{}: component", trigger_place(id, config)),
+                format!("{}: component", trigger_location(id, config)),
                 format!(
                     "unknown component {}; add it as `[component.NAME]`",
                     quoted(component)
@@ -178,10 +177,10 @@ fn triggers(
     Ok(triggers)
 }
 
-/// The wanted name, or the first of `word1`, `word2` and so on that is free.
-fn free_name(wanted: Option<String>, word: &str, is_taken: impl Fn(&str) -> bool) -> String {
-    let numbered = (1u64..).map(|number| format!("{word}{number}"));
-    wanted
+/// Returns `preferred` if it is unused, otherwise the first unused of `PREFIX1`, `PREFIX2`, ….
+fn free_name(preferred: Option<String>, prefix: &str, is_taken: impl Fn(&str) -> bool) -> String {
+    let numbered = (1u64..).map(|number| format!("{prefix}{number}"));
+    preferred
         .into_iter()
         .chain(numbered)
         .find(|name| !is_taken(name))
@@ -213,7 +212,7 @@ fn trigger(
     };
     config.insert("route".to_owned(), route);
     if let Some(executor) = table.executor {
-        // What is in it beside the type is refused with it, whatever its value.
+        // Any key besides `type` is rejected later, so its value does not matter.
         let rest = executor.rest.into_iter().map(|(key, _)| (key, Value::Null));
         let kind = ("type".to_owned(), Value::String(executor.kind));
         let written = rest.chain([kind]).collect();
@@ -226,14 +225,14 @@ fn trigger(
     ] {
         if value.is_some() {
             return Err(AppError::unsupported(
-                format!("{}: {key}", trigger_place(&id, &config)),
+                format!("{}: {key}", trigger_location(&id, &config)),
                 "a middleware component",
                 "compose the components first",
             ));
         }
     }
-    // What is said of a trigger in a lock holds for one in a manifest.
-    trigger_of(&id, &config)?;
+    // Apply the same validation as for a trigger in a lock.
+    parse_trigger(&id, &config)?;
     Ok(ManifestTrigger { id, config })
 }
 
@@ -281,28 +280,29 @@ fn apply_profile(
 fn component(
     id: &str,
     table: &ComponentTable,
-    all: &BTreeMap<String, ComponentTable>,
+    all_components: &BTreeMap<String, ComponentTable>,
     variables: &BTreeMap<String, LockedVariable>,
 ) -> Result<ManifestComponent, AppError> {
-    let place = format!("component.{id}");
-    refuse_unsupported(table, &place)?;
+    let location = format!("component.{id}");
+    refuse_unsupported(table, &location)?;
     let template = |text: &str, at: &str| -> Result<Template, AppError> {
-        Template::over(text, |name| variables.contains_key(name)).map_err(|problem| problem.at(at))
+        Template::parse_checked(text, |name| variables.contains_key(name))
+            .map_err(|problem| problem.at(at))
     };
     for (name, value) in &table.variables {
-        variable_name(name).map_err(|problem| problem.at(format!("{place}.variables")))?;
-        template(value, &format!("{place}.variables.{name}"))?;
+        variable_name(name).map_err(|problem| problem.at(format!("{location}.variables")))?;
+        template(value, &format!("{location}.variables.{name}"))?;
     }
-    let hosts_place = format!("{place}.allowed_outbound_hosts");
+    let hosts_location = format!("{location}.allowed_outbound_hosts");
     for host in &table.allowed_outbound_hosts {
-        let template = template(host, &hosts_place)?;
-        AllowedHosts::check(&template).map_err(|problem| problem.at(&hosts_place))?;
+        let template = template(host, &hosts_location)?;
+        AllowedHosts::check(&template).map_err(|problem| problem.at(&hosts_location))?;
     }
     for label in &table.key_value_stores {
-        store_label(label).map_err(|problem| problem.at(format!("{place}.key_value_stores")))?;
+        store_label(label).map_err(|problem| problem.at(format!("{location}.key_value_stores")))?;
     }
     if let Some(limits) = &table.tool.kgents {
-        limits.limits(&format!("{place}.tool.kgents"))?;
+        limits.limits(&format!("{location}.tool.kgents"))?;
     }
     let files = table.files.iter().map(|mount| match mount {
         TextOr::Text(pattern) => Mount::Pattern(pattern.clone()),
@@ -312,7 +312,7 @@ fn component(
         },
     });
     Ok(ManifestComponent {
-        source: source(table.source.as_ref(), &format!("{place}.source"))?,
+        source: source(table.source.as_ref(), &format!("{location}.source"))?,
         description: table.description.clone(),
         variables: table.variables.clone(),
         environment: table.environment.clone(),
@@ -320,12 +320,12 @@ fn component(
         exclude_files: table.exclude_files.clone(),
         allowed_outbound_hosts: table.allowed_outbound_hosts.clone(),
         key_value_stores: table.key_value_stores.clone(),
-        dependencies: dependencies(id, table, all)?,
+        dependencies: dependencies(id, table, all_components)?,
         limits: table.tool.kgents.clone(),
     })
 }
 
-fn refuse_unsupported(table: &ComponentTable, place: &str) -> Result<(), AppError> {
+fn refuse_unsupported(table: &ComponentTable, location: &str) -> Result<(), AppError> {
     let refused = [
         (
             "sqlite_databases",
@@ -348,25 +348,27 @@ fn refuse_unsupported(table: &ComponentTable, place: &str) -> Result<(), AppErro
     ];
     match refused.into_iter().find(|(_, is_empty, _, _)| !is_empty) {
         None => Ok(()),
-        Some((key, _, what, hint)) => {
-            Err(AppError::unsupported(format!("{place}.{key}"), what, hint))
-        }
+        Some((key, _, feature, hint)) => Err(AppError::unsupported(
+            format!("{location}.{key}"),
+            feature,
+            hint,
+        )),
     }
 }
 
 pub(super) fn source(
     source: Option<&TextOr<SourceTable>>,
-    place: &str,
+    location: &str,
 ) -> Result<Source, AppError> {
     let Some(source) = source else {
         return Err(AppError::invalid(
-            place,
+            location,
             "is missing; set it to the path of a WebAssembly file",
         ));
     };
     match source {
         TextOr::Text(path) if path.is_empty() => Err(AppError::invalid(
-            place,
+            location,
             "is empty; set it to the path of a WebAssembly file",
         )),
         TextOr::Text(path) => Ok(Source(path.clone())),
@@ -374,27 +376,27 @@ pub(super) fn source(
             url: Some(_),
             digest: Some(_),
             ..
-        }) => Err(remote_source_error(place, "WebAssembly from a URL")),
+        }) => Err(remote_source_error(location, "WebAssembly from a URL")),
         TextOr::Table(SourceTable {
             package: Some(_),
             version: Some(_),
             ..
         }) => Err(remote_source_error(
-            place,
+            location,
             "WebAssembly from a package registry",
         )),
         TextOr::Table(_) => Err(AppError::invalid(
-            place,
+            location,
             "is not a valid source; set it to the path of a WebAssembly file",
         )),
     }
 }
 
-/// Packing reads from this machine only, so that the same folder always packs to the same thing.
-pub(super) fn remote_source_error(place: &str, what: &str) -> AppError {
+/// Rejects a remote source. Packing reads only local files, so that it is reproducible.
+pub(super) fn remote_source_error(location: &str, feature: &str) -> AppError {
     AppError::unsupported(
-        place,
-        what,
+        location,
+        feature,
         "download it first (for example with `wkg get`) and use the path of the file",
     )
 }

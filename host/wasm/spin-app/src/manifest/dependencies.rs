@@ -10,7 +10,7 @@ use crate::lock::Inherit;
 use crate::names::{DependencyName, quoted};
 use crate::problem::Problem;
 
-/// What a dependency can inherit, by Spin's names.
+/// The permissions that a dependency can inherit, by Spin's names.
 const INHERITABLE: [&str; 7] = [
     "ai_models",
     "allowed_outbound_hosts",
@@ -21,21 +21,21 @@ const INHERITABLE: [&str; 7] = [
     "variables",
 ];
 
-/// The dependencies of a component, each from one file.
+/// Validates a component's dependencies and resolves each to a file.
 pub(super) fn dependencies(
     id: &str,
     table: &ComponentTable,
-    all: &BTreeMap<String, ComponentTable>,
+    all_components: &BTreeMap<String, ComponentTable>,
 ) -> Result<BTreeMap<DependencyName, ManifestDependency>, AppError> {
     let mut dependencies: BTreeMap<DependencyName, ManifestDependency> = BTreeMap::new();
     for (text, dependency) in &table.dependencies {
-        let place = format!("component.{id}.dependencies.{}", quoted(text));
+        let location = format!("component.{id}.dependencies.{}", quoted(text));
         let name: DependencyName = text
             .parse()
             .map_err(|problem: Problem| problem.at(format!("component.{id}.dependencies")))?;
         if let Some(other) = dependencies.keys().find(|other| other.overlaps(&name)) {
             return Err(AppError::invalid(
-                place,
+                location,
                 format!(
                     "{} matches the same imports; an import can have only one source",
                     quoted(&other.to_string())
@@ -45,7 +45,7 @@ pub(super) fn dependencies(
         let dependency = match dependency {
             TextOr::Text(_) => {
                 return Err(remote_source_error(
-                    &place,
+                    &location,
                     "a dependency from a package registry",
                 ));
             }
@@ -55,7 +55,7 @@ pub(super) fn dependencies(
             && table.dependencies_inherit_configuration.is_some()
         {
             return Err(AppError::invalid(
-                place,
+                location,
                 "`inherit_configuration` and `dependencies_inherit_configuration` are both set; \
                  use only one of them",
             ));
@@ -69,13 +69,17 @@ pub(super) fn dependencies(
         );
         if is_whole_package && dependency.export.is_some() {
             return Err(AppError::invalid(
-                format!("{place}.export"),
+                format!("{location}.export"),
                 "a package name matches all its interfaces; name one \
                  (`namespace:name/interface`) to choose the export that satisfies it",
             ));
         }
-        let inherit = inherit(dependency, table.dependencies_inherit_configuration, &place)?;
-        let source = dependency_source(id, dependency, all, &place)?;
+        let inherit = inherit(
+            dependency,
+            table.dependencies_inherit_configuration,
+            &location,
+        )?;
+        let source = dependency_source(id, dependency, all_components, &location)?;
         let export = dependency.export.clone();
         dependencies.insert(
             name,
@@ -91,10 +95,10 @@ pub(super) fn dependencies(
 
 fn inherit(
     dependency: &DependencyTable,
-    of_component: Option<bool>,
-    place: &str,
+    component_default: Option<bool>,
+    location: &str,
 ) -> Result<Inherit, AppError> {
-    match (&dependency.inherit_configuration, of_component) {
+    match (&dependency.inherit_configuration, component_default) {
         (Some(InheritValue::All(true)), _) | (None, Some(true)) => Ok(Inherit::All),
         (Some(InheritValue::Named(named)), _) => {
             match named
@@ -103,7 +107,7 @@ fn inherit(
             {
                 None => Ok(Inherit::Some(named.clone())),
                 Some(name) => Err(AppError::invalid(
-                    format!("{place}.inherit_configuration"),
+                    format!("{location}.inherit_configuration"),
                     format!(
                         "{} cannot be inherited; expected one of {}",
                         quoted(name),
@@ -119,8 +123,8 @@ fn inherit(
 fn dependency_source(
     id: &str,
     dependency: &DependencyTable,
-    all: &BTreeMap<String, ComponentTable>,
-    place: &str,
+    all_components: &BTreeMap<String, ComponentTable>,
+    location: &str,
 ) -> Result<Source, AppError> {
     let DependencyTable {
         path,
@@ -139,61 +143,61 @@ fn dependency_source(
     forms += usize::from(version.is_some() || registry.is_some() || package.is_some());
     if forms != 1 {
         return Err(AppError::invalid(
-            place,
+            location,
             "set exactly one of `path`, `component`, `url` with `digest`, or `version`",
         ));
     }
     match (path, component) {
         (Some(path), _) if path.is_empty() => Err(AppError::invalid(
-            format!("{place}.path"),
+            format!("{location}.path"),
             "is empty; set it to the path of a file",
         )),
         (Some(path), _) => Ok(Source(path.clone())),
-        (None, Some(component)) => component_as_dependency(id, component, all, place),
+        (None, Some(component)) => component_as_dependency(id, component, all_components, location),
         (None, None) if url.is_some() || digest.is_some() => {
-            Err(remote_source_error(place, "a dependency from a URL"))
+            Err(remote_source_error(location, "a dependency from a URL"))
         }
         (None, None) => Err(remote_source_error(
-            place,
+            location,
             "a dependency from a package registry",
         )),
     }
 }
 
-/// A dependency has no permissions of its own, and no dependencies: composition is one level
-/// deep, which excludes circles as well.
+/// Resolves a dependency that names another component. That component may have no permissions or
+/// dependencies of its own, which also rules out cycles.
 fn component_as_dependency(
     id: &str,
     dependency: &str,
-    all: &BTreeMap<String, ComponentTable>,
-    place: &str,
+    all_components: &BTreeMap<String, ComponentTable>,
+    location: &str,
 ) -> Result<Source, AppError> {
-    let place = format!("{place}.component");
+    let location = format!("{location}.component");
     if dependency == id {
         return Err(AppError::invalid(
-            place,
+            location,
             "is the component itself; name a different one",
         ));
     }
-    let Some(table) = all.get(dependency) else {
+    let Some(table) = all_components.get(dependency) else {
         return Err(AppError::invalid(
-            place,
+            location,
             format!(
                 "unknown component {}; add it as `[component.NAME]`",
                 quoted(dependency)
             ),
         ));
     };
-    if let Some(deeper) = table.dependencies.values().find_map(|deeper| match deeper {
+    if let Some(nested) = table.dependencies.values().find_map(|nested| match nested {
         TextOr::Table(table) if table.component.as_deref() == Some(id) => Some(dependency),
         _ => None,
     }) {
         return Err(AppError::invalid(
-            place,
-            format!("{} and {} depend on each other", quoted(id), quoted(deeper)),
+            location,
+            format!("{} and {} depend on each other", quoted(id), quoted(nested)),
         ));
     }
-    let own = [
+    let configured_keys = [
         ("dependencies", table.dependencies.is_empty()),
         ("variables", table.variables.is_empty()),
         ("environment", table.environment.is_empty()),
@@ -207,24 +211,24 @@ fn component_as_dependency(
         ("sqlite_databases", table.sqlite_databases.is_empty()),
         ("ai_models", table.ai_models.is_empty()),
     ];
-    let own: Vec<&str> = own
+    let configured_keys: Vec<&str> = configured_keys
         .into_iter()
         .filter(|(_, is_empty)| !is_empty)
         .map(|(key, _)| key)
         .collect();
-    if own.is_empty() {
+    if configured_keys.is_empty() {
         return source(
             table.source.as_ref(),
             &format!("component.{dependency}.source"),
         );
     }
     Err(AppError::invalid(
-        place,
+        location,
         format!(
             "component {} cannot be a dependency, because it has its own {}; compose nested \
              dependencies first, and grant permissions to {}",
             quoted(dependency),
-            own.join(", "),
+            configured_keys.join(", "),
             quoted(id)
         ),
     ))

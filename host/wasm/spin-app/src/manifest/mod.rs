@@ -1,8 +1,7 @@
 //! Parses `spin.toml`, version 2, strictly.
 //!
-//! What Spin only carries along for other tools is accepted and left alone: `targets`, `tool`
-//! tables other than ours, `build`, profiles that are not asked for. Everything else either has
-//! an effect here or is refused by name.
+//! Settings for other tools are accepted and ignored: `targets`, other `tool` tables, `build` and
+//! unselected profiles. Every other setting either takes effect or is rejected by name.
 
 mod checks;
 mod dependencies;
@@ -16,15 +15,14 @@ use crate::limits::LimitsTable;
 use crate::lock::{Inherit, LockedVariable};
 use crate::names::{DependencyName, quoted};
 
-/// A manifest over this is a mistake.
+/// Size limit of a manifest, far above any real one.
 pub(crate) const BYTES_MAX: u64 = 1 << 20;
 
-/// What it is called where nobody said which file it is.
+/// The manifest's name in errors when its file name is unknown.
 const DOCUMENT: &str = "spin.toml";
 
-/// A manifest that is well formed, with a name for each trigger and component.
-///
-/// Whether the files are there, and what they are, is seen when it is packed.
+/// A validated manifest, with an id for each trigger and component. The files that it names are
+/// checked only when it is packed.
 #[derive(Debug, Clone)]
 pub struct Manifest {
     pub(crate) name: String,
@@ -52,11 +50,11 @@ impl Manifest {
 #[derive(Debug, Clone)]
 pub(crate) struct ManifestTrigger {
     pub id: String,
-    /// What the lock keeps of it.
+    /// The lock's `trigger_config`.
     pub config: serde_json::Value,
 }
 
-/// A component, with the profile that was asked for put in.
+/// A component, with the selected profile applied.
 #[derive(Debug, Clone)]
 pub(crate) struct ManifestComponent {
     pub source: Source,
@@ -71,7 +69,7 @@ pub(crate) struct ManifestComponent {
     pub limits: Option<LimitsTable>,
 }
 
-/// A file, as its path was written: absolute, or below the folder of the manifest.
+/// A file path as written: absolute, or relative to the manifest's folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Source(pub String);
 
@@ -82,17 +80,13 @@ pub(crate) struct ManifestDependency {
     pub inherit: Inherit,
 }
 
-/// Reads a manifest, without a profile.
-///
-/// Fails for anything that is not a manifest of version 2, has an unknown key, does not fit
-/// together, or is not supported.
+/// Parses a version 2 manifest without a profile. Rejects unknown keys, inconsistent settings
+/// and unsupported features.
 pub fn parse(text: &str) -> Result<Manifest, AppError> {
     parse_with_profile(text, None)
 }
 
-/// Reads a manifest, with the overrides of `profile` in the components that have it.
-///
-/// Fails as [`parse`] does, and when no component has that profile.
+/// Like [`parse`], and applies the overrides of `profile`. Fails if no component has that profile.
 pub fn parse_with_profile(text: &str, profile: Option<&str>) -> Result<Manifest, AppError> {
     let bytes = u64::try_from(text.len()).unwrap_or(u64::MAX);
     if bytes > BYTES_MAX {
@@ -102,8 +96,7 @@ pub fn parse_with_profile(text: &str, profile: Option<&str>) -> Result<Manifest,
             bytes_max: BYTES_MAX,
         });
     }
-    // The version is looked at first: with another one, every other complaint would be beside
-    // the point.
+    // Check the version first, since schema errors for another version would be misleading.
     let table: toml::Table =
         toml::from_str(text).map_err(|error| document_error(DOCUMENT, text, &error))?;
     check_version(&table)?;

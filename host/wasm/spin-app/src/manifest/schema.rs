@@ -11,7 +11,7 @@ use toml::Table;
 
 use crate::limits::LimitsTable;
 
-/// The whole of `spin.toml`.
+/// The root of `spin.toml`.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Document {
@@ -36,7 +36,7 @@ pub(crate) struct Application {
     pub description: String,
     #[serde(default)]
     pub authors: Vec<String>,
-    /// Where it is meant to run; for tools.
+    /// Target environments, used only by other tools.
     #[serde(default, rename = "targets")]
     _targets: Vec<TextOr<TargetTable>>,
     #[serde(default)]
@@ -82,7 +82,7 @@ pub(crate) struct HttpTable {
     pub static_response: Option<StaticTable>,
     pub route: TextOr<PrivateTable>,
     pub executor: Option<ExecutorTable>,
-    /// Middleware and the like, refused by name.
+    /// Middleware settings, parsed only to reject them by name.
     pub components: Option<IgnoredAny>,
     pub dependencies: Option<IgnoredAny>,
 }
@@ -113,7 +113,7 @@ pub(crate) struct ExecutorTable {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ComponentTable {
-    /// Required; asked for where the component's name is known.
+    /// Required. It is checked later, so that the error can name the component.
     pub source: Option<TextOr<SourceTable>>,
     #[serde(default)]
     pub description: String,
@@ -137,7 +137,7 @@ pub(crate) struct ComponentTable {
     pub ai_models: Vec<String>,
     #[serde(default, rename = "targets")]
     _targets: Option<Vec<TextOr<TargetTable>>>,
-    /// For `spin build`; read for its form only.
+    /// For `spin build`. Validated but unused.
     #[serde(rename = "build")]
     _build: Option<BuildTable>,
     #[serde(default)]
@@ -149,7 +149,7 @@ pub(crate) struct ComponentTable {
     pub profile: BTreeMap<String, ProfileTable>,
 }
 
-/// Other tools' tables are theirs; ours is strict.
+/// The `tool` tables. Only `kgents` is validated.
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(crate) struct ToolTable {
     pub kgents: Option<LimitsTable>,
@@ -221,31 +221,31 @@ pub(crate) struct DependencyTable {
     pub inherit_configuration: Option<InheritValue>,
 }
 
-/// A text, or a table instead of it.
+/// A value that is either a string or a table.
 #[derive(Debug, Clone)]
 pub(crate) enum TextOr<T> {
     Text(String),
     Table(T),
 }
 
-/// One command, or several after one another.
+/// A build command, or a list of them.
 #[derive(Debug, Clone)]
 pub(crate) struct Command;
 
-/// `true`, `false`, or the names of what is inherited.
+/// `true`, `false`, or a list of permissions to inherit.
 #[derive(Debug, Clone)]
 pub(crate) enum InheritValue {
     All(bool),
     Named(Vec<String>),
 }
 
-// These are read by hand: a derived "one of several forms" says of a mistyped key only that
-// nothing fits, and neither the key nor the line.
+// These visitors are written by hand because `#[serde(untagged)]` reports a mistyped key only as
+// "did not match any variant", without the key or the line.
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for TextOr<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Read<T>(PhantomData<T>);
-        impl<'de, T: Deserialize<'de>> Visitor<'de> for Read<T> {
+        struct ValueVisitor<T>(PhantomData<T>);
+        impl<'de, T: Deserialize<'de>> Visitor<'de> for ValueVisitor<T> {
             type Value = TextOr<T>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -260,14 +260,14 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for TextOr<T> {
                 T::deserialize(MapAccessDeserializer::new(map)).map(TextOr::Table)
             }
         }
-        deserializer.deserialize_any(Read(PhantomData))
+        deserializer.deserialize_any(ValueVisitor(PhantomData))
     }
 }
 
 impl<'de> Deserialize<'de> for Command {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Read;
-        impl<'de> Visitor<'de> for Read {
+        struct ValueVisitor;
+        impl<'de> Visitor<'de> for ValueVisitor {
             type Value = Command;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -282,14 +282,14 @@ impl<'de> Deserialize<'de> for Command {
                 texts(list).map(|_| Command)
             }
         }
-        deserializer.deserialize_any(Read)
+        deserializer.deserialize_any(ValueVisitor)
     }
 }
 
 impl<'de> Deserialize<'de> for InheritValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Read;
-        impl<'de> Visitor<'de> for Read {
+        struct ValueVisitor;
+        impl<'de> Visitor<'de> for ValueVisitor {
             type Value = InheritValue;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -304,7 +304,7 @@ impl<'de> Deserialize<'de> for InheritValue {
                 texts(list).map(InheritValue::Named)
             }
         }
-        deserializer.deserialize_any(Read)
+        deserializer.deserialize_any(ValueVisitor)
     }
 }
 
@@ -318,8 +318,8 @@ fn texts<'de, A: SeqAccess<'de>>(mut list: A) -> Result<Vec<String>, A::Error> {
 
 impl<'de> Deserialize<'de> for Triggers {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Read;
-        impl<'de> Visitor<'de> for Read {
+        struct ValueVisitor;
+        impl<'de> Visitor<'de> for ValueVisitor {
             type Value = Triggers;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -339,6 +339,6 @@ impl<'de> Deserialize<'de> for Triggers {
                 Ok(triggers)
             }
         }
-        deserializer.deserialize_map(Read)
+        deserializer.deserialize_map(ValueVisitor)
     }
 }

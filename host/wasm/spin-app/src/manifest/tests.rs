@@ -5,7 +5,7 @@ use super::*;
 const HEAD: &str = "spin_manifest_version = 2\n[application]\nname = \"suite\"\n";
 const WEB: &str = "[[trigger.http]]\nroute = \"/...\"\ncomponent = \"web\"\n";
 
-/// A manifest of one component with these lines in it.
+/// Builds a manifest with one component, `web`, and appends `lines` to its table.
 fn web(lines: &str) -> String {
     format!("{HEAD}{WEB}[component.web]\nsource = \"web.wasm\"\n{lines}\n")
 }
@@ -191,7 +191,7 @@ fn unknown_keys_are_errors_that_name_the_key_and_its_line() {
 }
 
 #[test]
-fn what_is_not_supported_is_refused_by_name_with_a_hint() {
+fn unsupported_features_are_refused_with_a_hint() {
     let redis = format!(
         "{}[[trigger.redis]]\nchannel = \"x\"\ncomponent = \"web\"",
         web("")
@@ -245,7 +245,7 @@ fn what_is_not_supported_is_refused_by_name_with_a_hint() {
 }
 
 #[test]
-fn what_does_not_fit_together_is_refused_at_its_place() {
+fn inconsistent_settings_are_refused_with_their_field() {
     check_refused(
         &format!("{HEAD}{WEB}"),
         &["trigger for `/...` (component `web`)", "[component.NAME]"],
@@ -377,9 +377,9 @@ fn dependencies_have_one_source_and_are_one_level_deep() {
 }
 
 #[test]
-fn inheritance_is_said_once() {
-    let inherit = |component: &str, own: &str| {
-        let dependency = format!("\"a:b\" = {{ path = \"x\"{own} }}");
+fn inheritance_may_be_set_in_only_one_place() {
+    let inherit = |component: &str, dependency_setting: &str| {
+        let dependency = format!("\"a:b\" = {{ path = \"x\"{dependency_setting} }}");
         let text = web(&format!("{component}\ndependencies = {{ {dependency} }}"));
         parse(&text).map(|m| {
             m.components["web"]
@@ -391,8 +391,8 @@ fn inheritance_is_said_once() {
                 .clone()
         })
     };
-    let whole = "dependencies_inherit_configuration = true";
-    assert_eq!(inherit(whole, "").unwrap(), Inherit::All);
+    let component_wide = "dependencies_inherit_configuration = true";
+    assert_eq!(inherit(component_wide, "").unwrap(), Inherit::All);
     assert_eq!(
         inherit("", ", inherit_configuration = true").unwrap(),
         Inherit::All
@@ -402,7 +402,7 @@ fn inheritance_is_said_once() {
         Inherit::default()
     );
     assert_eq!(inherit("", "").unwrap(), Inherit::default());
-    let error = inherit(whole, ", inherit_configuration = true")
+    let error = inherit(component_wide, ", inherit_configuration = true")
         .unwrap_err()
         .to_string();
     assert!(error.contains("use only one of them"), "{error}");
@@ -425,7 +425,7 @@ fn names_from_a_manifest_cannot_break_a_line_of_the_log() {
 }
 
 #[test]
-fn what_a_line_holds_is_not_in_the_error_about_it() {
+fn a_syntax_error_does_not_quote_the_line() {
     let error = refusal("spin_manifest_version = 2\ntoken = \"hush\" hush");
     assert!(
         error.contains("line 2") && !error.contains("hush"),

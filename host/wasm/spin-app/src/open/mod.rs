@@ -19,14 +19,13 @@ use crate::names::{component_id, quoted, store_label, variable_name};
 use crate::problem::Problem;
 use crate::routes::Router;
 use crate::template::Template;
-use crate::trigger::{trigger_of, trigger_place};
+use crate::trigger::{parse_trigger, trigger_location};
 
 impl App {
-    /// Checks a packed application, with only the components of `component_ids` and the triggers
-    /// for them, or with all when it is empty.
+    /// Validates a packed application. If `component_ids` is not empty, keeps only those components
+    /// and their triggers. Components without a trigger are unreachable and are dropped.
     ///
-    /// Fails for whatever is missing, damaged, does not fit together or is not supported, naming
-    /// it. Components that no trigger names are not in the result: nothing can reach them.
+    /// The error names the first missing, corrupt, inconsistent or unsupported item.
     pub fn open(packed: &Packed, component_ids: &[String]) -> Result<App, AppError> {
         let lock = &packed.lock;
         lock.check()?;
@@ -76,7 +75,7 @@ impl App {
     }
 }
 
-/// The complaint about the name of a component that is not there, with those that are.
+/// Builds the error for an unknown component id, with a list of the available ones.
 pub(crate) fn no_such_component<'a>(id: &str, all: impl Iterator<Item = &'a str>) -> AppError {
     let all: Vec<String> = all.take(20).map(quoted).collect();
     AppError::invalid(
@@ -112,23 +111,23 @@ fn variables(lock: &LockedApp) -> Result<BTreeMap<String, Variable>, AppError> {
 fn triggers(lock: &LockedApp, component_ids: &[String]) -> Result<Vec<HttpTrigger>, AppError> {
     let mut triggers = Vec::with_capacity(lock.triggers.len());
     for locked in &lock.triggers {
-        let place = trigger_place(&locked.id, &locked.trigger_config);
+        let location = trigger_location(&locked.id, &locked.trigger_config);
         if locked.trigger_type != "http" {
             return Err(AppError::unsupported(
-                place,
+                location,
                 format!("the trigger {}", quoted(&locked.trigger_type)),
                 "only `http` triggers are, so run the others with Spin",
             ));
         }
-        let trigger = trigger_of(&locked.id, &locked.trigger_config)?;
-        // As in Spin, choosing components leaves out triggers without one.
-        let is_chosen = component_ids.is_empty()
+        let trigger = parse_trigger(&locked.id, &locked.trigger_config)?;
+        // As in Spin, selecting components drops the triggers with static responses.
+        let is_selected = component_ids.is_empty()
             || component_of(&trigger).is_some_and(|id| component_ids.iter().any(|c| c == id));
-        if !is_chosen {
+        if !is_selected {
             continue;
         }
         if !locked.trigger_dependencies.is_empty() {
-            return Err(middleware(&place));
+            return Err(middleware_error(&location));
         }
         triggers.push(trigger);
     }
@@ -141,29 +140,29 @@ fn triggers(lock: &LockedApp, component_ids: &[String]) -> Result<Vec<HttpTrigge
     Ok(triggers)
 }
 
-pub(super) fn middleware(place: &str) -> AppError {
+pub(super) fn middleware_error(location: &str) -> AppError {
     AppError::unsupported(
-        place,
+        location,
         "a middleware component",
         "compose the components first",
     )
 }
 
-/// With some components chosen, those that are left out cannot be reached from the others.
-fn check_chaining(component: &Component, chosen: &BTreeSet<&str>) -> Result<(), AppError> {
-    let place = format!("component.{}.allowed_outbound_hosts", component.id);
+/// Rejects service chaining to a component that was not selected.
+fn check_chaining(component: &Component, selected: &BTreeSet<&str>) -> Result<(), AppError> {
+    let location = format!("component.{}.allowed_outbound_hosts", component.id);
     for template in &component.allowed_outbound_hosts {
         match AllowedHosts::chained_to(template) {
             Some(ChainedTo::All) => {
                 return Err(AppError::invalid(
-                    place,
+                    location,
                     "`*.spin.internal` allows all components, but only some are selected; \
                      remove the selection to run all of them",
                 ));
             }
-            Some(ChainedTo::Component(other)) if !chosen.contains(other.as_str()) => {
+            Some(ChainedTo::Component(other)) if !selected.contains(other.as_str()) => {
                 return Err(AppError::invalid(
-                    place,
+                    location,
                     format!(
                         "component {} is not selected; select it as well",
                         quoted(&other)
@@ -176,7 +175,7 @@ fn check_chaining(component: &Component, chosen: &BTreeSet<&str>) -> Result<(), 
     Ok(())
 }
 
-/// What a component is checked against.
+/// Validates components against the application's blobs and variables.
 struct Validator<'a> {
     packed: &'a Packed,
     variables: &'a BTreeMap<String, Variable>,
@@ -184,40 +183,40 @@ struct Validator<'a> {
 
 impl Validator<'_> {
     fn component(&self, locked: &LockedComponent) -> Result<Component, AppError> {
-        let place = format!("component.{}", locked.id);
+        let location = format!("component.{}", locked.id);
         component_id(&locked.id).map_err(|problem| problem.at("component"))?;
         if !locked.trigger_dependencies.is_empty() {
-            return Err(middleware(&place));
+            return Err(middleware_error(&location));
         }
-        let wasm = self.wasm(locked, &place)?;
+        let wasm = self.wasm(locked, &location)?;
         let mut variables = BTreeMap::new();
         for (name, text) in &locked.config {
-            variable_name(name).map_err(|problem| problem.at(format!("{place}.variables")))?;
-            let template = self.template(text, &format!("{place}.variables.{name}"))?;
+            variable_name(name).map_err(|problem| problem.at(format!("{location}.variables")))?;
+            let template = self.template(text, &format!("{location}.variables.{name}"))?;
             variables.insert(name.clone(), template);
         }
-        let (allowed_outbound_hosts, key_value_stores) = self.permissions(locked, &place)?;
+        let (allowed_outbound_hosts, key_value_stores) = self.permissions(locked, &location)?;
         Ok(Component {
             id: locked.id.clone(),
             digest: Digest::of(&wasm),
             wasm,
-            environment: environment(locked, &place)?,
+            environment: environment(locked, &location)?,
             variables,
-            files: self.files(locked, &place)?,
+            files: self.files(locked, &location)?,
             allowed_outbound_hosts,
             key_value_stores,
-            limits: limits(locked, &place)?,
+            limits: limits(locked, &location)?,
         })
     }
 
-    /// The component, composed: artefacts that were pushed as they were written are composed now.
-    fn wasm(&self, locked: &LockedComponent, place: &str) -> Result<Bytes, AppError> {
-        let at = format!("{place}.source");
+    /// Returns the component's WebAssembly, composing it now if the lock still lists dependencies.
+    fn wasm(&self, locked: &LockedComponent, location: &str) -> Result<Bytes, AppError> {
+        let at = format!("{location}.source");
         let mut wasm = self.source(&locked.source, &at)?;
         if !locked.dependencies.is_empty() {
             let mut dependencies = Vec::with_capacity(locked.dependencies.len());
             for (name, dependency) in &locked.dependencies {
-                let at = format!("{place}.dependencies.{}", quoted(&name.to_string()));
+                let at = format!("{location}.dependencies.{}", quoted(&name.to_string()));
                 dependencies.push(Dependency {
                     name: name.clone(),
                     wasm: self.source(&dependency.source, &at)?,
@@ -227,8 +226,8 @@ impl Validator<'_> {
             }
             wasm = compose(&locked.id, &wasm, &dependencies)?;
         }
-        let outside = interfaces(&wasm).map_err(|problem| problem.at(&at))?;
-        check_http_handler(&outside, &at)?;
+        let component_interfaces = interfaces(&wasm).map_err(|problem| problem.at(&at))?;
+        check_http_handler(&component_interfaces, &at)?;
         Ok(wasm)
     }
 
@@ -243,7 +242,7 @@ impl Validator<'_> {
         self.content(&source.content, at, component::BYTES_MAX)
     }
 
-    /// Content, with the digest that it says it has.
+    /// Resolves a content reference, and checks its size and digest.
     fn content(&self, content: &ContentRef, at: &str, bytes_max: u64) -> Result<Bytes, AppError> {
         let expected: Option<Digest> = match &content.digest {
             Some(digest) => Some(digest.parse().map_err(|problem: Problem| problem.at(at))?),
@@ -290,12 +289,12 @@ impl Validator<'_> {
     }
 
     fn template(&self, text: &str, at: &str) -> Result<Template, AppError> {
-        Template::over(text, |name| self.variables.contains_key(name))
+        Template::parse_checked(text, |name| self.variables.contains_key(name))
             .map_err(|problem| problem.at(at))
     }
 
-    fn files(&self, locked: &LockedComponent, place: &str) -> Result<Vec<GuestFile>, AppError> {
-        let at = format!("{place}.files");
+    fn files(&self, locked: &LockedComponent, location: &str) -> Result<Vec<GuestFile>, AppError> {
+        let at = format!("{location}.files");
         let mut tree = FileTree::default();
         for file in &locked.files {
             let path = guest_path(&file.path).map_err(|problem| problem.at(&at))?;
@@ -321,23 +320,23 @@ impl Validator<'_> {
     fn permissions(
         &self,
         locked: &LockedComponent,
-        place: &str,
+        location: &str,
     ) -> Result<(Vec<Template>, Vec<String>), AppError> {
-        for (key, field, what) in [
+        for (key, field, feature) in [
             ("databases", "sqlite_databases", "an SQLite database"),
             ("ai_models", "ai_models", "a local AI model"),
         ] {
-            let at = format!("{place}.{field}");
-            let asked: Vec<String> = metadata(locked, key, &at)?.unwrap_or_default();
-            if !asked.is_empty() {
+            let at = format!("{location}.{field}");
+            let requested: Vec<String> = metadata(locked, key, &at)?.unwrap_or_default();
+            if !requested.is_empty() {
                 return Err(AppError::unsupported(
                     at,
-                    what,
+                    feature,
                     "run the application with Spin",
                 ));
             }
         }
-        let at = format!("{place}.allowed_outbound_hosts");
+        let at = format!("{location}.allowed_outbound_hosts");
         let texts: Vec<String> =
             metadata(locked, "allowed_outbound_hosts", &at)?.unwrap_or_default();
         let mut hosts = Vec::with_capacity(texts.len());
@@ -346,7 +345,7 @@ impl Validator<'_> {
             AllowedHosts::check(&template).map_err(|problem| problem.at(&at))?;
             hosts.push(template);
         }
-        let at = format!("{place}.key_value_stores");
+        let at = format!("{location}.key_value_stores");
         let stores: Vec<String> = metadata(locked, "key_value_stores", &at)?.unwrap_or_default();
         for label in &stores {
             store_label(label).map_err(|problem| problem.at(&at))?;
@@ -357,12 +356,12 @@ impl Validator<'_> {
 
 fn environment(
     locked: &LockedComponent,
-    place: &str,
+    location: &str,
 ) -> Result<BTreeMap<String, String>, AppError> {
     for (name, value) in &locked.env {
         if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
             return Err(AppError::invalid(
-                format!("{place}.environment"),
+                format!("{location}.environment"),
                 format!("invalid environment variable name {}", quoted(name)),
             ));
         }
@@ -370,8 +369,8 @@ fn environment(
     Ok(locked.env.clone())
 }
 
-fn limits(locked: &LockedComponent, place: &str) -> Result<Limits, AppError> {
-    let at = format!("{place}.tool.kgents");
+fn limits(locked: &LockedComponent, location: &str) -> Result<Limits, AppError> {
+    let at = format!("{location}.tool.kgents");
     match metadata::<LimitsTable>(locked, "kgents", &at)? {
         Some(table) => table.limits(&at),
         None => Ok(Limits::default()),

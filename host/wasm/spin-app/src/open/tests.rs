@@ -4,7 +4,7 @@ use super::*;
 use crate::fixtures::{decider, front, with_imports};
 use crate::lock::LockedDependency;
 
-/// An application of one component `web`, for the test to spoil.
+/// Builds a valid application with one component, `web`, for tests to modify.
 fn packed() -> Packed {
     let wasm = front(&["wasi:io/poll@0.2.0"]);
     let lock = json!({
@@ -47,14 +47,14 @@ fn web(packed: &mut Packed) -> &mut LockedComponent {
     packed.lock.components.first_mut().unwrap()
 }
 
-fn refusal(spoil: impl FnOnce(&mut Packed)) -> AppError {
+fn refusal(modify: impl FnOnce(&mut Packed)) -> AppError {
     let mut packed = packed();
-    spoil(&mut packed);
+    modify(&mut packed);
     App::open(&packed, &[]).unwrap_err()
 }
 
-fn check_refused(spoil: impl FnOnce(&mut Packed), words: &[&str]) {
-    let error = refusal(spoil).to_string();
+fn check_refused(modify: impl FnOnce(&mut Packed), words: &[&str]) {
+    let error = refusal(modify).to_string();
     for word in words {
         assert!(error.contains(word), "no {word:?} in {error:?}");
     }
@@ -65,7 +65,7 @@ fn metadata_of(packed: &mut Packed, key: &str, value: Value) {
 }
 
 #[test]
-fn an_application_that_is_whole_is_opened() {
+fn a_valid_application_is_opened() {
     let app = App::open(&packed(), &[]).unwrap();
     assert_eq!(
         (app.name.as_str(), app.version.as_str()),
@@ -126,7 +126,7 @@ fn content_that_is_missing_or_changed_is_refused() {
 }
 
 #[test]
-fn webassembly_that_cannot_answer_is_refused_by_name() {
+fn webassembly_without_a_supported_handler_is_refused() {
     let with = |wasm: Bytes| {
         move |packed: &mut Packed| {
             let digest = Digest::of(&wasm);
@@ -151,7 +151,7 @@ fn webassembly_that_cannot_answer_is_refused_by_name() {
 }
 
 #[test]
-fn what_is_not_supported_is_refused_by_name() {
+fn unsupported_features_are_refused_by_name() {
     check_refused(
         |packed| packed.lock.triggers[0].trigger_type = "redis".to_owned(),
         &["trigger `front`", "`redis`"],
@@ -195,7 +195,7 @@ fn what_is_not_supported_is_refused_by_name() {
 }
 
 #[test]
-fn what_does_not_fit_together_is_refused_at_its_place() {
+fn inconsistent_settings_are_refused_with_their_field() {
     check_refused(|packed| packed.lock.triggers.clear(), &["triggers"]);
     check_refused(|packed| packed.lock.metadata.clear(), &["metadata.name"]);
     check_refused(|packed| packed.lock.components.clear(), &["`web`"]);

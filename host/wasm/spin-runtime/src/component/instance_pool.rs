@@ -9,55 +9,54 @@ use tokio::sync::Semaphore;
 
 use super::Instance;
 
-/// How long an instance is kept for a next request.
+/// How long an idle instance is kept.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// The instances of one component that rest; the one that came last goes first,
-/// so that the others grow old and are dropped.
+/// The idle instances of one component. Reuse is LIFO, so surplus instances expire.
 pub(crate) struct InstancePool {
-    wanted: bool,
+    enabled: bool,
     instances: Mutex<Vec<(Instance, Instant)>>,
 }
 
 impl InstancePool {
-    /// For a component whose instances may serve several requests, if `wanted`.
-    pub(crate) fn new(wanted: bool) -> Self {
+    /// Creates a pool. It stays empty unless `enabled`.
+    pub(crate) fn new(enabled: bool) -> Self {
         Self {
-            wanted,
+            enabled,
             instances: Mutex::new(Vec::new()),
         }
     }
 
-    /// Whether instances are kept at all.
-    pub(crate) fn wanted(&self) -> bool {
-        self.wanted
+    /// Whether the component reuses instances.
+    pub(crate) fn enabled(&self) -> bool {
+        self.enabled
     }
 
     pub(crate) fn take(&self) -> Option<Instance> {
-        if !self.wanted {
+        if !self.enabled {
             return None;
         }
-        self.instances.lock().pop().map(|(live, _)| live)
+        self.instances.lock().pop().map(|(instance, _)| instance)
     }
 
-    /// Keep an instance, if there is room for one more among all that rest.
-    pub(crate) fn put(&self, mut live: Instance, room: &Arc<Semaphore>) {
-        if let Ok(place) = Arc::clone(room).try_acquire_owned() {
-            live.place = place;
-            self.instances.lock().push((live, Instant::now()));
+    /// Keeps an instance if the engine-wide limit on idle instances allows it.
+    pub(crate) fn put(&self, mut instance: Instance, idle_permits: &Arc<Semaphore>) {
+        if let Ok(permit) = Arc::clone(idle_permits).try_acquire_owned() {
+            instance.permit = permit;
+            self.instances.lock().push((instance, Instant::now()));
         }
     }
 
-    /// Drop what has rested for longer than `age`.
+    /// Drops instances that have been idle for at least `age`.
     pub(crate) fn prune(&self, age: Duration) {
         let now = Instant::now();
-        let old: Vec<_> = {
+        let expired: Vec<_> = {
             let mut instances = self.instances.lock();
-            let young = instances
+            let expired_count = instances
                 .partition_point(|(_, since)| now.saturating_duration_since(*since) >= age);
-            instances.drain(..young).collect()
+            instances.drain(..expired_count).collect()
         };
-        // Outside of the lock: giving memory back takes its time.
-        drop(old);
+        // Drop outside the lock, because freeing an instance's memory is slow.
+        drop(expired);
     }
 }

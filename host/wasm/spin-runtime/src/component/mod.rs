@@ -24,87 +24,83 @@ use crate::state::Guest;
 
 pub(crate) use instance_pool::{IDLE_MAX, InstancePool};
 
-/// Why a component gave no answer.
+/// The reason why a component gave no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
     /// No instance was free in time.
     #[error("timed out waiting for a free instance")]
     Busy,
-    /// The component took longer than it may.
+    /// The component exceeded its timeout.
     #[error("no response within {} ms", .0.as_millis())]
     TimedOut(Duration),
     /// The runner is being closed.
     #[error("the runner is shutting down")]
     Closing,
-    /// It trapped, gave up, or did not answer.
+    /// The component trapped, returned an error or sent no response.
     #[error("{0}")]
     Failed(String),
 }
 
-/// An instance, with all that belongs to it.
+/// A component instance and its store.
 pub(crate) struct Instance {
     store: Store<Guest>,
     proxy: Proxy,
     /// Requests it has served.
     served: u32,
-    // Dropped after the store, whose memory it stands for.
-    pub(crate) place: OwnedSemaphorePermit,
+    // Declared after `store`, so the permit is released only after the memory is freed.
+    pub(crate) permit: OwnedSemaphorePermit,
 }
 
-/// A request on its way, and what came of it.
-type Work = Demotable<Done>;
+/// The future that runs one request in a component.
+type Work = Demotable<RunOutcome>;
 
-struct Done {
-    live: Option<Instance>,
+struct RunOutcome {
+    instance: Option<Instance>,
     result: wasmtime::Result<()>,
-    /// Whether it asked for more memory than it may hold.
+    /// Whether the guest hit its memory limit.
     memory_refused: bool,
 }
 
-impl Done {
+impl RunOutcome {
     fn of(done: Result<Self, JoinError>) -> Self {
         done.unwrap_or_else(|error| Self {
-            live: None,
+            instance: None,
             result: Err(error.into()),
             memory_refused: false,
         })
     }
 }
 
-/// The head of an answer, or what a component said instead of one.
+/// The response that a component sets, before its body is written, or its error code.
 type Head = Result<Response<HyperOutgoingBody>, ErrorCode>;
 
 /// A request for a component.
 pub(crate) struct Call {
-    /// With a whole address, and the headers that a component is told.
+    /// Has an absolute URI and the `spin-*` routing headers.
     pub(crate) request: Request<WasiBody>,
-    /// How many components called each other until this one.
+    /// Depth of service chaining; 0 for an external request.
     pub(crate) depth: u8,
-    /// Held while the request is under way.
+    /// Counts the request as in flight, for graceful shutdown.
     pub(crate) running: OwnedSemaphorePermit,
-    /// Of the component's share, held as long; calls between components have none.
-    pub(crate) share: Option<OwnedSemaphorePermit>,
+    /// Permit from the component's concurrency limit. Chained calls take none.
+    pub(crate) concurrency: Option<OwnedSemaphorePermit>,
 }
 
-/// A component that was loaded.
+/// A compiled and linked component.
 pub(crate) struct LoadedComponent {
     pub(crate) permissions: Arc<Permissions>,
     pub(crate) pre: ProxyPre<Guest>,
     pub(crate) engine: Engine,
     pub(crate) cpu_usage: Arc<CpuUsage>,
     pub(crate) idle: InstancePool,
-    /// One permit for each instance of this component that may run: who has many
-    /// requests leaves room for its neighbours.
-    pub(crate) share: Arc<Semaphore>,
+    /// Limits this component's concurrent instances, so that it cannot starve the others.
+    pub(crate) concurrency: Arc<Semaphore>,
 }
 
 impl LoadedComponent {
-    /// Have the component answer a request.
-    ///
-    /// # Errors
-    /// [`Failure`], before any of the answer has left. What happens later breaks
-    /// the body off.
-    pub(crate) async fn answer(
+    /// Runs a request in the component. A failure after the response has started aborts the body
+    /// instead of returning an error.
+    pub(crate) async fn handle_request(
         self: &Arc<Self>,
         runner: &Weak<dyn Dispatch>,
         mut call: Call,
@@ -112,11 +108,11 @@ impl LoadedComponent {
     ) -> Result<Response<RunnerBody>, Failure> {
         let timeout = self.permissions.limits.timeout;
         if call.depth == 0 {
-            let waiting = Arc::clone(&self.share).acquire_owned();
+            let waiting = Arc::clone(&self.concurrency).acquire_owned();
             let waited = tokio::time::timeout(timeout, waiting).await;
-            call.share = Some(waited.ok().and_then(Result::ok).ok_or(Failure::Busy)?);
+            call.concurrency = Some(waited.ok().and_then(Result::ok).ok_or(Failure::Busy)?);
         }
-        let place = self.place(call.depth).await?;
+        let permit = self.acquire_permit(call.depth).await?;
         let (sender, mut head) = oneshot::channel();
         let outbound = Outbound {
             runner: runner.clone(),
@@ -124,12 +120,18 @@ impl LoadedComponent {
             depth: call.depth,
             bodies: 0,
         };
-        let work = Box::pin(work(Arc::clone(self), place, outbound, call, sender));
+        let work = Box::pin(run_request(
+            Arc::clone(self),
+            permit,
+            outbound,
+            call,
+            sender,
+        ));
         let mut work: Work = Demotable::new(work, &self.cpu_usage);
         let sent = tokio::select! {
-            // The component first: most have finished when they first wait.
+            // Poll the component first, since most finish without ever yielding.
             biased;
-            done = &mut work => return self.finished(Done::of(done), head.try_recv().ok()),
+            done = &mut work => return self.buffered_response(RunOutcome::of(done), head.try_recv().ok()),
             sent = &mut head => sent,
             () = tokio::time::sleep(timeout) => return Err(Failure::TimedOut(timeout)),
             _ = stop.wait_for(|stop| *stop) => return Err(Failure::Closing),
@@ -143,32 +145,40 @@ impl LoadedComponent {
                 ));
             }
         };
-        let flow = StreamProgress::new();
-        let left = content_length(response.headers());
-        let rest = Arc::clone(self).finish_response(work, Arc::clone(&flow), stop);
-        let task = tokio::spawn(rest).abort_handle();
-        Ok(response.map(|body| RunnerBody::written(body, left, flow, task)))
+        let progress = StreamProgress::new();
+        let length = content_length(response.headers());
+        let remainder = Arc::clone(self).finish_response(work, Arc::clone(&progress), stop);
+        let task = tokio::spawn(remainder).abort_handle();
+        Ok(response.map(|body| RunnerBody::streaming(body, length, progress, task)))
     }
 
-    /// Wait for a place among the instances that run.
-    async fn place(&self, depth: u8) -> Result<OwnedSemaphorePermit, Failure> {
-        let places = Arc::clone(self.engine.places());
+    /// Acquires a permit from the engine's limit on running instances.
+    async fn acquire_permit(&self, depth: u8) -> Result<OwnedSemaphorePermit, Failure> {
+        let instance_permits = Arc::clone(self.engine.instance_permits());
         if depth > 0 {
-            // Who calls holds a place itself: were it to wait for another, all
-            // could wait for each other.
-            return places.try_acquire_owned().map_err(|_| Failure::Busy);
+            // The calling component already holds a permit, so waiting for another could deadlock.
+            return instance_permits
+                .try_acquire_owned()
+                .map_err(|_| Failure::Busy);
         }
-        let waiting = tokio::time::timeout(self.permissions.limits.timeout, places.acquire_owned());
+        let waiting = tokio::time::timeout(
+            self.permissions.limits.timeout,
+            instance_permits.acquire_owned(),
+        );
         match waiting.await {
-            Ok(Ok(place)) => Ok(place),
+            Ok(Ok(permit)) => Ok(permit),
             Ok(Err(_)) | Err(_) => Err(Failure::Busy),
         }
     }
 
-    /// The component returned before any of its answer has left.
-    fn finished(&self, done: Done, sent: Option<Head>) -> Result<Response<RunnerBody>, Failure> {
-        let Done {
-            live,
+    /// Builds a buffered response for a component that returned before streaming began.
+    fn buffered_response(
+        &self,
+        done: RunOutcome,
+        sent: Option<Head>,
+    ) -> Result<Response<RunnerBody>, Failure> {
+        let RunOutcome {
+            instance,
             result,
             memory_refused,
         } = done;
@@ -181,161 +191,161 @@ impl LoadedComponent {
                 return Err(Failure::Failed("it returned without a response".to_owned()));
             }
         };
-        let (head, mut written) = response.into_parts();
-        let (mut body, ended) = RunnerBody::taken(&mut written);
+        let (head, mut guest_body) = response.into_parts();
+        let (mut body, ended) = RunnerBody::drain_ready(&mut guest_body);
         match (trapped, ended) {
             (Some(failure), false) => return Err(failure),
             (Some(failure), true) => self.log_failure(&failure, "after its response"),
             (None, true) => {
-                if let Some(live) = live {
-                    self.return_to_pool(live);
+                if let Some(instance) = instance {
+                    self.return_to_pool(instance);
                 }
             }
             (None, false) => {
-                // Nobody will finish it any more; what is there is the answer, as
-                // in Spin.
-                drop(live);
-                let (more, _) = RunnerBody::taken(&mut written);
+                // The component returned without finishing the body. As in Spin, the bytes
+                // written so far are the response.
+                drop(instance);
+                let (more, _) = RunnerBody::drain_ready(&mut guest_body);
                 body.append(more);
             }
         }
         Ok(Response::from_parts(head, body))
     }
 
-    /// Run a component on whose answer has begun to leave.
+    /// Keeps running a component while its response streams.
     async fn finish_response(
         self: Arc<Self>,
         mut work: Work,
-        flow: Arc<StreamProgress>,
+        progress: Arc<StreamProgress>,
         mut stop: watch::Receiver<bool>,
     ) {
         let timeout = self.permissions.limits.timeout;
         let done = tokio::select! {
             biased;
-            done = &mut work => Done::of(done),
-            () = flow.stalled(timeout) => {
-                // INVARIANT: said before `work` is dropped, and the instance with it.
-                flow.abort();
+            done = &mut work => RunOutcome::of(done),
+            () = progress.stalled(timeout) => {
+                // INVARIANT: abort before `work` is dropped, which drops the instance.
+                progress.abort();
                 return self.log_failure(&Failure::TimedOut(timeout), "during its response");
             }
-            _ = stop.wait_for(|stop| *stop) => return flow.abort(),
+            _ = stop.wait_for(|stop| *stop) => return progress.abort(),
         };
         if let Err(error) = &done.result {
-            flow.abort();
+            progress.abort();
             let failure = trapped(error, done.memory_refused);
             return self.log_failure(&failure, "during its response");
         }
-        let Some(live) = done.live.filter(|_| self.idle.wanted()) else {
+        let Some(instance) = done.instance.filter(|_| self.idle.enabled()) else {
             return;
         };
         tokio::select! {
-            () = flow.done() => self.return_to_pool(live),
-            () = flow.stalled(timeout) => {}
+            () = progress.done() => self.return_to_pool(instance),
+            () = progress.stalled(timeout) => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }
 
-    fn return_to_pool(&self, live: Instance) {
-        if live.served < self.permissions.limits.reuse.unwrap_or(0) {
-            self.idle.put(live, self.engine.idle());
+    fn return_to_pool(&self, instance: Instance) {
+        if instance.served < self.permissions.limits.reuse.unwrap_or(0) {
+            self.idle.put(instance, self.engine.idle());
         }
     }
 
-    /// Say in the log what became of a request.
+    /// Logs a failed request.
     pub(crate) fn log_failure(&self, failure: &Failure, when: &str) {
         let logger = &self.permissions.logger;
-        let what = format!("a component failed {when}: {failure}");
-        // Anybody who can send requests can make this happen, so it is bounded
-        // with what the component says itself.
-        if logger.budget.take(what.len(), Instant::now()) == LogDecision::Write {
+        let message = format!("a component failed {when}: {failure}");
+        // Any client can trigger this, so it counts against the component's log budget.
+        if logger.budget.take(message.len(), Instant::now()) == LogDecision::Write {
             let (app, component) = (&*logger.app, &*logger.component);
-            tracing::warn!(app, component, "{what}");
+            tracing::warn!(app, component, "{message}");
         }
     }
 
     async fn instantiate(
         &self,
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
         outbound: Outbound,
     ) -> wasmtime::Result<Instance> {
-        if let Some(mut live) = self.idle.take() {
-            live.place = place;
-            live.store.data_mut().outbound = outbound;
-            live.store.set_epoch_deadline(1);
-            return Ok(live);
+        if let Some(mut instance) = self.idle.take() {
+            instance.permit = permit;
+            instance.store.data_mut().outbound = outbound;
+            instance.store.set_epoch_deadline(1);
+            return Ok(instance);
         }
         let guest = Guest::new(&self.permissions, outbound)?;
         let mut store = Store::new(self.engine.wasmtime(), guest);
         store.limiter(|guest| &mut guest.limiter);
         store.set_epoch_deadline(1);
-        // Whoever computes gives way at each tick: to others, and to its own end.
+        // Yield at each tick, so that other tasks run and the request can be cancelled.
         store.epoch_deadline_async_yield_and_update(1);
         let proxy = self.pre.instantiate_async(&mut store).await?;
         Ok(Instance {
             store,
             proxy,
             served: 0,
-            place,
+            permit,
         })
     }
 }
 
-/// All that a component does for one request.
-async fn work(
+/// Gets an instance and runs one request in it.
+async fn run_request(
     loaded: Arc<LoadedComponent>,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
     outbound: Outbound,
     call: Call,
     head: oneshot::Sender<Head>,
-) -> Done {
+) -> RunOutcome {
     // Held until the component has finished.
-    let (_running, _share) = (call.running, call.share);
-    let mut live = match loaded.instantiate(place, outbound).await {
-        Ok(live) => live,
+    let (_running, _concurrency) = (call.running, call.concurrency);
+    let mut instance = match loaded.instantiate(permit, outbound).await {
+        Ok(instance) => instance,
         Err(error) => {
-            return Done {
-                live: None,
+            return RunOutcome {
+                instance: None,
                 result: Err(error),
                 memory_refused: false,
             };
         }
     };
-    live.served = live.served.saturating_add(1);
-    let result = handle(&mut live, call.request, head).await;
-    Done {
-        memory_refused: live.store.data().limiter.refused(),
-        live: Some(live),
+    instance.served = instance.served.saturating_add(1);
+    let result = handle(&mut instance, call.request, head).await;
+    RunOutcome {
+        memory_refused: instance.store.data().limiter.refused(),
+        instance: Some(instance),
         result,
     }
 }
 
 async fn handle(
-    live: &mut Instance,
+    instance: &mut Instance,
     request: Request<WasiBody>,
     head: oneshot::Sender<Head>,
 ) -> wasmtime::Result<()> {
-    let mut http = live.store.data_mut().http();
+    let mut http = instance.store.data_mut().http();
     let request = http.new_incoming_request(Scheme::Http, request)?;
-    let answer = http.new_response_outparam(head)?;
-    live.proxy
+    let response_out = http.new_response_outparam(head)?;
+    instance
+        .proxy
         .wasi_http_incoming_handler()
-        .call_handle(&mut live.store, request, answer)
+        .call_handle(&mut instance.store, request, response_out)
         .await
 }
 
-/// What a component's end means.
+/// Converts a trap into a [`Failure`].
 fn trapped(error: &wasmtime::Error, memory_refused: bool) -> Failure {
     if error.is::<PoolConcurrencyLimitError>() {
         return Failure::Busy;
     }
-    let why = match error.downcast_ref::<Trap>() {
+    let reason = match error.downcast_ref::<Trap>() {
         Some(trap) => trap.to_string(),
         None => format!("{error:#}"),
     };
     Failure::Failed(if memory_refused {
-        format!("{why}; it exceeded its memory limit")
+        format!("{reason}; it exceeded its memory limit")
     } else {
-        why
+        reason
     })
 }
 

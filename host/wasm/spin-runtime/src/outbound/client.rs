@@ -26,39 +26,33 @@ use wasmtime_wasi_http::{Error, RequestOptions, WasiBody};
 
 use crate::error::RunError;
 
-/// Each of a guest's time-outs where it sets none; as in Spin. What a component
-/// may take in all ends sooner.
-const TIMEOUT: Duration = Duration::from_secs(600);
+/// Default for each of the three timeouts, as in Spin. The component's timeout usually fires first.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Idle connections kept to one host: as many as guests call at once.
+/// Idle connections kept per host, sized for many concurrent guests.
 const IDLE_PER_HOST: usize = 512;
 
 /// How long an idle connection is kept.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Largest head of an answer, in bytes, and most headers in it; a host that
-/// sends more is not listened to.
+/// Limits on the size and the number of response headers.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 const HEADERS_MAX: usize = 256;
 
 tokio::task_local! {
-    /// How long the request in hand may wait for its connection. The client takes
-    /// no options per request; a connection that is there already needs no time.
-    static CONNECT: Duration;
+    /// The current request's connect timeout. It is task-local because hyper's client has no
+    /// per-request options.
+    static CONNECT_TIMEOUT: Duration;
 }
 
-/// Sends requests over HTTP/1.1, and HTTP/2 where TLS agrees on it.
+/// Sends requests over HTTP/1.1, or HTTP/2 if ALPN negotiates it.
 #[derive(Clone)]
 pub(crate) struct Client {
     inner: legacy::Client<ConnectTimeout<HttpsConnector<HttpConnector<Resolver>>>, WasiBody>,
 }
 
 impl Client {
-    /// `tls` when requests over `https` are sent; without, the system's certificate
-    /// roots are not looked for, and nobody is trusted.
-    ///
-    /// # Errors
-    /// [`RunError::Roots`] when they are needed and cannot be read.
+    /// Creates a client. With `tls` it loads the system's root certificates; without, it trusts none.
     pub(crate) fn new(tls: bool) -> Result<Self, RunError> {
         let mut http = HttpConnector::new_with_resolver(Resolver(GaiResolver::new()));
         http.enforce_http(false);
@@ -71,7 +65,7 @@ impl Client {
             .enable_http2()
             .wrap_connector(http);
         let inner = legacy::Client::builder(TokioExecutor::new())
-            .pool_idle_timeout(IDLE)
+            .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(IDLE_PER_HOST)
             .pool_timer(TokioTimer::new())
             .timer(TokioTimer::new())
@@ -82,45 +76,38 @@ impl Client {
         Ok(Self { inner })
     }
 
-    /// Send a request and wait for the head of its answer.
-    ///
-    /// # Errors
-    /// What the guest is told.
+    /// Sends a request and waits for the response headers.
     pub(crate) async fn send(
         &self,
         request: Request<WasiBody>,
         options: RequestOptions,
     ) -> Result<Response<WasiBody>, Error> {
-        let connect = options.connect_timeout.unwrap_or(TIMEOUT);
-        let answering = CONNECT.scope(connect, self.inner.request(request));
-        let response: Response<Incoming> = first_byte(options, answering)
+        let connect = options.connect_timeout.unwrap_or(DEFAULT_TIMEOUT);
+        let pending_response = CONNECT_TIMEOUT.scope(connect, self.inner.request(request));
+        let response: Response<Incoming> = first_byte(options, pending_response)
             .await?
             .map_err(|error| to_wasi_error(&error))?;
         Ok(response.map(|body| between_bytes(options, body.map_err(Error::Hyper))))
     }
 }
 
-/// Wait for the head of an answer as long as the guest wants to.
-///
-/// # Errors
-/// When it does not come in time.
+/// Waits for response headers, up to the guest's first-byte timeout.
 pub(super) async fn first_byte<T>(
     options: RequestOptions,
-    answering: impl Future<Output = T>,
+    pending_response: impl Future<Output = T>,
 ) -> Result<T, Error> {
-    let timeout = options.first_byte_timeout.unwrap_or(TIMEOUT);
-    tokio::time::timeout(timeout, answering)
+    let timeout = options.first_byte_timeout.unwrap_or(DEFAULT_TIMEOUT);
+    tokio::time::timeout(timeout, pending_response)
         .await
         .map_err(|_| Error::ConnectionReadTimeout)
 }
 
-/// A body that breaks off when the next piece does not come as soon as the guest
-/// wants it.
+/// Applies the guest's between-bytes timeout to a response body.
 pub(super) fn between_bytes(
     options: RequestOptions,
     body: impl Body<Data = Bytes, Error = Error> + Send + 'static,
 ) -> WasiBody {
-    let timeout = options.between_bytes_timeout.unwrap_or(TIMEOUT);
+    let timeout = options.between_bytes_timeout.unwrap_or(DEFAULT_TIMEOUT);
     IdleTimeoutBody {
         body: Some(Box::pin(body)),
         timeout,
@@ -130,10 +117,10 @@ pub(super) fn between_bytes(
 }
 
 struct IdleTimeoutBody<B> {
-    /// Gone when time is up, and its connection with it.
+    /// Dropped on timeout, which closes the connection.
     body: Option<Pin<Box<B>>>,
     timeout: Duration,
-    /// Set while a piece is waited for.
+    /// The timer for the pending frame.
     waiting: Option<Pin<Box<Sleep>>>,
 }
 
@@ -173,7 +160,7 @@ impl<B: Body<Data = Bytes, Error = Error>> Body for IdleTimeoutBody<B> {
     }
 }
 
-/// A connector that gives up when the request in hand would.
+/// A connector that applies the current request's connect timeout.
 #[derive(Clone)]
 struct ConnectTimeout<C>(C);
 
@@ -192,9 +179,11 @@ where
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        // Read now: the connection may be finished outside of the request, for
-        // the next one, when this one was served by another meanwhile.
-        let timeout = CONNECT.try_with(|connect| *connect).unwrap_or(TIMEOUT);
+        // Read the task-local now. If a pooled connection serves the request first, hyper
+        // finishes this one in a background task.
+        let timeout = CONNECT_TIMEOUT
+            .try_with(|connect| *connect)
+            .unwrap_or(DEFAULT_TIMEOUT);
         let connecting = self.0.call(uri);
         Box::pin(async move {
             match tokio::time::timeout(timeout, connecting).await {
@@ -205,7 +194,7 @@ where
     }
 }
 
-/// Resolves names, and says so when that is what failed.
+/// A resolver whose errors can be identified as DNS failures.
 #[derive(Clone)]
 struct Resolver(GaiResolver);
 
@@ -224,7 +213,7 @@ impl Service<Name> for Resolver {
     }
 }
 
-/// There was no connection in time.
+/// The connect timeout elapsed.
 #[derive(Debug)]
 struct ConnectTimedOut;
 
@@ -236,7 +225,7 @@ impl fmt::Display for ConnectTimedOut {
 
 impl StdError for ConnectTimedOut {}
 
-/// A name has no address.
+/// A host name did not resolve.
 #[derive(Debug)]
 struct DnsFailure(io::Error);
 
@@ -252,7 +241,7 @@ impl StdError for DnsFailure {
     }
 }
 
-/// What a guest is told about a request that failed.
+/// Maps a client error to the wasi:http error that the guest sees.
 fn to_wasi_error(error: &legacy::Error) -> Error {
     tracing::debug!(error = ?error, "a guest's outbound request failed");
     let mut cause: Option<&(dyn StdError + 'static)> = Some(error);
@@ -266,7 +255,7 @@ fn to_wasi_error(error: &legacy::Error) -> Error {
                 info_code: Some(0),
             };
         }
-        // An I/O error shows what it was made of only when asked for it.
+        // `io::Error::source` skips the wrapped error, so use `get_ref`.
         if let Some(error) = error.downcast_ref::<io::Error>()
             && error
                 .get_ref()
@@ -313,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_that_nobody_listens_on_is_refused() {
+    async fn a_closed_port_gives_connection_refused() {
         let port = {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             listener.local_addr().unwrap().port()
@@ -328,7 +317,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_host_that_never_answers_costs_only_the_guests_patience() {
+    async fn a_silent_host_hits_the_first_byte_timeout() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
         let client = Client::new(false).unwrap();
@@ -338,7 +327,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_that_stops_breaks_off_when_patience_ends() {
+    async fn a_stalled_body_hits_the_between_bytes_timeout() {
         let pieces = stuck_after(vec![Bytes::from_static(b"one")]);
         let mut body = between_bytes(timeout(Duration::from_millis(50)), pieces);
         assert!(body.frame().await.unwrap().is_ok());
@@ -347,7 +336,7 @@ mod tests {
         assert!(body.frame().await.is_none());
     }
 
-    /// A body of these pieces that then waits for ever.
+    /// Builds a body that yields these chunks and then hangs.
     fn stuck_after(pieces: Vec<Bytes>) -> impl Body<Data = Bytes, Error = Error> + Send + 'static {
         struct Stuck(Vec<Bytes>);
         impl Body for Stuck {

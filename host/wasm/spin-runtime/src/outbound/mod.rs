@@ -25,29 +25,27 @@ use crate::permissions::Permissions;
 /// Host that means the application itself; `self` is taken as well.
 pub(crate) const SELF_HOST: &str = "self.alt";
 
-/// What follows the id of a component in the name it has for its neighbours.
+/// Service chaining addresses a component as `ID.spin.internal`.
 const CHAIN_SUFFIX: &str = ".spin.internal";
 
-/// How deep components of one application may call each other before the call is
-/// refused as a loop.
+/// Limit on nested calls within an application. A deeper call fails as a loop.
 pub(crate) const DEPTH_MAX: u8 = 16;
 
-/// Bodies that one request's guest may write in pieces of up to 1 MiB, which the
-/// host holds until somebody takes them: its answer, and requests it sends.
+/// The host buffers each chunk of an outgoing body. Only this many bodies per request (the
+/// response and outbound requests) may use chunks of up to 1 MiB.
 const LARGE_BODIES_MAX: u32 = 16;
 
-/// What it may write at once into any further one, in bytes: what WASI always
-/// lets through.
-const PIECE_BYTES: usize = 4096;
+/// Chunk size of any further body: the minimum that WASI guarantees.
+const SMALL_CHUNK_BYTES: usize = 4096;
 
-/// The client that a component sees when another one calls it; as in Spin.
+/// The client address that a component sees in a chained call, as in Spin.
 pub(crate) const CHAINED_CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-/// Headers that only the two ends of a connection may set.
+/// Hop-by-hop and other headers that guests may not set.
 static FORBIDDEN: [HeaderName; 9] = DEFAULT_FORBIDDEN_HEADERS;
 
-/// What becomes of the end of a response; nothing to say about it here.
-type Ended = Box<dyn Future<Output = Result<(), Error>> + Send>;
+/// wasmtime's signal that a request or response has completed. Unused here.
+type Completion = Box<dyn Future<Output = Result<(), Error>> + Send>;
 
 /// Delivers the requests that guests send. `depth` counts the nested calls so far.
 pub(crate) trait Dispatch: Send + Sync {
@@ -55,10 +53,14 @@ pub(crate) trait Dispatch: Send + Sync {
     fn client(&self) -> &Client;
 
     /// Handles a request to the application itself, by its routes.
-    fn itself(&self, request: Request<WasiBody>, depth: u8) -> BoxFuture<'_, Response<RunnerBody>>;
+    fn send_to_self(
+        &self,
+        request: Request<WasiBody>,
+        depth: u8,
+    ) -> BoxFuture<'_, Response<RunnerBody>>;
 
     /// Handles a request to the component `id`. Fails if there is no such component.
-    fn chained<'a>(
+    fn send_to_component<'a>(
         &'a self,
         id: &str,
         request: Request<WasiBody>,
@@ -68,17 +70,17 @@ pub(crate) trait Dispatch: Send + Sync {
 
 /// The outbound HTTP state of one guest.
 pub(crate) struct Outbound {
-    /// Not held: instances that wait to be used again belong to the runner.
+    /// Weak, to avoid a cycle: the runner owns the idle instances.
     pub(crate) runner: Weak<dyn Dispatch>,
-    /// What its component may do.
+    /// The component's permissions.
     pub(crate) permissions: Arc<Permissions>,
-    /// How many components called each other until this one was called.
+    /// Depth of service chaining; 0 for an external request.
     pub(crate) depth: u8,
-    /// Bodies that it has begun to write.
+    /// Number of outgoing bodies opened so far.
     pub(crate) bodies: u32,
 }
 
-/// Where a request goes.
+/// The destination of an outbound request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Target {
     /// A component of the application, by its id.
@@ -86,7 +88,7 @@ enum Target {
     /// The application, by its routes.
     Itself,
     /// Anywhere else.
-    Elsewhere,
+    External,
 }
 
 impl Target {
@@ -96,13 +98,12 @@ impl Target {
         }
         match host.strip_suffix(CHAIN_SUFFIX) {
             Some(id) if !id.is_empty() => Self::Chained(id.to_owned()),
-            _ => Self::Elsewhere,
+            _ => Self::External,
         }
     }
 }
 
-/// Whether a `Host` header has the name of a component, which only components may
-/// use.
+/// Whether a `Host` header is a `*.spin.internal` name, which only chained calls may use.
 pub(crate) fn is_chained_host(host: &[u8]) -> bool {
     let end = host.iter().position(|byte| *byte == b':');
     let name = host.split_at_checked(end.unwrap_or(host.len()));
@@ -111,14 +112,14 @@ pub(crate) fn is_chained_host(host: &[u8]) -> bool {
 
 impl WasiHttpHooks for Outbound {
     fn is_forbidden_header(&mut self, name: &HeaderName) -> bool {
-        // As the default has it, without an allocation for each header.
+        // Same result as the default method, without an allocation per header.
         FORBIDDEN.contains(name)
     }
 
     fn p2_outgoing_body_chunk_size(&mut self) -> usize {
         self.bodies = self.bodies.saturating_add(1);
         if self.bodies > LARGE_BODIES_MAX {
-            PIECE_BYTES
+            SMALL_CHUNK_BYTES
         } else {
             DEFAULT_OUTGOING_BODY_CHUNK_SIZE
         }
@@ -128,16 +129,16 @@ impl WasiHttpHooks for Outbound {
         &mut self,
         request: Request<WasiBody>,
         options: Option<RequestOptions>,
-        _ended: Ended,
-    ) -> Box<dyn Future<Output = Result<(Response<WasiBody>, Ended), Error>> + Send> {
+        _completion: Completion,
+    ) -> Box<dyn Future<Output = Result<(Response<WasiBody>, Completion), Error>> + Send> {
         let runner = self.runner.upgrade();
         let permissions = Arc::clone(&self.permissions);
         let depth = self.depth;
         Box::new(async move {
             let runner = runner.ok_or(Error::ConnectionTerminated)?;
             let response = send(runner, &permissions, depth, request, options).await?;
-            let ended: Ended = Box::new(std::future::ready(Ok(())));
-            Ok((response, ended))
+            let completion: Completion = Box::new(std::future::ready(Ok(())));
+            Ok((response, completion))
         })
     }
 }
@@ -151,9 +152,9 @@ async fn send(
 ) -> Result<Response<WasiBody>, Error> {
     let target = authorize(permissions, request.uri())?;
     let options = options.unwrap_or_default();
-    // Whom a request is for is in its address; HTTP/2 wants it nowhere else.
+    // The URI has the authority, and HTTP/2 must not also send `Host`.
     request.headers_mut().remove(header::HOST);
-    if target == Target::Elsewhere {
+    if target == Target::External {
         return runner.client().send(request, options).await;
     }
     let depth = depth + 1;
@@ -165,13 +166,13 @@ async fn send(
         );
         return Err(Error::LoopDetected);
     }
-    let answering = async {
+    let pending_response = async {
         match target {
-            Target::Chained(id) => runner.chained(&id, request, depth).await,
-            _ => Ok(runner.itself(request, depth).await),
+            Target::Chained(id) => runner.send_to_component(&id, request, depth).await,
+            _ => Ok(runner.send_to_self(request, depth).await),
         }
     };
-    let response = client::first_byte(options, answering).await??;
+    let response = client::first_byte(options, pending_response).await??;
     Ok(response.map(|body| {
         let body = body.map_err(|error| {
             tracing::debug!(%error, "the response of a chained component was aborted");
@@ -181,18 +182,18 @@ async fn send(
     }))
 }
 
-/// Where a request goes, if it may go there.
+/// Checks a URI against `allowed_outbound_hosts` and returns its destination.
 fn authorize(permissions: &Permissions, uri: &Uri) -> Result<Target, Error> {
     let host = uri.host().ok_or(Error::HttpRequestUriInvalid)?;
     let scheme = uri.scheme_str().unwrap_or("https");
-    if names_user(uri) {
-        // What stands before the `@` would be judged by nobody.
+    if has_userinfo(uri) {
+        // The allowlist does not check userinfo, so reject it.
         return Err(Error::HttpRequestUriInvalid);
     }
     let target = Target::of(host);
     let allowed = match target {
         Target::Itself => permissions.hosts.allows_self(scheme),
-        Target::Chained(_) | Target::Elsewhere => {
+        Target::Chained(_) | Target::External => {
             permissions.hosts.allows(scheme, host, uri.port_u16())
         }
     };
@@ -207,17 +208,16 @@ fn authorize(permissions: &Permissions, uri: &Uri) -> Result<Target, Error> {
     Ok(target)
 }
 
-fn names_user(uri: &Uri) -> bool {
+fn has_userinfo(uri: &Uri) -> bool {
     uri.authority()
         .is_some_and(|authority| authority.as_str().contains('@'))
 }
 
-/// Say in the log what was refused. A guest can make this happen as often as it
-/// likes, so it counts as what it writes itself.
-fn log_denial(permissions: &Permissions, uri: &Uri, what: &str) {
+/// Logs a denied request. A guest can trigger this at will, so it counts against its log budget.
+fn log_denial(permissions: &Permissions, uri: &Uri, reason: &str) {
     let logger = &permissions.logger;
     let host = uri.host().unwrap_or_default();
-    let bytes = what.len().saturating_add(host.len());
+    let bytes = reason.len().saturating_add(host.len());
     if logger.budget.take(bytes, Instant::now()) == LogDecision::Write {
         tracing::warn!(
             app = &*logger.app,
@@ -225,7 +225,7 @@ fn log_denial(permissions: &Permissions, uri: &Uri, what: &str) {
             scheme = uri.scheme_str(),
             host,
             port = uri.port_u16(),
-            "refused: {what}",
+            "refused: {reason}",
         );
     }
 }
@@ -235,22 +235,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_and_the_application_itself_are_told_from_the_world() {
+    fn hosts_are_classified_as_self_chained_or_external() {
         for (host, target) in [
             ("self.alt", Target::Itself),
             ("self", Target::Itself),
             ("b.spin.internal", Target::Chained("b".to_owned())),
-            ("spin.internal", Target::Elsewhere),
-            (".spin.internal", Target::Elsewhere),
-            ("b.spin.internal.example.com", Target::Elsewhere),
-            ("example.com", Target::Elsewhere),
+            ("spin.internal", Target::External),
+            (".spin.internal", Target::External),
+            ("b.spin.internal.example.com", Target::External),
+            ("example.com", Target::External),
         ] {
             assert_eq!(Target::of(host), target, "{host}");
         }
     }
 
     #[test]
-    fn names_of_neighbours_are_seen_in_any_spelling() {
+    fn chained_hosts_are_recognized_in_any_case_and_with_a_port() {
         for host in ["b.spin.internal", "B.Spin.Internal", "b.spin.internal:80"] {
             assert!(is_chained_host(host.as_bytes()), "{host}");
         }
@@ -260,10 +260,10 @@ mod tests {
     }
 
     #[test]
-    fn a_user_in_an_address_is_seen() {
-        assert!(names_user(&Uri::from_static(
+    fn userinfo_is_detected() {
+        assert!(has_userinfo(&Uri::from_static(
             "http://allowed.example@evil.example/"
         )));
-        assert!(!names_user(&Uri::from_static("http://example.com/a@b")));
+        assert!(!has_userinfo(&Uri::from_static("http://example.com/a@b")));
     }
 }

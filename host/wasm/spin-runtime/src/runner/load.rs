@@ -25,10 +25,7 @@ use crate::settings::RunnerSettings;
 use crate::state::Guest;
 use crate::store::Stores;
 
-/// Load everything, or say what would not work.
-///
-/// # Errors
-/// See [`RunError`].
+/// Loads all components and routes, and stops at the first error.
 pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner>, RunError> {
     let RunnerSettings {
         engine,
@@ -41,36 +38,40 @@ pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner
         environment(name)
     })?;
     let router = Router::new(&app.triggers)?;
-    let mut permissions = PermissionResolver {
+    let mut resolver = PermissionResolver {
         app: app.name.as_str().into(),
-        ids: app.components.iter().map(|one| one.id.clone()).collect(),
+        ids: app
+            .components
+            .iter()
+            .map(|component| component.id.clone())
+            .collect(),
         variables,
         stores: Stores::new(&app.name, &runtime, data.as_deref()),
         files: Vec::new(),
     };
     let mut components = BTreeMap::new();
-    let share = engine.share(app.components.len());
+    let instances_max = engine.instances_per_component(app.components.len());
     for component in &app.components {
-        // What is quickly found out comes before what takes seconds.
-        let permitted = permissions.of(component)?;
-        let pre = compiled(&engine, component).await?;
+        // Resolve permissions first, so that a mistake fails before seconds of compiling.
+        let permitted = resolver.resolve(component)?;
+        let pre = compile_and_link(&engine, component).await?;
         let loaded = LoadedComponent {
             idle: InstancePool::new(permitted.limits.reuse.is_some()),
             permissions: Arc::new(permitted),
             pre,
             cpu_usage: Arc::new(CpuUsage::new(Arc::clone(engine.low_priority_pool()))),
             engine: engine.clone(),
-            share: Arc::new(Semaphore::new(share)),
+            concurrency: Arc::new(Semaphore::new(instances_max)),
         };
         components.insert(component.id.clone(), Arc::new(loaded));
     }
-    let answers = app
+    let handlers = app
         .triggers
         .iter()
-        .map(|trigger| answers(trigger, &components))
+        .map(|trigger| handler_for(trigger, &components))
         .collect::<Result<_, _>>()?;
-    let files = permissions.files;
-    // Before that no component could send such a request.
+    let files = resolver.files;
+    // Root certificates are needed only if some component may use HTTPS.
     let tls = components
         .values()
         .any(|component| component.permissions.hosts.allows_scheme("https"));
@@ -79,7 +80,7 @@ pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner
         name: app.name,
         version: app.version,
         router,
-        answers,
+        handlers,
         components,
         client,
         origin,
@@ -90,7 +91,7 @@ pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner
     }))
 }
 
-fn answers(
+fn handler_for(
     trigger: &HttpTrigger,
     components: &BTreeMap<String, Arc<LoadedComponent>>,
 ) -> Result<Handler, RunError> {
@@ -106,7 +107,7 @@ fn answers(
     }
 }
 
-/// What it takes to tell what components may do.
+/// The application-wide state needed to resolve each component's permissions.
 struct PermissionResolver<'a> {
     app: Arc<str>,
     ids: Vec<String>,
@@ -116,19 +117,20 @@ struct PermissionResolver<'a> {
 }
 
 impl PermissionResolver<'_> {
-    fn of(&mut self, component: &Component) -> Result<Permissions, RunError> {
+    fn resolve(&mut self, component: &Component) -> Result<Permissions, RunError> {
         let id = &component.id;
-        let place = |key: &str| format!("component.{id}.{key}");
+        let key_path = |key: &str| format!("component.{id}.{key}");
         let hosts = AllowedHosts::resolve(
             &component.allowed_outbound_hosts,
             &self.variables,
             &self.ids,
-            &place("allowed_outbound_hosts"),
+            &key_path("allowed_outbound_hosts"),
         )?;
         let mut variables = BTreeMap::new();
         for (name, template) in &component.variables {
             let value = self.variables.render(template);
-            let value = value.map_err(|problem| problem.at(place(&format!("variables.{name}"))))?;
+            let value =
+                value.map_err(|problem| problem.at(key_path(&format!("variables.{name}"))))?;
             variables.insert(name.clone(), value);
         }
         let mut stores = BTreeMap::new();
@@ -167,20 +169,23 @@ impl PermissionResolver<'_> {
     }
 }
 
-/// Compile a component where blocking is allowed, check it and link it.
-async fn compiled(engine: &Engine, component: &Component) -> Result<ProxyPre<Guest>, RunError> {
+/// Compiles, checks and links a component on a blocking thread.
+async fn compile_and_link(
+    engine: &Engine,
+    component: &Component,
+) -> Result<ProxyPre<Guest>, RunError> {
     let (id, wasm) = (component.id.clone(), component.wasm.clone());
     let engine = engine.clone();
     let compiling = tokio::task::spawn_blocking(move || {
-        let broken = |error: wasmtime::Error| RunError::Wasm {
+        let wasm_error = |error: wasmtime::Error| RunError::Wasm {
             component: id.clone(),
             detail: format!("{error:#}"),
         };
-        let compiled = engine.compile(&id, &wasm).map_err(broken)?;
+        let compiled = engine.compile(&id, &wasm).map_err(wasm_error)?;
         check::component(&id, engine.wasmtime(), &compiled)?;
-        let linker: Linker<Guest> = link::linker(engine.wasmtime()).map_err(broken)?;
-        let pre = linker.instantiate_pre(&compiled).map_err(broken)?;
-        ProxyPre::new(pre).map_err(broken)
+        let linker: Linker<Guest> = link::linker(engine.wasmtime()).map_err(wasm_error)?;
+        let pre = linker.instantiate_pre(&compiled).map_err(wasm_error)?;
+        ProxyPre::new(pre).map_err(wasm_error)
     });
     compiling.await.map_err(|error| RunError::Wasm {
         component: component.id.clone(),

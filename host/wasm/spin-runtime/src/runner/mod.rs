@@ -22,33 +22,31 @@ use wasmtime_wasi_http::{Error as WasiError, WasiBody};
 use crate::body::RunnerBody;
 use crate::component::{Call, Failure, IDLE_MAX, LoadedComponent};
 use crate::error::RunError;
-use crate::headers::{self, Routed};
+use crate::headers::{self, RouteInfo};
 use crate::outbound::{self, CHAINED_CLIENT, Client, Dispatch};
 use crate::settings::RunnerSettings;
 
 /// Requests below this path are answered by the runner itself.
 const WELL_KNOWN: &str = "/.well-known/spin/";
 
-/// Requests that may be under way at once; more than any engine has places for,
-/// since some wait.
+/// Limit on requests in flight, including those that wait for an instance.
 const RUNNING_MAX: u32 = 1 << 20;
 
-/// Bodies of at most so many bytes, if they say so, are read before an instance is
-/// taken,
+/// A body with a `Content-Length` up to this size is buffered before an instance is acquired.
 const SHORT_BODY_BYTES: u64 = 64 * 1024;
-/// and for at most so long.
+/// Timeout for buffering such a body.
 const SHORT_BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Host of requests to the application itself, where the settings name none.
-const OWN_HOST: &str = "localhost";
+/// Default host of requests to the application itself.
+const DEFAULT_SELF_HOST: &str = "localhost";
 
-/// An application that runs. Cheap to clone.
+/// A running application. Cheap to clone.
 #[derive(Clone)]
 pub struct Runner {
     inner: Arc<Inner>,
 }
 
-/// What answers a trigger.
+/// The target of a trigger.
 pub(crate) enum Handler {
     Component(Arc<LoadedComponent>),
     Static(StaticResponse),
@@ -58,57 +56,50 @@ pub(crate) struct Inner {
     pub(crate) name: String,
     pub(crate) version: String,
     pub(crate) router: Router,
-    /// By the trigger's place in the application.
-    pub(crate) answers: Vec<Handler>,
-    /// By their ids.
+    /// Indexed like the application's triggers.
+    pub(crate) handlers: Vec<Handler>,
+    /// Keyed by component id.
     pub(crate) components: BTreeMap<String, Arc<LoadedComponent>>,
     pub(crate) client: Client,
     pub(crate) origin: Option<String>,
     pub(crate) running: Arc<Semaphore>,
     pub(crate) stop: watch::Sender<bool>,
-    /// Held for as long as components may read them.
+    /// The folders of static files, deleted on drop.
     pub(crate) _files: Vec<TempDir>,
-    /// This very value, for those who outlive it.
+    /// A weak reference to `self`, which guests use for outbound requests.
     pub(crate) this: Weak<dyn Dispatch>,
 }
 
 impl Runner {
-    /// Load an application: compile its components (or take them from the cache),
-    /// link them, open its stores. Must be called within a tokio runtime.
-    ///
-    /// # Errors
-    /// [`RunError`] for the first thing that would not work; nothing is left for
-    /// the first request to find out.
+    /// Loads an application: compiles and links its components, and opens its stores. Problems
+    /// are reported here, not on the first request. Must be called within a Tokio runtime.
     pub async fn new(app: App, settings: RunnerSettings) -> Result<Self, RunError> {
         let inner = load::load(app, settings).await?;
         tokio::spawn(prune(Arc::downgrade(&inner)));
         Ok(Self { inner })
     }
 
-    /// Answer a request that came from `client`: always with a response. 404 for
-    /// a path without a route, 500 for a component that trapped or gave up (as
-    /// Spin has it, without a body), 504 for one that took longer than it may, 503
-    /// where there was no room for one more, 400 for a request without a host.
+    /// Handles a request from `client`. Failures become responses: 400 without a host, 404 without
+    /// a route, 500 if the component fails (no body, as in Spin), 503 at capacity and 504 on timeout.
     ///
-    /// A component's time limit is for the time until the head of its answer,
-    /// and then for each time in which no piece of the body is written or taken:
-    /// a stream may live for as long as something comes.
+    /// The component's timeout applies until the response headers, and then to each gap between
+    /// body frames, so an active stream can run indefinitely.
     ///
-    /// Dropping the future, or the body of the answer, stops the component.
+    /// Dropping the future or the response body cancels the component.
     pub async fn answer<B>(&self, request: Request<B>, client: SocketAddr) -> Response<RunnerBody>
     where
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
         let request = request.map(|body| {
-            let told = |error: B::Error| {
+            let to_wasi_error = |error: B::Error| {
                 let error = error.into();
                 tracing::debug!(%error, "cannot read the request body");
                 WasiError::HttpProtocolError
             };
-            body.map_err(told).boxed_unsync()
+            body.map_err(to_wasi_error).boxed_unsync()
         });
-        self.inner.answer(request, client, 0).await
+        self.inner.route(request, client, 0).await
     }
 
     /// Name of the application.
@@ -116,8 +107,8 @@ impl Runner {
         &self.inner.name
     }
 
-    /// Take no more requests (they are answered 503), and wait up to `grace` for
-    /// those under way; then stop these. Returns how many were stopped.
+    /// Shuts down gracefully: answers new requests with 503, waits up to `grace` for those in
+    /// flight, then cancels the rest. Returns how many were cancelled.
     pub async fn close(&self, grace: Duration) -> u32 {
         let running = &self.inner.running;
         let closed = tokio::time::timeout(grace, running.acquire_many(RUNNING_MAX)).await;
@@ -136,7 +127,7 @@ fn available_permits(semaphore: &Semaphore) -> u32 {
     u32::try_from(semaphore.available_permits()).unwrap_or(u32::MAX)
 }
 
-/// Drop instances that nobody asks for any more, until the runner is gone.
+/// Periodically drops expired idle instances, until the runner is dropped.
 async fn prune(inner: Weak<Inner>) {
     loop {
         tokio::time::sleep(IDLE_MAX / 2).await;
@@ -148,7 +139,7 @@ async fn prune(inner: Weak<Inner>) {
 }
 
 impl Inner {
-    /// The counter of requests under way.
+    /// Creates the semaphore that counts requests in flight.
     pub(crate) fn running() -> Arc<Semaphore> {
         Arc::new(Semaphore::new(RUNNING_MAX as usize))
     }
@@ -159,13 +150,13 @@ impl Inner {
         }
     }
 
-    async fn answer(
+    async fn route(
         &self,
         mut request: Request<WasiBody>,
         client: SocketAddr,
         depth: u8,
     ) -> Response<RunnerBody> {
-        // That name is for neighbours only; nobody outside may take it.
+        // Only chained calls may use a `*.spin.internal` host.
         let host = request.headers().get(header::HOST);
         if host.is_some_and(|host| outbound::is_chained_host(host.as_bytes())) {
             request.headers_mut().remove(header::HOST);
@@ -175,15 +166,16 @@ impl Inner {
             return self.well_known(name);
         }
         let Some(found) = self.router.matches(&path) else {
-            return plain(StatusCode::NOT_FOUND, "");
+            return text_response(StatusCode::NOT_FOUND, "");
         };
-        match self.answers.get(found.trigger) {
-            Some(Handler::Static(response)) => fixed(response),
+        match self.handlers.get(found.trigger) {
+            Some(Handler::Static(response)) => static_response(response),
             Some(Handler::Component(component)) => {
-                let routed = Routed::matched(found);
-                self.run(component, request, &routed, client, depth).await
+                let route_info = RouteInfo::matched(found);
+                self.run(component, request, &route_info, client, depth)
+                    .await
             }
-            None => plain(StatusCode::NOT_FOUND, ""),
+            None => text_response(StatusCode::NOT_FOUND, ""),
         }
     }
 
@@ -191,42 +183,42 @@ impl Inner {
         &self,
         component: &Arc<LoadedComponent>,
         mut request: Request<WasiBody>,
-        routed: &Routed<'_>,
+        route_info: &RouteInfo<'_>,
         client: SocketAddr,
         depth: u8,
     ) -> Response<RunnerBody> {
-        let uri = match headers::address(request.headers(), request.uri(), Scheme::HTTP) {
+        let uri = match headers::absolute_uri(request.headers(), request.uri(), Scheme::HTTP) {
             Ok(uri) => uri,
-            Err(error) => return plain(StatusCode::BAD_REQUEST, &format!("{error}\n")),
+            Err(error) => return text_response(StatusCode::BAD_REQUEST, &format!("{error}\n")),
         };
-        routed.set(request.headers_mut(), &uri, client);
+        route_info.set(request.headers_mut(), &uri, client);
         *request.uri_mut() = uri;
         let Ok(running) = Arc::clone(&self.running).try_acquire_owned() else {
-            return refused(&Failure::Closing);
+            return failure_response(&Failure::Closing);
         };
         let request = match depth {
-            0 => with_short_body(request).await,
+            0 => buffer_short_body(request).await,
             _ => request,
         };
         let call = Call {
             request,
             depth,
             running,
-            share: None,
+            concurrency: None,
         };
         let stop = self.stop.subscribe();
-        match component.answer(&self.this, call, stop).await {
+        match component.handle_request(&self.this, call, stop).await {
             Ok(response) => response,
             Err(failure) => {
                 component.log_failure(&failure, "before its response");
-                refused(&failure)
+                failure_response(&failure)
             }
         }
     }
 
     fn well_known(&self, name: &str) -> Response<RunnerBody> {
         match name {
-            "health" => plain(StatusCode::OK, "OK"),
+            "health" => text_response(StatusCode::OK, "OK"),
             "info" => {
                 let mut info = serde_json::Map::new();
                 info.insert("name".to_owned(), self.name.clone().into());
@@ -234,12 +226,12 @@ impl Inner {
                     info.insert("version".to_owned(), self.version.clone().into());
                 }
                 let text = serde_json::to_string_pretty(&info).unwrap_or_default();
-                let mut response = plain(StatusCode::OK, &text);
+                let mut response = text_response(StatusCode::OK, &text);
                 let kind = HeaderValue::from_static("application/json");
                 response.headers_mut().insert(header::CONTENT_TYPE, kind);
                 response
             }
-            _ => plain(StatusCode::NOT_FOUND, ""),
+            _ => text_response(StatusCode::NOT_FOUND, ""),
         }
     }
 }
@@ -249,42 +241,41 @@ impl Dispatch for Inner {
         &self.client
     }
 
-    fn itself(
+    fn send_to_self(
         &self,
         mut request: Request<WasiBody>,
         depth: u8,
     ) -> BoxFuture<'_, Response<RunnerBody>> {
-        let host = self.origin.as_deref().unwrap_or(OWN_HOST);
+        let host = self.origin.as_deref().unwrap_or(DEFAULT_SELF_HOST);
         let path = request.uri().path_and_query().cloned();
         let path = path.unwrap_or_else(|| http::uri::PathAndQuery::from_static("/"));
         if let Ok(host) = HeaderValue::from_str(host) {
             request.headers_mut().insert(header::HOST, host);
         }
         *request.uri_mut() = Uri::from(path);
-        Box::pin(self.answer(request, CHAINED_CLIENT, depth))
+        Box::pin(self.route(request, CHAINED_CLIENT, depth))
     }
 
-    fn chained<'a>(
+    fn send_to_component<'a>(
         &'a self,
         id: &str,
         request: Request<WasiBody>,
         depth: u8,
     ) -> BoxFuture<'a, Result<Response<RunnerBody>, WasiError>> {
-        let named = |(name, _): &(&String, &Arc<LoadedComponent>)| name.eq_ignore_ascii_case(id);
-        let component = self.components.iter().find(named);
+        let has_id = |(name, _): &(&String, &Arc<LoadedComponent>)| name.eq_ignore_ascii_case(id);
+        let component = self.components.iter().find(has_id);
         Box::pin(async move {
             let (_, component) = component.ok_or(WasiError::DestinationNotFound)?;
-            let routed = Routed::chained(request.uri().path());
-            let answer = self.run(component, request, &routed, CHAINED_CLIENT, depth);
-            Ok(answer.await)
+            let route_info = RouteInfo::chained(request.uri().path());
+            let response = self.run(component, request, &route_info, CHAINED_CLIENT, depth);
+            Ok(response.await)
         })
     }
 }
 
-/// The request with its body read, if that is short: before an instance is taken
-/// for it, since else who sends slowly, or never, would hold one. What breaks off
-/// or takes too long breaks off for the component, which has words for it.
-async fn with_short_body(request: Request<WasiBody>) -> Request<WasiBody> {
+/// Buffers a short request body, so that a slow client does not hold an instance. A read error
+/// or timeout is passed to the component as a body error.
+async fn buffer_short_body(request: Request<WasiBody>) -> Request<WasiBody> {
     let length = request.headers().get(header::CONTENT_LENGTH);
     let length = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
     if !length.is_some_and(|length| (1..=SHORT_BODY_BYTES).contains(&length)) {
@@ -292,7 +283,7 @@ async fn with_short_body(request: Request<WasiBody>) -> Request<WasiBody> {
     }
     let (parts, body) = request.into_parts();
     let body = match tokio::time::timeout(SHORT_BODY_TIMEOUT, body.collect()).await {
-        Ok(Ok(whole)) => Full::new(whole.to_bytes())
+        Ok(Ok(collected)) => Full::new(collected.to_bytes())
             .map_err(|never| match never {})
             .boxed_unsync(),
         Ok(Err(_)) | Err(_) => {
@@ -303,13 +294,13 @@ async fn with_short_body(request: Request<WasiBody>) -> Request<WasiBody> {
     Request::from_parts(parts, body)
 }
 
-/// The answer of a trigger that has no component.
-fn fixed(fixed: &StaticResponse) -> Response<RunnerBody> {
-    let mut response = Response::new(RunnerBody::whole(fixed.body.clone()));
-    // All were checked when the application was opened.
+/// Builds the response of a trigger with `static_response`.
+fn static_response(config: &StaticResponse) -> Response<RunnerBody> {
+    let mut response = Response::new(RunnerBody::from_bytes(config.body.clone()));
+    // The status and headers were validated when the application was opened.
     *response.status_mut() =
-        StatusCode::from_u16(fixed.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    for (name, value) in &fixed.headers {
+        StatusCode::from_u16(config.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    for (name, value) in &config.headers {
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_str(value)) {
             response.headers_mut().append(name, value);
         }
@@ -317,19 +308,21 @@ fn fixed(fixed: &StaticResponse) -> Response<RunnerBody> {
     response
 }
 
-/// The answer where a component gave none.
-fn refused(failure: &Failure) -> Response<RunnerBody> {
+/// Builds the error response for a component that gave none.
+fn failure_response(failure: &Failure) -> Response<RunnerBody> {
     match failure {
-        Failure::Busy => plain(StatusCode::SERVICE_UNAVAILABLE, "busy: try again later\n"),
-        Failure::Closing => plain(StatusCode::SERVICE_UNAVAILABLE, "closing\n"),
-        Failure::TimedOut(_) => plain(StatusCode::GATEWAY_TIMEOUT, "response timed out\n"),
-        // As in Spin: what went wrong is for the log.
-        Failure::Failed(_) => plain(StatusCode::INTERNAL_SERVER_ERROR, ""),
+        Failure::Busy => text_response(StatusCode::SERVICE_UNAVAILABLE, "busy: try again later\n"),
+        Failure::Closing => text_response(StatusCode::SERVICE_UNAVAILABLE, "closing\n"),
+        Failure::TimedOut(_) => text_response(StatusCode::GATEWAY_TIMEOUT, "response timed out\n"),
+        // As in Spin, the details go only to the log.
+        Failure::Failed(_) => text_response(StatusCode::INTERNAL_SERVER_ERROR, ""),
     }
 }
 
-fn plain(status: StatusCode, text: &str) -> Response<RunnerBody> {
-    let mut response = Response::new(RunnerBody::whole(Bytes::copy_from_slice(text.as_bytes())));
+fn text_response(status: StatusCode, text: &str) -> Response<RunnerBody> {
+    let mut response = Response::new(RunnerBody::from_bytes(Bytes::copy_from_slice(
+        text.as_bytes(),
+    )));
     *response.status_mut() = status;
     response
 }

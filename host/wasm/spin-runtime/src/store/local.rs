@@ -1,8 +1,7 @@
 //! A key-value store in a local file (redb), or in memory.
 //!
-//! A `set` that returned is on disk: it survives kill -9 and power loss. Writes
-//! that come at the same time share one commit, so many callers wait for one
-//! flush of the disk instead of one after the other.
+//! A `set` returns once it is durable, so it survives `kill -9` and power loss. Concurrent writes
+//! share one commit and one fsync (group commit).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,13 +19,13 @@ use super::Keys;
 use crate::bindings::fermyon::spin::key_value::Error;
 use crate::error::RunError;
 
-/// Memory for pages of the file, in bytes.
+/// Size of redb's page cache.
 const CACHE_BYTES: usize = 32 << 20;
 
-/// Writes that share a commit at most.
+/// Limit on the writes in one commit.
 const GROUP_MAX: usize = 1024;
 
-/// Bytes of values that share a commit at most.
+/// Limit on the value bytes in one commit.
 const GROUP_BYTES_MAX: usize = 64 << 20;
 
 /// A database and the thread that writes to it.
@@ -35,7 +34,7 @@ pub(super) struct File {
     writes: Sender<Write>,
 }
 
-/// One change and who waits for it.
+/// A queued write and the channel for its result.
 struct Write {
     table: Arc<str>,
     key: String,
@@ -45,10 +44,8 @@ struct Write {
 }
 
 impl File {
-    /// Open the file, made where it is absent; in memory where there is none.
-    ///
-    /// # Errors
-    /// [`RunError::Store`], in particular when another process has it open.
+    /// Opens or creates the file, or an in-memory database if `path` is `None`. Fails if another
+    /// process has the file open.
     pub(super) fn open(path: Option<&Path>) -> Result<Self, RunError> {
         let failed = |detail: String| RunError::Store {
             path: path.unwrap_or(Path::new("memory")).to_owned(),
@@ -56,7 +53,7 @@ impl File {
         };
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES);
-        // A damaged page that is trusted unseen ends in a panic when somebody reads it.
+        // Without this check, reading a corrupt page panics later.
         builder.set_check_integrity_on_open(true);
         let database = match path {
             Some(path) => {
@@ -73,8 +70,8 @@ impl File {
                     "another process has it open; only one process can use a store at a time"
                         .to_owned()
                 }
-                DatabaseError::Storage(StorageError::Corrupted(why)) => format!(
-                    "it is corrupt ({why}); restore it from a backup, or move it aside to start \
+                DatabaseError::Storage(StorageError::Corrupted(reason)) => format!(
+                    "it is corrupt ({reason}); restore it from a backup, or move it aside to start \
                      with an empty store"
                 ),
                 error => error.to_string(),
@@ -82,16 +79,16 @@ impl File {
         })?;
         let database = Arc::new(database);
         let (writes, queue) = channel();
-        let written = Arc::clone(&database);
+        let writer_database = Arc::clone(&database);
         thread::Builder::new()
             .name("kgents-key-value".to_owned())
-            .spawn(move || write_all(&written, &queue))
+            .spawn(move || write_all(&writer_database, &queue))
             .map_err(|error| failed(error.to_string()))?;
         Ok(Self { database, writes })
     }
 }
 
-/// Write until nobody is left who could ask for it.
+/// Commits queued writes in groups, until all senders are dropped.
 fn write_all(database: &Database, queue: &Receiver<Write>) {
     while let Ok(first) = queue.recv() {
         let mut bytes = first.value.as_ref().map_or(0, Vec::len);
@@ -106,7 +103,7 @@ fn write_all(database: &Database, queue: &Receiver<Write>) {
             error.to_string()
         });
         for write in group {
-            // Whoever went away does not want to know.
+            // The caller may have been cancelled.
             let _ = write.done.send(result.clone());
         }
     }
@@ -130,7 +127,7 @@ fn definition(table: &str) -> TableDefinition<'_, &'static str, &'static [u8]> {
     TableDefinition::new(table)
 }
 
-/// One application's space for one label, in a file.
+/// The table for one application and store label.
 #[derive(Clone)]
 pub(crate) struct Local {
     file: Arc<File>,
@@ -139,7 +136,7 @@ pub(crate) struct Local {
 
 impl Local {
     pub(super) fn new(file: Arc<File>, app: &str, label: &str) -> Self {
-        // The length keeps `a` + `b/c` from `a/b` + `c`.
+        // The length prefix distinguishes (`a`, `b/c`) from (`a/b`, `c`).
         let table = format!("{}/{app}/{label}", app.len());
         Self {
             file,
@@ -177,7 +174,7 @@ impl Local {
         .map(Option::unwrap_or_default)
     }
 
-    /// Put a value under a key, or remove the key.
+    /// Sets a key, or deletes it if `value` is `None`.
     pub(super) async fn set(&self, key: String, value: Option<Vec<u8>>) -> Result<(), Error> {
         let (done, result) = oneshot::channel();
         let write = Write {
@@ -191,8 +188,7 @@ impl Local {
         result.await.map_err(|_| stopped())?.map_err(Error::Other)
     }
 
-    /// Read from the table where blocking is allowed; `None` when nothing was ever
-    /// written to it.
+    /// Runs `read` on a blocking thread. Returns `None` if the table does not exist yet.
     async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(
@@ -226,7 +222,7 @@ impl Local {
 mod tests {
     use super::*;
 
-    fn space(file: &Arc<File>, app: &str, label: &str) -> Local {
+    fn open_store(file: &Arc<File>, app: &str, label: &str) -> Local {
         Local::new(Arc::clone(file), app, label)
     }
 
@@ -237,19 +233,19 @@ mod tests {
             .unwrap();
     }
 
-    async fn got(store: &Local, key: &str) -> Option<Vec<u8>> {
+    async fn get(store: &Local, key: &str) -> Option<Vec<u8>> {
         store.get(key.to_owned()).await.unwrap()
     }
 
     #[tokio::test]
-    async fn what_was_set_is_got_until_it_is_deleted() {
+    async fn a_value_is_readable_until_deleted() {
         let file = Arc::new(File::open(None).unwrap());
-        let store = space(&file, "app", "default");
-        assert_eq!(got(&store, "k").await, None);
+        let store = open_store(&file, "app", "default");
+        assert_eq!(get(&store, "k").await, None);
         assert!(store.keys().await.unwrap().is_empty());
         put(&store, "k", b"one").await;
         put(&store, "k", b"two").await;
-        assert_eq!(got(&store, "k").await.as_deref(), Some(&b"two"[..]));
+        assert_eq!(get(&store, "k").await.as_deref(), Some(&b"two"[..]));
         assert!(store.exists("k".to_owned()).await.unwrap());
         assert_eq!(store.keys().await.unwrap(), ["k"]);
         store.set("k".to_owned(), None).await.unwrap();
@@ -263,33 +259,33 @@ mod tests {
         let spaces = [("a", "b/c"), ("a/b", "c"), ("a", "c"), ("b", "c")];
         for (index, (app, label)) in spaces.iter().enumerate() {
             let value = [u8::try_from(index).unwrap()];
-            put(&space(&file, app, label), "k", &value).await;
+            put(&open_store(&file, app, label), "k", &value).await;
         }
         for (index, (app, label)) in spaces.iter().enumerate() {
-            let value = got(&space(&file, app, label), "k").await.unwrap();
+            let value = get(&open_store(&file, app, label), "k").await.unwrap();
             assert_eq!(value, [u8::try_from(index).unwrap()]);
         }
     }
 
     #[tokio::test]
-    async fn what_was_set_is_there_after_the_process_ended() {
+    async fn values_persist_across_reopening() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("new").join("store.redb");
         let file = Arc::new(File::open(Some(&path)).unwrap());
-        put(&space(&file, "app", "default"), "k", b"v").await;
+        put(&open_store(&file, "app", "default"), "k", b"v").await;
         let second = File::open(Some(&path)).map(|_| ()).unwrap_err();
         assert!(matches!(second, RunError::Store { .. }));
-        let told = second.to_string();
-        assert!(told.contains("another process has it open"), "{told}");
+        let message = second.to_string();
+        assert!(message.contains("another process has it open"), "{message}");
         drop(file);
-        // The writer lets go of the file a moment after the last store.
+        // The writer thread closes the file shortly after the last store is dropped.
         let again = loop {
             if let Ok(file) = File::open(Some(&path)) {
                 break Arc::new(file);
             }
             tokio::task::yield_now().await;
         };
-        let value = got(&space(&again, "app", "default"), "k").await;
+        let value = get(&open_store(&again, "app", "default"), "k").await;
         assert_eq!(value.as_deref(), Some(&b"v"[..]));
     }
 
@@ -297,32 +293,32 @@ mod tests {
     fn a_damaged_file_is_refused_with_what_to_do() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("store.redb");
-        let kept = b"a value that is kept";
+        let value = b"a value that is kept";
         let database = Database::create(&path).unwrap();
         let write = database.begin_write().unwrap();
         write
             .open_table(definition("t"))
             .unwrap()
-            .insert("k", &kept[..])
+            .insert("k", &value[..])
             .unwrap();
         write.commit().unwrap();
         drop(database);
         let mut bytes = std::fs::read(&path).unwrap();
-        for place in 0..bytes.len() {
-            if bytes[place..].starts_with(kept) {
-                bytes[place] = b'A';
+        for index in 0..bytes.len() {
+            if bytes[index..].starts_with(value) {
+                bytes[index] = b'A';
             }
         }
         std::fs::write(&path, bytes).unwrap();
-        let told = File::open(Some(&path)).map(|_| ()).unwrap_err().to_string();
-        assert!(told.contains("store.redb"), "{told}");
-        assert!(told.contains("it is corrupt"), "{told}");
+        let message = File::open(Some(&path)).map(|_| ()).unwrap_err().to_string();
+        assert!(message.contains("store.redb"), "{message}");
+        assert!(message.contains("it is corrupt"), "{message}");
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn many_writers_at_once_are_all_heard() {
+    async fn concurrent_writes_all_succeed() {
         let file = Arc::new(File::open(None).unwrap());
-        let store = space(&file, "app", "default");
+        let store = open_store(&file, "app", "default");
         let writers: Vec<_> = (0..200)
             .map(|index| {
                 let store = store.clone();

@@ -1,8 +1,7 @@
 //! Key-value store backends: a local file (`local`) or a Redis server (`remote`).
 //!
-//! Each application and label has a space of its own, in one file or on one
-//! server too. Real Spin puts all labels and applications of one Redis URL into
-//! one keyspace; what it wrote there is therefore not seen here.
+//! Each application and label has its own namespace, even within one file or server. Spin uses
+//! one keyspace per Redis URL, so data that Spin wrote is not visible here.
 
 mod local;
 mod remote;
@@ -28,20 +27,20 @@ const FILE: &str = "key-value.redb";
 /// Longest key, in bytes.
 const KEY_BYTES_MAX: usize = 1024;
 
-/// Longest value, in bytes; it is held in memory a few times over.
+/// Value size limit. A value is copied several times in memory.
 const VALUE_BYTES_MAX: usize = 8 << 20;
 
-/// What `get-keys` gives at most, in bytes of keys.
+/// Size limit of a `get-keys` result.
 const KEYS_BYTES_MAX: usize = 8 << 20;
 
-/// One application's space for one label.
+/// The namespace of one application and store label.
 #[derive(Clone)]
 pub(crate) enum Store {
     Local(Local),
     Remote(Box<Remote>),
 }
 
-/// The stores of one application, made as its components ask for them.
+/// Opens an application's stores on demand.
 pub(crate) struct Stores<'a> {
     app: &'a str,
     config: &'a RuntimeConfig,
@@ -50,8 +49,8 @@ pub(crate) struct Stores<'a> {
 }
 
 impl<'a> Stores<'a> {
-    /// `data`: the folder of the default store and of relative paths; `None` keeps
-    /// it in memory.
+    /// `data` is the folder of the default store and the base of relative paths. With `None`, the
+    /// default store is in memory.
     pub(crate) fn new(app: &'a str, config: &'a RuntimeConfig, data: Option<&'a Path>) -> Self {
         Self {
             app,
@@ -61,10 +60,7 @@ impl<'a> Stores<'a> {
         }
     }
 
-    /// The store that `component` calls `label`.
-    ///
-    /// # Errors
-    /// When nobody configured it, or its file cannot be opened.
+    /// Opens the store `label` for `component`. Fails if it is not configured or cannot be opened.
     pub(crate) fn get(&mut self, component: &str, label: &str) -> Result<Store, RunError> {
         let path = match self.config.key_value_stores.get(label) {
             Some(KeyValueStore::Redis { url }) => {
@@ -144,7 +140,7 @@ impl Store {
     }
 }
 
-/// Keys as they are gathered, within the bound.
+/// Collects keys up to [`KEYS_BYTES_MAX`].
 #[derive(Debug, Default)]
 struct Keys {
     keys: Vec<String>,
@@ -153,7 +149,7 @@ struct Keys {
 
 impl Keys {
     fn push(&mut self, key: String) -> Result<(), Error> {
-        // A key costs its own length and what a guest needs to hold it.
+        // Each key also takes a pointer and a length in guest memory.
         self.bytes = self.bytes.saturating_add(key.len()).saturating_add(8);
         if self.bytes > KEYS_BYTES_MAX {
             return Err(Error::Other(format!(
@@ -165,7 +161,7 @@ impl Keys {
     }
 }
 
-/// Whether a key may be used; the error is for the guest.
+/// Validates a key's length. The error goes to the guest.
 pub(crate) fn check_key(key: &str) -> Result<(), Error> {
     if key.is_empty() {
         return Err(Error::Other("the key is empty".to_owned()));
@@ -207,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_values_are_bounded_and_the_bound_is_told() {
+    fn key_and_value_limits_are_enforced() {
         assert!(check_key(&"k".repeat(KEY_BYTES_MAX)).is_ok());
         for key in [String::new(), "k".repeat(KEY_BYTES_MAX + 1)] {
             assert!(matches!(check_key(&key), Err(Error::Other(_))));

@@ -12,41 +12,39 @@ use super::Keys;
 use crate::bindings::fermyon::spin::key_value::Error;
 use crate::error::RunError;
 
-/// How long to wait for a connection.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long to wait for an answer.
-const ANSWER: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Keys the server looks at in one step of a listing.
+/// The `COUNT` hint of each `SCAN`.
 const SCAN_STEP: usize = 1000;
 
-/// One application's space for one label, on a server.
+/// The key prefix of one application and store label, with its Redis connection.
 #[derive(Clone)]
 pub(crate) struct Remote {
     client: Client,
-    /// Made at the first use, when there is a runtime; mends itself afterwards.
+    /// Created on first use, because it needs a runtime. It reconnects automatically.
     connection: Arc<Mutex<Option<ConnectionManager>>>,
     prefix: Arc<str>,
 }
 
 impl Remote {
-    /// # Errors
-    /// [`RunError::StoreConfig`] when the address is none or asks for TLS. Nothing
-    /// is connected yet. The address is not repeated: a password may be in it.
+    /// Validates the URL without connecting. TLS is not supported. Errors omit the URL, which may
+    /// contain a password.
     pub(super) fn new(app: &str, label: &str, url: &str) -> Result<Self, RunError> {
-        let wrong = |detail: &str| RunError::StoreConfig {
+        let config_error = |detail: &str| RunError::StoreConfig {
             label: label.to_owned(),
             detail: detail.to_owned(),
         };
         if url.starts_with("rediss://") {
-            return Err(wrong(
+            return Err(config_error(
                 "TLS to Redis is not supported; use `redis://` within the cluster, or a local \
                  TLS proxy",
             ));
         }
-        let client = Client::open(url)
-            .map_err(|_| wrong("`url` is not `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`"))?;
+        let client = Client::open(url).map_err(|_| {
+            config_error("`url` is not `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`")
+        })?;
         Ok(Self {
             client,
             connection: Arc::default(),
@@ -55,30 +53,30 @@ impl Remote {
     }
 
     pub(super) async fn get(&self, key: String) -> Result<Option<Vec<u8>>, Error> {
-        self.ask(cmd("GET").arg(self.name(&key))).await
+        self.query(cmd("GET").arg(self.name(&key))).await
     }
 
     pub(super) async fn set(&self, key: String, value: Vec<u8>) -> Result<(), Error> {
-        self.ask(cmd("SET").arg(self.name(&key)).arg(value)).await
+        self.query(cmd("SET").arg(self.name(&key)).arg(value)).await
     }
 
     pub(super) async fn delete(&self, key: String) -> Result<(), Error> {
-        self.ask(cmd("DEL").arg(self.name(&key))).await
+        self.query(cmd("DEL").arg(self.name(&key))).await
     }
 
     pub(super) async fn exists(&self, key: String) -> Result<bool, Error> {
-        self.ask(cmd("EXISTS").arg(self.name(&key))).await
+        self.query(cmd("EXISTS").arg(self.name(&key))).await
     }
 
     pub(super) async fn keys(&self) -> Result<Vec<String>, Error> {
-        let pattern = format!("{}*", literal(&self.prefix));
+        let pattern = format!("{}*", escape_glob(&self.prefix));
         let mut keys = Keys::default();
         let mut cursor: u64 = 0;
         loop {
             let mut scan = cmd("SCAN");
             scan.arg(cursor).arg("MATCH").arg(&pattern);
             scan.arg("COUNT").arg(SCAN_STEP);
-            let (next, found): (u64, Vec<String>) = self.ask(&scan).await?;
+            let (next, found): (u64, Vec<String>) = self.query(&scan).await?;
             for name in found {
                 if let Some(key) = name.strip_prefix(&*self.prefix) {
                     keys.push(key.to_owned())?;
@@ -89,7 +87,7 @@ impl Remote {
             }
             cursor = next;
         }
-        // The server may give a key twice while others come and go.
+        // `SCAN` may return a key more than once.
         keys.keys.sort_unstable();
         keys.keys.dedup();
         Ok(keys.keys)
@@ -99,27 +97,27 @@ impl Remote {
         format!("{}{key}", self.prefix)
     }
 
-    async fn ask<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Error> {
+    async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Error> {
         let mut connection = self.connection().map_err(failed)?;
         command.query_async(&mut connection).await.map_err(failed)
     }
 
     fn connection(&self) -> redis::RedisResult<ConnectionManager> {
-        let mut held = self.connection.lock();
-        if let Some(connection) = &*held {
+        let mut cached = self.connection.lock();
+        if let Some(connection) = &*cached {
             return Ok(connection.clone());
         }
         let config = ConnectionManagerConfig::new()
-            .set_connection_timeout(Some(CONNECT))
-            .set_response_timeout(Some(ANSWER))
+            .set_connection_timeout(Some(CONNECT_TIMEOUT))
+            .set_response_timeout(Some(RESPONSE_TIMEOUT))
             .set_number_of_retries(1);
-        let made = ConnectionManager::new_lazy_with_config(self.client.clone(), config)?;
-        *held = Some(made.clone());
-        Ok(made)
+        let connection = ConnectionManager::new_lazy_with_config(self.client.clone(), config)?;
+        *cached = Some(connection.clone());
+        Ok(connection)
     }
 }
 
-/// What a guest is told; the log has the rest.
+/// Logs a Redis error and returns a generic one for the guest.
 fn failed(error: redis::RedisError) -> Error {
     tracing::warn!(%error, "a Redis key-value store request failed");
     Error::Other(
@@ -135,15 +133,15 @@ fn failed(error: redis::RedisError) -> Error {
 }
 
 fn prefix(app: &str, label: &str) -> String {
-    // The lengths keep `a:b` + `c` from `a` + `b:c`; most names have no colon.
+    // The length prefix distinguishes (`a:b`, `c`) from (`a`, `b:c`).
     if app.contains(':') || label.contains(':') {
         return format!("kgents:{}:{app}:{label}:", app.len());
     }
     format!("kgents:{app}:{label}:")
 }
 
-/// A text as a pattern that only it matches.
-fn literal(text: &str) -> String {
+/// Escapes the glob characters of a Redis `MATCH` pattern.
+fn escape_glob(text: &str) -> String {
     let mut pattern = String::with_capacity(text.len());
     for c in text.chars() {
         if matches!(c, '*' | '?' | '[' | ']' | '\\' | '^') {
@@ -166,11 +164,14 @@ mod tests {
 
     #[test]
     fn a_prefix_lists_only_itself() {
-        assert_eq!(literal("kgents:a*b[c]?\\"), "kgents:a\\*b\\[c\\]\\?\\\\");
+        assert_eq!(
+            escape_glob("kgents:a*b[c]?\\"),
+            "kgents:a\\*b\\[c\\]\\?\\\\"
+        );
     }
 
     #[test]
-    fn an_address_that_is_none_is_refused_without_being_shown() {
+    fn an_invalid_url_is_refused_without_being_shown() {
         for url in [
             "http://secret@host",
             "redis//secret",

@@ -12,9 +12,9 @@ use kgents_spin_runtime::{BodyError, Runner};
 
 use crate::{answer, app, ask, engine, hello, hostile, run, settings, text};
 
-/// A hostile component with time to spare, and one with little.
-const PATIENT: Duration = Duration::from_secs(60);
-const HASTY: Duration = Duration::from_millis(200);
+/// A timeout that tests never reach, and one that they wait for.
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
 
 fn limited(timeout: Duration) -> Component {
     Component {
@@ -33,8 +33,8 @@ async fn assert_alive(runner: &Runner) {
 }
 
 #[tokio::test]
-async fn a_trap_a_storm_of_memory_or_no_answer_is_a_500_without_a_word() {
-    let runner = run(vec![limited(PATIENT), hello()], settings()).await;
+async fn a_trap_memory_exhaustion_or_no_response_is_an_empty_500() {
+    let runner = run(vec![limited(LONG_TIMEOUT), hello()], settings()).await;
     for path in ["trap", "allocate", "silent", "drop", "error"] {
         let (status, body) = answer(&runner, &format!("/hostile/{path}")).await;
         assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR, "{path}");
@@ -44,8 +44,8 @@ async fn a_trap_a_storm_of_memory_or_no_answer_is_a_500_without_a_word() {
 }
 
 #[tokio::test]
-async fn a_loop_and_a_wait_without_end_are_504_when_time_is_up() {
-    let runner = run(vec![limited(HASTY), hello()], settings()).await;
+async fn an_endless_loop_or_sleep_is_a_504() {
+    let runner = run(vec![limited(SHORT_TIMEOUT), hello()], settings()).await;
     for path in ["loop", "sleep?n=86400000"] {
         let (status, body) = answer(&runner, &format!("/hostile/{path}")).await;
         assert_eq!(status, StatusCode::GATEWAY_TIMEOUT, "{path}");
@@ -56,8 +56,8 @@ async fn a_loop_and_a_wait_without_end_are_504_when_time_is_up() {
 
 #[tokio::test]
 async fn neighbours_are_answered_while_others_loop() {
-    // One thread for all: only giving way lets anybody else run.
-    let runner = run(vec![limited(PATIENT), hello()], settings()).await;
+    // The test has one thread, so other requests run only if the loops yield.
+    let runner = run(vec![limited(LONG_TIMEOUT), hello()], settings()).await;
     let loops: Vec<_> = (0..3)
         .map(|_| {
             let runner = runner.clone();
@@ -67,28 +67,28 @@ async fn neighbours_are_answered_while_others_loop() {
     for _ in 0..20 {
         assert_alive(&runner).await;
     }
-    for one in loops {
-        assert!(!one.is_finished());
-        one.abort();
-        assert!(one.await.unwrap_err().is_cancelled());
+    for task in loops {
+        assert!(!task.is_finished());
+        task.abort();
+        assert!(task.await.unwrap_err().is_cancelled());
     }
 }
 
 #[tokio::test]
-async fn an_answer_that_breaks_off_is_seen_to_break_off() {
-    let runner = run(vec![limited(HASTY), hello()], settings()).await;
+async fn an_aborted_response_ends_with_a_body_error() {
+    let runner = run(vec![limited(SHORT_TIMEOUT), hello()], settings()).await;
     for path in ["half", "never-write"] {
         let response = ask(&runner, &format!("/hostile/{path}")).await;
         assert_eq!(response.status(), StatusCode::OK, "{path}");
         let broken = response.into_body().collect().await.map(|_| ());
-        assert_eq!(broken, Err(BodyError::BrokenOff), "{path}");
+        assert_eq!(broken, Err(BodyError::Aborted), "{path}");
         assert_alive(&runner).await;
     }
 }
 
 #[tokio::test]
 async fn a_guest_may_leave_the_body_of_its_request_unread() {
-    let runner = run(vec![limited(PATIENT)], settings()).await;
+    let runner = run(vec![limited(LONG_TIMEOUT)], settings()).await;
     let body = http_body_util::Full::new(bytes::Bytes::from(vec![0; 8 << 20]));
     let request = http::Request::post("/hostile/never-read")
         .header("host", "a")
@@ -99,11 +99,11 @@ async fn a_guest_may_leave_the_body_of_its_request_unread() {
 }
 
 #[tokio::test]
-async fn a_caller_who_goes_away_takes_the_instance_along() {
-    // One place: the next request is answered only when it is free again.
-    let mut one = settings();
-    one.engine = engine(1);
-    let runner = run(vec![limited(PATIENT), hello()], one).await;
+async fn a_client_disconnect_frees_the_instance() {
+    // With one instance, the next request succeeds only after the previous one is cancelled.
+    let mut single_instance = settings();
+    single_instance.engine = engine(1);
+    let runner = run(vec![limited(LONG_TIMEOUT), hello()], single_instance).await;
     for path in ["never-write", "write-for-ever"] {
         let response = ask(&runner, &format!("/hostile/{path}")).await;
         drop(response);
@@ -111,33 +111,33 @@ async fn a_caller_who_goes_away_takes_the_instance_along() {
     }
     for path in ["loop", "sleep?n=86400000"] {
         let path = format!("/hostile/{path}");
-        let asking = ask(&runner, &path);
-        let given_up = tokio::time::timeout(HASTY, asking).await;
-        assert!(given_up.is_err(), "{path}");
+        let pending = ask(&runner, &path);
+        let result = tokio::time::timeout(SHORT_TIMEOUT, pending).await;
+        assert!(result.is_err(), "{path}");
         assert_alive(&runner).await;
     }
 }
 
 #[tokio::test]
-async fn a_caller_who_takes_nothing_is_not_waited_for() {
-    let mut one = settings();
-    one.engine = engine(1);
-    let runner = run(vec![limited(HASTY), hello()], one).await;
+async fn a_client_that_does_not_read_times_out() {
+    let mut single_instance = settings();
+    single_instance.engine = engine(1);
+    let runner = run(vec![limited(SHORT_TIMEOUT), hello()], single_instance).await;
     let held = ask(&runner, "/hostile/write-for-ever").await;
     assert_alive(&runner).await;
     let broken = held.into_body().collect().await.map(|_| ());
-    assert_eq!(broken, Err(BodyError::BrokenOff));
+    assert_eq!(broken, Err(BodyError::Aborted));
 }
 
 #[tokio::test]
-async fn where_there_is_no_room_it_is_503() {
-    let mut one = settings();
-    one.engine = engine(1);
+async fn a_request_at_capacity_is_a_503() {
+    let mut single_instance = settings();
+    single_instance.engine = engine(1);
     let hasty = Component {
         id: "hasty".to_owned(),
-        ..limited(HASTY)
+        ..limited(SHORT_TIMEOUT)
     };
-    let runner = run(vec![limited(PATIENT), hasty], one).await;
+    let runner = run(vec![limited(LONG_TIMEOUT), hasty], single_instance).await;
     let _held = ask(&runner, "/hostile/never-write").await;
     let (status, body) = answer(&runner, "/hasty/count").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
@@ -146,13 +146,13 @@ async fn where_there_is_no_room_it_is_503() {
 
 #[tokio::test]
 async fn headers_are_bounded_in_number_and_in_size() {
-    let runner = run(vec![limited(PATIENT), hello()], settings()).await;
+    let runner = run(vec![limited(LONG_TIMEOUT), hello()], settings()).await;
     let response = ask(&runner, "/hostile/headers?n=100").await;
     assert_eq!(response.headers().len(), 100);
     assert_eq!(text(response).await, "100");
     let (status, body) = answer(&runner, "/hostile/header?n=1000").await;
     assert_eq!((status, body.as_str()), (StatusCode::OK, "taken"));
-    // More than that is a trap, as wasmtime has it.
+    // wasmtime traps above its header limits.
     for path in ["headers?n=100000", "header?n=1048576"] {
         let (status, _) = answer(&runner, &format!("/hostile/{path}")).await;
         assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR, "{path}");
@@ -162,7 +162,7 @@ async fn headers_are_bounded_in_number_and_in_size() {
 
 #[tokio::test]
 async fn resources_of_the_host_are_bounded() {
-    let runner = run(vec![limited(PATIENT), hello()], settings()).await;
+    let runner = run(vec![limited(LONG_TIMEOUT), hello()], settings()).await;
     let (status, _) = answer(&runner, "/hostile/leak?n=1000").await;
     assert_eq!(status, StatusCode::OK);
     let (status, _) = answer(&runner, "/hostile/leak?n=1000000").await;
@@ -171,8 +171,8 @@ async fn resources_of_the_host_are_bounded() {
 }
 
 #[tokio::test]
-async fn no_socket_and_no_name_is_to_be_had() {
-    let mut component = limited(PATIENT);
+async fn sockets_and_dns_are_denied() {
+    let mut component = limited(LONG_TIMEOUT);
     component.allowed_outbound_hosts = vec![crate::template("*://*:*")];
     let runner = run(vec![component], settings()).await;
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -180,14 +180,17 @@ async fn no_socket_and_no_name_is_to_be_had() {
         "/hostile/socket?n={}",
         listener.local_addr().unwrap().port()
     );
-    let (status, told) = answer(&runner, &path).await;
+    let (status, output) = answer(&runner, &path).await;
     assert_eq!(status, StatusCode::OK);
     for kind in ["tcp: Err", "udp: Err", "name: Err"] {
-        assert!(told.lines().any(|line| line.starts_with(kind)), "{told}");
+        assert!(
+            output.lines().any(|line| line.starts_with(kind)),
+            "{output}"
+        );
     }
 }
 
-/// What a log holds.
+/// Captures log output.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -203,17 +206,17 @@ impl io::Write for Log {
 }
 
 #[tokio::test]
-async fn a_flood_of_output_is_named_and_cut_short() {
+async fn log_output_is_labelled_and_truncated() {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt()
         .with_ansi(false)
         .with_writer(move || writer.clone())
         .finish();
-    // For all threads, since a guest that writes for long goes to one of its own;
-    // and so for the other tests of this process.
+    // The subscriber must be global, because a CPU-bound guest moves to another thread. It also
+    // receives the logs of other tests.
     tracing::subscriber::set_global_default(subscriber).unwrap();
-    let mut app = app(vec![limited(PATIENT)]);
+    let mut app = app(vec![limited(LONG_TIMEOUT)]);
     app.name = "flooding".to_owned();
     let runner = Runner::new(app, settings()).await.unwrap();
     let (status, body) = answer(&runner, "/hostile/flood-logs").await;
@@ -226,9 +229,9 @@ async fn a_flood_of_output_is_named_and_cut_short() {
     let bytes: usize = lines.iter().map(|line| line.len()).sum();
     assert!(bytes < 256 * 1024, "{bytes}");
     for stream in ["stdout", "stderr"] {
-        let said = |line: &&&str| line.contains(stream) && line.contains("all work and no play");
-        let said = lines.iter().filter(said).count();
-        assert!(said > 10, "{stream}: {said}");
+        let logged = |line: &&&str| line.contains(stream) && line.contains("all work and no play");
+        let logged = lines.iter().filter(logged).count();
+        assert!(logged > 10, "{stream}: {logged}");
     }
     let cut = |line: &&&str| line.contains("limit for one request exceeded");
     assert_eq!(lines.iter().filter(cut).count(), 2, "{lines:#?}");

@@ -34,7 +34,7 @@ use tempfile::TempDir;
 /// The client that all requests come from.
 const CLIENT: &str = "192.0.2.1:4711";
 
-/// Compiled guests, kept for the tests of this process: each is compiled once.
+/// Compile cache shared by the tests of this process.
 static CACHE: LazyLock<TempDir> = LazyLock::new(|| tempfile::tempdir().unwrap());
 
 /// A built guest.
@@ -51,7 +51,7 @@ fn guest(name: &str) -> Bytes {
     bytes.into()
 }
 
-/// An engine for so many instances at once.
+/// Builds an engine with this limit on running instances.
 fn engine(instances_max: u32) -> Engine {
     Engine::new(&EngineSettings {
         instances_max,
@@ -98,7 +98,7 @@ fn template(text: &str) -> Template {
     text.parse().unwrap()
 }
 
-/// An application in which each component is under its own id.
+/// Builds an application that routes `/ID/...` to each component.
 fn app(components: Vec<Component>) -> App {
     App {
         name: "tested".to_owned(),
@@ -116,25 +116,25 @@ async fn run(components: Vec<Component>, settings: RunnerSettings) -> Runner {
     Runner::new(app(components), settings).await.unwrap()
 }
 
-/// A configuration written as an operator would.
+/// Parses a runtime configuration.
 fn runtime(toml: &str) -> RuntimeConfig {
     RuntimeConfig::parse(toml).unwrap()
 }
 
-/// Ask, and get the head of the answer.
+/// Sends a GET and returns the response with its body unread.
 async fn ask(runner: &Runner, path: &str) -> Response<RunnerBody> {
     let request = Request::get(path).header("host", "tested.example");
     let request = request.body(Empty::<Bytes>::new()).unwrap();
     runner.answer(request, CLIENT.parse().unwrap()).await
 }
 
-/// All of an answer, as text.
+/// Reads a response body as text.
 async fn text(response: Response<RunnerBody>) -> String {
     let bytes = response.into_body().collect().await.unwrap().to_bytes();
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// Ask, and get status and text.
+/// Sends a GET and returns the status and body.
 async fn answer(runner: &Runner, path: &str) -> (StatusCode, String) {
     let response = ask(runner, path).await;
     (response.status(), text(response).await)

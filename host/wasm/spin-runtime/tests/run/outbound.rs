@@ -16,14 +16,14 @@ use tokio::net::TcpListener;
 
 use crate::{answer, app, ask, component, guest, hello, hostile, run, settings, template, text};
 
-/// A server of the outside world; its address.
+/// Starts a server outside the application and returns its address.
 async fn outside() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         loop {
             let (socket, _) = listener.accept().await.unwrap();
-            let answering = service_fn(|request: Request<Incoming>| async move {
+            let service = service_fn(|request: Request<Incoming>| async move {
                 let host = request.headers().get("host").cloned();
                 let text = format!("outside {} {host:?}\n", request.uri());
                 let mut response = Response::new(Full::new(Bytes::from(text)));
@@ -32,7 +32,7 @@ async fn outside() -> String {
                 }
                 Ok::<_, Infallible>(response)
             });
-            let serving = http1::Builder::new().serve_connection(TokioIo::new(socket), answering);
+            let serving = http1::Builder::new().serve_connection(TokioIo::new(socket), service);
             tokio::spawn(serving);
         }
     });
@@ -47,9 +47,9 @@ fn allowing(hosts: &[&str]) -> Component {
 }
 
 async fn outbound(runner: &Runner, url: &str) -> String {
-    let (status, told) = answer(runner, &format!("/hostile/outbound?url={url}")).await;
-    assert_eq!(status, StatusCode::OK, "{url}: {told}");
-    told
+    let (status, output) = answer(runner, &format!("/hostile/outbound?url={url}")).await;
+    assert_eq!(status, StatusCode::OK, "{url}: {output}");
+    output
 }
 
 #[tokio::test]
@@ -57,8 +57,8 @@ async fn an_allowed_host_is_reached_and_no_other() {
     let address = outside().await;
     let allowed = format!("http://{address}");
     let runner = run(vec![allowing(&[&allowed])], settings()).await;
-    let told = outbound(&runner, &format!("http://{address}/a?b=c")).await;
-    assert_eq!(told, format!("200\noutside /a?b=c Some(\"{address}\")\n"));
+    let output = outbound(&runner, &format!("http://{address}/a?b=c")).await;
+    assert_eq!(output, format!("200\noutside /a?b=c Some(\"{address}\")\n"));
     let other = outside().await;
     for url in [
         format!("http://{other}/"),
@@ -68,12 +68,12 @@ async fn an_allowed_host_is_reached_and_no_other() {
         "http://self.alt/hostile/count".to_owned(),
         "/hostile/count".to_owned(),
     ] {
-        let told = outbound(&runner, &url).await;
-        assert_eq!(told, "error: ErrorCode::HttpRequestDenied\n", "{url}");
+        let output = outbound(&runner, &url).await;
+        assert_eq!(output, "error: ErrorCode::HttpRequestDenied\n", "{url}");
     }
-    // What stands before an `@` fools nobody.
-    let told = outbound(&runner, &format!("http://{address}@{other}/")).await;
-    assert!(told.starts_with("error: "), "{told}");
+    // Userinfo does not bypass the allowlist.
+    let output = outbound(&runner, &format!("http://{address}@{other}/")).await;
+    assert!(output.starts_with("error: "), "{output}");
 }
 
 #[tokio::test]
@@ -81,25 +81,25 @@ async fn large_answers_pass_through_whole() {
     let address = outside().await;
     let allowed = format!("http://{address}");
     let runner = run(vec![allowing(&[&allowed])], settings()).await;
-    let told = outbound(&runner, &format!("http://{address}/large")).await;
-    assert_eq!(told.len(), "200\n".len() + (4 << 20));
+    let output = outbound(&runner, &format!("http://{address}/large")).await;
+    assert_eq!(output.len(), "200\n".len() + (4 << 20));
 }
 
 #[tokio::test]
-async fn nobody_there_is_an_error_for_the_guest_alone() {
+async fn a_failed_connection_is_reported_to_the_guest() {
     let port = {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         listener.local_addr().unwrap().port()
     };
     let runner = run(vec![allowing(&["*://*:*"])], settings()).await;
-    let told = outbound(&runner, &format!("http://127.0.0.1:{port}/")).await;
-    assert_eq!(told, "error: ErrorCode::ConnectionRefused\n");
-    let told = outbound(&runner, &format!("ftp://127.0.0.1:{port}/")).await;
-    assert!(told.starts_with("error: "), "{told}");
+    let output = outbound(&runner, &format!("http://127.0.0.1:{port}/")).await;
+    assert_eq!(output, "error: ErrorCode::ConnectionRefused\n");
+    let output = outbound(&runner, &format!("ftp://127.0.0.1:{port}/")).await;
+    assert!(output.starts_with("error: "), "{output}");
 }
 
 #[tokio::test]
-async fn neighbours_call_each_other_by_name_on_private_routes_too() {
+async fn service_chaining_reaches_private_routes() {
     let caller = allowing(&["http://*.spin.internal"]);
     let called = component("Called", guest("hostile"));
     let mut app = app(vec![caller, hello()]);
@@ -110,9 +110,9 @@ async fn neighbours_call_each_other_by_name_on_private_routes_too() {
     });
     app.components.push(called);
     let runner = Runner::new(app, settings()).await.unwrap();
-    let told = outbound(&runner, "http://hello.spin.internal/x").await;
-    assert_eq!(told, "200\nhello\n");
-    let told = outbound(&runner, "http://called.spin.internal/a/request?b").await;
+    let output = outbound(&runner, "http://hello.spin.internal/x").await;
+    assert_eq!(output, "200\nhello\n");
+    let output = outbound(&runner, "http://called.spin.internal/a/request?b").await;
     for line in [
         "Method::Get Some(Scheme::Http) Some(\"called.spin.internal\") Some(\"/a/request?b\")",
         "spin-path-info: /a/request",
@@ -120,15 +120,18 @@ async fn neighbours_call_each_other_by_name_on_private_routes_too() {
         "spin-component-route: ",
         "spin-client-addr: 0.0.0.0:0",
     ] {
-        assert!(told.lines().any(|told| told == line), "{line}\n{told}");
+        assert!(
+            output.lines().any(|actual| actual == line),
+            "{line}\n{output}"
+        );
     }
-    let told = outbound(&runner, "http://nobody.spin.internal/").await;
-    assert!(told.starts_with("error: "), "{told}");
-    // What it answers passes piece by piece, and what breaks off breaks off.
-    let told = outbound(&runner, "http://called.spin.internal/stream?n=10").await;
-    assert_eq!(told.lines().count(), 11);
-    let told = outbound(&runner, "http://called.spin.internal/trap").await;
-    assert_eq!(told, "500\n");
+    let output = outbound(&runner, "http://nobody.spin.internal/").await;
+    assert!(output.starts_with("error: "), "{output}");
+    // Chained responses are streamed, and an abort propagates.
+    let output = outbound(&runner, "http://called.spin.internal/stream?n=10").await;
+    assert_eq!(output.lines().count(), 11);
+    let output = outbound(&runner, "http://called.spin.internal/trap").await;
+    assert_eq!(output, "500\n");
     let response = ask(
         &runner,
         "/hostile/outbound?url=http://called.spin.internal/half",
@@ -148,15 +151,15 @@ async fn an_application_reaches_itself_by_its_routes() {
         assert_eq!(outbound(&runner, url).await, "200\nhello\n", "{url}");
     }
     assert_eq!(outbound(&runner, "/nowhere").await, "404\n");
-    let told = outbound(&runner, "/hostile/request").await;
+    let output = outbound(&runner, "/hostile/request").await;
     let line = "spin-full-url: http://127.0.0.1:3000/hostile/request";
-    assert!(told.lines().any(|told| told == line), "{told}");
+    assert!(output.lines().any(|actual| actual == line), "{output}");
 }
 
 #[tokio::test]
 async fn an_application_that_calls_itself_without_end_is_stopped() {
     let mut called = "/hostile/count".to_owned();
-    // One level deeper than allowed: the address of each level is in the one before.
+    // Nest the URLs deeper than the chaining limit.
     for _ in 0..20 {
         called = format!("/hostile/outbound?url={called}");
     }
@@ -170,19 +173,22 @@ async fn an_application_that_calls_itself_without_end_is_stopped() {
     let mut many = settings();
     many.engine = crate::engine(64);
     let runner = run(vec![component], many).await;
-    let (status, told) = answer(&runner, &called).await;
+    let (status, output) = answer(&runner, &called).await;
     assert_eq!(status, StatusCode::OK);
-    assert!(told.ends_with("error: ErrorCode::LoopDetected\n"), "{told}");
+    assert!(
+        output.ends_with("error: ErrorCode::LoopDetected\n"),
+        "{output}"
+    );
 }
 
 #[tokio::test]
-async fn calls_that_need_more_places_than_there_are_do_not_wait_for_ever() {
+async fn chained_calls_at_capacity_fail_instead_of_deadlocking() {
     let mut few = settings();
     few.engine = crate::engine(2);
     let runner = run(vec![allowing(&["http://self"])], few).await;
     let twice = "/hostile/outbound?url=/hostile/count";
     assert_eq!(text(ask(&runner, twice).await).await, "200\n1");
     let thrice = format!("/hostile/outbound?url={twice}");
-    let told = text(ask(&runner, &thrice).await).await;
-    assert_eq!(told, "200\n503\nbusy: try again later\n");
+    let output = text(ask(&runner, &thrice).await).await;
+    assert_eq!(output, "200\n503\nbusy: try again later\n");
 }

@@ -10,7 +10,7 @@ async fn refused(app: App, settings: RunnerSettings) -> RunError {
     Runner::new(app, settings).await.map(|_| ()).unwrap_err()
 }
 
-fn written(text: &str) -> Component {
+fn from_wat(text: &str) -> Component {
     component("written", wat::parse_str(text).unwrap().into())
 }
 
@@ -22,30 +22,30 @@ async fn a_component_that_imports_what_is_not_offered_is_refused_by_its_name() {
         ("kgents:router/router@0.1.0", "dependencies"),
     ] {
         let text = format!("(component (import \"{import}\" (instance)))");
-        let error = refused(app(vec![written(&text)]), settings()).await;
+        let error = refused(app(vec![from_wat(&text)]), settings()).await;
         assert_eq!(error.code(), "run-import");
-        let told = error.to_string();
+        let message = error.to_string();
         assert!(
-            told.contains("`written`") && told.contains(import),
-            "{told}"
+            message.contains("`written`") && message.contains(import),
+            "{message}"
         );
-        assert!(told.contains(hint), "{told}");
+        assert!(message.contains(hint), "{message}");
     }
 }
 
 #[tokio::test]
 async fn a_component_that_answers_no_requests_is_refused() {
-    let error = refused(app(vec![written("(component)")]), settings()).await;
+    let error = refused(app(vec![from_wat("(component)")]), settings()).await;
     assert_eq!(error.code(), "run-export");
     assert!(error.to_string().contains("no HTTP handler"), "{error}");
     let text = "(component (instance $i) (export \"wasi:http/handler@0.3.0\" (instance $i)))";
-    let error = refused(app(vec![written(text)]), settings()).await;
+    let error = refused(app(vec![from_wat(text)]), settings()).await;
     assert!(
         error.to_string().contains("wasi:http/handler@0.3.0"),
         "{error}"
     );
     let text = "(component (instance $i) (export \"fermyon:spin/inbound-http\" (instance $i)))";
-    let error = refused(app(vec![written(text)]), settings()).await;
+    let error = refused(app(vec![from_wat(text)]), settings()).await;
     assert!(error.to_string().contains("inbound-http"), "{error}");
 }
 
@@ -53,12 +53,12 @@ async fn a_component_that_answers_no_requests_is_refused() {
 async fn an_interface_of_the_right_name_and_the_wrong_type_is_refused() {
     let text = "(component (instance $i) \
                 (export \"wasi:http/incoming-handler@0.2.0\" (instance $i)))";
-    let error = refused(app(vec![written(text)]), settings()).await;
+    let error = refused(app(vec![from_wat(text)]), settings()).await;
     assert_eq!(error.code(), "run-wasm", "{error}");
     let text = "(component (import \"wasi:random/random@0.2.0\" (instance \
                 (export \"get-random-bytes\" (func (result string))))) (instance $i) \
                 (export \"wasi:http/incoming-handler@0.2.0\" (instance $i)))";
-    let error = refused(app(vec![written(text)]), settings()).await;
+    let error = refused(app(vec![from_wat(text)]), settings()).await;
     assert_eq!(error.code(), "run-wasm", "{error}");
 }
 
@@ -73,7 +73,7 @@ async fn bytes_that_are_no_component_are_refused() {
 }
 
 #[tokio::test]
-async fn what_the_manifest_asks_for_must_be_there() {
+async fn missing_stores_components_and_variables_are_refused() {
     let mut asking = hello();
     asking.key_value_stores.push("cache".to_owned());
     let error = refused(app(vec![asking]), settings()).await;
@@ -116,14 +116,14 @@ async fn compiled_code_that_was_tampered_with_is_compiled_anew() {
     run(vec![hello()], settings()).await;
     let [file] = files().try_into().unwrap();
     let mut bytes = std::fs::read(&file).unwrap();
-    let whole = bytes.clone();
+    let intact = bytes.clone();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0xff;
     std::fs::write(&file, bytes).unwrap();
     let runner = run(vec![component("hello", guest("hello"))], settings()).await;
     assert_eq!(answer(&runner, "/hello/").await.0, StatusCode::OK);
     assert_eq!(files(), std::slice::from_ref(&file));
-    assert_eq!(std::fs::read(&file).unwrap().len(), whole.len());
+    assert_eq!(std::fs::read(&file).unwrap().len(), intact.len());
     let again = run(vec![hello()], settings()).await;
     assert_eq!(answer(&again, "/hello/").await.0, StatusCode::OK);
 }

@@ -26,7 +26,7 @@ async fn hello_is_answered_with_its_length() {
 }
 
 #[tokio::test]
-async fn a_component_is_told_how_its_request_came() {
+async fn a_component_receives_the_routing_headers() {
     let runner = run(vec![hostile()], settings()).await;
     let request = Request::post("/hostile/a/request?x=y")
         .header("host", "tested.example:80")
@@ -35,7 +35,7 @@ async fn a_component_is_told_how_its_request_came() {
         .header("x-mine", "kept")
         .body(Full::new(Bytes::new()))
         .unwrap();
-    let told = text(runner.answer(request, CLIENT.parse().unwrap()).await).await;
+    let output = text(runner.answer(request, CLIENT.parse().unwrap()).await).await;
     for line in [
         "Method::Post Some(Scheme::Http) Some(\"tested.example:80\") Some(\"/hostile/a/request?x=y\")",
         "spin-full-url: http://tested.example:80/hostile/a/request?x=y",
@@ -47,16 +47,19 @@ async fn a_component_is_told_how_its_request_came() {
         "spin-client-addr: 192.0.2.1:4711",
         "x-mine: kept",
     ] {
-        assert!(told.lines().any(|told| told == line), "{line}\n{told}");
+        assert!(
+            output.lines().any(|actual| actual == line),
+            "{line}\n{output}"
+        );
     }
     assert!(
-        !told.contains("forged") && !told.contains("connection"),
-        "{told}"
+        !output.contains("forged") && !output.contains("connection"),
+        "{output}"
     );
 }
 
 #[tokio::test]
-async fn the_runner_itself_answers_where_spin_does() {
+async fn the_runner_serves_static_responses_and_well_known_paths() {
     let mut app = app(vec![hello()]);
     app.triggers.push(HttpTrigger {
         id: "fixed".to_owned(),
@@ -92,7 +95,7 @@ async fn the_runner_itself_answers_where_spin_does() {
 }
 
 #[tokio::test]
-async fn a_request_that_names_no_host_or_a_neighbours_is_refused() {
+async fn a_missing_invalid_or_internal_host_is_refused() {
     let runner = run(vec![hello()], settings()).await;
     for host in [None, Some("hello.spin.internal"), Some("a b")] {
         let mut request = Request::get("/hello/");
@@ -143,7 +146,7 @@ async fn variables_and_the_environment_are_the_components_own() {
             .1
     };
     assert_eq!(get("url").await, "value: http://b/s\n");
-    // The application's own variables are none of the component's.
+    // A component sees only the variables that it declares.
     assert!(get("unused").await.starts_with("Error::Undefined"));
     assert!(get("No!").await.starts_with("Error::InvalidName"));
     let (_, environment) = answer(&runner, "/hostile/env").await;
@@ -163,19 +166,19 @@ async fn static_files_are_there_and_read_only() {
             .await
             .1
     };
-    let told = file("/pages/index.txt").await;
-    assert!(told.starts_with("read: Ok(\"index\")\n"), "{told}");
+    let output = file("/pages/index.txt").await;
+    assert!(output.starts_with("read: Ok(\"index\")\n"), "{output}");
     assert!(
-        !told.contains("write: Ok") && !told.contains("new: Ok"),
-        "{told}"
+        !output.contains("write: Ok") && !output.contains("new: Ok"),
+        "{output}"
     );
     for path in [
         "/etc/passwd",
         "/pages/../../../etc/passwd",
         "/../etc/hostname",
     ] {
-        let told = file(path).await;
-        assert!(told.starts_with("read: Err"), "{path}: {told}");
+        let output = file(path).await;
+        assert!(output.starts_with("read: Err"), "{path}: {output}");
     }
     assert!(
         file("/pages/index.txt")
@@ -199,7 +202,7 @@ async fn bodies_pass_in_both_directions_piece_by_piece() {
     let response = runner.answer(request, CLIENT.parse().unwrap()).await;
     let mut body = response.into_body();
     for piece in ["one", "two", "three"] {
-        // Each is sent only when the one before has come back.
+        // Send each chunk only after the previous one was echoed.
         sender.send(piece).unwrap();
         let frame = body.frame().await.unwrap().unwrap();
         assert_eq!(frame.into_data().unwrap(), piece);
@@ -213,9 +216,9 @@ async fn a_stream_comes_as_it_is_written_and_ends_whole() {
     let runner = run(vec![hostile()], settings()).await;
     let response = ask(&runner, "/hostile/stream?n=20").await;
     assert_eq!(response.body().size_hint().exact(), None);
-    let told = text(response).await;
-    assert_eq!(told.lines().count(), 20);
-    assert!(told.ends_with("piece 19\n"));
+    let output = text(response).await;
+    assert_eq!(output.lines().count(), 20);
+    assert!(output.ends_with("piece 19\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -223,14 +226,14 @@ async fn many_at_once_each_get_their_own_answer() {
     let mut few = settings();
     few.engine = engine(4);
     let runner = run(vec![hostile(), hello()], few).await;
-    let asked: Vec<_> = (0..100)
+    let requests: Vec<_> = (0..100)
         .map(|_| {
             let runner = runner.clone();
             tokio::spawn(async move { answer(&runner, "/hostile/count").await })
         })
         .collect();
-    for asked in asked {
-        // A fresh instance each: every one has served one.
-        assert_eq!(asked.await.unwrap(), (StatusCode::OK, "1".to_owned()));
+    for request in requests {
+        // Each request gets a new instance, so every counter is 1.
+        assert_eq!(request.await.unwrap(), (StatusCode::OK, "1".to_owned()));
     }
 }

@@ -23,8 +23,8 @@ async fn count(runner: &Runner) -> String {
     answer(runner, "/hostile/count").await.1
 }
 
-/// Ask until the instance that answered the request before has come back.
-async fn count_after_rest(runner: &Runner, expected: &str) {
+/// Retries until an instance from the pool returns the `expected` count.
+async fn wait_for_count(runner: &Runner, expected: &str) {
     while count(runner).await != expected {
         tokio::task::yield_now().await;
     }
@@ -46,12 +46,12 @@ async fn an_instance_serves_as_many_requests_as_it_may() {
 }
 
 #[tokio::test]
-async fn an_instance_that_failed_serves_nobody_again() {
+async fn a_failed_instance_is_not_reused() {
     for path in ["trap", "loop", "allocate", "sleep?n=100000", "drop"] {
-        // One each: who computed for long goes on in other threads for a while, and
-        // then there may be several instances that rest.
+        // Use a new runner per case. A CPU-bound component stays demoted for a while, and its
+        // pool may then hold several idle instances.
         let runner = run(vec![reused(1000)], settings()).await;
-        count_after_rest(&runner, "2").await;
+        wait_for_count(&runner, "2").await;
         let (status, _) = answer(&runner, &format!("/hostile/{path}")).await;
         assert!(status.is_server_error(), "{path}");
         assert_eq!(count(&runner).await, "1", "{path}");
@@ -59,7 +59,7 @@ async fn an_instance_that_failed_serves_nobody_again() {
 }
 
 #[tokio::test]
-async fn an_instance_whose_answer_nobody_took_serves_nobody_again() {
+async fn an_instance_with_an_unread_response_is_not_reused() {
     let runner = run(vec![reused(1000)], settings()).await;
     drop(ask(&runner, "/hostile/stream?n=100").await);
     assert_eq!(count(&runner).await, "1");

@@ -9,7 +9,7 @@ use kgents_spin_runtime::{Runner, RunnerSettings};
 
 use crate::{answer, app, hostile, run, runtime, settings};
 
-/// What a store answers that does what it should.
+/// The guest's output when the store works.
 const GOOD: &str = "get: Ok(None)\nset: Ok(())\nget: Ok(Some(3))\nexists: Ok(true)\n\
                     keys: Ok(1)\ndelete: Ok(())\nexists: Ok(false)\n";
 
@@ -20,45 +20,45 @@ fn using(labels: &[&str]) -> Component {
     }
 }
 
-async fn asked(runner: &Runner, query: &str) -> String {
-    let (status, told) = answer(runner, &format!("/hostile/kv?{query}")).await;
-    assert_eq!(status, StatusCode::OK, "{told}");
-    told
+async fn run_kv(runner: &Runner, query: &str) -> String {
+    let (status, output) = answer(runner, &format!("/hostile/kv?{query}")).await;
+    assert_eq!(status, StatusCode::OK, "{output}");
+    output
 }
 
 #[tokio::test]
-async fn a_store_keeps_what_it_is_given_and_only_for_whom_it_is() {
+async fn a_store_works_and_undeclared_labels_are_denied() {
     let runner = run(vec![using(&["default"])], settings()).await;
-    assert_eq!(asked(&runner, "").await, GOOD);
+    assert_eq!(run_kv(&runner, "").await, GOOD);
     assert_eq!(
-        asked(&runner, "label=other").await,
+        run_kv(&runner, "label=other").await,
         "open: Error::AccessDenied\n"
     );
     let runner = run(vec![hostile()], settings()).await;
-    assert_eq!(asked(&runner, "").await, "open: Error::AccessDenied\n");
+    assert_eq!(run_kv(&runner, "").await, "open: Error::AccessDenied\n");
 }
 
 #[tokio::test]
-async fn keys_and_values_have_bounds_that_guests_are_told() {
+async fn size_limits_are_reported_to_the_guest() {
     let runner = run(vec![using(&["default"])], settings()).await;
-    let told = asked(&runner, "key=1024&n=1000000").await;
-    assert!(told.contains("get: Ok(Some(1000000))"), "{told}");
-    let told = asked(&runner, "key=1025").await;
+    let output = run_kv(&runner, "key=1024&n=1000000").await;
+    assert!(output.contains("get: Ok(Some(1000000))"), "{output}");
+    let output = run_kv(&runner, "key=1025").await;
     assert!(
-        told.contains("set: Err(Error::Other(\"the key is too long (1025 bytes"),
-        "{told}"
+        output.contains("set: Err(Error::Other(\"the key is too long (1025 bytes"),
+        "{output}"
     );
-    let told = asked(&runner, "n=9000000").await;
+    let output = run_kv(&runner, "n=9000000").await;
     assert!(
-        told.contains("set: Err(Error::Other(\"the value is too large (9000000 bytes"),
-        "{told}"
+        output.contains("set: Err(Error::Other(\"the value is too large (9000000 bytes"),
+        "{output}"
     );
 }
 
 #[tokio::test]
-async fn what_is_in_the_data_folder_is_there_the_next_time() {
+async fn stores_persist_across_runners() {
     let folder = tempfile::tempdir().unwrap();
-    let kept = |found: &str| {
+    let expected = |found: &str| {
         format!("get: Ok({found})\nset: Ok(())\nget: Ok(Some(3))\nexists: Ok(true)\nkeys: Ok(1)\n")
     };
     let config = "[key_value_store.other]\ntype = \"spin\"\npath = \"other.redb\"\n";
@@ -68,7 +68,7 @@ async fn what_is_in_the_data_folder_is_there_the_next_time() {
             runtime: runtime(config),
             ..settings()
         };
-        // The store of the runner before lets go of its file when it is gone.
+        // The previous runner closes its store file shortly after it is dropped.
         let runner = loop {
             let app = app(vec![using(&["default", "other"])]);
             match Runner::new(app, settings()).await {
@@ -77,14 +77,14 @@ async fn what_is_in_the_data_folder_is_there_the_next_time() {
             }
             tokio::task::yield_now().await;
         };
-        assert_eq!(asked(&runner, "keep").await, kept(found));
-        assert_eq!(asked(&runner, "keep&label=other").await, kept(found));
+        assert_eq!(run_kv(&runner, "keep").await, expected(found));
+        assert_eq!(run_kv(&runner, "keep&label=other").await, expected(found));
     }
     assert!(folder.path().join("key-value.redb").exists());
     assert!(folder.path().join("other.redb").exists());
 }
 
-/// A Redis server that ends with the test.
+/// A Redis server that is killed on drop.
 struct Redis {
     process: Child,
     url: String,
@@ -146,17 +146,17 @@ async fn a_store_on_redis_does_what_the_one_on_disk_does() {
         ..settings()
     };
     let runner = run(vec![using(&["default", "cache"])], settings()).await;
-    assert_eq!(asked(&runner, "").await, GOOD);
-    // Neither labels nor applications of one server see each other.
-    let first = asked(&runner, "keep").await;
+    assert_eq!(run_kv(&runner, "").await, GOOD);
+    // Labels and applications on one server are isolated.
+    let first = run_kv(&runner, "keep").await;
     assert!(first.starts_with("get: Ok(None)"), "{first}");
-    assert_eq!(asked(&runner, "label=cache").await, GOOD);
+    assert_eq!(run_kv(&runner, "label=cache").await, GOOD);
     let mut other = app(vec![using(&["default"])]);
     other.name = "other".to_owned();
     let other = Runner::new(other, settings()).await.unwrap();
-    assert_eq!(asked(&other, "").await, GOOD);
+    assert_eq!(run_kv(&other, "").await, GOOD);
     let again = run(vec![using(&["default"])], settings()).await;
-    assert!(asked(&again, "keep").await.starts_with("get: Ok(Some(3))"));
+    assert!(run_kv(&again, "keep").await.starts_with("get: Ok(Some(3))"));
 }
 
 #[tokio::test]
@@ -174,10 +174,10 @@ async fn a_redis_that_is_gone_is_an_error_for_the_guest() {
         ..settings()
     };
     let runner = run(vec![using(&["default"])], settings).await;
-    let told = asked(&runner, "").await;
+    let output = run_kv(&runner, "").await;
     assert!(
-        told.contains("get: Err(Error::Other(\"the store "),
-        "{told}"
+        output.contains("get: Err(Error::Other(\"the store "),
+        "{output}"
     );
-    assert!(!told.contains("hidden"), "{told}");
+    assert!(!output.contains("hidden"), "{output}");
 }
