@@ -15,12 +15,12 @@ use tar::{Archive, Builder, EntryType, Header};
 
 use crate::error::{OciError, quoted};
 
-/// Entries of one archive that are read.
+/// Limit on the entries of one archive.
 const ENTRIES_MAX: usize = 20_000;
-/// Longest path that is read, bytes; what Linux allows.
+/// Path length limit, as on Linux.
 const PATH_BYTES_MAX: usize = 4096;
 
-/// An archive of `files`. The same files give the same bytes.
+/// Builds a reproducible tar.gz of `files`.
 pub(crate) fn write(files: &BTreeMap<Digest, Bytes>) -> io::Result<Vec<u8>> {
     let mut builder = Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
     for (digest, bytes) in files {
@@ -29,22 +29,21 @@ pub(crate) fn write(files: &BTreeMap<Digest, Bytes>) -> io::Result<Vec<u8>> {
         header.set_mode(0o644);
         header.set_mtime(0);
         header.set_size(bytes.len() as u64);
-        // Files are found by what is in them; their paths are in the application.
+        // Readers find files by digest. The lock has their real paths.
         builder.append_data(&mut header, digest.hex(), bytes.as_ref())?;
     }
     builder.into_inner()?.finish()
 }
 
-/// The files in the archive `bytes`, which is called `what`, at most `bytes_max`
-/// in all once unpacked.
+/// Unpacks an archive, up to `bytes_max` in total. `what` names it in errors.
 pub(crate) fn read(
     what: &str,
     bytes: &[u8],
     bytes_max: u64,
 ) -> Result<BTreeMap<Digest, Bytes>, OciError> {
-    let full = Cell::new(false);
-    let broken = |error: io::Error| {
-        if full.get() {
+    let exceeded = Cell::new(false);
+    let read_error = |error: io::Error| {
+        if exceeded.get() {
             return OciError::TooLarge {
                 what: format!("{what}, unpacked"),
                 bytes_max,
@@ -53,24 +52,24 @@ pub(crate) fn read(
         let problem = quoted(&error.to_string(), 200);
         OciError::artefact(what, format!("invalid tar.gz archive: {problem}"))
     };
-    let unpacked = Bounded {
+    let unpacked = LimitedReader {
         inner: GzDecoder::new(bytes),
-        left: bytes_max,
-        full: &full,
+        remaining: bytes_max,
+        exceeded: &exceeded,
     };
     let mut archive = Archive::new(unpacked);
     let mut files = BTreeMap::new();
-    for (number, entry) in archive.entries().map_err(broken)?.enumerate() {
+    for (number, entry) in archive.entries().map_err(read_error)?.enumerate() {
         if number >= ENTRIES_MAX {
             let problem = format!("more than {ENTRIES_MAX} entries");
             return Err(OciError::artefact(what, problem));
         }
-        let mut entry = entry.map_err(broken)?;
+        let mut entry = entry.map_err(read_error)?;
         if !check_entry(what, &entry)? {
             continue;
         }
         let mut content = Vec::new();
-        entry.read_to_end(&mut content).map_err(broken)?;
+        entry.read_to_end(&mut content).map_err(read_error)?;
         if content.len() as u64 != entry.size() {
             return Err(OciError::artefact(what, "it is truncated inside a file"));
         }
@@ -79,8 +78,8 @@ pub(crate) fn read(
     Ok(files)
 }
 
-/// Whether the entry is a file; an error if it is one of those that can do harm
-/// where archives are unpacked, so that nobody passes it on.
+/// Returns whether the entry is a regular file. Rejects links, devices and path traversal, which
+/// are harmless here but dangerous to tools that unpack the same artefact to disk.
 fn check_entry<R: Read>(what: &str, entry: &tar::Entry<'_, R>) -> Result<bool, OciError> {
     let raw = entry.path_bytes();
     let path = String::from_utf8_lossy(&raw);
@@ -91,11 +90,11 @@ fn check_entry<R: Read>(what: &str, entry: &tar::Entry<'_, R>) -> Result<bool, O
     if raw.len() > PATH_BYTES_MAX {
         return refuse("exceeds the path length limit");
     }
-    let Ok(inside) = entry.path() else {
+    let Ok(entry_path) = entry.path() else {
         return refuse("is not a valid path");
     };
-    let steps = |step| matches!(step, Component::Normal(_) | Component::CurDir);
-    if !inside.components().all(steps) {
+    let is_safe = |part| matches!(part, Component::Normal(_) | Component::CurDir);
+    if !entry_path.components().all(is_safe) {
         return refuse("points outside the archive");
     }
     match entry.header().entry_type() {
@@ -106,22 +105,22 @@ fn check_entry<R: Read>(what: &str, entry: &tar::Entry<'_, R>) -> Result<bool, O
     }
 }
 
-/// Reads no further than it may.
-struct Bounded<'a, R> {
+/// A reader that fails once more than a given number of bytes is read.
+struct LimitedReader<'a, R> {
     inner: R,
     /// Bytes that may still be read.
-    left: u64,
-    /// Set once more was there.
-    full: &'a Cell<bool>,
+    remaining: u64,
+    /// Set when the limit is exceeded.
+    exceeded: &'a Cell<bool>,
 }
 
-impl<R: Read> Read for Bounded<'_, R> {
+impl<R: Read> Read for LimitedReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
-        match self.left.checked_sub(count as u64) {
-            Some(left) => self.left = left,
+        match self.remaining.checked_sub(count as u64) {
+            Some(remaining) => self.remaining = remaining,
             None => {
-                self.full.set(true);
+                self.exceeded.set(true);
                 return Err(io::Error::other("too large"));
             }
         }
@@ -148,7 +147,7 @@ mod tests {
         encoder.finish().unwrap()
     }
 
-    /// An archive of one entry whose header says what no builder would write.
+    /// Builds a one-entry archive with a raw header, bypassing the `tar` builder's checks.
     fn hostile(path: &[u8], kind: EntryType, content: &[u8]) -> Vec<u8> {
         let mut header = Header::new_gnu();
         header.as_old_mut().name[..path.len()].copy_from_slice(path);
@@ -162,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn files_come_out_as_they_went_in_and_the_bytes_do_not_change() {
+    fn archives_round_trip_and_are_reproducible() {
         let files = files(&[b"", b"a", &[7; 100_000]]);
         let bytes = write(&files).unwrap();
         assert_eq!(bytes, write(&files).unwrap());
@@ -186,8 +185,8 @@ mod tests {
     }
 
     #[test]
-    fn what_could_do_harm_elsewhere_is_refused() {
-        for (path, kind, why) in [
+    fn links_devices_and_path_traversal_are_refused() {
+        for (path, kind, expected) in [
             (
                 &b"../a"[..],
                 EntryType::Regular,
@@ -210,13 +209,16 @@ mod tests {
         ] {
             let error = read("layer 3", &hostile(path, kind, b""), 1 << 20).unwrap_err();
             let text = error.to_string();
-            assert!(text.contains(why) && text.starts_with("layer 3"), "{text}");
+            assert!(
+                text.contains(expected) && text.starts_with("layer 3"),
+                "{text}"
+            );
             assert_eq!(error.code(), "invalid-artefact");
         }
     }
 
     #[test]
-    fn an_archive_that_grows_without_end_is_cut_short() {
+    fn a_decompression_bomb_is_refused() {
         let bytes = hostile(b"zeros", EntryType::Regular, &vec![0; 8 << 20]);
         assert!(bytes.len() < 64 << 10);
         let error = read("layer 3", &bytes, 1 << 20).unwrap_err();
@@ -225,13 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_archive_is_told() {
-        let sound = write(&files(&[&[1; 5000]])).unwrap();
+    fn invalid_archives_are_refused() {
+        let valid = write(&files(&[&[1; 5000]])).unwrap();
         for bytes in [
             &b""[..],
             b"no gzip",
             &gzip(b"no tar"),
-            &sound[..sound.len() / 2],
+            &valid[..valid.len() / 2],
         ] {
             let error = read("layer 3", bytes, 1 << 20).unwrap_err();
             assert_eq!(error.code(), "invalid-artefact", "{error}");

@@ -12,30 +12,26 @@ use crate::error::OciError;
 use crate::layout::{self, Descriptor};
 use crate::reference::Reference;
 
-/// Files up to this size are put into the application itself, as Spin does: some
-/// registries do not take very small blobs.
+/// Files up to this size are inlined in the lock, as in Spin. Some registries reject tiny blobs.
 const INLINE_BYTES_MAX: usize = 128;
-/// Layers of one artefact; some registries take no more. With more files than
-/// that, all files go into one archive.
+/// Some registries accept no more layers. Above this, all files go into one archive layer.
 const LAYERS_MAX: usize = 500;
 
-/// All that is stored for one application.
+/// The blobs and manifest to upload for one application.
 pub(crate) struct Artefact {
-    /// Layers and image configuration, each once.
+    /// The layers and the image configuration.
     pub(crate) blobs: Vec<Blob>,
     /// The manifest, stored last.
     pub(crate) manifest: Bytes,
-    /// What the artefact is named by from then on.
+    /// The manifest's digest, which identifies the artefact.
     pub(crate) digest: Digest,
 }
 
-/// One blob.
+/// A blob to upload.
 pub(crate) struct Blob {
-    /// What it is called in messages.
+    /// Describes the blob in errors.
     pub(crate) what: String,
-    /// What it is named by.
     pub(crate) digest: Digest,
-    /// The bytes.
     pub(crate) bytes: Bytes,
     media_type: &'static str,
 }
@@ -59,9 +55,9 @@ impl Blob {
     }
 }
 
-/// The artefact of `packed`. The same application gives the same artefact.
+/// Builds the artefact of `packed`. The result is reproducible.
 pub(crate) fn assemble(packed: &Packed, reference: &Reference) -> Result<Artefact, OciError> {
-    let unusable = |source| OciError::App {
+    let app_error = |source| OciError::App {
         reference: reference.to_string(),
         source,
     };
@@ -69,10 +65,10 @@ pub(crate) fn assemble(packed: &Packed, reference: &Reference) -> Result<Artefac
     lock.metadata.remove("origin");
     let mut contents = Contents::new(&packed.blobs);
     for component in &mut lock.components {
-        contents.place(component).map_err(unusable)?;
+        contents.add_component(component).map_err(app_error)?;
     }
     let mut layers = contents.layers(LAYERS_MAX - 1)?;
-    let json = Bytes::from(lock.to_json().map_err(unusable)?);
+    let json = Bytes::from(lock.to_json().map_err(app_error)?);
     let application = Digest::of(&json);
     layers.push(Blob::new(
         "the application",
@@ -96,9 +92,9 @@ pub(crate) fn assemble(packed: &Packed, reference: &Reference) -> Result<Artefac
 /// The contents of an application, sorted into layers.
 struct Contents<'a> {
     blobs: &'a BTreeMap<Digest, Bytes>,
-    /// Components, in order, each once.
+    /// Components in order, without duplicates.
     wasm: Vec<(String, Digest, Bytes)>,
-    /// Files that are not inside the application.
+    /// Files that are too large to inline.
     files: BTreeMap<Digest, Bytes>,
     seen: BTreeSet<Digest>,
 }
@@ -113,8 +109,8 @@ impl<'a> Contents<'a> {
         }
     }
 
-    /// Take what `component` refers to, and let it refer to where that will be.
-    fn place(
+    /// Collects a component's content, and rewrites its references to digests or inline bytes.
+    fn add_component(
         &mut self,
         component: &mut kgents_spin_app::lock::LockedComponent,
     ) -> Result<(), AppError> {
@@ -122,10 +118,10 @@ impl<'a> Contents<'a> {
         let sources = component
             .dependencies
             .values_mut()
-            .map(|one| &mut one.source);
+            .map(|dependency| &mut dependency.source);
         for source in std::iter::once(&mut component.source).chain(sources) {
-            let place = format!("{at}: source");
-            let (digest, bytes) = self.content(&place, &source.content)?;
+            let location = format!("{at}: source");
+            let (digest, bytes) = self.content(&location, &source.content)?;
             source.content = ContentRef {
                 digest: Some(digest.to_string()),
                 ..ContentRef::default()
@@ -135,15 +131,15 @@ impl<'a> Contents<'a> {
             }
         }
         for file in &mut component.files {
-            let place = format!("{at}: file `{}`", file.path);
-            let (digest, bytes) = self.content(&place, &file.content)?;
+            let location = format!("{at}: file `{}`", file.path);
+            let (digest, bytes) = self.content(&location, &file.content)?;
             let inline = bytes.len() <= INLINE_BYTES_MAX;
             file.content = ContentRef {
                 source: None,
                 inline: inline.then(|| bytes.to_vec()),
                 digest: Some(digest.to_string()),
             };
-            file.path = relative(&place, &file.path)?;
+            file.path = relative(&location, &file.path)?;
             if !inline {
                 self.files.insert(digest, bytes);
             }
@@ -151,7 +147,7 @@ impl<'a> Contents<'a> {
         Ok(())
     }
 
-    /// What `content` at `at` stands for.
+    /// Resolves a content reference. `at` names the field in errors.
     fn content(&self, at: &str, content: &ContentRef) -> Result<(Digest, Bytes), AppError> {
         if let Some(inline) = &content.inline {
             return Ok((Digest::of(inline), Bytes::copy_from_slice(inline)));
@@ -168,14 +164,14 @@ impl<'a> Contents<'a> {
         Ok((digest, bytes))
     }
 
-    /// At most `layers_max` layers.
+    /// Builds at most `layers_max` layers, archiving the files if there are too many.
     fn layers(self, layers_max: usize) -> Result<Vec<Blob>, OciError> {
         let components = self.wasm.into_iter();
         let mut layers: Vec<Blob> = components
             .map(|(name, digest, bytes)| Blob::new(&name, layout::WASM, digest, bytes))
             .collect();
-        let one_each = layers.len() + self.files.len() <= layers_max;
-        if one_each {
+        let fits_one_layer_each = layers.len() + self.files.len() <= layers_max;
+        if fits_one_layer_each {
             layers.extend(
                 self.files
                     .into_iter()
@@ -197,8 +193,8 @@ impl<'a> Contents<'a> {
                 ),
             ));
         }
-        let large = |layer: &&Blob| layer.bytes.len() as u64 > layout::LAYER_BYTES_MAX;
-        match layers.iter().find(large) {
+        let is_too_large = |layer: &&Blob| layer.bytes.len() as u64 > layout::LAYER_BYTES_MAX;
+        match layers.iter().find(is_too_large) {
             Some(layer) => Err(OciError::TooLarge {
                 what: layer.what.clone(),
                 bytes_max: layout::LAYER_BYTES_MAX,
@@ -208,19 +204,17 @@ impl<'a> Contents<'a> {
     }
 }
 
-/// A path as Spin wants it in an artefact: below the component's root, without a
-/// step out of it.
+/// Converts a guest path to the relative form that Spin expects. Rejects path traversal.
 fn relative(at: &str, path: &str) -> Result<String, AppError> {
     let path = path.trim_start_matches('/');
-    let sound = |step: &str| !matches!(step, "" | "." | "..");
-    if path.split('/').all(sound) {
+    let is_valid = |segment: &str| !matches!(segment, "" | "." | "..");
+    if path.split('/').all(is_valid) {
         return Ok(path.to_owned());
     }
     Err(kgents_spin_app::Problem::new("the path has an empty, `.` or `..` segment").at(at))
 }
 
-/// What registries show of the application, in the words of the image
-/// specification.
+/// Maps the application's metadata to the standard OCI annotations, which registries display.
 fn annotations(lock: &LockedApp) -> BTreeMap<String, String> {
     let text = |name: &str| match lock.metadata.get(name) {
         Some(Value::String(text)) => text.clone(),

@@ -17,24 +17,23 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
-    /// The cache in `folder`, which is made if it is not there, for this user alone.
+    /// Opens the cache in `folder`, creating it with mode 0700 if needed.
     pub(crate) fn open(folder: &Path) -> Result<Self, OciError> {
         let folder = folder.join("sha256");
-        let made = private().create(&folder);
-        made.map_err(|source| OciError::Cache {
+        let created = private().create(&folder);
+        created.map_err(|source| OciError::Cache {
             path: folder.clone(),
             source,
         })?;
         Ok(Self { folder })
     }
 
-    /// The blob with `digest`, which has `size` bytes; `None` if it is not there,
-    /// or damaged, in which case it is removed.
+    /// Reads a blob and verifies its size and digest. A corrupt blob is deleted and counts as a miss.
     pub(crate) fn get(&self, digest: Digest, size: u64) -> Option<Bytes> {
         let path = self.folder.join(digest.hex());
         let mut bytes = Vec::new();
         let read = File::open(&path).and_then(|file| {
-            // No more than it should be: a file that has grown is not read whole.
+            // Limit the read, in case the file has grown.
             file.take(size.saturating_add(1)).read_to_end(&mut bytes)
         });
         match read {
@@ -56,8 +55,7 @@ impl Cache {
         }
     }
 
-    /// Keep `bytes`, which have been proven to have `digest`. A failure costs the
-    /// next pull some time, so it is only logged.
+    /// Stores a verified blob. A failure only slows the next pull, so it is logged and not returned.
     pub(crate) fn put(&self, digest: Digest, bytes: &[u8]) {
         let path = self.folder.join(digest.hex());
         if let Err(error) = self.write(&path, bytes) {
@@ -92,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_put_is_there_and_what_was_not_is_not() {
+    fn a_blob_is_found_only_after_it_was_stored() {
         let folder = tempfile::tempdir().unwrap();
         let cache = Cache::open(&folder.path().join("blobs")).unwrap();
         let digest = Digest::of(b"abc");

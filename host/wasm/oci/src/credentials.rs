@@ -13,25 +13,24 @@ use tokio::sync::oneshot;
 use crate::error::{OciError, quoted};
 use crate::reference::Reference;
 
-/// What Docker calls its own registry in its configuration, newest first.
+/// Docker Hub's keys in the Docker configuration, newest first.
 const DOCKER_NAMES: [&str; 2] = ["https://index.docker.io/v1/", "index.docker.io"];
-/// How long a credential helper may take: it may ask a person for a password.
-const HELPER: Duration = Duration::from_secs(60);
+/// Generous, because a credential helper may prompt for a password.
+const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where credentials come from.
+/// The source of registry credentials.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials {
     folder: Option<PathBuf>,
 }
 
 impl Credentials {
-    /// None at all: what a registry gives to everybody.
+    /// Uses anonymous access.
     pub fn none() -> Self {
         Self { folder: None }
     }
 
-    /// What `docker login` left for this user: `config.json` in `$DOCKER_CONFIG`,
-    /// else in `~/.docker`.
+    /// Uses the `config.json` that `docker login` writes, in `$DOCKER_CONFIG` or `~/.docker`.
     pub fn docker() -> Self {
         let named = env::var_os("DOCKER_CONFIG").filter(|folder| !folder.is_empty());
         let home = || env::var_os("HOME").map(|home| Path::new(&home).join(".docker"));
@@ -40,17 +39,17 @@ impl Credentials {
         }
     }
 
-    /// The same file in another folder.
+    /// Uses the `config.json` in `folder`.
     pub fn in_folder(folder: impl Into<PathBuf>) -> Self {
         Self {
             folder: Some(folder.into()),
         }
     }
 
-    /// The login for the registry of `reference`; nobody when there is none.
+    /// Looks up the credentials for the registry of `reference`; anonymous if there are none.
     pub(crate) async fn login(&self, reference: &Reference) -> Result<Login, OciError> {
         let Some(folder) = &self.folder else {
-            return Ok(Login::Nobody);
+            return Ok(Login::Anonymous);
         };
         let path = folder.join("config.json");
         let registry = reference.registry().to_owned();
@@ -62,44 +61,42 @@ impl Credentials {
             "docker.io" => DOCKER_NAMES.map(str::to_owned).to_vec(),
             other => vec![other.to_owned()],
         };
-        // A thread of its own: a helper that never ends must not keep the
-        // runtime from stopping.
+        // Not `spawn_blocking`: a hung helper would block the runtime's shutdown.
         let (done, found) = oneshot::channel();
         thread::spawn(move || {
             let _ = done.send(look_up(&path, &names));
         });
-        match tokio::time::timeout(HELPER, found).await {
+        match tokio::time::timeout(HELPER_TIMEOUT, found).await {
             Ok(Ok(result)) => result.map_err(fail),
             Ok(Err(_)) => Err(fail("the lookup was aborted".to_owned())),
             Err(_) => Err(fail(format!(
                 "the credential helper timed out after {} s",
-                HELPER.as_secs()
+                HELPER_TIMEOUT.as_secs()
             ))),
         }
     }
 }
 
-/// As whom requests are made.
+/// The credentials for one registry.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Login {
     /// Without credentials.
-    Nobody,
-    /// By name and password.
+    Anonymous,
+    /// A user name and a password.
     Password {
-        /// User's name.
         name: String,
         /// Password, or a token in its place.
         secret: String,
     },
-    /// With a token that a token service changes into another.
+    /// An OAuth 2 refresh token, exchanged for an access token at the token service.
     Identity(String),
 }
 
 impl Login {
-    /// For messages.
-    pub(crate) fn who(&self) -> &'static str {
+    /// Describes the credentials for error messages, without secrets.
+    pub(crate) fn description(&self) -> &'static str {
         match self {
-            Self::Nobody => "without credentials",
+            Self::Anonymous => "without credentials",
             Self::Password { .. } | Self::Identity(_) => {
                 "with the credentials from the Docker configuration"
             }
@@ -109,15 +106,15 @@ impl Login {
 
 impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.who())
+        f.write_str(self.description())
     }
 }
 
-/// The first of `names` that the file at `path` knows.
+/// Returns the credentials for the first of `names` that the configuration at `path` has.
 fn look_up(path: &Path, names: &[String]) -> Result<Login, String> {
     let config = match std::fs::read(path) {
         Ok(config) => config,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Login::Nobody),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Login::Anonymous),
         Err(error) => return Err(format!("cannot read `{}`: {error}", path.display())),
     };
     let sources = sources(config);
@@ -134,11 +131,11 @@ fn look_up(path: &Path, names: &[String]) -> Result<Login, String> {
             Err(error) => return Err(problem(path, &error)),
         }
     }
-    Ok(Login::Nobody)
+    Ok(Login::Anonymous)
 }
 
-/// A configuration as the ones to try in turn. Docker asks a `credsStore` before `auths` and
-/// ignores an empty one; `docker_credential` does neither.
+/// Splits a configuration into those to try in turn. Docker consults `credsStore` before `auths`
+/// and ignores an empty one; `docker_credential` does neither.
 fn sources(config: Vec<u8>) -> Vec<Vec<u8>> {
     let json = config.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&config);
     let Ok(serde_json::Value::Object(mut stored)) = serde_json::from_slice(json) else {
@@ -153,8 +150,8 @@ fn sources(config: Vec<u8>) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Whether the registry is just not known. Helpers say so in these words, which
-/// Docker itself looks for.
+/// Whether the error only means that there are no credentials. Docker matches the same helper
+/// output.
 fn is_absent(error: &CredentialRetrievalError) -> bool {
     match error {
         CredentialRetrievalError::NoCredentialConfigured => true,
@@ -225,7 +222,10 @@ mod tests {
         let token = Login::Identity("secret".to_owned());
         assert_eq!(login(config, "acme.example/a").await, Ok(token.clone()));
         assert!(!format!("{token:?} {:?}", ada()).contains("secret"));
-        assert_eq!(login(config, "localhost:5000/a").await, Ok(Login::Nobody));
+        assert_eq!(
+            login(config, "localhost:5000/a").await,
+            Ok(Login::Anonymous)
+        );
     }
 
     #[tokio::test]
@@ -240,18 +240,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_configuration_one_is_nobody() {
+    async fn without_a_configuration_access_is_anonymous() {
         let folder = tempfile::tempdir().unwrap();
         let reference = "ghcr.io/a/b".parse().unwrap();
         for credentials in [Credentials::in_folder(folder.path()), Credentials::none()] {
-            assert_eq!(credentials.login(&reference).await.unwrap(), Login::Nobody);
+            assert_eq!(
+                credentials.login(&reference).await.unwrap(),
+                Login::Anonymous
+            );
         }
-        assert_eq!(login("{}", "ghcr.io/a/b").await, Ok(Login::Nobody));
+        assert_eq!(login("{}", "ghcr.io/a/b").await, Ok(Login::Anonymous));
     }
 
     #[tokio::test]
-    async fn a_broken_configuration_is_told() {
-        for (config, why) in [
+    async fn an_invalid_configuration_is_reported() {
+        for (config, expected) in [
             ("{", "is not a valid Docker configuration"),
             (
                 r#"{"auths": {"ghcr.io": {"auth": "%%"}}}"#,
@@ -268,7 +271,7 @@ mod tests {
             (r#"{"credsStore": "no-such-helper"}"#, "is it on the PATH?"),
         ] {
             let error = login(config, "ghcr.io/a/b").await.unwrap_err();
-            assert!(error.contains(why), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

@@ -4,18 +4,18 @@ use std::path::PathBuf;
 
 use kgents_spin_app::{AppError, Digest};
 
-/// A push or pull that failed. What is quoted of a registry's answer is cut short.
+/// A push or pull failed. Text quoted from a registry is truncated.
 #[derive(Debug, thiserror::Error)]
 pub enum OciError {
-    /// The text names nothing in a registry.
+    /// An artefact reference is malformed.
     #[error(
         "invalid reference `{text}`: {problem}; use REGISTRY/NAME:TAG, for example \
          `ghcr.io/acme/shop:1.2`"
     )]
     Reference {
-        /// What was given.
+        /// The input.
         text: String,
-        /// What is wrong with it.
+        /// The syntax error.
         problem: String,
     },
     /// Docker's configuration, or a credential helper named there, failed.
@@ -23,84 +23,84 @@ pub enum OciError {
     Credentials {
         /// Host and port of the registry.
         registry: String,
-        /// What went wrong; never a secret.
+        /// The cause. It never contains a secret.
         problem: String,
     },
-    /// No connection, or a broken one.
+    /// The connection failed or broke.
     #[error("cannot reach `{registry}` for {what}")]
     Unreachable {
-        /// Host and port of who was called.
+        /// Host and port of the server.
         registry: String,
-        /// What was asked for.
+        /// The requested object.
         what: String,
-        /// Why.
+        /// The transport error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// Not one byte for too long.
+    /// The idle timeout elapsed.
     #[error("timed out after {seconds} s waiting for {what} from `{registry}`")]
     Silent {
-        /// Host and port of who was called.
+        /// Host and port of the server.
         registry: String,
-        /// What was asked for.
+        /// The requested object.
         what: String,
-        /// How long was waited, seconds.
+        /// The timeout.
         seconds: u64,
     },
-    /// The whole took too long.
+    /// The timeout for the whole transfer elapsed.
     #[error(
         "the transfer of `{reference}` timed out after {seconds} s; the network or the registry \
          is too slow"
     )]
     Late {
-        /// What was pushed or pulled.
+        /// The artefact being transferred.
         reference: String,
-        /// How long was waited, seconds.
+        /// The timeout.
         seconds: u64,
     },
-    /// The registry wants other credentials.
+    /// The registry returned 401 or 403.
     #[error(
-        "`{registry}` denied access to {what} {who}{message}; log in with `docker login \
+        "`{registry}` denied access to {what} {credentials}{message}; log in with `docker login \
          {registry}`, and check that the account can access the repository"
     )]
     Denied {
         /// Host and port of the registry.
         registry: String,
-        /// What was asked for.
+        /// The requested object.
         what: String,
-        /// As whom: `without credentials` or `with the credentials of Docker's configuration`.
-        who: &'static str,
-        /// What it said, after `: `; empty if nothing that can be read.
+        /// Says whether credentials were sent, for example `without credentials`.
+        credentials: &'static str,
+        /// The registry's error message, prefixed with `: `, or empty.
         message: String,
     },
-    /// The registry has no such thing.
+    /// The registry returned 404.
     #[error("`{registry}` does not have {what}")]
-    Absent {
+    NotFound {
         /// Host and port of the registry.
         registry: String,
-        /// What was asked for.
+        /// The requested object.
         what: String,
     },
-    /// The registry said no.
+    /// The registry returned another unexpected status.
     #[error("`{registry}` returned status {status} for {what}{message}")]
     Refused {
         /// Host and port of the registry.
         registry: String,
-        /// What was asked for.
+        /// The requested object.
         what: String,
         /// The HTTP status.
         status: u16,
-        /// What it said, after `: `; empty if nothing that can be read.
+        /// The registry's error message, prefixed with `: `, or empty.
         message: String,
     },
-    /// The answer is not what the registry protocol says.
+    /// A response violates the OCI distribution protocol.
     #[error("invalid response from `{registry}` for {what}: {problem}")]
     Protocol {
         /// Host and port of the registry.
         registry: String,
-        /// What was asked for.
+        /// The requested object.
         what: String,
-        /// What is wrong with the answer.
+        /// The violation.
         problem: String,
     },
     /// The artefact, or a part of it, is not a Spin application.
@@ -108,18 +108,18 @@ pub enum OciError {
     Artefact {
         /// The part, such as `layer 2 (application/x, sha256:…)`.
         what: String,
-        /// What is wrong with it.
+        /// The defect.
         problem: String,
     },
-    /// A part is over its bound.
+    /// A part exceeds its size limit.
     #[error("{what}: exceeds the limit of {bytes_max} bytes")]
     TooLarge {
         /// The part.
         what: String,
-        /// The bound, bytes.
+        /// The limit.
         bytes_max: u64,
     },
-    /// A part is not what its digest says.
+    /// A part does not match its digest.
     #[error(
         "{what}: digest mismatch (found {found}, expected {expected}); the content was modified \
          or corrupted in transit"
@@ -127,17 +127,17 @@ pub enum OciError {
     Digest {
         /// The part.
         what: String,
-        /// The digest it is known by.
+        /// The declared digest.
         expected: Digest,
-        /// The digest of what came.
+        /// The digest of the actual content.
         found: Digest,
     },
-    /// The artefact is sound, the application in it is not.
+    /// The application in the artefact is invalid or unsupported.
     #[error("the application in `{reference}` cannot be used")]
     App {
-        /// What was pulled, or was to be pushed.
+        /// The artefact being transferred.
         reference: String,
-        /// Why.
+        /// The validation error.
         #[source]
         source: AppError,
     },
@@ -146,17 +146,17 @@ pub enum OciError {
     Cache {
         /// The folder, or a file in it.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// This machine cannot call out.
+    /// The TLS client cannot be set up.
     #[error("cannot read the system's root certificates")]
     Roots(#[source] std::io::Error),
 }
 
 impl OciError {
-    /// A stable word for metrics and tests, one a variant.
+    /// Returns the variant's stable code, for metrics and tests.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Reference { .. } => "invalid-reference",
@@ -165,7 +165,7 @@ impl OciError {
             Self::Silent { .. } => "silent",
             Self::Late { .. } => "late",
             Self::Denied { .. } => "denied",
-            Self::Absent { .. } => "absent",
+            Self::NotFound { .. } => "absent",
             Self::Refused { .. } => "refused",
             Self::Protocol { .. } => "protocol",
             Self::Artefact { .. } => "invalid-artefact",
@@ -185,8 +185,7 @@ impl OciError {
     }
 }
 
-/// At most `chars` characters of `text`, on one line, with nothing in it that
-/// moves a terminal's cursor.
+/// Truncates untrusted text to `chars` characters and replaces control characters with spaces.
 pub(crate) fn quoted(text: &str, chars: usize) -> String {
     let clean = |c: char| if c.is_control() { ' ' } else { c };
     let mut short: String = text.trim().chars().take(chars).map(clean).collect();
@@ -201,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_quoted_is_short_and_on_one_line() {
+    fn quoted_text_is_truncated_and_on_one_line() {
         assert_eq!(quoted("  a\nb\u{1b}[2J ", 10), "a b [2J");
         assert_eq!(quoted("abcdef", 3), "abc…");
     }

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::error::{OciError, quoted};
 use crate::reference::Reference;
 
-/// The manifest.
+/// Media type of the manifest.
 pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-/// Asked for: the manifest, and what may stand in its place, so that it can be
-/// told apart from nothing.
+/// The `Accept` header for manifests. It includes unsupported types, so that they get a clear
+/// error instead of a 404.
 pub(crate) const ACCEPTED_MANIFESTS: &str = "application/vnd.oci.image.manifest.v1+json, \
     application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json, \
@@ -20,27 +20,26 @@ pub(crate) const ACCEPTED_MANIFESTS: &str = "application/vnd.oci.image.manifest.
 pub(crate) const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 /// A component.
 pub(crate) const WASM: &str = "application/vnd.wasm.content.layer.v1+wasm";
-/// The same, as other tools name it.
+/// A component, as other tools label it.
 pub(crate) const WASM_PLAIN: &str = "application/wasm";
 /// A file.
 pub(crate) const DATA: &str = "application/vnd.wasm.content.layer.v1+data";
-/// Files, tar in gzip.
+/// A tar.gz of files.
 pub(crate) const ARCHIVE: &str = "application/vnd.wasm.content.bundle.v1.tar+gzip";
 /// The locked application.
 pub(crate) const APPLICATION: &str = lock::MEDIA_TYPE;
-/// The label of the configuration that names the application's digest, so that two
-/// applications are two images to a container runtime.
+/// The image label that holds the lock's digest. It makes each application's configuration
+/// unique, so container runtimes treat them as different images.
 const APPLICATION_LABEL: &str = "com.fermyon.spin.lockedAppDigest";
 
-/// Layers that are read of one manifest. Spin writes at most 500.
+/// Limit on the layers of a pulled manifest. Spin writes at most 500.
 const LAYERS_MAX: usize = 1000;
-/// Largest component or archive of files, bytes. Components of the largest
-/// languages have 50 MB.
+/// Size limit of a layer. The largest language runtimes give components of about 50 MB.
 pub(crate) const LAYER_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Largest image configuration, bytes.
 const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
 
-/// A manifest that has been read and makes sense so far.
+/// A parsed and validated manifest.
 #[derive(Debug)]
 pub(crate) struct Manifest {
     /// The image configuration.
@@ -49,20 +48,18 @@ pub(crate) struct Manifest {
     pub(crate) layers: Vec<Part>,
 }
 
-/// A blob that a manifest names.
+/// A validated blob descriptor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
-    /// What it is called in messages: `layer 2 (TYPE, DIGEST)`.
+    /// Describes the blob in errors: `layer 2 (TYPE, DIGEST)`.
     pub(crate) what: String,
-    /// What it says it holds.
     pub(crate) media_type: String,
-    /// What it is named by.
     pub(crate) digest: Digest,
     /// Bytes.
     pub(crate) size: u64,
 }
 
-/// A blob as a manifest writes it.
+/// A blob descriptor as it appears in a manifest's JSON.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Descriptor {
@@ -115,7 +112,7 @@ struct RootFs {
     diff_ids: Vec<String>,
 }
 
-/// The image configuration that names the application.
+/// Builds the image configuration, labelled with the lock's digest.
 pub(crate) fn image(application: Digest) -> Result<Vec<u8>, OciError> {
     let label = (APPLICATION_LABEL.to_owned(), application.to_string());
     let image = Image {
@@ -132,7 +129,7 @@ pub(crate) fn image(application: Digest) -> Result<Vec<u8>, OciError> {
     json("the image configuration", &image)
 }
 
-/// Refuse an image configuration that names another application.
+/// Rejects an image configuration whose label names a different lock.
 pub(crate) fn check_image(what: &str, bytes: &[u8], application: Digest) -> Result<(), OciError> {
     let image: Image = serde_json::from_slice(bytes)
         .map_err(|error| OciError::artefact(what, error.to_string()))?;
@@ -149,7 +146,7 @@ pub(crate) fn check_image(what: &str, bytes: &[u8], application: Digest) -> Resu
     }
 }
 
-/// A manifest in the form that registries store.
+/// Serializes a manifest.
 pub(crate) fn write(
     config: Descriptor,
     layers: Vec<Descriptor>,
@@ -170,16 +167,19 @@ fn json(what: &str, value: &impl Serialize) -> Result<Vec<u8>, OciError> {
 }
 
 impl Manifest {
-    /// Read what a registry sent as the manifest of `reference`, `told` being its
-    /// `Content-Type`.
-    pub(crate) fn read(reference: &Reference, told: &str, bytes: &[u8]) -> Result<Self, OciError> {
+    /// Parses and validates a manifest. `content_type` is the fallback for a missing `mediaType`.
+    pub(crate) fn read(
+        reference: &Reference,
+        content_type: &str,
+        bytes: &[u8],
+    ) -> Result<Self, OciError> {
         let what = format!("the manifest of `{reference}`");
-        let wrong = |problem: String| OciError::artefact(what.clone(), problem);
-        let read: ManifestIn =
-            serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
-        let media_type = read.media_type.as_deref().unwrap_or(told);
+        let invalid = |problem: String| OciError::artefact(what.clone(), problem);
+        let parsed: ManifestIn =
+            serde_json::from_slice(bytes).map_err(|error| invalid(error.to_string()))?;
+        let media_type = parsed.media_type.as_deref().unwrap_or(content_type);
         if media_type.contains("image.index") || media_type.contains("manifest.list") {
-            return Err(wrong(
+            return Err(invalid(
                 "it is a multi-platform image index; a Spin application has one manifest for \
                  all platforms"
                     .to_owned(),
@@ -187,25 +187,25 @@ impl Manifest {
         }
         if media_type != MANIFEST {
             let found = quoted(media_type, 100);
-            return Err(wrong(format!(
+            return Err(invalid(format!(
                 "its media type is `{found}`, not `{MANIFEST}`"
             )));
         }
-        if read.schema_version != 2 {
-            return Err(wrong(format!(
+        if parsed.schema_version != 2 {
+            return Err(invalid(format!(
                 "its schemaVersion is {}, not 2",
-                read.schema_version
+                parsed.schema_version
             )));
         }
-        let config = read
+        let config = parsed
             .config
-            .ok_or_else(|| wrong("`config` is missing".to_owned()))?;
-        let layers = read
+            .ok_or_else(|| invalid("`config` is missing".to_owned()))?;
+        let layers = parsed
             .layers
-            .ok_or_else(|| wrong("`layers` is missing".to_owned()))?;
+            .ok_or_else(|| invalid("`layers` is missing".to_owned()))?;
         if layers.len() > LAYERS_MAX {
             let count = layers.len();
-            return Err(wrong(format!(
+            return Err(invalid(format!(
                 "too many layers ({count}, limit {LAYERS_MAX})"
             )));
         }
@@ -224,8 +224,7 @@ impl Manifest {
         })
     }
 
-    /// The layer that holds the application, or the configuration in its place, as
-    /// the first versions of Spin had it.
+    /// Finds the blob with the lock: a layer or, as in early Spin versions, the configuration.
     pub(crate) fn application(&self, reference: &Reference) -> Result<&Part, OciError> {
         let mut found = self
             .layers
@@ -245,13 +244,13 @@ impl Manifest {
         }
     }
 
-    /// What this is, if it is no Spin application.
+    /// Explains why an artefact is not a Spin application.
     fn describe_other_artefact(&self) -> String {
-        let lone = match self.layers.as_slice() {
+        let is_single_component = match self.layers.as_slice() {
             [layer] => layer.media_type == WASM_PLAIN || layer.media_type == WASM,
             _ => false,
         };
-        if lone {
+        if is_single_component {
             return "it contains a single component, not an application; write a spin.toml for it \
                  and push that"
                 .to_owned();
@@ -319,13 +318,13 @@ mod tests {
             format!("layer 2 ({APPLICATION}, {DIGEST})")
         );
         assert_eq!(application.size, 3);
-        // A media type may be left to the header.
+        // Without `mediaType`, the `Content-Type` header is used.
         let bare = json!({"schemaVersion": 2, "config": layer(CONFIG), "layers": []});
         assert!(Manifest::read(&reference(), MANIFEST, bare.to_string().as_bytes()).is_ok());
     }
 
     #[test]
-    fn a_manifest_that_is_none_says_why() {
+    fn an_invalid_manifest_explains_the_problem() {
         type Change = fn(&mut Value);
         let cases: [(&str, Change); 8] = [
             ("schemaVersion is 1", |m| m["schemaVersion"] = json!(1)),
@@ -345,14 +344,14 @@ mod tests {
                 m["layers"] = json!(vec![layer(DATA); LAYERS_MAX + 1])
             }),
         ];
-        for (why, change) in cases {
+        for (expected, change) in cases {
             let error = manifest(change).unwrap_err();
-            assert!(error.contains(why), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 
     #[test]
-    fn what_is_no_application_is_told_apart() {
+    fn other_kinds_of_artefact_are_identified() {
         let application = |change: fn(&mut Value)| {
             let read = manifest(change).unwrap();
             let found = read.application(&reference()).map(|part| part.what.clone());

@@ -10,9 +10,7 @@
 //! back, pure) with `archive`; `transfer` (push and pull), then what it uses: `registry`
 //! (HTTP), `credentials`, `cache`; `settings`, `error`.
 //!
-//! Design:
-//! - `oci-client` is not used: it reads manifests and tokens without a size limit, and unwraps
-//!   what a registry sends.
+//! The `registry` module explains why it does not use the `oci-client` crate.
 
 mod archive;
 mod assemble;

@@ -8,20 +8,19 @@ use kgents_spin_app::Digest;
 
 use crate::error::OciError;
 
-/// Docker's own registry, as people write it.
+/// Docker Hub's name in references.
 const DOCKER: &str = "docker.io";
-/// The same, as it is called.
+/// Docker Hub's API host.
 const DOCKER_HOST: &str = "registry-1.docker.io";
-/// The tag that is meant where none is given.
+/// The default tag.
 const LATEST: &str = "latest";
 /// Longest name, from the distribution specification.
 const NAME_BYTES_MAX: usize = 255;
-/// Longest tag, from the same.
+/// Longest tag, from the distribution specification.
 const TAG_BYTES_MAX: usize = 128;
 
-/// The name of one artefact in one registry. As everywhere in the world of
-/// containers, a first part without a dot or port is not a registry but belongs
-/// to a name on Docker's own.
+/// Identifies an artefact in a registry. As in Docker, the first segment is a registry only if it
+/// has a dot or a port, or is `localhost`. Otherwise the registry is Docker Hub.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reference {
     registry: String,
@@ -36,7 +35,7 @@ impl Reference {
         &self.registry
     }
 
-    /// Host and port to call.
+    /// Returns the host and port to connect to.
     pub fn host(&self) -> &str {
         if self.registry == DOCKER {
             DOCKER_HOST
@@ -55,12 +54,12 @@ impl Reference {
         self.tag.as_deref()
     }
 
-    /// The digest, when it was given: it decides, whatever the tag.
+    /// The digest, if given. It takes precedence over the tag.
     pub fn digest(&self) -> Option<Digest> {
         self.digest
     }
 
-    /// Whether the registry runs on this machine, so that nobody stands between.
+    /// Whether the registry is on loopback, where plain HTTP is safe.
     pub fn is_loopback(&self) -> bool {
         let host = match self.registry.rsplit_once(':') {
             Some((host, port)) if port.bytes().all(|b| b.is_ascii_digit()) => host,
@@ -70,8 +69,8 @@ impl Reference {
         host == "localhost" || address.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
-    /// Whether `text`, which names no file, is more likely meant as a reference
-    /// than as a path: it reads as one, and says its registry.
+    /// Guesses whether `text`, which is not an existing path, is meant as a reference: it must parse
+    /// and name its registry.
     pub fn is_likely(text: &str) -> bool {
         let names_registry = text
             .split_once('/')
@@ -79,7 +78,7 @@ impl Reference {
         names_registry && !text.ends_with(".toml") && text.parse::<Self>().is_ok()
     }
 
-    /// What comes after `manifests/` in an address.
+    /// Returns the tag or digest for the `manifests/` URL.
     pub(crate) fn manifest(&self) -> String {
         match (&self.digest, &self.tag) {
             (Some(digest), _) => digest.to_string(),
@@ -156,21 +155,20 @@ fn parse(text: &str) -> Result<Reference, String> {
     })
 }
 
-/// Whether the first part of a reference is a registry and not a name.
+/// Whether the first segment of a reference is a registry.
 fn is_registry(first: &str) -> bool {
     first == "localhost" || first.contains(['.', ':'])
 }
 
-/// Whether a text without a slash is a registry and not a name on Docker's own,
-/// where no name of one part has a dot.
+/// Whether text without a slash is a registry host. Docker Hub's official names have no dots.
 fn is_host(text: &str) -> bool {
     let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
     host == "localhost" || host.contains('.') || host.starts_with('[')
 }
 
 fn check_registry(registry: &str) -> Result<(), String> {
-    let odd = || format!("`{registry}` is not a valid host");
-    // An address of IPv6 stands in brackets; its colons are not the port's.
+    let invalid_host = || format!("`{registry}` is not a valid host");
+    // The colons inside a bracketed IPv6 address do not start a port.
     let (host, port) = match registry.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => (host, Some(port)),
         _ => (registry, None),
@@ -187,7 +185,7 @@ fn check_registry(registry: &str) -> Result<(), String> {
         return address
             .parse::<std::net::Ipv6Addr>()
             .map(|_| ())
-            .map_err(|_| odd());
+            .map_err(|_| invalid_host());
     }
     let label = |label: &str| {
         let inner = |b: u8| b.is_ascii_alphanumeric() || b == b'-';
@@ -199,7 +197,7 @@ fn check_registry(registry: &str) -> Result<(), String> {
     if host.split('.').all(label) {
         Ok(())
     } else {
-        Err(odd())
+        Err(invalid_host())
     }
 }
 
@@ -220,14 +218,14 @@ fn check_name(name: &str) -> Result<(), String> {
 
 /// `[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*`
 fn is_name_part(part: &str) -> bool {
-    let word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let is_word_byte = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let mut separator = String::new();
     let mut seen = false;
     for c in part.chars() {
-        if u8::try_from(c).is_ok_and(word) {
-            let sound = matches!(separator.as_str(), "." | "_" | "__")
+        if u8::try_from(c).is_ok_and(is_word_byte) {
+            let is_valid_separator = matches!(separator.as_str(), "." | "_" | "__")
                 || separator.chars().all(|c| c == '-');
-            if !sound || (!seen && !separator.is_empty()) {
+            if !is_valid_separator || (!seen && !separator.is_empty()) {
                 return false;
             }
             separator.clear();
@@ -240,9 +238,11 @@ fn is_name_part(part: &str) -> bool {
 }
 
 fn check_tag(tag: &str) -> Result<(), String> {
-    let word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
-    let first = tag.bytes().next().is_some_and(word);
-    let rest = tag.bytes().all(|b| word(b) || b == b'.' || b == b'-');
+    let is_word_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
+    let first = tag.bytes().next().is_some_and(is_word_byte);
+    let rest = tag
+        .bytes()
+        .all(|b| is_word_byte(b) || b == b'.' || b == b'-');
     if first && rest && tag.len() <= TAG_BYTES_MAX {
         return Ok(());
     }
@@ -321,14 +321,14 @@ mod tests {
     }
 
     #[test]
-    fn docker_is_called_by_the_name_of_its_registry() {
+    fn docker_hub_uses_its_api_host() {
         let reference: Reference = "acme/shop".parse().unwrap();
         assert_eq!(reference.host(), "registry-1.docker.io");
     }
 
     #[test]
-    fn what_is_no_reference_says_why() {
-        for (text, why) in [
+    fn an_invalid_reference_explains_the_problem() {
+        for (text, expected) in [
             ("https://ghcr.io/acme/shop", "remove the scheme"),
             ("", "not a valid name segment"),
             ("ghcr.io/", "not a valid name segment"),
@@ -349,7 +349,7 @@ mod tests {
             ("ghcr.io/acme/shop@sha256:12", "invalid digest"),
         ] {
             let error = text.parse::<Reference>().unwrap_err();
-            assert!(error.to_string().contains(why), "{text}: {error}");
+            assert!(error.to_string().contains(expected), "{text}: {error}");
             assert_eq!(error.code(), "invalid-reference");
         }
         let long = format!("ghcr.io/{}", "a".repeat(300));
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_told_from_references() {
+    fn paths_are_distinguished_from_references() {
         for (text, likely) in [
             ("ghcr.io/acme/shop:1", true),
             ("localhost:5000/shop", true),
@@ -394,7 +394,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused_and_what_was_read_reads_the_same_again(
+        fn parsing_never_panics_and_round_trips(
             text in "\\PC{0,60}|[a-z0-9.:/@_-]{0,40}"
         ) {
             let _ = Reference::is_likely(&text);

@@ -10,10 +10,10 @@ use crate::error::OciError;
 use crate::layout::{self, Manifest, Part};
 use crate::reference::Reference;
 
-/// All contents of one application, bytes: they are in memory while it runs.
+/// Limit on an application's total content, which is held in memory while it runs.
 pub(crate) const CONTENTS_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// What a content has to be.
+/// The kind of content, which determines the expected media type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// WebAssembly.
@@ -22,43 +22,42 @@ pub(crate) enum Kind {
     File,
 }
 
-/// A content that the application refers to and does not hold itself.
+/// Content that the lock refers to and does not inline.
 #[derive(Debug)]
 pub(crate) struct RequiredBlob {
-    /// By whom: `component `web`: source`.
+    /// The referring field, for errors.
     at: String,
     digest: Digest,
     kind: Kind,
 }
 
-/// What has to be fetched for an application.
+/// The layers to download for an application.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// Contents, each by its own digest.
+    /// Layers that each hold one component or file.
     pub(crate) contents: Vec<Part>,
-    /// Archives with the contents that have no layer of their own.
+    /// Archive layers, if some file has no layer of its own.
     pub(crate) archives: Vec<Part>,
 }
 
-/// What `lock` refers to and does not hold itself. What it holds is proven here.
-pub(crate) fn wanted(lock: &LockedApp) -> Result<Vec<RequiredBlob>, AppError> {
-    let mut wanted = Vec::new();
+/// Lists the blobs that `lock` refers to, and verifies the digests of its inline content.
+pub(crate) fn required_blobs(lock: &LockedApp) -> Result<Vec<RequiredBlob>, AppError> {
+    let mut required = Vec::new();
     for component in &lock.components {
         for (at, content, kind) in contents(component) {
             if let Some(inline) = &content.inline {
                 inline_digest(&at, content, inline)?;
             } else {
                 let digest = digest(&at, content)?;
-                wanted.push(RequiredBlob { at, digest, kind });
+                required.push(RequiredBlob { at, digest, kind });
             }
         }
     }
-    Ok(wanted)
+    Ok(required)
 }
 
-/// The layers of `manifest` that hold what is `wanted`. Layers that nobody wants
-/// are not fetched, whatever they are.
-pub(crate) fn plan(manifest: &Manifest, wanted: &[RequiredBlob]) -> Result<Plan, OciError> {
+/// Selects the layers that hold the `required` blobs. Other layers are ignored.
+pub(crate) fn plan(manifest: &Manifest, required: &[RequiredBlob]) -> Result<Plan, OciError> {
     let mut by_digest: BTreeMap<Digest, Vec<&Part>> = BTreeMap::new();
     for layer in &manifest.layers {
         by_digest.entry(layer.digest).or_default().push(layer);
@@ -68,9 +67,9 @@ pub(crate) fn plan(manifest: &Manifest, wanted: &[RequiredBlob]) -> Result<Plan,
     let mut contents = Vec::new();
     let mut seen = BTreeSet::new();
     let mut in_archives = false;
-    for RequiredBlob { at, digest, kind } in wanted {
+    for RequiredBlob { at, digest, kind } in required {
         let layers = by_digest.get(digest).map(Vec::as_slice).unwrap_or_default();
-        match layers.iter().find(|layer| fits(layer, *kind)) {
+        match layers.iter().find(|layer| has_media_type_for(layer, *kind)) {
             Some(layer) => {
                 if seen.insert(*digest) {
                     contents.push((*layer).clone());
@@ -79,7 +78,7 @@ pub(crate) fn plan(manifest: &Manifest, wanted: &[RequiredBlob]) -> Result<Plan,
             None => match layers.first() {
                 Some(layer) => return Err(wrong_media_type(layer, at, *kind)),
                 None if *kind == Kind::File && !archives.is_empty() => in_archives = true,
-                None => return Err(absent(at, *digest)),
+                None => return Err(missing_layer(at, *digest)),
             },
         }
     }
@@ -102,24 +101,23 @@ pub(crate) fn plan(manifest: &Manifest, wanted: &[RequiredBlob]) -> Result<Plan,
     Ok(plan)
 }
 
-/// The application `lock` with `found`, in which everything wanted must be. What
-/// was pushed with its dependencies beside it is composed here, so that what comes
-/// out is always whole.
+/// Rebuilds the application from `lock` and the downloaded blobs in `found`. Components that were
+/// pushed with separate dependencies are composed here.
 pub(crate) fn restore(
     reference: &Reference,
     mut lock: LockedApp,
-    wanted: &[RequiredBlob],
+    required: &[RequiredBlob],
     mut found: BTreeMap<Digest, Bytes>,
 ) -> Result<Packed, OciError> {
-    for RequiredBlob { at, digest, .. } in wanted {
+    for RequiredBlob { at, digest, .. } in required {
         if !found.contains_key(digest) {
-            return Err(absent(at, *digest));
+            return Err(missing_layer(at, *digest));
         }
     }
     let mut blobs = BTreeMap::new();
     for component in &mut lock.components {
-        let whole = restore_component(component, &mut found, &mut blobs);
-        whole.map_err(|source| OciError::App {
+        let restored = restore_component(component, &mut found, &mut blobs);
+        restored.map_err(|source| OciError::App {
             reference: reference.to_string(),
             source,
         })?;
@@ -127,15 +125,15 @@ pub(crate) fn restore(
     Ok(Packed { lock, blobs })
 }
 
-/// Take all contents of `component` out of it, compose it, and put what it then
-/// refers to into `blobs`.
+/// Moves a component's inline content into blobs, composes it, and adds the blobs that it then
+/// refers to to `blobs`.
 fn restore_component(
     component: &mut LockedComponent,
     found: &mut BTreeMap<Digest, Bytes>,
     blobs: &mut BTreeMap<Digest, Bytes>,
 ) -> Result<(), AppError> {
     for content in contents_mut(component) {
-        // An address on the machine where it was packed means nothing here.
+        // This URL is only valid on the machine that packed the application.
         content.source = None;
         if let Some(bytes) = content.inline.take().map(Bytes::from) {
             let digest = Digest::of(&bytes);
@@ -168,7 +166,7 @@ fn restore_component(
     Ok(())
 }
 
-/// What `reference` at `at` stands for.
+/// Resolves a content reference. `at` names the field in errors.
 fn content(
     at: &str,
     reference: &ContentRef,
@@ -185,7 +183,7 @@ fn content(
     Ok((digest, bytes))
 }
 
-fn fits(layer: &Part, kind: Kind) -> bool {
+fn has_media_type_for(layer: &Part, kind: Kind) -> bool {
     match kind {
         Kind::Component => [layout::WASM, layout::WASM_PLAIN].contains(&layer.media_type.as_str()),
         Kind::File => layer.media_type == layout::DATA,
@@ -203,14 +201,14 @@ fn wrong_media_type(layer: &Part, at: &str, kind: Kind) -> OciError {
     )
 }
 
-fn absent(at: &str, digest: Digest) -> OciError {
+fn missing_layer(at: &str, digest: Digest) -> OciError {
     OciError::artefact(
         at,
         format!("no layer of the artefact contains {digest}; push it again"),
     )
 }
 
-/// What a component refers to, with the place and what it has to be.
+/// Lists a component's content references, each with its field and kind.
 fn contents(component: &LockedComponent) -> Vec<(String, &ContentRef, Kind)> {
     let at = format!("component `{}`", component.id);
     let source = (
@@ -244,12 +242,11 @@ fn contents_mut(component: &mut LockedComponent) -> impl Iterator<Item = &mut Co
 
 fn digest(at: &str, content: &ContentRef) -> Result<Digest, AppError> {
     let missing = || Problem::new("it has neither a digest nor content").at(at);
-    let written = content.digest.as_deref().ok_or_else(missing)?;
-    written.parse().map_err(|problem: Problem| problem.at(at))
+    let declared = content.digest.as_deref().ok_or_else(missing)?;
+    declared.parse().map_err(|problem: Problem| problem.at(at))
 }
 
-/// The digest of content that is held inside, which must be the one written down,
-/// if one is.
+/// Hashes inline content and checks it against the declared digest, if any.
 fn inline_digest(at: &str, content: &ContentRef, inline: &[u8]) -> Result<Digest, AppError> {
     let found = Digest::of(inline);
     if content.digest.is_some() {

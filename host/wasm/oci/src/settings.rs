@@ -6,19 +6,16 @@ use std::time::Duration;
 use crate::credentials::Credentials;
 use crate::reference::Reference;
 
-/// How one talks to registries. The default asks for nothing but what everybody
-/// may have, over TLS, and keeps nothing.
+/// Registry client settings. The default is anonymous access over TLS, without a cache.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// As whom.
+    /// The source of registry credentials.
     pub credentials: Credentials,
-    /// Plain HTTP, so that everybody on the way can read and change what passes.
-    /// Registries on this machine are called so in any case.
+    /// Uses plain HTTP, which is open to eavesdropping and tampering. Loopback registries always do.
     pub insecure: bool,
-    /// Folder in which blobs are kept, by digest, so that they are pulled once;
-    /// `None` keeps nothing. It only grows: whoever owns it clears it.
+    /// Folder for the blob cache; `None` disables it. Nothing is evicted, so the user must clear it.
     pub cache: Option<PathBuf>,
-    /// How long is waited.
+    /// Connect, idle and total timeouts.
     pub timeouts: Timeouts,
 }
 
@@ -29,7 +26,7 @@ impl Settings {
     }
 }
 
-/// How long is waited.
+/// Timeouts of a push or pull.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
     /// For a connection.
@@ -37,17 +34,17 @@ pub struct Timeouts {
     /// For the next byte in either direction.
     pub idle: Duration,
     /// For a whole push or pull.
-    pub whole: Duration,
+    pub total: Duration,
 }
 
 impl Default for Timeouts {
-    /// A registry in another part of the world answers within a second; the rest is
-    /// for bad networks. A quarter of an hour moves 256 MiB at 300 kB/s.
+    /// Even a distant registry answers within a second; the margin is for bad networks. 15 minutes is
+    /// enough for 256 MiB at 300 kB/s.
     fn default() -> Self {
         Self {
             connect: Duration::from_secs(10),
             idle: Duration::from_secs(30),
-            whole: Duration::from_secs(15 * 60),
+            total: Duration::from_secs(15 * 60),
         }
     }
 }

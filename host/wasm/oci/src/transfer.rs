@@ -16,26 +16,20 @@ use crate::registry::{Access, Registry};
 use crate::restore::{self, CONTENTS_BYTES_MAX};
 use crate::settings::Settings;
 
-/// Blobs that are moved at once: enough to fill a line, few enough for a registry
-/// not to mind.
-const AT_ONCE: usize = 6;
+/// Concurrent blob transfers: enough to saturate a link without overloading the registry.
+const CONCURRENT_TRANSFERS: usize = 6;
 
 /// An application that was pulled.
 #[derive(Debug)]
 pub struct Pulled {
     /// The application.
     pub packed: Packed,
-    /// What the artefact is named by: `REGISTRY/NAME@DIGEST` is this one for ever.
+    /// The manifest's digest. `REGISTRY/NAME@DIGEST` pins exactly this artefact.
     pub digest: Digest,
 }
 
-/// Store `packed` in the registry as `reference`; what the registry has already is
-/// not sent again. Returns the digest of the artefact, which is the same for the
-/// same application.
-///
-/// # Errors
-/// When a content is missing or too large, and for everything that can go wrong on
-/// the way. The tag moves only after everything is stored.
+/// Pushes `packed` as `reference`, skipping blobs that the registry has. The tag moves only after
+/// all blobs are stored. Returns the artefact's digest, which is reproducible.
 pub async fn push(
     packed: &Packed,
     reference: &Reference,
@@ -61,12 +55,12 @@ pub async fn push(
     let pushing = async {
         let registry = open(reference, Access::Push, settings).await?;
         let mut blobs = blobs.into_iter();
-        // One alone at first: it gets the credentials that the others then show.
+        // Upload one blob first, so that the concurrent uploads reuse its credentials.
         if let Some(first) = blobs.next() {
             store(&registry, first).await?;
         }
         let storing: Vec<_> = blobs.map(|blob| store(&registry, blob)).collect();
-        let stored = stream::iter(storing).buffer_unordered(AT_ONCE);
+        let stored = stream::iter(storing).buffer_unordered(CONCURRENT_TRANSFERS);
         stored.try_collect::<Vec<()>>().await?;
         registry.store_manifest(reference, digest, manifest).await
     };
@@ -74,12 +68,7 @@ pub async fn push(
     Ok(digest)
 }
 
-/// Fetch the application that `reference` names. Manifest, configuration and every
-/// blob are proven by their digests.
-///
-/// # Errors
-/// When the artefact is not a Spin application, or not whole, naming the layer; and
-/// for everything that can go wrong on the way.
+/// Pulls an application, and verifies the digests of its manifest, configuration and blobs.
 pub async fn pull(reference: &Reference, settings: &Settings) -> Result<Pulled, OciError> {
     let cache = settings.cache.as_deref().map(Cache::open).transpose()?;
     let pulling = async {
@@ -119,30 +108,30 @@ async fn with_timeout<T>(
     settings: &Settings,
     work: impl Future<Output = Result<T, OciError>>,
 ) -> Result<T, OciError> {
-    let whole = settings.timeouts.whole;
-    let done = tokio::time::timeout(whole, work).await;
+    let total = settings.timeouts.total;
+    let done = tokio::time::timeout(total, work).await;
     done.unwrap_or_else(|_| {
         Err(OciError::Late {
             reference: reference.to_string(),
-            seconds: whole.as_secs(),
+            seconds: total.as_secs(),
         })
     })
 }
 
-/// Where blobs come from.
+/// Fetches blobs from the registry, through the cache.
 struct Source<'a> {
     registry: &'a Registry,
     cache: Option<&'a Cache>,
 }
 
 impl Source<'_> {
-    /// The application that `manifest` describes.
+    /// Downloads and rebuilds the application that `manifest` describes.
     async fn application(
         &self,
         reference: &Reference,
         manifest: &Manifest,
     ) -> Result<Packed, OciError> {
-        let unusable = |source| OciError::App {
+        let app_error = |source| OciError::App {
             reference: reference.to_string(),
             source,
         };
@@ -152,42 +141,44 @@ impl Source<'_> {
             let image = self.part(&manifest.config).await?;
             layout::check_image(&manifest.config.what, &image, application.digest)?;
         }
-        let lock = LockedApp::from_json(&json).map_err(unusable)?;
-        let wanted = restore::wanted(&lock).map_err(unusable)?;
-        let plan = restore::plan(manifest, &wanted)?;
+        let lock = LockedApp::from_json(&json).map_err(app_error)?;
+        let required = restore::required_blobs(&lock).map_err(app_error)?;
+        let plan = restore::plan(manifest, &required)?;
         let mut found = self.parts(&plan.contents).await?;
         for (part, bytes) in self.fetch(&plan.archives).await? {
-            let held: u64 = found.values().map(|bytes| bytes.len() as u64).sum();
-            let left = CONTENTS_BYTES_MAX.saturating_sub(held);
+            let used_bytes: u64 = found.values().map(|bytes| bytes.len() as u64).sum();
+            let remaining_bytes = CONTENTS_BYTES_MAX.saturating_sub(used_bytes);
             let what = part.what.clone();
-            let unpacked =
-                run_blocking(&part.what, move || archive::read(&what, &bytes, left)).await??;
+            let unpacked = run_blocking(&part.what, move || {
+                archive::read(&what, &bytes, remaining_bytes)
+            })
+            .await??;
             found.extend(unpacked);
         }
         let reference = reference.clone();
         run_blocking("the application", move || {
-            restore::restore(&reference, lock, &wanted, found)
+            restore::restore(&reference, lock, &required, found)
         })
         .await?
     }
 
-    /// All of `parts`, by digest.
+    /// Fetches `parts` and indexes them by digest.
     async fn parts(&self, parts: &[Part]) -> Result<BTreeMap<Digest, Bytes>, OciError> {
         let fetched = self.fetch(parts).await?.into_iter();
         Ok(fetched.map(|(part, bytes)| (part.digest, bytes)).collect())
     }
 
-    /// All of `parts`, several at once.
+    /// Fetches `parts` concurrently.
     async fn fetch<'p>(&self, parts: &'p [Part]) -> Result<Vec<(&'p Part, Bytes)>, OciError> {
         let fetching: Vec<_> = parts
             .iter()
             .map(|part| async move { Ok((part, self.part(part).await?)) })
             .collect();
-        let fetched = stream::iter(fetching).buffer_unordered(AT_ONCE);
+        let fetched = stream::iter(fetching).buffer_unordered(CONCURRENT_TRANSFERS);
         fetched.try_collect().await
     }
 
-    /// One blob: from the cache, else from the registry and into the cache.
+    /// Fetches one blob from the cache, or downloads and caches it.
     async fn part(&self, part: &Part) -> Result<Bytes, OciError> {
         let Part {
             what, digest, size, ..
@@ -195,18 +186,18 @@ impl Source<'_> {
         let Some(cache) = self.cache else {
             return self.registry.blob(what, *digest, *size).await;
         };
-        let (reading, digest, size) = (cache.clone(), *digest, *size);
-        if let Some(bytes) = run_blocking(what, move || reading.get(digest, size)).await? {
+        let (cache_reader, digest, size) = (cache.clone(), *digest, *size);
+        if let Some(bytes) = run_blocking(what, move || cache_reader.get(digest, size)).await? {
             return Ok(bytes);
         }
         let bytes = self.registry.blob(what, digest, size).await?;
-        let (writing, kept) = (cache.clone(), bytes.clone());
-        run_blocking(what, move || writing.put(digest, &kept)).await?;
+        let (cache_writer, cached_bytes) = (cache.clone(), bytes.clone());
+        run_blocking(what, move || cache_writer.put(digest, &cached_bytes)).await?;
         Ok(bytes)
     }
 }
 
-/// Work that takes milliseconds or waits for a disk, where it holds nobody up.
+/// Runs CPU-heavy or disk work on a blocking thread.
 async fn run_blocking<T: Send + 'static>(
     what: &str,
     work: impl FnOnce() -> T + Send + 'static,

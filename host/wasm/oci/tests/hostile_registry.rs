@@ -18,25 +18,27 @@ use bytes::Bytes;
 use kgents_oci::{OciError, Settings, Timeouts, pull, push};
 use kgents_spin_app::Digest;
 use serde_json::{Value, json};
-use support::{APPLICATION, DATA, Fake, Fault, WASM, as_pulled, hasty, logged_in, shop};
+use support::{
+    APPLICATION, DATA, FakeRegistry, Fault, WASM, as_pulled, logged_in, shop, short_idle_timeout,
+};
 
-/// Every cause of `error`, on one line.
-fn words(error: &OciError) -> String {
-    let mut words = error.to_string();
+/// Formats an error and its sources on one line.
+fn error_chain(error: &OciError) -> String {
+    let mut text = error.to_string();
     let mut source = std::error::Error::source(error);
     while let Some(error) = source {
-        words.push_str(&format!(": {error}"));
+        text.push_str(&format!(": {error}"));
         source = error.source();
     }
-    words
+    text
 }
 
 #[track_caller]
 fn check(error: &OciError, code: &str, parts: &[&str]) {
-    let words = words(error);
-    assert_eq!(error.code(), code, "{words}");
+    let text = error_chain(error);
+    assert_eq!(error.code(), code, "{text}");
     for part in parts {
-        assert!(words.contains(part), "{part:?} is not in {words:?}");
+        assert!(text.contains(part), "{part:?} is not in {text:?}");
     }
 }
 
@@ -52,8 +54,8 @@ async fn a_registry_that_hangs_ends_in_an_error() {
             "layer 4 (application/vnd.fermyon",
         ),
     ] {
-        let registry = Fake::with(move |method, asked, _| {
-            let hangs = *method == "GET" && asked.contains(path);
+        let registry = FakeRegistry::with(move |method, request_path, _| {
+            let hangs = *method == "GET" && request_path.contains(path);
             if hangs { fault.clone() } else { Fault::No }
         })
         .await;
@@ -61,7 +63,7 @@ async fn a_registry_that_hangs_ends_in_an_error() {
         push(&shop(), &reference, &Settings::default())
             .await
             .unwrap();
-        let error = pull(&reference, &hasty()).await.unwrap_err();
+        let error = pull(&reference, &short_idle_timeout()).await.unwrap_err();
         check(
             &error,
             "silent",
@@ -80,27 +82,31 @@ async fn a_registry_that_takes_no_upload_ends_in_an_error() {
             "the upload of component `web` (application/vnd.wasm.content.layer.v1+wasm, sha256:",
         ),
     ] {
-        let registry = Fake::with(move |asked, _, _| {
-            if *asked == method {
+        let registry = FakeRegistry::with(move |request_method, _, _| {
+            if *request_method == method {
                 Fault::Hang
             } else {
                 Fault::No
             }
         })
         .await;
-        let error = push(&shop(), &registry.reference("shop:1"), &hasty())
-            .await
-            .unwrap_err();
+        let error = push(
+            &shop(),
+            &registry.reference("shop:1"),
+            &short_idle_timeout(),
+        )
+        .await
+        .unwrap_err();
         check(&error, "silent", &[what]);
     }
 }
 
 #[tokio::test]
-async fn a_registry_that_is_slow_without_end_is_given_up() {
-    let registry = Fake::with(|_, _, _| Fault::Hang).await;
+async fn a_transfer_ends_at_the_total_timeout() {
+    let registry = FakeRegistry::with(|_, _, _| Fault::Hang).await;
     let settings = Settings {
         timeouts: Timeouts {
-            whole: Duration::from_millis(300),
+            total: Duration::from_millis(300),
             ..Timeouts::default()
         },
         ..Settings::default()
@@ -112,8 +118,8 @@ async fn a_registry_that_is_slow_without_end_is_given_up() {
 }
 
 #[tokio::test]
-async fn an_answer_without_end_is_cut_short() {
-    let registry = Fake::with(|method, path, _| {
+async fn an_endless_response_hits_the_size_limit() {
+    let registry = FakeRegistry::with(|method, path, _| {
         let reads = *method == "GET" && path.contains("/manifests/");
         if reads { Fault::Endless } else { Fault::No }
     })
@@ -122,7 +128,7 @@ async fn an_answer_without_end_is_cut_short() {
         .await
         .unwrap_err();
     check(&error, "too-large", &["the manifest of", "4194304 bytes"]);
-    let registry = Fake::with(|method, path, _| {
+    let registry = FakeRegistry::with(|method, path, _| {
         let reads = *method == "GET" && path.contains("/blobs/");
         if reads { Fault::Endless } else { Fault::No }
     })
@@ -140,7 +146,7 @@ async fn an_answer_without_end_is_cut_short() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_told() {
+async fn a_closed_port_is_unreachable() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let host = listener.local_addr().unwrap().to_string();
     drop(listener);
@@ -151,8 +157,8 @@ async fn nobody_there_is_told() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_told() {
-    let registry = Fake::start().await;
+async fn a_missing_manifest_is_reported() {
+    let registry = FakeRegistry::start().await;
     let error = pull(&registry.reference("shop:1"), &Settings::default())
         .await
         .unwrap_err();
@@ -164,26 +170,26 @@ async fn what_is_not_there_is_told() {
 }
 
 #[tokio::test]
-async fn lies_about_digests_are_found() {
-    let registry = Fake::start().await;
+async fn digest_mismatches_are_detected() {
+    let registry = FakeRegistry::start().await;
     let reference = registry.reference("acme/shop:1");
     let pushed = push(&shop(), &reference, &Settings::default())
         .await
         .unwrap();
     let manifest = registry.manifest("1");
-    // Each blob in turn is another of the same length.
+    // Corrupt each blob in turn, keeping its length.
     let parts = manifest["layers"].as_array().unwrap().iter();
     for part in parts.chain([&manifest["config"]]) {
         let name = part["digest"].as_str().unwrap().to_owned();
-        let sound = registry.blob(part);
-        let mut lie = sound.to_vec();
-        lie[0] ^= 1;
+        let original = registry.blob(part);
+        let mut corrupted = original.to_vec();
+        corrupted[0] ^= 1;
         registry
-            .shelf
+            .state
             .lock()
             .unwrap()
             .blobs
-            .insert(name.clone(), Bytes::from(lie));
+            .insert(name.clone(), Bytes::from(corrupted));
         let error = pull(&reference, &Settings::default()).await.unwrap_err();
         let kind = part["mediaType"].as_str().unwrap();
         check(
@@ -191,12 +197,12 @@ async fn lies_about_digests_are_found() {
             "digest-mismatch",
             &[kind, name.as_str(), "modified or corrupted"],
         );
-        registry.shelf.lock().unwrap().blobs.insert(name, sound);
+        registry.state.lock().unwrap().blobs.insert(name, original);
     }
-    // The manifest is not the one that was asked for.
+    // The manifest does not match the requested digest.
     let other = (support::MANIFEST.to_owned(), Bytes::from_static(b"{}"));
     registry
-        .shelf
+        .state
         .lock()
         .unwrap()
         .manifests
@@ -212,38 +218,38 @@ async fn lies_about_digests_are_found() {
 
 #[tokio::test]
 async fn a_blob_of_another_length_is_found() {
-    let registry = Fake::start().await;
+    let registry = FakeRegistry::start().await;
     let reference = registry.reference("acme/shop:1");
     push(&shop(), &reference, &Settings::default())
         .await
         .unwrap();
     let part = registry.manifest("1")["layers"][0].clone();
     let name = part["digest"].as_str().unwrap().to_owned();
-    for (bytes, why) in [
+    for (bytes, expected) in [
         ("\0asm", "received 4 bytes"),
         ("\0asm web and more", "received more than"),
     ] {
-        let lie = Bytes::from_static(bytes.as_bytes());
+        let corrupted = Bytes::from_static(bytes.as_bytes());
         registry
-            .shelf
+            .state
             .lock()
             .unwrap()
             .blobs
-            .insert(name.clone(), lie);
+            .insert(name.clone(), corrupted);
         let error = pull(&reference, &Settings::default()).await.unwrap_err();
-        check(&error, "invalid-artefact", &["layer 1 (", why]);
+        check(&error, "invalid-artefact", &["layer 1 (", expected]);
     }
 }
 
 #[tokio::test]
 async fn missing_layers_are_named() {
-    let registry = Fake::start().await;
+    let registry = FakeRegistry::start().await;
     let reference = registry.reference("acme/shop:1");
     push(&shop(), &reference, &Settings::default())
         .await
         .unwrap();
     let manifest = registry.manifest("1");
-    // The manifest names it, the registry has lost it.
+    // The manifest lists the layer, but the registry lacks the blob.
     registry.forget(&manifest["layers"][1]);
     let error = pull(&reference, &Settings::default()).await.unwrap_err();
     check(
@@ -251,8 +257,8 @@ async fn missing_layers_are_named() {
         "absent",
         &["layer 2 (application/vnd.wasm.content.layer.v1+wasm"],
     );
-    // The manifest does not name it.
-    for (index, why) in [
+    // The manifest omits the layer.
+    for (index, expected) in [
         (
             0,
             "component `web`: source: no layer of the artefact contains",
@@ -269,19 +275,19 @@ async fn missing_layers_are_named() {
         let error = pull(&registry.reference("acme/shop:less"), &Settings::default())
             .await
             .unwrap_err();
-        check(&error, "invalid-artefact", &[why]);
+        check(&error, "invalid-artefact", &[expected]);
     }
 }
 
 #[tokio::test]
 async fn wrong_media_types_are_named() {
-    let registry = Fake::start().await;
+    let registry = FakeRegistry::start().await;
     let reference = registry.reference("acme/shop:1");
     push(&shop(), &reference, &Settings::default())
         .await
         .unwrap();
     let manifest = registry.manifest("1");
-    for (index, kind, why) in [
+    for (index, kind, expected) in [
         (0, DATA, "component `web`: source requires"),
         (
             0,
@@ -305,10 +311,10 @@ async fn wrong_media_types_are_named() {
         check(
             &error,
             "invalid-artefact",
-            &[&layer, "wrong media type", why],
+            &[&layer, "wrong media type", expected],
         );
     }
-    // A layer that nobody needs may be anything, and is not fetched.
+    // An unreferenced layer may have any media type, and is not fetched.
     let mut more = manifest.clone();
     let odd = json!({"mediaType": "text/odd", "digest": Digest::of(b"odd").to_string(), "size": 3});
     more["layers"].as_array_mut().unwrap().push(odd);
@@ -321,7 +327,7 @@ async fn wrong_media_types_are_named() {
 
 #[tokio::test]
 async fn a_configuration_of_another_application_is_found() {
-    let registry = Fake::start().await;
+    let registry = FakeRegistry::start().await;
     push(
         &shop(),
         &registry.reference("acme/shop:1"),
@@ -355,7 +361,7 @@ async fn a_configuration_of_another_application_is_found() {
 }
 
 async fn pull_lock(lock: &Value) -> Result<(), OciError> {
-    let registry = Fake::start().await;
+    let registry = FakeRegistry::start().await;
     let lock = lock.to_string();
     registry.put("1", &[(WASM, b"\0asm"), (APPLICATION, lock.as_bytes())]);
     pull(&registry.reference("one:1"), &Settings::default())
@@ -397,18 +403,18 @@ async fn an_application_that_cannot_be_used_says_why() {
             "component `web`: file `a`",
         ),
     ];
-    for (change, why) in cases {
+    for (change, expected) in cases {
         let error = pull_lock(&lock(change)).await.unwrap_err();
-        check(&error, "invalid-application", &["one:1", why]);
+        check(&error, "invalid-application", &["one:1", expected]);
     }
 }
 
 #[tokio::test]
 async fn a_request_that_gets_429_is_sent_again() {
     let requests = std::sync::atomic::AtomicUsize::new(0);
-    let registry = Fake::with(move |_, _, _| {
+    let registry = FakeRegistry::with(move |_, _, _| {
         match requests.fetch_add(1, std::sync::atomic::Ordering::SeqCst) {
-            0..3 => Fault::Say(429, vec![("retry-after", "0".to_owned())], vec![]),
+            0..3 => Fault::Respond(429, vec![("retry-after", "0".to_owned())], vec![]),
             _ => Fault::No,
         }
     })
@@ -427,19 +433,21 @@ async fn refusals_are_passed_on() {
         (429, "refused"),
         (500, "refused"),
     ] {
-        let said = br#"{"errors":[{"code":"X","message":"not today"}]}"#;
+        let message = br#"{"errors":[{"code":"X","message":"not today"}]}"#;
         // Too long to wait for.
         let headers = vec![("retry-after", "3600".to_owned())];
-        let registry =
-            Fake::with(move |_, _, _| Fault::Say(status, headers.clone(), said.to_vec())).await;
+        let registry = FakeRegistry::with(move |_, _, _| {
+            Fault::Respond(status, headers.clone(), message.to_vec())
+        })
+        .await;
         let reference = registry.reference("shop:1");
         let error = pull(&reference, &Settings::default()).await.unwrap_err();
-        let said = if status == 401 {
+        let message = if status == 401 {
             "docker login"
         } else {
             "not today"
         };
-        check(&error, code, &[said, "the manifest of"]);
+        check(&error, code, &[message, "the manifest of"]);
         let error = push(&shop(), &reference, &Settings::default())
             .await
             .unwrap_err();
@@ -448,26 +456,28 @@ async fn refusals_are_passed_on() {
 }
 
 #[tokio::test]
-async fn answers_that_no_registry_gives_are_told() {
+async fn invalid_location_headers_are_protocol_errors() {
     let to = |location: &str| vec![("location", location.to_owned())];
-    let other = Fake::start().await;
+    let other = FakeRegistry::start().await;
     let ftp = format!("ftp://{}/x", other.host);
-    for (status, headers, why) in [
+    for (status, headers, expected) in [
         (307, vec![], "`Location` header is missing"),
         (307, to("::"), "not a valid URL"),
         (307, to(&ftp), "not a valid URL"),
         (307, to("/v2/again"), "too many redirects"),
     ] {
-        let registry = Fake::with(move |_, _, _| Fault::Say(status, headers.clone(), vec![])).await;
+        let registry =
+            FakeRegistry::with(move |_, _, _| Fault::Respond(status, headers.clone(), vec![]))
+                .await;
         let error = pull(&registry.reference("shop:1"), &Settings::default())
             .await
             .unwrap_err();
-        check(&error, "protocol", &[why]);
+        check(&error, "protocol", &[expected]);
     }
     for headers in [vec![], to("http://[")] {
-        let registry = Fake::with(move |method, _, _| {
+        let registry = FakeRegistry::with(move |method, _, _| {
             if *method == "POST" {
-                Fault::Say(202, headers.clone(), vec![])
+                Fault::Respond(202, headers.clone(), vec![])
             } else {
                 Fault::No
             }
@@ -481,8 +491,8 @@ async fn answers_that_no_registry_gives_are_told() {
 }
 
 #[tokio::test]
-async fn credentials_stay_with_the_registry_when_it_leads_elsewhere() {
-    let storage = Fake::with(|_, _, headers| {
+async fn credentials_are_not_sent_across_redirects() {
+    let storage = FakeRegistry::with(|_, _, headers| {
         assert!(!headers.contains_key("authorization"));
         Fault::No
     })
@@ -495,9 +505,9 @@ async fn credentials_stay_with_the_registry_when_it_leads_elsewhere() {
     .await
     .unwrap();
     let host = storage.host.clone();
-    let registry = Fake::with(move |method, path, headers| {
+    let registry = FakeRegistry::with(move |method, path, headers| {
         if !headers.contains_key("authorization") {
-            return Fault::Say(
+            return Fault::Respond(
                 401,
                 vec![("www-authenticate", "Basic realm=x".to_owned())],
                 vec![],
@@ -506,7 +516,7 @@ async fn credentials_stay_with_the_registry_when_it_leads_elsewhere() {
         let blob = *method == "GET" && path.contains("/blobs/");
         let location = vec![("location", format!("http://{host}{path}"))];
         if blob {
-            Fault::Say(307, location, vec![])
+            Fault::Respond(307, location, vec![])
         } else {
             Fault::No
         }
@@ -519,26 +529,26 @@ async fn credentials_stay_with_the_registry_when_it_leads_elsewhere() {
     push(&shop(), &reference, &settings).await.unwrap();
     let pulled = pull(&reference, &settings).await.unwrap();
     assert_eq!(pulled.packed.blobs, shop().blobs);
-    assert_eq!(storage.asked("GET /v2/acme/shop/blobs/"), 5);
+    assert_eq!(storage.count_requests("GET /v2/acme/shop/blobs/"), 5);
 }
 
-/// A registry with a token service, for one who may do `scope`.
-async fn with_tokens(authorization: &'static str) -> Fake {
-    Fake::with(move |_, path, headers| {
-        let shown = headers
+/// Starts a registry whose token service accepts only this `Authorization` header.
+async fn with_tokens(authorization: &'static str) -> FakeRegistry {
+    FakeRegistry::with(move |_, path, headers| {
+        let sent = headers
             .get("authorization")
             .map(|value| value.to_str().unwrap());
         if path == "/token" {
-            let known = shown.unwrap_or_default() == authorization;
+            let known = sent.unwrap_or_default() == authorization;
             let body = br#"{"token":"sesame"}"#.to_vec();
-            return Fault::Say(if known { 200 } else { 401 }, vec![], body);
+            return Fault::Respond(if known { 200 } else { 401 }, vec![], body);
         }
-        if shown == Some("Bearer sesame") {
+        if sent == Some("Bearer sesame") {
             return Fault::No;
         }
         let host = headers["host"].to_str().unwrap();
-        let asked = format!(r#"Bearer realm="http://{host}/token",service="fake""#);
-        Fault::Say(401, vec![("www-authenticate", asked)], vec![])
+        let challenge = format!(r#"Bearer realm="http://{host}/token",service="fake""#);
+        Fault::Respond(401, vec![("www-authenticate", challenge)], vec![])
     })
     .await
 }
@@ -551,9 +561,9 @@ async fn a_token_service_is_asked_once_with_the_login() {
     let settings = logged_in(folder.path(), &registry.host, entry);
     let reference = registry.reference("acme/shop:1");
     push(&shop(), &reference, &settings).await.unwrap();
-    assert_eq!(registry.asked("GET /token"), 1);
+    assert_eq!(registry.count_requests("GET /token"), 1);
     pull(&reference, &settings).await.unwrap();
-    assert_eq!(registry.asked("GET /token"), 2);
+    assert_eq!(registry.count_requests("GET /token"), 2);
     let error = pull(&reference, &Settings::default()).await.unwrap_err();
     check(&error, "denied", &["without credentials", "docker login"]);
     let folder = tempfile::tempdir().unwrap();
@@ -565,11 +575,11 @@ async fn a_token_service_is_asked_once_with_the_login() {
         "denied",
         &["with the credentials from the Docker configuration"],
     );
-    assert!(!words(&error).contains("wrong-one"));
+    assert!(!error_chain(&error).contains("wrong-one"));
 }
 
 #[tokio::test]
-async fn whoever_may_read_without_a_login_gets_a_token_too() {
+async fn anonymous_clients_get_a_token() {
     let registry = with_tokens("").await;
     let reference = registry.reference("acme/shop:1");
     push(&shop(), &reference, &Settings::default())
@@ -579,7 +589,7 @@ async fn whoever_may_read_without_a_login_gets_a_token_too() {
 }
 
 #[tokio::test]
-async fn an_identity_token_is_changed_at_the_service() {
+async fn an_identity_token_is_exchanged_for_an_access_token() {
     let registry = with_tokens("").await;
     let folder = tempfile::tempdir().unwrap();
     let entry = json!({"identitytoken": "refresh"});
@@ -587,38 +597,38 @@ async fn an_identity_token_is_changed_at_the_service() {
     push(&shop(), &registry.reference("shop:1"), &settings)
         .await
         .unwrap();
-    assert_eq!(registry.asked("POST /token"), 1);
+    assert_eq!(registry.count_requests("POST /token"), 1);
 }
 
 #[tokio::test]
-async fn a_token_that_is_none_is_told() {
-    for (body, why) in [
+async fn an_invalid_token_is_a_protocol_error() {
+    for (body, expected) in [
         (&b"{}"[..], "returned no token"),
         (br#"{"token":"a\nb"}"#, "not a valid header value"),
     ] {
-        let registry = Fake::with(move |_, path, headers| {
+        let registry = FakeRegistry::with(move |_, path, headers| {
             if path == "/token" {
-                return Fault::Say(200, vec![], body.to_vec());
+                return Fault::Respond(200, vec![], body.to_vec());
             }
             let host = headers["host"].to_str().unwrap();
-            let asked = format!(r#"Bearer realm="http://{host}/token""#);
-            Fault::Say(401, vec![("www-authenticate", asked)], vec![])
+            let challenge = format!(r#"Bearer realm="http://{host}/token""#);
+            Fault::Respond(401, vec![("www-authenticate", challenge)], vec![])
         })
         .await;
         let error = pull(&registry.reference("shop:1"), &Settings::default())
             .await
             .unwrap_err();
-        check(&error, "protocol", &[why]);
+        check(&error, "protocol", &[expected]);
     }
 }
 
 #[tokio::test]
-async fn what_was_stored_must_be_what_was_sent() {
-    let registry = Fake::with(|method, _, _| {
-        let told = ("docker-content-digest", Digest::of(b"other").to_string());
-        let place = ("location", "/x".to_owned());
+async fn the_reported_upload_digest_must_match() {
+    let registry = FakeRegistry::with(|method, _, _| {
+        let digest_header = ("docker-content-digest", Digest::of(b"other").to_string());
+        let location = ("location", "/x".to_owned());
         if *method == "PUT" {
-            Fault::Say(201, vec![told, place], vec![])
+            Fault::Respond(201, vec![digest_header, location], vec![])
         } else {
             Fault::No
         }
@@ -635,8 +645,8 @@ async fn what_was_stored_must_be_what_was_sent() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_pushed_is_not_begun() {
-    let registry = Fake::start().await;
+async fn an_invalid_push_sends_no_request() {
+    let registry = FakeRegistry::start().await;
     let reference = registry.reference("shop:1");
     let mut packed = shop();
     packed.blobs.remove(&Digest::of(b"\0asm api"));
@@ -663,5 +673,5 @@ async fn what_cannot_be_pushed_is_not_begun() {
         .await
         .unwrap_err();
     check(&error, "digest-mismatch", &["shop@sha256:"]);
-    assert_eq!(registry.asked(""), 0);
+    assert_eq!(registry.count_requests(""), 0);
 }

@@ -18,15 +18,15 @@ use flate2::write::GzEncoder;
 use kgents_oci::{Settings, pull, push};
 use kgents_spin_app::Digest;
 use serde_json::{Value, json};
-use support::{APPLICATION, ARCHIVE, CONFIG, DATA, Fake, MANIFEST, WASM, as_pulled, shop};
+use support::{APPLICATION, ARCHIVE, CONFIG, DATA, FakeRegistry, MANIFEST, WASM, as_pulled, shop};
 
 fn digest(bytes: &[u8]) -> String {
     Digest::of(bytes).to_string()
 }
 
 #[tokio::test]
-async fn what_is_pushed_has_the_layout_of_spin() {
-    let registry = Fake::start().await;
+async fn pushed_artefacts_have_the_layout_of_spin() {
+    let registry = FakeRegistry::start().await;
     let packed = shop();
     let pushed = push(
         &packed,
@@ -76,22 +76,22 @@ async fn what_is_pushed_has_the_layout_of_spin() {
 }
 
 #[tokio::test]
-async fn what_was_pushed_comes_back_and_is_sent_only_once() {
-    let registry = Fake::start().await;
+async fn artefacts_round_trip_and_blobs_are_sent_once() {
+    let registry = FakeRegistry::start().await;
     let (packed, reference) = (shop(), registry.reference("acme/shop:1"));
     let first = push(&packed, &reference, &Settings::default())
         .await
         .unwrap();
-    let sent = registry.asked("PUT /v2/acme/shop/blobs/");
+    let sent = registry.count_requests("PUT /v2/acme/shop/blobs/");
     assert_eq!(sent, 5);
     let second = push(&packed, &reference, &Settings::default())
         .await
         .unwrap();
     assert_eq!(first, second);
-    assert_eq!(registry.asked("PUT /v2/acme/shop/blobs/"), sent);
+    assert_eq!(registry.count_requests("PUT /v2/acme/shop/blobs/"), sent);
     let pinned = registry.reference(&format!("acme/shop@{first}"));
     for reference in [reference, pinned] {
-        // On another thread, as a server does it.
+        // Spawning checks that the future is `Send`.
         let pulling = tokio::spawn(async move { pull(&reference, &Settings::default()).await });
         let pulled = pulling.await.unwrap().unwrap();
         assert_eq!(pulled.digest, first);
@@ -102,7 +102,7 @@ async fn what_was_pushed_comes_back_and_is_sent_only_once() {
 
 #[tokio::test]
 async fn an_application_of_very_many_files_is_one_archive() {
-    let registry = Fake::start().await;
+    let registry = FakeRegistry::start().await;
     let mut packed = shop();
     let file = packed.lock.components[0].files[1].clone();
     for number in 0..600u32 {
@@ -143,7 +143,7 @@ async fn an_archive_as_spin_writes_it_is_pulled() {
     builder.append_dir_all(".", folder.path()).unwrap();
     let archive = builder.into_inner().unwrap().finish().unwrap();
     let lock = lock(json!({"digest": digest(&[b'y'; 300]), "path": "img/logo.svg"}));
-    let registry = Fake::start().await;
+    let registry = FakeRegistry::start().await;
     let layers: [(&str, &[u8]); 3] = [
         (WASM, b"\0asm"),
         (ARCHIVE, &archive),
@@ -158,9 +158,9 @@ async fn an_archive_as_spin_writes_it_is_pulled() {
 }
 
 #[tokio::test]
-async fn an_archive_that_lacks_a_file_or_leads_out_is_told() {
-    let registry = Fake::start().await;
-    let wanted = lock(json!({"digest": digest(b"wanted"), "path": "img/logo.svg"}));
+async fn an_archive_with_a_missing_file_or_path_traversal_is_refused() {
+    let registry = FakeRegistry::start().await;
+    let lock_json = lock(json!({"digest": digest(b"wanted"), "path": "img/logo.svg"}));
     let mut empty = GzEncoder::new(Vec::new(), Compression::default());
     empty.write_all(&[0; 1024]).unwrap();
     let empty = empty.finish().unwrap();
@@ -172,7 +172,7 @@ async fn an_archive_that_lacks_a_file_or_leads_out_is_told() {
     hostile.write_all(header.as_bytes()).unwrap();
     hostile.write_all(&[0; 1024]).unwrap();
     let hostile = hostile.finish().unwrap();
-    for (archive, why) in [
+    for (archive, expected) in [
         (
             empty,
             "component `web`: file `img/logo.svg`: no layer of the artefact contains",
@@ -185,20 +185,20 @@ async fn an_archive_that_lacks_a_file_or_leads_out_is_told() {
         let layers: [(&str, &[u8]); 3] = [
             (WASM, b"\0asm"),
             (ARCHIVE, &archive),
-            (APPLICATION, wanted.as_bytes()),
+            (APPLICATION, lock_json.as_bytes()),
         ];
         registry.put("1", &layers);
         let error = pull(&registry.reference("one:1"), &Settings::default())
             .await
             .unwrap_err();
         assert_eq!(error.code(), "invalid-artefact");
-        assert!(error.to_string().starts_with(why), "{error}");
+        assert!(error.to_string().starts_with(expected), "{error}");
     }
 }
 
 #[tokio::test]
-async fn blobs_are_pulled_once_and_proven_each_time() {
-    let registry = Fake::start().await;
+async fn blobs_are_cached_and_verified_on_each_read() {
+    let registry = FakeRegistry::start().await;
     let reference = registry.reference("acme/shop:1");
     let packed = shop();
     push(&packed, &reference, &Settings::default())
@@ -211,19 +211,19 @@ async fn blobs_are_pulled_once_and_proven_each_time() {
     };
     let blobs = "GET /v2/acme/shop/blobs/";
     pull(&reference, &settings).await.unwrap();
-    let once = registry.asked(blobs);
+    let once = registry.count_requests(blobs);
     assert_eq!(once, 5);
     pull(&reference, &settings).await.unwrap();
-    assert_eq!(registry.asked(blobs), once);
-    let kept = folder
+    assert_eq!(registry.count_requests(blobs), once);
+    let cached_file = folder
         .path()
         .join("blobs/sha256")
         .join(Digest::of(b"\0asm web").hex());
-    std::fs::write(&kept, b"\0asm bad").unwrap();
+    std::fs::write(&cached_file, b"\0asm bad").unwrap();
     let pulled = pull(&reference, &settings).await.unwrap().packed;
-    assert_eq!(registry.asked(blobs), once + 1);
+    assert_eq!(registry.count_requests(blobs), once + 1);
     assert_eq!(pulled.blobs, packed.blobs);
-    assert_eq!(std::fs::read(&kept).unwrap(), b"\0asm web");
+    assert_eq!(std::fs::read(&cached_file).unwrap(), b"\0asm web");
 }
 
 /// A component that has these parts, as WebAssembly text.
@@ -253,7 +253,7 @@ async fn dependencies_that_were_pushed_beside_a_component_are_composed_into_it()
         "components": [{"id": "web", "source": wasm(&web),
             "dependencies": {"acme:prices": {"source": wasm(&prices), "export": null}}}]})
     .to_string();
-    let registry = Fake::start().await;
+    let registry = FakeRegistry::start().await;
     let layers: [(&str, &[u8]); 3] = [
         (WASM, &web),
         (WASM, &prices),
@@ -270,7 +270,7 @@ async fn dependencies_that_were_pushed_beside_a_component_are_composed_into_it()
     assert_eq!(pulled.blobs.keys().collect::<Vec<_>>(), [&composed]);
     let interfaces = kgents_spin_app::interfaces(&pulled.blobs[&composed]).unwrap();
     assert!(interfaces.imports.is_empty(), "{:?}", interfaces.imports);
-    // What does not fit is told.
+    // A dependency that matches no import is an error.
     let lock = lock.replace("acme:prices", "acme:costs");
     registry.put(
         "2",

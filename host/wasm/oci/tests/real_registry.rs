@@ -80,7 +80,11 @@ async fn a_real_registry_whose_disk_changed_a_blob_is_found_out() {
     push(&shop(), &reference, &Settings::default())
         .await
         .unwrap();
-    fs::write(registry.kept(&Digest::of(b"\0asm web").hex()), b"\0asm bad").unwrap();
+    fs::write(
+        registry.blob_path(&Digest::of(b"\0asm web").hex()),
+        b"\0asm bad",
+    )
+    .unwrap();
     let error = pull(&reference, &Settings::default()).await.unwrap_err();
     assert_eq!(error.code(), "digest-mismatch");
     assert!(error.to_string().starts_with("layer 1 ("), "{error}");

@@ -13,25 +13,25 @@ use super::{Access, Call, Registry};
 use crate::credentials::Login;
 use crate::error::OciError;
 
-/// Largest answer of a token service that is read; tokens are a few KiB.
+/// Size limit of a token response. Tokens are a few KiB.
 const TOKEN_BYTES_MAX: u64 = 256 * 1024;
-/// What we are to a token service.
+/// The OAuth 2 client id.
 const CLIENT_ID: &str = "kgents";
 
 impl Registry {
-    /// Get what the registry asks for in `asked`, after it refused `shown`.
+    /// Obtains new credentials for the challenge in `headers`, after a 401 for `rejected`.
     pub(super) async fn authorize(
         &self,
         what: &str,
-        asked: &HeaderMap,
-        shown: Option<HeaderValue>,
+        headers: &HeaderMap,
+        rejected: Option<HeaderValue>,
     ) -> Result<(), OciError> {
-        let mut held = self.authorization.lock().await;
-        if *held != shown {
-            // Another request has got a newer one in the meantime.
+        let mut current = self.authorization.lock().await;
+        if *current != rejected {
+            // A concurrent request has already refreshed them.
             return Ok(());
         }
-        let values = asked.get_all(header::WWW_AUTHENTICATE);
+        let values = headers.get_all(header::WWW_AUTHENTICATE);
         let values = values.iter().filter_map(|value| value.to_str().ok());
         let mut value = match (Challenge::first(values), &self.login) {
             (Some(Challenge::Bearer { realm, service }), _) => {
@@ -53,7 +53,7 @@ impl Registry {
             (Some(Challenge::Basic) | None, _) => return Err(self.denied(what, String::new())),
         };
         value.set_sensitive(true);
-        *held = Some(value);
+        *current = Some(value);
         Ok(())
     }
 
@@ -65,7 +65,7 @@ impl Registry {
         Ok(value)
     }
 
-    /// A token for this repository from the service at `realm`.
+    /// Fetches a token for this repository from the token service at `realm`.
     async fn token(
         &self,
         what: &str,
@@ -76,7 +76,7 @@ impl Registry {
             .ok()
             .filter(is_http)
             .ok_or_else(|| self.protocol(what, "the token service URL is invalid"))?;
-        // A password must not leave in the clear because a registry says so.
+        // A TLS registry must not be able to downgrade the password to plain HTTP.
         if url.scheme() != "https" && self.origin.starts_with("https:") {
             return Err(self.protocol(what, "the token service URL does not use TLS"));
         }
@@ -104,7 +104,7 @@ impl Registry {
                 call.body = form.finish().into();
                 (call, None)
             }
-            Login::Nobody | Login::Password { .. } => {
+            Login::Anonymous | Login::Password { .. } => {
                 url.query_pairs_mut()
                     .extend_pairs([("service", service), ("scope", &scope)]);
                 let authorization = match &self.login {
@@ -115,14 +115,16 @@ impl Registry {
             }
         };
         let response = self.exchange(what, &call, authorization.as_ref()).await?;
-        let response = self.accepted(what, response, &[StatusCode::OK]).await?;
+        let response = self
+            .expect_status(what, response, &[StatusCode::OK])
+            .await?;
         let body = self.read(what, response, TOKEN_BYTES_MAX, |_| {}).await?;
-        token_of(&body).ok_or_else(|| self.protocol(what, "the token service returned no token"))
+        parse_token(&body).ok_or_else(|| self.protocol(what, "the token service returned no token"))
     }
 }
 
-/// The token in the answer of a token service.
-fn token_of(body: &[u8]) -> Option<String> {
+/// Extracts the token from a token response.
+fn parse_token(body: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
     struct TokenResponse {
         #[serde(default)]
@@ -130,8 +132,8 @@ fn token_of(body: &[u8]) -> Option<String> {
         #[serde(default)]
         access_token: String,
     }
-    let answer: TokenResponse = serde_json::from_slice(body).ok()?;
-    [answer.token, answer.access_token]
+    let response: TokenResponse = serde_json::from_slice(body).ok()?;
+    [response.token, response.access_token]
         .into_iter()
         .find(|token| !token.is_empty())
 }
@@ -141,19 +143,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_come_under_two_names() {
-        assert_eq!(token_of(br#"{"token":"a"}"#).as_deref(), Some("a"));
+    fn both_token_field_names_are_accepted() {
+        assert_eq!(parse_token(br#"{"token":"a"}"#).as_deref(), Some("a"));
         assert_eq!(
-            token_of(br#"{"access_token":"b","token":""}"#).as_deref(),
+            parse_token(br#"{"access_token":"b","token":""}"#).as_deref(),
             Some("b")
         );
         for nothing in [&b"{}"[..], b"[]", b"", br#"{"token":1}"#] {
-            assert_eq!(token_of(nothing), None);
+            assert_eq!(parse_token(nothing), None);
         }
     }
 
     #[tokio::test]
-    async fn a_password_does_not_leave_in_the_clear() {
+    async fn a_password_is_not_sent_over_plain_http() {
         let reference = "registry.example/shop".parse().unwrap();
         let login = Login::Password {
             name: "ada".to_owned(),
@@ -163,7 +165,7 @@ mod tests {
         let registry = Registry::new(&reference, Access::Pull, false, login, timeouts).unwrap();
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let plain = format!("http://{}/token", listener.local_addr().unwrap());
-        for (realm, why) in [
+        for (realm, expected) in [
             (plain.as_str(), "does not use TLS"),
             ("auth.example", "URL is invalid"),
             ("file:///token", "URL is invalid"),
@@ -171,8 +173,11 @@ mod tests {
         ] {
             let error = registry.token("x", realm, None).await.unwrap_err();
             assert_eq!(error.code(), "protocol");
-            let words = error.to_string();
-            assert!(words.contains(why) && !words.contains("secret"), "{words}");
+            let message = error.to_string();
+            assert!(
+                message.contains(expected) && !message.contains("secret"),
+                "{message}"
+            );
         }
     }
 }

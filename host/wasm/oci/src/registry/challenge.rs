@@ -1,30 +1,32 @@
 //! Parses `WWW-Authenticate` challenges. Pure.
 
-/// How a registry wants to be asked.
+use http_auth::ChallengeParser;
+
+/// The authentication scheme that a registry requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Challenge {
-    /// With name and password on each request.
+    /// A user name and password on each request.
     Basic,
-    /// With a token from a service.
+    /// A token from a token service.
     Bearer {
-        /// Address of the service.
+        /// The token service's URL.
         realm: String,
-        /// Its name for the registry.
+        /// The registry's name at the token service.
         service: Option<String>,
     },
 }
 
 impl Challenge {
-    /// The first challenge that is understood, out of the values of all
-    /// `WWW-Authenticate` headers; tokens before passwords.
+    /// Picks a supported challenge from the `WWW-Authenticate` values, preferring `Bearer`.
     pub(crate) fn first<'a>(values: impl Iterator<Item = &'a str>) -> Option<Self> {
         let mut basic = None;
-        for (scheme, parameters) in values.flat_map(challenges) {
+        for challenge in values.flat_map(|value| ChallengeParser::new(value).map_while(Result::ok))
+        {
+            let scheme = challenge.scheme;
             let parameter = |name: &str| {
-                let found = parameters
-                    .iter()
-                    .find(|(key, _)| key.eq_ignore_ascii_case(name));
-                found.map(|(_, value)| value.clone())
+                let mut parameters = challenge.params.iter();
+                let found = parameters.find(|(key, _)| key.eq_ignore_ascii_case(name));
+                found.map(|(_, value)| value.to_unescaped())
             };
             if scheme.eq_ignore_ascii_case("bearer") {
                 if let Some(realm) = parameter("realm") {
@@ -37,55 +39,6 @@ impl Challenge {
         }
         basic
     }
-}
-
-type Parameters = Vec<(String, String)>;
-
-/// The challenges in one header value: `Scheme key="value", key=value, Scheme …`.
-fn challenges(value: &str) -> Vec<(String, Parameters)> {
-    let mut found: Vec<(String, Parameters)> = Vec::new();
-    let mut rest = value;
-    loop {
-        rest = rest.trim_start_matches([' ', '\t', ',']);
-        let end = rest.find([' ', '\t', ',', '=']).unwrap_or(rest.len());
-        let (word, after) = rest.split_at(end);
-        if word.is_empty() {
-            return found;
-        }
-        let assigned = after.trim_start_matches([' ', '\t']).strip_prefix('=');
-        match (assigned, found.last_mut()) {
-            (Some(after), Some((_, parameters))) => {
-                let (value, after) = parameter_value(after.trim_start_matches([' ', '\t']));
-                parameters.push((word.to_owned(), value));
-                rest = after;
-            }
-            // A parameter without a scheme: nobody can tell what is meant.
-            (Some(_), None) => return found,
-            (None, _) => {
-                found.push((word.to_owned(), Parameters::new()));
-                rest = after;
-            }
-        }
-    }
-}
-
-/// A value, quoted or not, and what comes after it.
-fn parameter_value(text: &str) -> (String, &str) {
-    let Some(quoted) = text.strip_prefix('"') else {
-        let end = text.find([' ', '\t', ',']).unwrap_or(text.len());
-        let (value, after) = text.split_at(end);
-        return (value.to_owned(), after);
-    };
-    let mut value = String::new();
-    let mut chars = quoted.chars();
-    while let Some(c) = chars.next() {
-        match c {
-            '"' => break,
-            '\\' => value.extend(chars.next()),
-            other => value.push(other),
-        }
-    }
-    (value, chars.as_str())
 }
 
 #[cfg(test)]
@@ -143,7 +96,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_header_does_harm(value in "\\PC{0,80}|[Ba= ,\"\\\\]{0,40}") {
+        fn parsing_never_panics(value in "\\PC{0,80}|[Ba= ,\"\\\\]{0,40}") {
             let _ = Challenge::first(std::iter::once(value.as_str()));
         }
     }

@@ -14,23 +14,21 @@ use crate::error::OciError;
 use crate::layout::{ACCEPTED_MANIFESTS, MANIFEST};
 use crate::reference::Reference;
 
-/// Largest manifest; what registries must take, by the specification.
+/// The manifest size that the distribution specification expects clients to support.
 const MANIFEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// How a registry names what it holds or sends.
+/// The header in which a registry reports a digest.
 const CONTENT_DIGEST: &str = "docker-content-digest";
 
-/// A manifest as it came, proven.
+/// A downloaded manifest with a verified digest.
 pub(crate) struct FetchedManifest {
-    /// The bytes.
     pub(crate) bytes: Bytes,
-    /// Their digest.
     pub(crate) digest: Digest,
     /// `Content-Type`, without parameters.
     pub(crate) media_type: String,
 }
 
 impl Registry {
-    /// The manifest that `reference` names.
+    /// Downloads a manifest and verifies it against the requested and the reported digest.
     pub(crate) async fn manifest(
         &self,
         reference: &Reference,
@@ -40,7 +38,9 @@ impl Registry {
         let mut call = Call::new(Method::GET, url);
         call.accept = Some(ACCEPTED_MANIFESTS);
         let response = self.send(&what, call).await?;
-        let response = self.accepted(&what, response, &[StatusCode::OK]).await?;
+        let response = self
+            .expect_status(&what, response, &[StatusCode::OK])
+            .await?;
         let reported = reported_digest(response.headers());
         let media_type = media_type(&response);
         let bytes = self
@@ -57,7 +57,7 @@ impl Registry {
         })
     }
 
-    /// The blob with `digest`, which has `size` bytes.
+    /// Downloads a blob and verifies its size and digest.
     pub(crate) async fn blob(
         &self,
         what: &str,
@@ -66,10 +66,12 @@ impl Registry {
     ) -> Result<Bytes, OciError> {
         let url = self.address(what, &format!("blobs/{digest}"))?;
         let response = self.send(what, Call::new(Method::GET, url)).await?;
-        let response = self.accepted(what, response, &[StatusCode::OK]).await?;
+        let response = self
+            .expect_status(what, response, &[StatusCode::OK])
+            .await?;
         let mut hash = Sha256::new();
         let read = self
-            .read(what, response, size, |piece| hash.update(piece))
+            .read(what, response, size, |chunk| hash.update(chunk))
             .await;
         let bytes = read.map_err(|error| match error {
             OciError::TooLarge { .. } => {
@@ -90,7 +92,7 @@ impl Registry {
         Ok(bytes)
     }
 
-    /// Store `bytes` as a blob, unless the repository has them.
+    /// Uploads a blob, unless the repository already has it.
     pub(crate) async fn store(
         &self,
         what: &str,
@@ -103,11 +105,13 @@ impl Registry {
             return Ok(());
         }
         let uploads = self.address(what, "blobs/uploads/")?;
-        let begun = self
+        let session = self
             .send(what, Call::new(Method::POST, uploads.clone()))
             .await?;
-        let begun = self.accepted(what, begun, &[StatusCode::ACCEPTED]).await?;
-        let mut url = self.location(what, &uploads, begun.headers())?;
+        let session = self
+            .expect_status(what, session, &[StatusCode::ACCEPTED])
+            .await?;
+        let mut url = self.location(what, &uploads, session.headers())?;
         url.query_pairs_mut()
             .append_pair("digest", &digest.to_string());
         let mut call = Call::new(Method::PUT, url);
@@ -115,12 +119,12 @@ impl Registry {
         call.body = bytes;
         let response = self.send(what, call).await?;
         let response = self
-            .accepted(what, response, &[StatusCode::CREATED])
+            .expect_status(what, response, &[StatusCode::CREATED])
             .await?;
         self.check_reported_digest(what, response.headers(), digest)
     }
 
-    /// Store the manifest, last of all: with it the artefact is there.
+    /// Uploads the manifest. This publishes the artefact, so call it after all blobs are stored.
     pub(crate) async fn store_manifest(
         &self,
         reference: &Reference,
@@ -134,12 +138,12 @@ impl Registry {
         call.body = bytes;
         let response = self.send(&what, call).await?;
         let response = self
-            .accepted(&what, response, &[StatusCode::CREATED])
+            .expect_status(&what, response, &[StatusCode::CREATED])
             .await?;
         self.check_reported_digest(&what, response.headers(), digest)
     }
 
-    /// What the registry says it has stored must be what was sent.
+    /// Checks the digest that the registry reports for an upload, if any.
     fn check_reported_digest(
         &self,
         what: &str,
@@ -164,7 +168,7 @@ fn check_digest(what: &str, expected: Digest, found: Digest) -> Result<(), OciEr
     })
 }
 
-/// The SHA-256 that the answer names; other algorithms prove nothing here.
+/// Returns the digest in the response headers. Algorithms other than SHA-256 are ignored.
 fn reported_digest(headers: &HeaderMap) -> Option<Digest> {
     let reported = headers.get(CONTENT_DIGEST)?.to_str().ok()?;
     Digest::from_str(reported.trim()).ok()

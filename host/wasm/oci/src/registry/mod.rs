@@ -1,13 +1,23 @@
 //! An OCI distribution client for one repository. Every response is limited in size and time.
 //!
-//! Reading order: `upload`, `challenge` (pure), this file, `request` (redirects, retries and
+//! Reading order: `challenge` (pure), this file, `request` (redirects, retries and
 //! limits), `authorize` (credentials), `content` (manifests and blobs).
+//!
+//! The `oci-client` crate (0.18) would break behaviour that `docs/spin.md` and the tests require:
+//! - It reads manifests, tokens and error responses with `bytes()` or `text()`, so a registry can
+//!   exhaust our memory. We limit them to 4 MiB, 256 KiB and 16 KiB.
+//! - It sends the password to any `realm` in a challenge, even an `http://` one from a TLS
+//!   registry, and it follows redirects from HTTPS to HTTP.
+//! - It cannot exchange an identity token from the Docker configuration for an access token.
+//! - It does not retry after 429, and its errors omit `Retry-After`.
+//!
+//! A wrapper cannot fix these, because the crate builds its `reqwest::Client` privately and
+//! consumes the responses itself. We do use its challenge parser, `http-auth`.
 
 mod authorize;
 mod challenge;
 mod content;
 mod request;
-mod upload;
 
 use std::time::Duration;
 
@@ -22,11 +32,11 @@ use crate::reference::Reference;
 use crate::settings::Timeouts;
 use request::Call;
 
-/// How long a connection without a request is kept.
+/// How long an idle connection is kept.
 const IDLE_CONNECTION: Duration = Duration::from_secs(30);
 const USER_AGENT: &str = concat!("kgents/", env!("CARGO_PKG_VERSION"));
 
-/// What one may do with the repository.
+/// The scope to request from a token service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     /// Read.
@@ -35,26 +45,23 @@ pub(crate) enum Access {
     Push,
 }
 
-/// A repository that can be asked.
+/// A client for one repository.
 pub(crate) struct Registry {
     client: Client,
     /// Scheme, host and port, as in `https://ghcr.io`.
     origin: String,
-    /// Host and port as people write them.
+    /// The registry as written in the reference, for errors.
     name: String,
     repository: String,
     access: Access,
     login: Login,
-    /// What is shown on each request, once the registry has asked for it.
+    /// The `Authorization` header, set after the first challenge.
     authorization: Mutex<Option<HeaderValue>>,
     timeouts: Timeouts,
 }
 
 impl Registry {
-    /// The repository of `reference`; nothing is sent yet.
-    ///
-    /// # Errors
-    /// When the system's certificate roots cannot be read.
+    /// Creates a client without connecting. Fails if the system's root certificates are unreadable.
     pub(crate) fn new(
         reference: &Reference,
         access: Access,
@@ -75,7 +82,7 @@ impl Registry {
         })
     }
 
-    /// The address of `rest` in this repository.
+    /// Builds the URL of `rest` within this repository.
     fn address(&self, what: &str, rest: &str) -> Result<Url, OciError> {
         format!("{}/v2/{}/{rest}", self.origin, self.repository)
             .parse()
@@ -94,7 +101,7 @@ impl Registry {
         OciError::Denied {
             registry: self.name.clone(),
             what: what.to_owned(),
-            who: self.login.who(),
+            credentials: self.login.description(),
             message,
         }
     }

@@ -1,6 +1,7 @@
 //! Sends one request: follows redirects, retries after 429, and enforces size limits and
 //! timeouts.
 
+use std::convert::Infallible;
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,26 +9,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
+use http_body::Frame;
+use http_body_util::StreamBody;
 use reqwest::{Body, Request, Response, Url};
 use serde::Deserialize;
 
 use super::Registry;
-use super::upload::Upload;
 use crate::error::{OciError, quoted};
 
-/// Redirects that are followed for one request: a registry sends to its storage,
-/// which may send to a mirror.
+/// Redirect limit per request. A registry may redirect to its storage, and that to a mirror.
 const REDIRECTS_MAX: usize = 5;
 /// The waits between attempts that get 429 without `Retry-After`, in seconds.
 const BACKOFF_S: [u64; 3] = [1, 2, 4];
 /// A longer wait, such as Docker Hub's hours, is reported instead.
 const RETRY_AFTER_MAX_S: u64 = 60;
-/// What is read of a refusal, bytes.
-const REFUSAL_BYTES_MAX: u64 = 16 * 1024;
-/// What is shown of it, characters.
+/// The unit in which upload progress is counted.
+const UPLOAD_CHUNK_BYTES: usize = 64 * 1024;
+/// Size limit of an error response.
+const ERROR_BODY_BYTES_MAX: u64 = 16 * 1024;
+/// A registry's error message is truncated to this length.
 const MESSAGE_CHARS: usize = 300;
 
-/// One request.
+/// A request that can be sent repeatedly, for retries and redirects.
 pub(super) struct Call {
     pub(super) method: Method,
     pub(super) url: Url,
@@ -49,26 +52,27 @@ impl Call {
 }
 
 impl Registry {
-    /// Make the request, with credentials once they are asked for, where it leads;
-    /// the answer may still be a refusal.
+    /// Sends a request, answers one authentication challenge, and follows redirects of GET and HEAD.
+    /// The response may have an error status.
     pub(super) async fn send(&self, what: &str, mut call: Call) -> Result<Response, OciError> {
         let mut authorized = false;
         let mut redirects = 0;
         loop {
-            // Credentials are for the registry alone, whatever it leads to.
-            let ours = self.is_registry_origin(&call.url);
-            let shown = if ours {
+            // Send credentials only to the registry's origin, never to a redirect target elsewhere.
+            let is_registry = self.is_registry_origin(&call.url);
+            let authorization = if is_registry {
                 self.authorization.lock().await.clone()
             } else {
                 None
             };
-            let response = self.exchange(what, &call, shown.as_ref()).await?;
+            let response = self.exchange(what, &call, authorization.as_ref()).await?;
             let status = response.status();
-            let reads = matches!(call.method, Method::GET | Method::HEAD);
-            if status == StatusCode::UNAUTHORIZED && ours && !authorized {
+            let is_read = matches!(call.method, Method::GET | Method::HEAD);
+            if status == StatusCode::UNAUTHORIZED && is_registry && !authorized {
                 authorized = true;
-                self.authorize(what, response.headers(), shown).await?;
-            } else if status.is_redirection() && reads {
+                self.authorize(what, response.headers(), authorization)
+                    .await?;
+            } else if status.is_redirection() && is_read {
                 redirects += 1;
                 if redirects > REDIRECTS_MAX {
                     return Err(self.protocol(what, "too many redirects"));
@@ -80,8 +84,7 @@ impl Registry {
         }
     }
 
-    /// One request and the head of its answer.
-    /// After a 429 it is sent again, when `Retry-After` says or with exponential backoff.
+    /// Sends a request and retries after 429, honouring `Retry-After` or backing off exponentially.
     pub(super) async fn exchange(
         &self,
         what: &str,
@@ -90,8 +93,8 @@ impl Registry {
     ) -> Result<Response, OciError> {
         for backoff_s in BACKOFF_S {
             let response = self.exchange_once(what, call, authorization).await?;
-            let asked = response.headers().get(header::RETRY_AFTER);
-            let wait_s = asked
+            let retry_after = response.headers().get(header::RETRY_AFTER);
+            let wait_s = retry_after
                 .and_then(|value| value.to_str().ok()?.parse().ok())
                 .unwrap_or(backoff_s);
             if response.status() != StatusCode::TOO_MANY_REQUESTS || wait_s > RETRY_AFTER_MAX_S {
@@ -122,14 +125,13 @@ impl Registry {
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
         }
         if matches!(call.method, Method::POST | Method::PUT) {
-            // Some registries insist on it, even if there is nothing to come.
+            // Some registries require `Content-Length` even for an empty body.
             headers.insert(header::CONTENT_LENGTH, call.body.len().into());
-            let upload = Upload::new(call.body.clone(), Arc::clone(&sent));
-            *request.body_mut() = Some(Body::wrap(upload));
+            *request.body_mut() = Some(counted_body(call.body.clone(), Arc::clone(&sent)));
         }
         let host = call.url.authority().to_owned();
-        let answering = self.client.execute(request);
-        match self.with_idle_timeout(&sent, answering).await {
+        let pending_response = self.client.execute(request);
+        match self.with_idle_timeout(&sent, pending_response).await {
             Some(Ok(response)) => Ok(response),
             Some(Err(error)) if answers_without_tls(&error) => Err(self.protocol(
                 what,
@@ -145,18 +147,18 @@ impl Registry {
         }
     }
 
-    /// Wait for `answer` as long as something moves; `None` when nothing has.
+    /// Awaits `response`. Returns `None` if no bytes were uploaded during a full idle timeout.
     async fn with_idle_timeout<T>(
         &self,
         sent: &AtomicU64,
-        answer: impl Future<Output = T>,
+        response: impl Future<Output = T>,
     ) -> Option<T> {
-        let mut answer = std::pin::pin!(answer);
+        let mut response = std::pin::pin!(response);
         let mut before = None;
         loop {
-            let waited = tokio::time::timeout(self.timeouts.idle, &mut answer).await;
-            if let Ok(answer) = waited {
-                return Some(answer);
+            let waited = tokio::time::timeout(self.timeouts.idle, &mut response).await;
+            if let Ok(response) = waited {
+                return Some(response);
             }
             let now = sent.load(Ordering::Relaxed);
             if before.replace(now).unwrap_or(0) == now {
@@ -165,13 +167,13 @@ impl Registry {
         }
     }
 
-    /// The body of an answer, at most `bytes_max`; each piece is shown to `seen`.
+    /// Reads a response body of at most `bytes_max`, and passes each chunk to `on_chunk`.
     pub(super) async fn read(
         &self,
         what: &str,
         mut response: Response,
         bytes_max: u64,
-        mut seen: impl FnMut(&[u8]),
+        mut on_chunk: impl FnMut(&[u8]),
     ) -> Result<Bytes, OciError> {
         let too_large = || OciError::TooLarge {
             what: what.to_owned(),
@@ -198,13 +200,13 @@ impl Registry {
             if bytes.len() as u64 + data.len() as u64 > bytes_max {
                 return Err(too_large());
             }
-            seen(&data);
+            on_chunk(&data);
             bytes.extend_from_slice(&data);
         }
     }
 
-    /// The answer if its status is one of `expected`, else what it means.
-    pub(super) async fn accepted(
+    /// Returns the response if its status is in `expected`, otherwise the matching error.
+    pub(super) async fn expect_status(
         &self,
         what: &str,
         response: Response,
@@ -216,9 +218,11 @@ impl Registry {
         }
         let (registry, what) = (self.name.clone(), what.to_owned());
         if status == StatusCode::NOT_FOUND {
-            return Err(OciError::Absent { registry, what });
+            return Err(OciError::NotFound { registry, what });
         }
-        let body = self.read(&what, response, REFUSAL_BYTES_MAX, |_| {}).await;
+        let body = self
+            .read(&what, response, ERROR_BODY_BYTES_MAX, |_| {})
+            .await;
         let message = body.map(|body| message(&body)).unwrap_or_default();
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
             return Err(self.denied(&what, message));
@@ -231,7 +235,7 @@ impl Registry {
         })
     }
 
-    /// Where an answer leads, from `from`.
+    /// Resolves the `Location` header against `from`. Rejects a downgrade from HTTPS to HTTP.
     pub(super) fn location(
         &self,
         what: &str,
@@ -257,8 +261,18 @@ impl Registry {
     }
 
     fn is_registry_origin(&self, url: &Url) -> bool {
-        Url::parse(&self.origin).is_ok_and(|ours| ours.origin() == url.origin())
+        Url::parse(&self.origin).is_ok_and(|is_registry| is_registry.origin() == url.origin())
     }
+}
+
+/// Streams `bytes` and adds each chunk's length to `sent`, to tell a slow upload from a stalled one.
+fn counted_body(mut bytes: Bytes, sent: Arc<AtomicU64>) -> Body {
+    let chunks = std::iter::from_fn(move || {
+        let chunk = bytes.split_to(bytes.len().min(UPLOAD_CHUNK_BYTES));
+        sent.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+        (!chunk.is_empty()).then(|| Ok::<_, Infallible>(Frame::data(chunk)))
+    });
+    Body::wrap(StreamBody::new(futures_util::stream::iter(chunks)))
 }
 
 /// Whether the scheme is `http` or `https`. Such a URL always has a host.
@@ -266,13 +280,13 @@ pub(super) fn is_http(url: &Url) -> bool {
     matches!(url.scheme(), "http" | "https")
 }
 
-/// What a refusal says, after `: `; empty if it is in no form that is known.
+/// Extracts the message of an error response, prefixed with `: `. Empty for an unknown format.
 fn message(body: &[u8]) -> String {
     #[derive(Deserialize)]
     struct ErrorResponse {
         #[serde(default)]
         errors: Vec<ErrorEntry>,
-        /// Token services say it like this.
+        /// Token services use this field instead of `errors`.
         details: Option<String>,
     }
     #[derive(Deserialize)]
@@ -282,28 +296,28 @@ fn message(body: &[u8]) -> String {
         #[serde(default)]
         message: String,
     }
-    let Ok(refusal) = serde_json::from_slice::<ErrorResponse>(body) else {
+    let Ok(error_response) = serde_json::from_slice::<ErrorResponse>(body) else {
         return String::new();
     };
-    let said = match (refusal.errors.first(), refusal.details) {
-        (Some(said), _) if said.message.is_empty() => said.code.clone(),
-        (Some(said), _) => said.message.clone(),
+    let text = match (error_response.errors.first(), error_response.details) {
+        (Some(entry), _) if entry.message.is_empty() => entry.code.clone(),
+        (Some(entry), _) => entry.message.clone(),
         (None, details) => details.unwrap_or_default(),
     };
-    match quoted(&said, MESSAGE_CHARS) {
-        said if said.is_empty() => said,
-        said => format!(": {said}"),
+    match quoted(&text, MESSAGE_CHARS) {
+        text if text.is_empty() => text,
+        text => format!(": {text}"),
     }
 }
 
-/// Whether TLS was tried and something else came back.
+/// Whether the server answered a TLS handshake with something else, such as plain HTTP.
 fn answers_without_tls(error: &(dyn Error + 'static)) -> bool {
     let found = error.downcast_ref::<rustls::Error>();
-    // What is within an error of the system is not among its causes.
+    // `io::Error::source` skips the wrapped error, so use `get_ref`.
     let cause = match error.downcast_ref::<std::io::Error>() {
-        Some(system) => system
+        Some(io_error) => io_error
             .get_ref()
-            .map(|within| within as &(dyn Error + 'static)),
+            .map(|inner| inner as &(dyn Error + 'static)),
         None => error.source(),
     };
     matches!(found, Some(rustls::Error::InvalidMessage(_)))
@@ -326,7 +340,7 @@ mod tests {
         Registry::new(&reference, Access::Pull, plain, login, Timeouts::default()).unwrap()
     }
 
-    fn leads(from: &str, location: &str) -> Result<String, String> {
+    fn resolve_location(from: &str, location: &str) -> Result<String, String> {
         let registry = registry("registry.example/shop", false);
         let headers = HeaderMap::from_iter([(header::LOCATION, location.parse().unwrap())]);
         let to = registry.location("x", &from.parse().unwrap(), &headers);
@@ -335,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn where_an_answer_leads_is_read_as_browsers_read_it() {
+    fn location_headers_are_resolved_and_validated() {
         let from = "https://registry.example/v2/shop/blobs/x";
         for (location, to) in [
             ("/v2/y?a=b", "https://registry.example/v2/y?a=b"),
@@ -345,24 +359,24 @@ mod tests {
             ),
             ("//store.example/y", "https://store.example/y"),
         ] {
-            assert_eq!(leads(from, location).as_deref(), Ok(to));
+            assert_eq!(resolve_location(from, location).as_deref(), Ok(to));
         }
-        for (location, why) in [
+        for (location, expected) in [
             ("http://registry.example/y", "from https to http"),
             ("y", "not a valid URL"),
             ("ftp://store.example/y", "not a valid URL"),
         ] {
-            let error = leads(from, location).unwrap_err();
-            assert!(error.contains(why), "{location}: {error}");
+            let error = resolve_location(from, location).unwrap_err();
+            assert!(error.contains(expected), "{location}: {error}");
         }
-        let plain = leads("http://localhost:5000/v2/x", "http://store.example/y");
+        let plain = resolve_location("http://localhost:5000/v2/x", "http://store.example/y");
         assert_eq!(plain.as_deref(), Ok("http://store.example/y"));
     }
 
     #[test]
     fn credentials_are_for_the_registry_alone() {
         let registry = registry("registry.example/shop", false);
-        for (url, ours) in [
+        for (url, is_registry) in [
             ("https://registry.example/v2/", true),
             ("https://registry.example:443/v2/", true),
             ("http://registry.example/v2/", false),
@@ -371,14 +385,14 @@ mod tests {
         ] {
             assert_eq!(
                 registry.is_registry_origin(&url.parse().unwrap()),
-                ours,
+                is_registry,
                 "{url}"
             );
         }
     }
 
     #[tokio::test]
-    async fn a_registry_without_tls_is_told_from_one_that_is_not_there() {
+    async fn a_plain_http_registry_gets_the_insecure_hint() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let host = listener.local_addr().unwrap();
         tokio::spawn(async move {
@@ -396,9 +410,9 @@ mod tests {
     }
 
     #[test]
-    fn what_a_registry_says_is_passed_on_and_cut_short() {
-        let said = br#"{"errors":[{"code":"DENIED","message":"no\nway","detail":null}]}"#;
-        assert_eq!(message(said), ": no way");
+    fn registry_error_messages_are_extracted_and_truncated() {
+        let text = br#"{"errors":[{"code":"DENIED","message":"no\nway","detail":null}]}"#;
+        assert_eq!(message(text), ": no way");
         assert_eq!(message(br#"{"errors":[{"code":"DENIED"}]}"#), ": DENIED");
         assert_eq!(message(br#"{"details":"bad password"}"#), ": bad password");
         for nothing in [&b"<html>"[..], b"{}", b"[]", b"", br#"{"errors":1}"#] {

@@ -10,7 +10,7 @@ use serde_json::json;
 /// `ada` with the password `secret`, hashed by bcrypt as the registry wants it.
 const ACCOUNTS: &str = "ada:$2b$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\n";
 
-/// A running registry; ends with the test.
+/// A running registry, killed on drop.
 pub struct Registry {
     child: Child,
     folder: tempfile::TempDir,
@@ -19,8 +19,8 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// A registry on a free port, for everybody or only for those with an account;
-    /// `None` where the program is not installed.
+    /// Starts a registry on a free port, optionally with authentication. Returns `None` if the
+    /// program is not installed.
     pub fn start(with_accounts: bool) -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
@@ -58,7 +58,7 @@ impl Registry {
             }
             seen.push_str(&line);
         };
-        // It must not stop because nobody reads what it logs.
+        // Drain the log, so that a full pipe does not block the registry.
         std::thread::spawn(move || log.read_to_end(&mut Vec::new()));
         Some(Self {
             child,
@@ -67,11 +67,11 @@ impl Registry {
         })
     }
 
-    /// Where it keeps the blob whose digest has these hexadecimal digits.
-    pub fn kept(&self, hex: &str) -> PathBuf {
+    /// Returns the file that stores the blob with this hex digest.
+    pub fn blob_path(&self, hex: &str) -> PathBuf {
         let blobs = Path::new("data/docker/registry/v2/blobs/sha256");
-        let within = blobs.join(&hex[..2]).join(hex).join("data");
-        self.folder.path().join(within)
+        let relative = blobs.join(&hex[..2]).join(hex).join("data");
+        self.folder.path().join(relative)
     }
 }
 

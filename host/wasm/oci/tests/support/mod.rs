@@ -36,7 +36,7 @@ pub const DATA: &str = "application/vnd.wasm.content.layer.v1+data";
 pub const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub const WASM: &str = "application/vnd.wasm.content.layer.v1+wasm";
 
-/// Two components of which one has files: one too small for a layer, one large.
+/// Builds an application of two components. One has an inlined file and a large one.
 pub fn shop() -> Packed {
     let contents: [&'static [u8]; 4] = [b"\0asm web", b"\0asm api", b"small", &[b'x'; 5000]];
     let blobs: BTreeMap<Digest, Bytes> = contents
@@ -64,8 +64,7 @@ pub fn shop() -> Packed {
     Packed { lock, blobs }
 }
 
-/// The lock of what comes back after `packed` was pushed: paths and places as an
-/// artefact has them.
+/// Returns the lock expected after a push and pull: no `origin`, and relative file paths.
 pub fn as_pulled(packed: &Packed) -> LockedApp {
     let mut lock = packed.lock.clone();
     lock.metadata.remove("origin");
@@ -79,8 +78,8 @@ pub fn as_pulled(packed: &Packed) -> LockedApp {
     lock
 }
 
-/// Settings that soon give up on who is silent.
-pub fn hasty() -> Settings {
+/// Returns settings with a short idle timeout.
+pub fn short_idle_timeout() -> Settings {
     Settings {
         timeouts: Timeouts {
             idle: Duration::from_millis(500),
@@ -90,7 +89,7 @@ pub fn hasty() -> Settings {
     }
 }
 
-/// The same with a login of Docker's configuration in `folder`.
+/// Writes a Docker configuration with `entry` to `folder`, and returns settings that use it.
 pub fn logged_in(folder: &std::path::Path, registry: &str, entry: Value) -> Settings {
     let config = json!({"auths": {registry: entry}}).to_string();
     std::fs::write(folder.join("config.json"), config).unwrap();
@@ -100,65 +99,65 @@ pub fn logged_in(folder: &std::path::Path, registry: &str, entry: Value) -> Sett
     }
 }
 
-/// A body of the registry's answers.
+/// The fake registry's response body.
 pub type Body = UnsyncBoxBody<Bytes, Infallible>;
 type Rule = dyn Fn(&Method, &str, &HeaderMap) -> Fault + Send + Sync;
 
-/// What the registry does instead of what it should.
+/// A fault to inject into a response.
 #[derive(Clone, Debug)]
 pub enum Fault {
-    /// What it should.
+    /// Respond normally.
     No,
-    /// Not answer at all.
+    /// Never respond.
     Hang,
-    /// Answer a head, then nothing.
+    /// Send the headers, then hang.
     HangInBody,
-    /// Answer without end.
+    /// Send an endless body.
     Endless,
-    /// Answer with this status, header and body.
-    Say(u16, Vec<(&'static str, String)>, Vec<u8>),
+    /// Respond with this status, headers and body.
+    Respond(u16, Vec<(&'static str, String)>, Vec<u8>),
 }
 
-/// What a registry holds, and what it was asked.
+/// The fake registry's content and request log.
 #[derive(Default)]
-pub struct Shelf {
+pub struct RegistryState {
     /// Content type and bytes by tag or digest.
     pub manifests: BTreeMap<String, (String, Bytes)>,
     /// Bytes by digest.
     pub blobs: BTreeMap<String, Bytes>,
     /// `METHOD path` of each request, in order.
-    pub asked: Vec<String>,
+    pub requests: Vec<String>,
 }
 
 /// A registry in this process; it ends with the test's runtime.
 #[derive(Clone)]
-pub struct Fake {
+pub struct FakeRegistry {
     /// Host and port.
     pub host: String,
-    pub shelf: Arc<Mutex<Shelf>>,
+    pub state: Arc<Mutex<RegistryState>>,
 }
 
-impl Fake {
+impl FakeRegistry {
     pub async fn start() -> Self {
         Self::with(|_, _, _| Fault::No).await
     }
 
-    /// A registry that does what `rule` says for a method, path and headers.
+    /// Starts a registry that injects the fault that `rule` returns for each request.
     pub async fn with(
         rule: impl Fn(&Method, &str, &HeaderMap) -> Fault + Send + Sync + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let fake = Self {
             host: listener.local_addr().unwrap().to_string(),
-            shelf: Arc::default(),
+            state: Arc::default(),
         };
-        let (shelf, rule): (_, Arc<Rule>) = (Arc::clone(&fake.shelf), Arc::new(rule));
+        let (state, rule): (_, Arc<Rule>) = (Arc::clone(&fake.state), Arc::new(rule));
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (shelf, rule) = (Arc::clone(&shelf), Arc::clone(&rule));
+                let (state, rule) = (Arc::clone(&state), Arc::clone(&rule));
                 let service = service_fn(move |request| {
-                    let (shelf, rule) = (Arc::clone(&shelf), Arc::clone(&rule));
-                    async move { Ok::<_, Infallible>(answer(&shelf, &*rule, request).await) }
+                    let (state, rule) = (Arc::clone(&state), Arc::clone(&rule));
+                    async move { Ok::<_, Infallible>(handle(&state, &*rule, request).await) }
                 });
                 let builder = auto::Builder::new(TokioExecutor::new());
                 tokio::spawn(async move {
@@ -175,18 +174,17 @@ impl Fake {
         format!("{}/{rest}", self.host).parse().unwrap()
     }
 
-    /// How often a request that begins with `prefix` was made.
-    pub fn asked(&self, prefix: &str) -> usize {
-        let shelf = self.shelf.lock().unwrap();
-        shelf
-            .asked
+    /// Counts the requests whose `METHOD path` starts with `prefix`.
+    pub fn count_requests(&self, prefix: &str) -> usize {
+        let state = self.state.lock().unwrap();
+        state
+            .requests
             .iter()
-            .filter(|asked| asked.starts_with(prefix))
+            .filter(|request| request.starts_with(prefix))
             .count()
     }
 
-    /// Put an artefact there, as `name` and under its digest: each layer with its
-    /// media type, the image configuration before them.
+    /// Stores an artefact with these layers, under `tag` and under its digest.
     pub fn put(&self, tag: &str, layers: &[(&str, &[u8])]) {
         let config = json!({"architecture": "wasm", "os": "wasip1", "config": {},
             "rootfs": {"type": "layers", "diff_ids": []}});
@@ -199,23 +197,23 @@ impl Fake {
         let manifest = json!({"schemaVersion": 2, "mediaType": MANIFEST,
             "config": descriptor(CONFIG, config.as_bytes()), "layers": listed});
         self.put_manifest(tag, &manifest);
-        let mut shelf = self.shelf.lock().unwrap();
+        let mut state = self.state.lock().unwrap();
         for bytes in layers
             .iter()
             .map(|(_, bytes)| *bytes)
             .chain([config.as_bytes()])
         {
             let digest = Digest::of(bytes).to_string();
-            shelf.blobs.insert(digest, Bytes::copy_from_slice(bytes));
+            state.blobs.insert(digest, Bytes::copy_from_slice(bytes));
         }
     }
 
-    /// Put a manifest there.
+    /// Stores a manifest under `tag` and under its digest.
     pub fn put_manifest(&self, tag: &str, manifest: &Value) {
         let bytes = Bytes::from(manifest.to_string());
-        let mut shelf = self.shelf.lock().unwrap();
+        let mut state = self.state.lock().unwrap();
         for name in [tag.to_owned(), Digest::of(&bytes).to_string()] {
-            shelf
+            state
                 .manifests
                 .insert(name, (MANIFEST.to_owned(), bytes.clone()));
         }
@@ -223,25 +221,25 @@ impl Fake {
 
     /// The manifest under `tag`.
     pub fn manifest(&self, tag: &str) -> Value {
-        let shelf = self.shelf.lock().unwrap();
-        serde_json::from_slice(&shelf.manifests[tag].1).unwrap()
+        let state = self.state.lock().unwrap();
+        serde_json::from_slice(&state.manifests[tag].1).unwrap()
     }
 
     /// The blob of the descriptor `part`.
     pub fn blob(&self, part: &Value) -> Bytes {
         let digest = part["digest"].as_str().unwrap();
-        self.shelf.lock().unwrap().blobs[digest].clone()
+        self.state.lock().unwrap().blobs[digest].clone()
     }
 
-    /// Forget the blob of the descriptor `part`.
+    /// Deletes the blob of the descriptor `part`.
     pub fn forget(&self, part: &Value) {
         let digest = part["digest"].as_str().unwrap();
-        self.shelf.lock().unwrap().blobs.remove(digest);
+        self.state.lock().unwrap().blobs.remove(digest);
     }
 }
 
-/// An answer of the registry.
-pub fn say(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Response<Body> {
+/// Builds a response.
+pub fn response(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Response<Body> {
     let mut builder = Response::builder().status(StatusCode::from_u16(status).unwrap());
     for (name, value) in headers {
         builder = builder.header(*name, *value);
@@ -249,12 +247,16 @@ pub fn say(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Res
     builder.body(Full::new(body.into()).boxed_unsync()).unwrap()
 }
 
-async fn answer(shelf: &Mutex<Shelf>, rule: &Rule, request: Request<Incoming>) -> Response<Body> {
+async fn handle(
+    state: &Mutex<RegistryState>,
+    rule: &Rule,
+    request: Request<Incoming>,
+) -> Response<Body> {
     let (head, body) = request.into_parts();
     let path = head.uri.path().to_owned();
     let query = head.uri.query().unwrap_or_default().to_owned();
-    let asked = format!("{} {path}", head.method);
-    shelf.lock().unwrap().asked.push(asked);
+    let line = format!("{} {path}", head.method);
+    state.lock().unwrap().requests.push(line);
     match rule(&head.method, &path, &head.headers) {
         Fault::No => {}
         Fault::Hang => return std::future::pending().await,
@@ -263,18 +265,18 @@ async fn answer(shelf: &Mutex<Shelf>, rule: &Rule, request: Request<Incoming>) -
             return Response::new(body.boxed_unsync());
         }
         Fault::Endless => {
-            let piece = || Ok::<_, Infallible>(Frame::data(Bytes::from_static(&[b'x'; 65536])));
-            let body = StreamBody::new(stream::iter(std::iter::repeat_with(piece)));
+            let chunk = || Ok::<_, Infallible>(Frame::data(Bytes::from_static(&[b'x'; 65536])));
+            let body = StreamBody::new(stream::iter(std::iter::repeat_with(chunk)));
             return Response::new(body.boxed_unsync());
         }
-        Fault::Say(status, headers, body) => {
+        Fault::Respond(status, headers, body) => {
             let headers: Vec<_> = headers.iter().map(|(n, v)| (*n, v.as_str())).collect();
-            return say(status, &headers, body);
+            return response(status, &headers, body);
         }
     }
     let bytes = body.collect().await.unwrap().to_bytes();
-    keep_or_give(
-        &mut shelf.lock().unwrap(),
+    serve_protocol(
+        &mut state.lock().unwrap(),
         &head.method,
         &path,
         &query,
@@ -283,9 +285,9 @@ async fn answer(shelf: &Mutex<Shelf>, rule: &Rule, request: Request<Incoming>) -
     )
 }
 
-/// The registry protocol, as far as a client needs it.
-fn keep_or_give(
-    shelf: &mut Shelf,
+/// Implements the subset of the distribution protocol that the client uses.
+fn serve_protocol(
+    state: &mut RegistryState,
     method: &Method,
     path: &str,
     query: &str,
@@ -294,32 +296,32 @@ fn keep_or_give(
 ) -> Response<Body> {
     let name = path.rsplit('/').next().unwrap().to_owned();
     let found = |found: Option<(String, Bytes)>| match found {
-        Some((kind, bytes)) => say(200, &[("content-type", &kind)], bytes),
-        None => say(404, &[], r#"{"errors":[{"code":"UNKNOWN"}]}"#),
+        Some((kind, bytes)) => response(200, &[("content-type", &kind)], bytes),
+        None => response(404, &[], r#"{"errors":[{"code":"UNKNOWN"}]}"#),
     };
     match (method, path) {
         (&Method::GET, path) if path.contains("/manifests/") => {
-            found(shelf.manifests.get(&name).cloned())
+            found(state.manifests.get(&name).cloned())
         }
         (&Method::GET | &Method::HEAD, path) if path.contains("/blobs/") => {
             let kind = "application/octet-stream".to_owned();
-            found(shelf.blobs.get(&name).map(|bytes| (kind, bytes.clone())))
+            found(state.blobs.get(&name).map(|bytes| (kind, bytes.clone())))
         }
         (&Method::POST, path) if path.ends_with("/blobs/uploads/") => {
-            say(202, &[("location", &format!("{path}one?state=x"))], "")
+            response(202, &[("location", &format!("{path}one?state=x"))], "")
         }
         (&Method::PUT, path) if path.contains("/blobs/uploads/") => {
             let digest = query.strip_prefix("state=x&digest=sha256%3A").unwrap();
-            shelf.blobs.insert(format!("sha256:{digest}"), bytes);
-            say(201, &[("location", path)], "")
+            state.blobs.insert(format!("sha256:{digest}"), bytes);
+            response(201, &[("location", path)], "")
         }
         (&Method::PUT, path) if path.contains("/manifests/") => {
             let kind = headers["content-type"].to_str().unwrap().to_owned();
             let digest = Digest::of(&bytes).to_string();
             for name in [name, digest.clone()] {
-                shelf.manifests.insert(name, (kind.clone(), bytes.clone()));
+                state.manifests.insert(name, (kind.clone(), bytes.clone()));
             }
-            say(
+            response(
                 201,
                 &[("location", path), ("docker-content-digest", &digest)],
                 "",
