@@ -16,7 +16,8 @@ const NAMES: [&str; 4] = ["router", "policy", "pheromone", "health"];
 static ENGINE: LazyLock<Engine> = LazyLock::new(|| Engine::new(EngineConfig::default()).unwrap());
 
 static FILES: LazyLock<AllFiles> = LazyLock::new(|| {
-    AllFiles::read(&components()).unwrap_or_else(|error| panic!("{error}; run `cargo xtask build`"))
+    AllFiles::read(&components())
+        .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build --components`"))
 });
 
 static WARM: LazyLock<Deciders> =

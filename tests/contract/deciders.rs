@@ -13,7 +13,7 @@ const NOW_MS: u64 = 1_795_500_000_000;
 
 static DECIDERS: LazyLock<Deciders> = LazyLock::new(|| {
     let files = AllFiles::read(&components())
-        .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build`"));
+        .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build --components`"));
     let engine = Engine::new(EngineConfig::default()).unwrap();
     Deciders::load(&engine, &files.artifacts()).unwrap()
 });

@@ -9,8 +9,12 @@ use wit_parser::{Resolve, WorldId};
 /// The built component.
 fn built(name: &str) -> Vec<u8> {
     let path = components().join(name).with_extension("wasm");
-    fs::read(&path)
-        .unwrap_or_else(|error| panic!("`{}`: {error}; run `cargo xtask build`", path.display()))
+    fs::read(&path).unwrap_or_else(|error| {
+        panic!(
+            "`{}`: {error}; run `cargo xtask build --components`",
+            path.display()
+        )
+    })
 }
 
 /// The world a component says it has.

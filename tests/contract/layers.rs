@@ -1,4 +1,4 @@
-//! Checks the dependency rules that ARCHITECTURE.md states.
+//! Checks the map and the dependency rules that ARCHITECTURE.md states.
 
 use kgents_tests::root;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,35 +14,98 @@ fn stem(path: &Path) -> String {
     path.file_stem().unwrap().to_str().unwrap().to_owned()
 }
 
+/// A crate in `host/FOLDER/NAME`.
+struct Crate {
+    folder: String,
+    path: PathBuf,
+    /// Names of the crates under `host/` that it needs outside tests.
+    dependencies: Vec<String>,
+}
+
+fn crates() -> BTreeMap<String, Crate> {
+    let paths = entries(&root().join("host"));
+    let paths: Vec<_> = paths.iter().flat_map(|folder| entries(folder)).collect();
+    let names: BTreeSet<String> = paths.iter().map(|path| stem(path)).collect();
+    let read = |path: PathBuf| {
+        let manifest = fs::read_to_string(path.join("Cargo.toml")).unwrap();
+        let manifest: toml::Table = manifest.parse().unwrap();
+        let dependencies = manifest.get("dependencies").and_then(toml::Value::as_table);
+        let dependencies = dependencies
+            .into_iter()
+            .flat_map(toml::Table::keys)
+            .filter_map(|package| names.get(package.strip_prefix("kgents-")?).cloned())
+            .collect();
+        let folder = stem(path.parent().unwrap());
+        (
+            stem(&path),
+            Crate {
+                folder,
+                path,
+                dependencies,
+            },
+        )
+    };
+    paths.into_iter().map(read).collect()
+}
+
 #[test]
-fn a_crate_depends_only_on_its_own_layer_and_those_above() {
+fn the_map_lists_every_crate_in_its_folder() {
     let page = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
     let rows = page
         .lines()
-        .skip_while(|line| !line.starts_with("| Layer |"));
-    let mut layers = BTreeMap::new();
-    for (layer, row) in rows.take_while(|line| line.starts_with('|')).enumerate() {
-        layers.extend(row.split('`').skip(1).step_by(2).map(|name| (name, layer)));
+        .skip_while(|line| !line.starts_with("| In `host/` |"));
+    let mut listed = BTreeSet::new();
+    for row in rows.take_while(|line| line.starts_with('|')).skip(2) {
+        let mut names = row.split('`').skip(1).step_by(2);
+        let folder = names.next().unwrap();
+        listed.extend(names.map(|name| format!("{folder}{name}")));
     }
-    let crates = entries(&root().join("host"));
-    assert_eq!(crates.len(), layers.len(), "the map lists every crate once");
-    for folder in crates {
-        let name = stem(&folder);
-        let layer = layers
-            .get(&*name)
-            .unwrap_or_else(|| panic!("`{name}` is not in the map"));
-        let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
-        let manifest: toml::Table = manifest.parse().unwrap();
-        let dependencies = manifest.get("dependencies").and_then(toml::Value::as_table);
-        for dependency in dependencies.into_iter().flat_map(toml::Table::keys) {
-            let other = dependency
-                .strip_prefix("kgents-")
-                .and_then(|other| layers.get(other));
-            assert!(
-                other.is_none_or(|other| other <= layer),
-                "`{name}` depends on `{dependency}`"
-            );
+    let found = crates()
+        .into_iter()
+        .map(|(name, krate)| format!("{}/{name}", krate.folder));
+    assert_eq!(listed, found.collect());
+}
+
+#[test]
+fn dependencies_point_towards_the_protocols() {
+    let crates = crates();
+    for (name, krate) in &crates {
+        for dependency in &krate.dependencies {
+            let is_allowed = match (&*krate.folder, &*crates[dependency].folder) {
+                ("protocols", folder) => folder == "protocols",
+                (folder, "cli") => folder == "cli",
+                ("data-plane" | "wasm", _) => dependency != "nucleus",
+                _ => true,
+            };
+            assert!(is_allowed, "`{name}` depends on `{dependency}`");
         }
+    }
+}
+
+/// Lines of Rust below `path`, without test files and without a file's `mod tests`.
+fn lines_outside_tests(path: &Path) -> usize {
+    if stem(path).ends_with("tests") {
+        return 0;
+    }
+    if path.is_dir() {
+        return entries(path)
+            .iter()
+            .map(|entry| lines_outside_tests(entry))
+            .sum();
+    }
+    if path.extension().is_none_or(|extension| extension != "rs") {
+        return 0;
+    }
+    let text = fs::read_to_string(path).unwrap();
+    let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    code.lines().count()
+}
+
+#[test]
+fn no_crate_has_over_12000_lines_outside_tests() {
+    for (name, krate) in crates() {
+        let lines = lines_outside_tests(&krate.path.join("src"));
+        assert!((1..=12_000).contains(&lines), "`{name}` has {lines}");
     }
 }
 
@@ -85,10 +148,8 @@ fn imports(path: &Path, is_top: bool) -> BTreeSet<String> {
 
 #[test]
 fn no_crate_has_an_import_cycle_among_its_top_level_modules() {
-    for folder in ["host", "components"]
-        .iter()
-        .flat_map(|top| entries(&root().join(top)))
-    {
+    let host = crates().into_values().map(|krate| krate.path);
+    for folder in host.chain(entries(&root().join("components"))) {
         let mut graph: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for path in entries(&folder.join("src")) {
             graph

@@ -64,7 +64,7 @@ impl Mesh {
     pub fn folders(setup: Setup) -> Self {
         assert!(
             binary().is_file(),
-            "there is no {}; run `cargo xtask build`",
+            "there is no {}; run `cargo xtask test`",
             binary().display()
         );
         let mesh = Self {

@@ -76,6 +76,18 @@ pub fn binary(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
+/// Builds the components of `scope`, then `kgents` alone, which saves linking the sidecar.
+///
+/// # Errors
+/// A missing prerequisite, or the first step that failed.
+pub fn cli(workspace: &Workspace, scope: Scope) -> Result<()> {
+    components(workspace, scope)?;
+    step(
+        "binary",
+        workspace.cargo_native("build").args(["--bin", "kgents"]),
+    )
+}
+
 /// Builds `target/release/kgents-sidecar` for shipping. It is selected alone, because the
 /// features of the whole workspace would link Cranelift into it.
 ///

@@ -15,7 +15,7 @@ use crate::{build, model};
 /// # Errors
 /// When it does not build or the folder cannot be written.
 pub fn run(workspace: &Workspace, root: Option<&Path>) -> Result<()> {
-    build::run(workspace, build::Scope::Embedded)?;
+    build::cli(workspace, build::Scope::Embedded)?;
     let folder = match root {
         Some(root) => root.to_owned(),
         None => cargo_home().context("neither CARGO_HOME nor HOME is set; pass `--root DIR`")?,

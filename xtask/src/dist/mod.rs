@@ -51,7 +51,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let binary = match &arguments.binary {
         Some(binary) => binary.clone(),
         None => {
-            build::run(workspace, Scope::Embedded)?;
+            build::cli(workspace, Scope::Embedded)?;
             workspace.binary("kgents")
         }
     };

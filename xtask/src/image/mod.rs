@@ -73,7 +73,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     } else {
         Scope::Embedded
     };
-    build::run(workspace, scope)?;
+    build::cli(workspace, scope)?;
     build::sidecar(workspace)?;
     println!("{}", pack(workspace)?.display());
     let Some(registry) = arguments.push.as_deref().map(|to| to.trim_end_matches('/')) else {

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 static ROUTER: LazyLock<Router> = LazyLock::new(|| {
     let files = ArtifactFiles::read(&components(), "router")
-        .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build`"));
+        .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build --components`"));
     let engine = Engine::new(EngineConfig::default()).unwrap();
     Router::load(&engine, &files.artifact()).unwrap()
 });

@@ -20,7 +20,7 @@ const OPERATOR: &str = r#"@id("operator") permit (principal == User::"ada", acti
 
 static DECIDERS: LazyLock<Deciders> = LazyLock::new(|| {
     let files = AllFiles::read(&components())
-        .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build`"));
+        .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build --components`"));
     let engine = Engine::new(EngineConfig::default()).unwrap();
     Deciders::load(&engine, &files.artifacts()).unwrap()
 });

@@ -16,11 +16,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 static PHEROMONES: LazyLock<Pheromones> = LazyLock::new(|| {
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let target = std::env::var_os("CARGO_TARGET_DIR");
     let target = target.map_or_else(|| workspace.join("target"), PathBuf::from);
     let files = ArtifactFiles::read(&target.join("components"), "pheromone");
-    let files = files.unwrap_or_else(|error| panic!("{error}; run `cargo xtask build`"));
+    let files =
+        files.unwrap_or_else(|error| panic!("{error}; run `cargo xtask build --components`"));
     let engine = Engine::new(EngineConfig::default()).unwrap();
     Pheromones::load(&engine, &files.artifact()).unwrap()
 });

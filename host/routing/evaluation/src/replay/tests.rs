@@ -18,11 +18,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
 static ROUTER: LazyLock<Router> = LazyLock::new(|| {
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let target = std::env::var_os("CARGO_TARGET_DIR");
     let target = target.map_or_else(|| workspace.join("target"), PathBuf::from);
     let files = ArtifactFiles::read(&target.join("components"), "router");
-    let files = files.unwrap_or_else(|error| panic!("{error}; run `cargo xtask build`"));
+    let files =
+        files.unwrap_or_else(|error| panic!("{error}; run `cargo xtask build --components`"));
     let engine = Engine::new(EngineConfig::default()).unwrap();
     Router::load(&engine, &files.artifact()).unwrap()
 });

@@ -61,7 +61,7 @@ static DECIDERS: LazyLock<Deciders> = LazyLock::new(|| {
     let engine = Engine::new(EngineConfig::default()).unwrap();
     let read = |name: &str| {
         ArtifactFiles::read(&components(), name)
-            .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build`"))
+            .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build --components`"))
     };
     Deciders {
         router: Router::load(&engine, &read("router").artifact()).unwrap(),
