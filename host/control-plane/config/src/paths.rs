@@ -3,8 +3,6 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use kgents_nucleus::nucleus::HISTORY;
-
 /// Name of the data folder where nobody chose one.
 const DATA_NAME: &str = "default";
 /// Where state lies in a data folder.
@@ -169,7 +167,7 @@ pub fn close_to_others(data_dir: &Path) -> std::io::Result<()> {
         let mut builder = std::fs::DirBuilder::new();
         let made = builder.recursive(true).mode(0o700).create(&dir);
         let closed = made.and_then(|()| close(&dir, 0o700));
-        if !name.starts_with(HISTORY) {
+        if !name.starts_with("history") {
             closed?;
         }
     }

@@ -4,13 +4,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use kgents_admin_context::{AdminContext, Peer, Peers};
 use kgents_engine::Agents;
+use kgents_engine::deciders::agents::Inquiry;
+use kgents_exchange::exchange::Interaction;
+use kgents_exchange::ports::{Answer, CallContext};
+use kgents_exchange::principal::Principal;
 use kgents_federation::Federation;
-use kgents_governance::{Governance, MeshFolder, Settings};
+use kgents_governance::Governance;
 use kgents_inference::{Gateway, Price, Provider, Surcharge};
-use kgents_nucleus::nucleus::Nucleus;
+use kgents_nucleus::nucleus::{HISTORY, Nucleus};
 use kgents_reflex_compiler::Example;
+use kgents_review::MeshFolder;
 use kgents_store::journal::Journal;
+use kgents_types::{AdminCall, Operation, Payload};
 
 use crate::Failure;
 use crate::reflexes::ReflexLoader;
@@ -46,6 +54,55 @@ impl MeshFolder for Folder {
     }
 }
 
+/// Adapts the federation to the port that governance calls.
+struct FederationPeers(Arc<Federation>);
+
+impl Peers for FederationPeers {
+    fn members(&self) -> Vec<Peer> {
+        let peers = self.0.status().peers.into_iter();
+        peers
+            .filter(|peer| peer.key.is_some())
+            .map(|peer| Peer {
+                cluster: peer.cluster,
+                state: peer.state,
+                heard_ms_ago: peer.heard_ms_ago,
+            })
+            .collect()
+    }
+
+    fn call<'a>(
+        &'a self,
+        cluster: &'a str,
+        operation: &'a Operation,
+        context: &'a CallContext<'a>,
+    ) -> BoxFuture<'a, Result<Answer, kgents_types::Failure>> {
+        Box::pin(self.0.ask(cluster, operation, context))
+    }
+}
+
+/// Adapts governance to the port that the nucleus calls.
+pub struct GovernancePort(pub Governance);
+
+impl kgents_nucleus::admin::Governance for GovernancePort {
+    fn perform<'a>(
+        self: Arc<Self>,
+        interaction: &'a mut Interaction,
+        principal: &'a Principal,
+        call: &'a AdminCall,
+    ) -> BoxFuture<'a, Result<Payload, kgents_types::Failure>> {
+        Box::pin(async move { self.0.perform(interaction, principal, call).await })
+    }
+
+    fn answer<'a>(
+        self: Arc<Self>,
+        interaction: &'a mut Interaction,
+        principal: &'a Principal,
+        inquiry: Inquiry,
+    ) -> BoxFuture<'a, Result<(String, serde_json::Value), kgents_types::Failure>> {
+        Box::pin(async move { self.0.answer(interaction, principal, inquiry).await })
+    }
+}
+
 /// Fails for an invalid setting, or a stored proposal that cannot be read.
 pub async fn start(
     config: &Config,
@@ -63,18 +120,68 @@ pub async fn start(
             reflex_loader: Arc::clone(reflex_loader),
         }) as _
     });
-    let settings = Settings {
+    Ok(open(config, nucleus, federation, folder, risk_decider)
+        .await
+        .map_err(|message| Failure::new("UP", message))?)
+}
+
+/// Hands each part of governance the subsystems that it uses.
+async fn open(
+    config: &Config,
+    nucleus: &Nucleus,
+    federation: Option<Arc<Federation>>,
+    folder: Option<Arc<dyn MeshFolder>>,
+    risk_decider: Agents,
+) -> Result<Governance, String> {
+    let context = AdminContext::new(
+        nucleus.exchange.clone(),
+        nucleus.authority.trust_domain(),
+        federation.map(|federation| Arc::new(FederationPeers(federation)) as _),
+    );
+    let monitor = kgents_monitor::Handles {
+        context: context.clone(),
+        log: nucleus.log.clone(),
+        journal: Arc::clone(&nucleus.journal),
+        registry: Arc::clone(&nucleus.registry),
+        policies: Arc::clone(&nucleus.policies),
+        reflexes: Arc::clone(&nucleus.reflexes),
+        pheromones: Arc::clone(&nucleus.pheromones),
+        subjects: nucleus.subjects.clone(),
         data_dir: config.data_dir.clone(),
+        warn_of_anomalies: config.mesh.audit.warn_of_anomalies,
+    };
+    let retention = kgents_retention::Handles {
+        context: context.clone(),
+        log: nucleus.log.clone(),
+        journal: Arc::clone(&nucleus.journal),
+        registry: Arc::clone(&nucleus.registry),
+        subjects: nucleus.subjects.clone(),
+        trainer: Arc::clone(&nucleus.trainer),
+        pheromones: Arc::clone(&nucleus.pheromones),
+        push: Arc::clone(&nucleus.push),
+        reflexes: Arc::clone(&nucleus.reflexes),
+        routing: Arc::clone(&nucleus.routing),
+        store: Arc::clone(&nucleus.store),
+        data_dir: config.data_dir.clone(),
+        history_dir: config.data_dir.join(HISTORY),
         audit: config.mesh.audit.clone(),
+    };
+    let review = kgents_review::Handles {
+        context,
+        log: nucleus.log.clone(),
+        policies: Arc::clone(&nucleus.policies),
+        registry: Arc::clone(&nucleus.registry),
+        health: Arc::clone(&nucleus.health),
+        journal: Arc::clone(&nucleus.journal),
+        reflexes: Arc::clone(&nucleus.reflexes),
+        trainer: Arc::clone(&nucleus.trainer),
+        upstream: Arc::clone(&nucleus.upstream) as _,
+        risk_decider,
+        data_dir: config.data_dir.clone(),
         kubernetes: config.mesh.kubernetes.clone(),
         folder,
-        risk_decider,
     };
-    Ok(
-        Governance::open(Arc::new(nucleus.clone()), federation, settings)
-            .await
-            .map_err(|message| Failure::new("UP", message))?,
-    )
+    Governance::open(monitor, retention, review).await
 }
 
 /// Builds the proxy to the language model providers in mesh.yaml.

@@ -98,7 +98,7 @@ impl Layers {
         let nucleus = nucleus.with_extensions(Extensions {
             cluster: cluster.as_ref().map(|cluster| cluster.actions()),
             primary: federation.as_ref().and_then(Federation::primary),
-            governance: Some(governance.port()),
+            governance: Some(Arc::new(governance::GovernancePort(governance.clone()))),
             inference: Some(inference),
         });
         Ok(Self {
@@ -118,7 +118,7 @@ impl Layers {
     pub fn spawn_background(&self, config: &Config, tasks: &mut JoinSet<()>) {
         let (nucleus, governance) = (Arc::clone(&self.nucleus), self.governance.clone());
         tasks.spawn(async move { nucleus.run().await });
-        tasks.spawn(async move { governance.tend().await });
+        tasks.spawn(async move { governance.run().await });
         tasks.spawn(Arc::clone(&self.sidecars).run());
         tasks.spawn(self.card_loader.clone().fetch_urls(config.cards.clone()));
         if let Some(cluster) = self.cluster.clone() {

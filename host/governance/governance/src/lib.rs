@@ -1,34 +1,194 @@
-//! The operations of a running mesh that build on its audit trail, policies and ledger: status,
-//! compliance, policy tools and proposals.
+//! Authorizes and dispatches the governance operations of the admin API, and answers questions to
+//! n-gent and t-gent (`inquiries`). The work is done by `kgents-monitor`, `kgents-retention` and
+//! `kgents-review`.
 //!
-//! Each one runs inside an interaction of the exchange, which audits it, and is authorized here.
-//!
-//! Reading order: `mesh`, `service` and `api` (dispatch); `follower` (reads the trail as it
-//! grows), `status`, `budgets`; `events`, `erasure`, `retention`, `archive`; [`policies`], `groups`,
-//! `replay`, `inquiries`; `review`, `checks`, `effect`, `coverage`, `origin`, `folder`, `cluster`.
+//! Each operation runs inside an interaction of the exchange, which audits it.
 
-mod api;
-mod archive;
-mod budgets;
-mod checks;
-mod cluster;
-mod coverage;
-mod effect;
-mod erasure;
-mod events;
-mod folder;
-mod follower;
-mod groups;
 mod inquiries;
-mod mesh;
-mod origin;
-pub mod policies;
-mod replay;
-mod retention;
-mod review;
-mod service;
-mod status;
 
-pub use budgets::BudgetView;
-pub use mesh::{MeshFolder, Settings};
-pub use service::Governance;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_admin_context::{AdminContext, body, sentence};
+use kgents_exchange::exchange::{Interaction, blocking};
+use kgents_exchange::ports::Action;
+use kgents_exchange::principal::Principal;
+use kgents_monitor::Monitor;
+use kgents_retention::Retention;
+use kgents_review::ReviewService;
+use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload};
+
+const PEER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Serves the operations of [`kgents_types::AdminOperation`]. Cheap to clone.
+#[derive(Clone)]
+pub struct Governance {
+    context: AdminContext,
+    monitor: Arc<Monitor>,
+    retention: Arc<Retention>,
+    review: Arc<ReviewService>,
+    /// Reading the whole audit trail takes a core, so only one request does it at a time.
+    scan_lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Governance {
+    /// Opens the three parts. Fails if a stored proposal is unreadable, or a setting is invalid.
+    pub async fn open(
+        monitor: kgents_monitor::Handles,
+        retention: kgents_retention::Handles,
+        review: kgents_review::Handles,
+    ) -> Result<Self, String> {
+        let context = monitor.context.clone();
+        let review = Arc::new(ReviewService::open(review).await?);
+        let retention = Arc::new(Retention::new(retention)?);
+        let is_retention_failing = {
+            let retention = Arc::clone(&retention);
+            move || retention.is_failing()
+        };
+        Ok(Self {
+            context,
+            monitor: Arc::new(Monitor::new(
+                monitor,
+                review.proposals(),
+                is_retention_failing,
+            )),
+            retention,
+            review,
+            scan_lock: Arc::default(),
+        })
+    }
+
+    /// Registers the status gauges and the anomaly counter.
+    pub fn register(&self, metrics: &mut prometheus_client::registry::Registry) {
+        self.monitor.register(metrics);
+    }
+
+    /// Runs the background tasks. Never returns, and is safe to cancel.
+    pub async fn run(&self) {
+        tokio::join!(self.monitor.run(), self.retention.run(), self.review.run());
+    }
+
+    /// Authorizes and performs one operation, here or on the cluster that its query names.
+    pub async fn perform(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        call: &AdminCall,
+    ) -> Result<Payload, Failure> {
+        let result = self.dispatch(interaction, principal, call).await;
+        result.map_err(|failure| match (failure.kind, &failure.hint) {
+            // The default hint is about A2A.
+            (FailureKind::InvalidParams, None) => {
+                failure.hint("see the command's --help, or /v1/openapi.json")
+            }
+            _ => failure,
+        })
+    }
+
+    async fn dispatch(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        call: &AdminCall,
+    ) -> Result<Payload, Failure> {
+        let required_action = match call.operation {
+            O::GetStatus => Some(Action::Observe),
+            O::SearchEvents
+            | O::ListTrailFiles
+            | O::ReadTrailFile
+            | O::GetReport
+            | O::ListHolds
+            | O::ReplayPolicies => Some(Action::Audit),
+            O::EraseSubject => Some(Action::Erase),
+            O::PlaceHold | O::ReleaseHold => Some(Action::Hold),
+            O::ExplainPolicy => Some(Action::Explain),
+            // These are authorized for each account or target.
+            O::ListBudgets
+            | O::ListProposals
+            | O::GetProposal
+            | O::CreateProposal
+            | O::ApproveProposal
+            | O::RejectProposal => None,
+        };
+        required_action.map_or(Ok(()), |action| {
+            self.context.authorize(interaction, principal, action)
+        })?;
+        let cluster = call
+            .query
+            .get("cluster")
+            .filter(|name| **name != self.context.cluster());
+        if let Some(cluster) =
+            cluster.filter(|name| (call.operation, name.as_str()) != (O::GetStatus, "all"))
+        {
+            let mut call = call.clone();
+            call.query.remove("cluster");
+            // A denial is the other cluster's event, and counts there.
+            return self
+                .context
+                .call_peer(interaction, principal, cluster, call, PEER_TIMEOUT)
+                .await
+                .map_err(|failure| match failure.kind {
+                    FailureKind::Denied => Failure::new(
+                        FailureKind::Refused,
+                        format!("`{cluster}`: {}", sentence(&failure)),
+                    ),
+                    _ => failure,
+                });
+        }
+        let Self {
+            monitor,
+            retention,
+            review,
+            ..
+        } = self;
+        match call.operation {
+            O::GetStatus => Ok(Payload::of(
+                &monitor
+                    .status(interaction, principal, cluster.is_some())
+                    .await?,
+            )),
+            O::ListBudgets => monitor.list_budgets(interaction, principal),
+            O::SearchEvents => monitor.search_events(call).await,
+            O::ListTrailFiles => monitor.list_trail_files(),
+            O::ReadTrailFile => {
+                let (monitor, call) = (Arc::clone(monitor), call.clone());
+                blocking(move || monitor.read_trail_file(&call)).await
+            }
+            O::GetReport => self.scan(monitor, call, Monitor::report).await,
+            O::ReplayPolicies => {
+                self.scan(review, call, ReviewService::replay_policies)
+                    .await
+            }
+            O::EraseSubject => {
+                let _guard = self.scan_lock.lock().await;
+                retention.erase(interaction, principal, call).await
+            }
+            O::ListHolds | O::PlaceHold | O::ReleaseHold => {
+                retention.holds(interaction, principal, call).await
+            }
+            O::ExplainPolicy => Ok(Payload::of(&review.policy_context().explain(&body(call)?)?)),
+            O::ListProposals => review.list_proposals(interaction, principal),
+            O::GetProposal => review.get_proposal(interaction, principal, &call.id),
+            O::CreateProposal => review.propose(interaction, principal, body(call)?).await,
+            O::ApproveProposal | O::RejectProposal => {
+                review.decide(interaction, principal, call).await
+            }
+        }
+    }
+
+    /// Runs `work` on a blocking thread, which holds the scan lock even if the caller disconnects.
+    async fn scan<T: Send + Sync + 'static>(
+        &self,
+        part: &Arc<T>,
+        call: &AdminCall,
+        work: fn(&T, &AdminCall) -> Result<Payload, Failure>,
+    ) -> Result<Payload, Failure> {
+        let guard = Arc::clone(&self.scan_lock).lock_owned().await;
+        let (part, call) = (Arc::clone(part), call.clone());
+        blocking(move || {
+            let _guard = guard;
+            work(&part, &call)
+        })
+        .await
+    }
+}

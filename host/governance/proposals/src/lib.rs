@@ -23,6 +23,6 @@ mod world;
 
 pub use life_cycle::Proposals;
 pub use proposal::{Author, Check, Draft, Phase, Proposal, Risk, Step, Term};
-pub use store::write_durably;
+
 pub use target::{Kind, Target};
 pub use world::{Effect, Review, World, WriteError};

@@ -1,9 +1,9 @@
 //! Keeps each proposal in a JSON file.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::proposal::Proposal;
@@ -46,7 +46,7 @@ impl Store {
 
     pub async fn save(&self, proposal: Proposal) -> io::Result<Arc<Proposal>> {
         let (path, bytes) = (self.path(&proposal.id), serde_json::to_vec(&proposal)?);
-        tokio::task::spawn_blocking(move || write_durably(&path, &bytes)).await??;
+        tokio::task::spawn_blocking(move || kgents_atomic_file::update(&path, &bytes)).await??;
         let proposal = Arc::new(proposal);
         self.all()
             .insert(proposal.id.clone(), Arc::clone(&proposal));
@@ -62,27 +62,4 @@ impl Store {
     fn path(&self, id: &str) -> PathBuf {
         self.dir.join(format!("{id}.json"))
     }
-}
-
-/// Replaces a file atomically, and syncs it. Follows links, keeps its mode, and creates its folder.
-///
-/// # Errors
-/// When the disk fails.
-pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let (dir, name) = path
-        .parent()
-        .zip(path.file_name())
-        .ok_or(io::ErrorKind::InvalidInput)?;
-    fs::create_dir_all(dir)?;
-    // Hidden, so that a mesh folder's watcher does not read it.
-    let temporary = dir.join(format!(".{}.new", name.display()));
-    let mut file = File::create(&temporary)?;
-    if let Ok(old) = path.metadata() {
-        file.set_permissions(old.permissions())?;
-    }
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    File::open(dir)?.sync_all()
 }

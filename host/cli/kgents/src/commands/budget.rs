@@ -1,6 +1,6 @@
 //! `kgents budget list` and `show`.
 
-use kgents_governance::BudgetView;
+use kgents_monitor::BudgetView;
 use kgents_status::number;
 use serde::{Deserialize, Serialize};
 

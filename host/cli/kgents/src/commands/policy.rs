@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kgents_authorization::PolicyStore;
 use kgents_directory::{Agent, Origin, SignatureStatus};
-use kgents_governance::policies::{self, Explanation};
+use kgents_review::policies::{self, Explanation};
 use serde_json::{Value, json};
 
 use super::{Context, failure_of, read_text};
@@ -94,7 +94,7 @@ fn format(dir: &Path, only_checks: bool, context: &Context) -> Result<Exit, Fail
         }
     }
     for (path, name, formatted) in changed.iter().filter(|_| !only_checks) {
-        kgents_proposals::write_durably(path, formatted.as_bytes()).map_err(|error| {
+        kgents_atomic_file::update(path, formatted.as_bytes()).map_err(|error| {
             Failure::new(
                 Exit::Failed,
                 "WRITE",

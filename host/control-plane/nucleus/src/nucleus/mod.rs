@@ -112,7 +112,6 @@ pub struct HistorySettings {
 }
 
 /// The subsystems of a running nucleus. The server passes each upper layer the ones that it uses.
-#[derive(Clone)]
 pub struct Nucleus {
     /// The request path.
     pub exchange: Exchange,

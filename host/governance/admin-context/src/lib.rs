@@ -1,0 +1,196 @@
+//! The context in which governance operations run: authorization, audit events, the clock, and
+//! calls to the other clusters of a federation.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use kgents_audit::DecisionOutcome;
+use kgents_exchange::exchange::{Exchange, Interaction, Notice, bug};
+use kgents_exchange::ports::{Action, Answer, CallContext, Effects, PolicyRequest, Resource};
+use kgents_exchange::principal::Principal;
+use kgents_types::validate::invalid;
+use kgents_types::{AdminCall, Failure, FailureKind, Operation, Payload};
+use serde::de::DeserializeOwned;
+
+pub use kgents_status::Peer;
+
+/// The other clusters of a federation.
+pub trait Peers: Send + Sync {
+    /// Lists the current members, without this cluster.
+    fn members(&self) -> Vec<Peer>;
+
+    /// Sends an operation to a member's nucleus.
+    fn call<'a>(
+        &'a self,
+        cluster: &'a str,
+        operation: &'a Operation,
+        context: &'a CallContext<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Failure>>;
+}
+
+/// An audit event that is not the outcome of a request, such as the expiry of records.
+pub struct AdminEvent<'a> {
+    /// `action.method` of the event.
+    pub method: &'a str,
+    /// `action.type` of the event.
+    pub kind: &'static str,
+    /// The SPIFFE ID of the caller that caused it; `None` for the nucleus.
+    pub actor: Option<&'a str>,
+    /// `action.target` of the event.
+    pub target: &'a str,
+    /// `action.operation` of the event.
+    pub operation: &'a str,
+}
+
+/// The handles that every governance operation needs. Cheap to clone.
+#[derive(Clone)]
+pub struct AdminContext {
+    /// Evaluates policies and records audit events.
+    pub exchange: Exchange,
+    trust_domain: Arc<str>,
+    federation: Option<Arc<dyn Peers>>,
+}
+
+impl AdminContext {
+    /// Creates a context. `federation` is `None` for a standalone cluster.
+    pub fn new(exchange: Exchange, trust_domain: &str, federation: Option<Arc<dyn Peers>>) -> Self {
+        Self {
+            exchange,
+            trust_domain: trust_domain.into(),
+            federation,
+        }
+    }
+
+    /// Returns the mesh's time, in milliseconds since the Unix epoch.
+    pub fn now_ms(&self) -> u64 {
+        self.exchange.clock.now_ms()
+    }
+
+    /// Returns this cluster's name.
+    pub fn cluster(&self) -> &str {
+        &self.exchange.cluster
+    }
+
+    /// Returns the mesh's SPIFFE trust domain.
+    pub fn trust_domain(&self) -> &str {
+        &self.trust_domain
+    }
+
+    /// Requires `action` on the mesh, and notes the decision in the interaction.
+    pub fn authorize(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        action: Action,
+    ) -> Result<(), Failure> {
+        self.exchange.authorize(
+            interaction,
+            principal,
+            PolicyRequest::new(action, Resource::Mesh),
+            "the mesh",
+        )
+    }
+
+    /// Evaluates a policy request without recording the decision.
+    pub fn may(&self, principal: &Principal, request: PolicyRequest<'_>) -> Result<bool, Failure> {
+        Ok(self
+            .exchange
+            .evaluate_all(principal, &[request])?
+            .iter()
+            .any(|decision| decision.allowed))
+    }
+
+    /// Records an event durably, and returns its name.
+    pub async fn record(&self, admin_event: AdminEvent<'_>) -> Result<String, Failure> {
+        let exchange = &self.exchange;
+        let nucleus = format!("spiffe://{}/nucleus", self.trust_domain);
+        let mut event = exchange.event(Notice {
+            kind: admin_event.kind,
+            svid: admin_event.actor.unwrap_or(&nucleus),
+            target: admin_event.target,
+            operation: admin_event.operation,
+            outcome: DecisionOutcome::Allowed,
+            reason: None,
+        });
+        admin_event.method.clone_into(&mut event.spec.action.method);
+        let name = event.metadata.name.clone();
+        exchange
+            .audit
+            .durable(exchange.audit.conclude(event, Effects::default())?)
+            .await
+            .map(|()| name)
+    }
+
+    /// Lists the other members of the federation.
+    pub fn peers(&self) -> Vec<Peer> {
+        self.federation
+            .iter()
+            .flat_map(|federation| federation.members())
+            .collect()
+    }
+
+    /// Lists the names of the other members of the federation.
+    pub fn peer_names(&self) -> Vec<String> {
+        self.peers().into_iter().map(|peer| peer.cluster).collect()
+    }
+
+    /// Performs an operation on another cluster, on behalf of the caller.
+    pub async fn call_peer(
+        &self,
+        interaction: &Interaction,
+        principal: &Principal,
+        cluster: &str,
+        call: AdminCall,
+        timeout: Duration,
+    ) -> Result<Payload, Failure> {
+        let federation = self
+            .federation
+            .as_ref()
+            .ok_or_else(|| Failure::new(FailureKind::Refused, "this mesh is in no federation"))?;
+        let context = CallContext {
+            trace: &interaction.trace,
+            extensions: None,
+            activated: None,
+            who: Some(principal),
+            deadline: tokio::time::Instant::now() + timeout,
+            activity: None,
+            is_routed: false,
+            origin: None,
+        };
+        match federation
+            .call(cluster, &Operation::Admin(call), &context)
+            .await?
+        {
+            Answer::Once(payload) => Ok(payload),
+            Answer::Events(_) => Err(bug()),
+        }
+    }
+}
+
+/// Parses a request's JSON body. An absent body is `{}`.
+pub fn body<T: DeserializeOwned>(call: &AdminCall) -> Result<T, Failure> {
+    let bytes = call
+        .body
+        .as_ref()
+        .map_or(&b"{}"[..], |body| body.as_bytes());
+    serde_json::from_slice(bytes).map_err(|error| {
+        invalid(format!(
+            "invalid body: {}",
+            kgents_types::json::clip(&error.to_string(), 400)
+        ))
+    })
+}
+
+/// Converts an I/O or storage error to an `Unavailable` failure.
+pub fn unavailable(error: impl std::fmt::Display) -> Failure {
+    Failure::new(FailureKind::Unavailable, error.to_string())
+}
+
+/// Formats a failure and its hint as one sentence.
+pub fn sentence(failure: &Failure) -> String {
+    failure.hint.as_ref().map_or_else(
+        || failure.message.clone(),
+        |hint| format!("{} ({hint})", failure.message),
+    )
+}

@@ -1,0 +1,163 @@
+//! Collects the status of a running mesh, and serves its audit trail.
+//!
+//! Reading order: `follower` (tails the audit trail), `budgets` (burn rates), `status`, and `events`
+//! (search, files and reports). The caller authorizes each operation; results are filtered here.
+
+mod budgets;
+mod events;
+mod follower;
+mod status;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use kgents_admin_context::AdminContext;
+use kgents_audit::Log;
+use kgents_audit::subjects::Subjects;
+use kgents_authorization::PolicyStore;
+use kgents_compliance::Filter;
+use kgents_exchange::exchange::Interaction;
+use kgents_exchange::principal::Principal;
+use kgents_pheromone_store::Pheromones;
+use kgents_proposals::Proposals;
+use kgents_reflex_host::reflexes::Reflexes;
+use kgents_registry::registry::Registry;
+use kgents_status::{Status, StatusCollector};
+use kgents_store::journal::Journal;
+use kgents_types::{AdminCall, Failure, Payload};
+
+pub use budgets::BudgetView;
+pub use events::Found;
+pub use follower::time;
+
+use budgets::Budgets;
+use follower::Follower;
+use status::Statuses;
+
+/// The subsystems and settings that the monitor uses.
+pub struct Handles {
+    /// Authorization, the clock and the other clusters.
+    pub context: AdminContext,
+    /// The audit log.
+    pub log: Log,
+    /// Holds the budget ledger.
+    pub journal: Arc<Journal>,
+    /// The agents and their health.
+    pub registry: Arc<Registry>,
+    /// Read for the `PoliciesInvalid` alert.
+    pub policies: Arc<PolicyStore>,
+    /// Read for the `ReflexesNotInForce` alert.
+    pub reflexes: Arc<Reflexes>,
+    /// Receives anomaly warnings.
+    pub pheromones: Arc<Pheromones>,
+    /// The keys of data subjects, for searches by subject.
+    pub subjects: Subjects,
+    /// The data folder, with the audit files and the key that signs reports.
+    pub data_dir: PathBuf,
+    /// Whether an anomaly emits a `WARNING` pheromone.
+    pub warn_of_anomalies: bool,
+}
+
+/// Serves the status, the budget balances and the audit trail.
+pub struct Monitor {
+    handles: Arc<Handles>,
+    follower: Arc<Follower>,
+    budgets: Arc<Budgets>,
+    statuses: Arc<Statuses>,
+}
+
+impl Monitor {
+    /// Creates a monitor. It has no rates until [`Self::run`] has read the audit trail.
+    pub fn new(
+        handles: Handles,
+        proposals: Arc<Proposals>,
+        is_retention_failing: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Self {
+        let handles = Arc::new(handles);
+        let follower = Arc::new(Follower::new(Arc::clone(&handles)));
+        let budgets = Arc::new(Budgets::new(Arc::clone(&handles)));
+        let statuses = Arc::new(Statuses {
+            handles: Arc::clone(&handles),
+            follower: Arc::clone(&follower),
+            is_retention_failing: Box::new(is_retention_failing),
+            budgets: Arc::clone(&budgets),
+            proposals,
+            latest: Default::default(),
+        });
+        Self {
+            handles,
+            follower,
+            budgets,
+            statuses,
+        }
+    }
+
+    /// Registers the status gauges and the anomaly counter.
+    pub fn register(&self, metrics: &mut prometheus_client::registry::Registry) {
+        let statuses = Arc::clone(&self.statuses);
+        metrics.register(
+            "kgents_anomalies",
+            "Anomalies found in the audit trail, by kind",
+            self.follower.anomalies.clone(),
+        );
+        metrics.register_collector(Box::new(StatusCollector(Box::new(move || {
+            statuses.local()
+        }))));
+    }
+
+    /// Tails the audit trail and samples the budgets. Never returns.
+    pub async fn run(&self) {
+        tokio::join!(Arc::clone(&self.follower).run(), self.budgets.run());
+    }
+
+    /// Returns the parts of the status that the caller may see.
+    pub async fn status(
+        &self,
+        interaction: &Interaction,
+        principal: &Principal,
+        include_peers: bool,
+    ) -> Result<Status, Failure> {
+        self.statuses
+            .for_caller(interaction, principal, include_peers)
+            .await
+    }
+
+    /// Lists the accounts whose balance the caller may read.
+    pub fn list_budgets(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+    ) -> Result<Payload, Failure> {
+        self.budgets.list(interaction, principal)
+    }
+
+    /// Searches the audit trail by the request's query parameters.
+    pub async fn search_events(&self, call: &AdminCall) -> Result<Payload, Failure> {
+        events::search(&self.handles, &self.follower, call).await
+    }
+
+    /// Finds the latest `limit` matching events. With an `owner`, finds only that caller's.
+    pub async fn find_events(
+        &self,
+        filter: Filter,
+        owner: Option<String>,
+        limit: usize,
+    ) -> Result<Found, Failure> {
+        events::find(&self.handles, &self.follower, filter, owner, 0, limit).await
+    }
+
+    /// Lists the audit trail's files with their lengths.
+    pub fn list_trail_files(&self) -> Result<Payload, Failure> {
+        events::files(&self.handles)
+    }
+
+    /// Reads up to 2 MiB of one audit file. Blocks.
+    pub fn read_trail_file(&self, call: &AdminCall) -> Result<Payload, Failure> {
+        events::read_file(&self.handles, call)
+    }
+
+    /// Computes and signs a compliance report. Blocks while it reads the whole trail.
+    pub fn report(&self, call: &AdminCall) -> Result<Payload, Failure> {
+        events::report(&self.handles, call)
+    }
+}
