@@ -1,7 +1,6 @@
 //! `run.json`, by which commands find a running mesh, and the lock on the data folder.
 
 use std::fs::File;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -53,11 +52,12 @@ impl Run {
     /// # Errors
     /// What the operating system says.
     pub fn write(&self, data_dir: &Path) -> std::io::Result<()> {
-        let fresh = data_dir.join(format!("{RUN_FILE}.{}", self.pid));
-        let mut file = File::create(&fresh)?;
-        file.write_all(&serde_json::to_vec_pretty(self)?)?;
-        file.sync_all()?;
-        std::fs::rename(&fresh, data_dir.join(RUN_FILE))
+        let json = serde_json::to_vec_pretty(self)?;
+        kgents_atomic_file::write(
+            &data_dir.join(RUN_FILE),
+            &json,
+            kgents_atomic_file::ORDINARY,
+        )
     }
 }
 

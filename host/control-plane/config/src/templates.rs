@@ -124,27 +124,10 @@ pub fn put(path: &Path, text: &str) -> Result<(), Error> {
 /// # Errors
 /// When the disk says no.
 pub fn put_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
-    let fail = |source| Error::Io {
+    kgents_atomic_file::write(path, text.as_bytes(), mode).map_err(|source| Error::Io {
         path: path.to_owned(),
         source,
-    };
-    if let Some(parent) = path.parent() {
-        std::fs::create_dir_all(parent).map_err(fail)?;
-    }
-    let mut fresh = path.as_os_str().to_owned();
-    fresh.push(".new");
-    // One that an interrupted write has left would keep its permissions.
-    let _ = std::fs::remove_file(&fresh);
-    let mut options = std::fs::File::options();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .open(&fresh)
-        .map_err(fail)?;
-    std::io::Write::write_all(&mut file, text.as_bytes()).map_err(fail)?;
-    std::fs::rename(&fresh, path).map_err(fail)
+    })
 }
 
 #[cfg(test)]

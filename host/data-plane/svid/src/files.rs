@@ -1,6 +1,6 @@
 //! Reads and writes certificates and keys on disk.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -22,16 +22,7 @@ const PEM_COLUMNS: usize = 64;
 /// # Errors
 /// What the operating system reports.
 pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Error> {
-    let write = || {
-        let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-        std::fs::create_dir_all(folder)?;
-        let mut file = tempfile::NamedTempFile::new_in(folder)?;
-        file.write_all(bytes)?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        std::fs::File::open(folder)?.sync_all()
-    };
-    write().map_err(at(path))
+    kgents_atomic_file::write(path, bytes, kgents_atomic_file::PRIVATE).map_err(at(path))
 }
 
 /// Reads a JSON file; `None` if it does not exist.

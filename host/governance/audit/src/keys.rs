@@ -1,9 +1,9 @@
 //! The log's two secrets: the seed that signs heads and the key that hashes inputs. Both are
 //! files that only their owner can read.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use base64::Engine as _;
@@ -111,29 +111,21 @@ pub(crate) fn secret(dir: &Path, name: &str) -> Result<[u8; 32], Error> {
         .ok_or_else(|| fail("must contain 32 bytes in base64".to_owned()))
 }
 
-/// Writes a fresh secret beside its place, then links it there: the link fails
-/// if another process was first, and then its key is the one.
+/// Creates a random key file. If another process was first, its key is kept.
 fn create(dir: &Path, name: &str) -> io::Result<()> {
-    fs::create_dir_all(dir)?;
-    let mut random = [0; 40];
+    let mut random = [0; 32];
     SystemRandom::new()
         .fill(&mut random)
         .map_err(|_| io::Error::other("the system random number generator failed"))?;
-    let (key, rest) = random.split_at(32);
-    let temporary = dir.join(format!("{name}.{}", to_hex(rest)));
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true).mode(0o600);
-    let mut file = options.open(&temporary)?;
-    let written = file
-        .write_all(format!("{}\n", BASE64.encode(key)).as_bytes())
-        .and_then(|()| file.sync_all())
-        .and_then(|()| match fs::hard_link(&temporary, dir.join(name)) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            linked => linked,
-        });
-    fs::remove_file(&temporary)?;
-    written?;
-    File::open(dir)?.sync_all()
+    let text = format!("{}\n", BASE64.encode(random));
+    match kgents_atomic_file::create_new(
+        &dir.join(name),
+        text.as_bytes(),
+        kgents_atomic_file::PRIVATE,
+    ) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        written => written,
+    }
 }
 
 #[cfg(test)]
