@@ -10,28 +10,28 @@ use prometheus_client::registry::Registry;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Counters of reflexes that have a label of their own.
+/// Maximum number of reflex counters that get their own labels.
 const NAMED_MAX: usize = 1_000;
-/// What the others are counted as.
+/// The label for counters beyond that limit.
 const OTHERS: &str = "(others)";
 
-/// Something that a reflex counts.
+/// Labels of a counter that a reflex defines.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct CounterLabels {
-    /// The reflex.
+    /// Name of the reflex.
     pub reflex: String,
-    /// Its counter.
+    /// Name of the counter.
     pub name: String,
 }
 
-/// What woke reflexes.
+/// Labels of the run counter.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct TriggerLabels {
     /// `sense`, `request`, `schedule` or `health`.
     pub trigger: &'static str,
 }
 
-/// What came of a reaction.
+/// Labels of the reaction counter.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct OutcomeLabels {
     /// `done`, `fault`, `refused`, `stopped`, `failed` or `rolled-back`.
@@ -50,7 +50,7 @@ pub struct ReflexMetrics {
 }
 
 impl ReflexMetrics {
-    /// Registers them.
+    /// Adds the metrics to `registry`.
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "kgents_reflex_counts",
@@ -79,69 +79,69 @@ impl ReflexMetrics {
         );
     }
 
-    /// A reflex counts.
+    /// Increments a counter that a reflex defines, saturating at `u64::MAX`.
     pub fn count(&self, reflex: &str, name: &str, by: u64) {
-        let mut counted = CounterLabels {
+        let mut labels = CounterLabels {
             reflex: reflex.to_owned(),
             name: name.to_owned(),
         };
         let mut named = self.named.lock();
-        if !named.contains(&counted) {
+        if !named.contains(&labels) {
             if named.len() < NAMED_MAX {
-                named.insert(counted.clone());
+                named.insert(labels.clone());
             } else {
-                counted = CounterLabels {
+                labels = CounterLabels {
                     reflex: OTHERS.to_owned(),
                     name: OTHERS.to_owned(),
                 };
             }
         }
-        // One at a time, as `named` is locked.
-        let counter = self.counts.get_or_create(&counted);
+        // The lock on `named` makes this read and increment atomic.
+        let counter = self.counts.get_or_create(&labels);
         counter.inc_by(by.min(u64::MAX - counter.get()));
     }
 
-    /// A reflex is gone, and its counters with it.
+    /// Removes the counters of a removed reflex.
     pub fn forget(&self, reflex: &str) {
-        self.named.lock().retain(|counted| {
-            let stays = counted.reflex != reflex;
+        self.named.lock().retain(|labels| {
+            let stays = labels.reflex != reflex;
             if !stays {
-                self.counts.remove(counted);
+                self.counts.remove(labels);
             }
             stays
         });
     }
 
-    /// So many ran, woken by this.
-    pub fn ran(&self, trigger: &'static str, count: usize) {
+    /// Counts `count` runs caused by `trigger`.
+    pub fn record_runs(&self, trigger: &'static str, count: usize) {
         let labels = TriggerLabels { trigger };
         self.runs.get_or_create(&labels).inc_by(count as u64);
     }
 
-    /// Something came of a run.
-    pub fn came(&self, outcome: &'static str) {
+    /// Counts the outcome of a run.
+    pub fn record_outcome(&self, outcome: &'static str) {
         self.reactions
             .get_or_create(&OutcomeLabels { outcome })
             .inc();
     }
 
-    /// A reflex forgot a group for a new one.
-    pub fn forgot(&self) {
+    /// Counts a group evicted from a reflex's memory.
+    pub fn record_eviction(&self) {
         self.forgotten.inc();
     }
 
-    /// Tells how many are deployed now.
+    /// Sets the number of deployed reflexes.
     pub fn count_deployed(&self, count: usize) {
         self.deployed.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    /// What a reflex has counted under a name.
+    /// Returns the value of a reflex's counter.
     pub fn counted(&self, reflex: &str, name: &str) -> u64 {
-        let counted = CounterLabels {
+        let labels = CounterLabels {
             reflex: reflex.to_owned(),
             name: name.to_owned(),
         };
-        self.counts.get_or_create(&counted).get()
+        self.counts.get_or_create(&labels).get()
     }
 }
 
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(
             metrics.counted("new", "seen"),
             u64::MAX,
-            "it does not go round"
+            "the counter saturates"
         );
     }
 }

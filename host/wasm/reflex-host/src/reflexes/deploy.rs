@@ -17,33 +17,33 @@ use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Reflexes that may be deployed at once.
+/// Maximum number of deployed reflexes.
 pub const DEPLOYED_MAX: usize = 50_000;
 
-/// A reflex is not deployed.
+/// Why a reflex cannot be deployed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It is no good, or does not answer.
+    /// The component is invalid, or failed its trial run.
     #[error(transparent)]
     Rule(#[from] wit::Error),
-    /// A name that cannot be one.
+    /// The name is not an RFC 1123 label.
     #[error(
         "invalid reflex name `{0}`; use 1 to 63 characters from a-z, 0-9 and `-`, with no `-` \
          at either end (RFC 1123)"
     )]
     Name(String),
-    /// A schedule that says nothing.
+    /// The cron expression is invalid.
     #[error("reflex `{reflex}` has an invalid schedule: {reason}")]
     Schedule {
-        /// Its name.
+        /// Name of the reflex.
         reflex: String,
-        /// What is wrong.
+        /// The parse error.
         reason: String,
     },
-    /// There are too many.
+    /// [`DEPLOYED_MAX`] is reached.
     #[error("limit of {DEPLOYED_MAX} deployed reflexes reached")]
     Full,
-    /// What it remembers cannot be read.
+    /// The reflex's stored memory cannot be read.
     #[error(transparent)]
     Store(#[from] store::Error),
 }
@@ -61,74 +61,76 @@ impl Error {
     }
 }
 
-/// What deploying came to.
+/// The result of a deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deployment {
-    /// It is new.
+    /// No reflex of this name and tenant was deployed before.
     New,
-    /// It took over from another version.
+    /// Another version was replaced.
     Replaced,
-    /// This version is in force already, or was taken back because it erred.
+    /// This version is already active, or was rolled back after it failed.
     Unchanged,
 }
 
 impl Reflexes {
-    /// Puts a reflex in force that was tried on its examples: under its name, in place of
-    /// the version that may be there, between two stimuli. What it remembers stays, as far
-    /// as it fits; the limits and marks that it had set do not. It is run once on nothing in
-    /// particular first.
+    /// Deploys a rule that has passed its examples, after one trial run on an empty stimulus.
+    ///
+    /// An active version of the same name is replaced between two runs. Its memory is kept where
+    /// the types still match, and its rate limits and health marks are revoked.
     ///
     /// # Errors
-    /// Why it is not; the version that was in force stays.
+    /// On any error, the previous version stays active.
     pub fn deploy(&self, rule: Arc<dyn Rule>, owner: Owner) -> Result<Deployment, Error> {
         let manifest = rule.manifest();
         check(manifest)?;
-        let _one_at_a_time = self.changing.lock();
-        let known = self.deployed.read().get(&*manifest.name).cloned();
-        if known.is_some_and(|one| one.knows(&manifest.version) && one.current().owner == owner) {
+        let _one_at_a_time = self.deploy_lock.lock();
+        let existing = self.deployed.read().get(&*manifest.name).cloned();
+        if existing.is_some_and(|reflex| {
+            reflex.knows(&manifest.version) && reflex.current().owner == owner
+        }) {
             return Ok(Deployment::Unchanged);
         }
         rule::warm(&*rule)?;
         self.install(rule, owner)
     }
 
-    /// Deploys a rule that was in force before, without a trial run, and also in place of the
-    /// same version. It is for a rule whose application is down, or has moved.
+    /// Deploys a previously active rule without a trial run, even over the same version. Use it
+    /// for a remote rule whose application is down or has moved.
     ///
     /// # Errors
     /// As [`Self::deploy`].
     pub fn redeploy(&self, rule: Arc<dyn Rule>, owner: Owner) -> Result<Deployment, Error> {
         check(rule.manifest())?;
-        let _one_at_a_time = self.changing.lock();
+        let _one_at_a_time = self.deploy_lock.lock();
         self.install(rule, owner)
     }
 
-    /// Call it while holding `changing`.
+    /// The caller must hold `deploy_lock`.
     fn install(&self, rule: Arc<dyn Rule>, owner: Owner) -> Result<Deployment, Error> {
         let (manifest, now) = (rule.manifest().clone(), self.now());
-        let known = self.deployed.read().get(&*manifest.name).cloned();
-        let before = known.as_ref().map(|known| known.version());
-        let (reflex, deployment) = match &known {
+        let existing = self.deployed.read().get(&*manifest.name).cloned();
+        let before = existing.as_ref().map(|existing| existing.version());
+        let (reflex, deployment) = match &existing {
             // INVARIANT: all versions of a `Deployed` have one tenant, which its principal names.
-            Some(known) if known.tenant() == owner.tenant() => {
-                known.replace(rule, owner, now);
-                (Arc::clone(known), Deployment::Replaced)
+            Some(existing) if existing.tenant() == owner.tenant() => {
+                existing.replace(rule, owner, now);
+                (Arc::clone(existing), Deployment::Replaced)
             }
-            _ => (Arc::new(self.fresh(rule, owner)?), Deployment::New),
+            _ => (Arc::new(self.new_deployed(rule, owner)?), Deployment::New),
         };
-        if let Some(known) = known {
+        if let Some(existing) = existing {
             if deployment == Deployment::New {
-                known.withdraw();
+                existing.withdraw();
             }
-            self.executor.revoke(&known.name);
+            self.executor.revoke(&existing.name);
         }
         if deployment == Deployment::New {
             let mut deployed = self.deployed.write();
             deployed.insert(Arc::clone(&reflex.name), Arc::clone(&reflex));
             self.executor.metrics.count_deployed(deployed.len());
         }
-        let is_listed = |version: &Version| is_listed(version.manifest());
-        if before.is_some_and(|before| is_listed(&before)) || is_listed(&reflex.version()) {
+        let is_indexed = |version: &Version| is_indexed(version.manifest());
+        if before.is_some_and(|before| is_indexed(&before)) || is_indexed(&reflex.version()) {
             self.rebuild_indexes();
         }
         self.wake(&reflex, now);
@@ -140,19 +142,19 @@ impl Reflexes {
         Ok(deployment)
     }
 
-    fn fresh(&self, rule: Arc<dyn Rule>, owner: Owner) -> Result<Deployed, Error> {
+    fn new_deployed(&self, rule: Arc<dyn Rule>, owner: Owner) -> Result<Deployed, Error> {
         let manifest = rule.manifest();
         if self.deployed.read().len() >= DEPLOYED_MAX {
             return Err(Error::Full);
         }
         let name: Arc<str> = manifest.name.as_str().into();
         let svid = format!("spiffe://{}/reflexes/{name}", self.trust_domain);
-        let who = Principal::parse(&svid, &self.trust_domain)
+        let principal = Principal::parse(&svid, &self.trust_domain)
             .map_err(|_| Error::Name(manifest.name.clone()))?;
-        let who = owner
+        let principal = owner
             .tenant()
             .into_iter()
-            .fold(who, Principal::in_namespace);
+            .fold(principal, Principal::in_namespace);
         let stored = self.flusher.stored(&name)?;
         let memory = Memory::of(&manifest.memory, stored.into_iter());
         let services = Services {
@@ -161,23 +163,23 @@ impl Reflexes {
             metrics: self.executor.metrics.clone(),
         };
         let version = Version::new(rule, owner, None, None);
-        Ok(Deployed::new(name, who, version, memory, services))
+        Ok(Deployed::new(name, principal, version, memory, services))
     }
 
-    /// Takes a reflex out, with the limits and marks it had set; what it remembers stays
-    /// stored. False when there is none.
+    /// Removes a reflex and revokes its rate limits and health marks. Its memory stays in the
+    /// store. Returns false if no such reflex is deployed.
     pub fn withdraw(&self, name: &str) -> bool {
-        let _one_at_a_time = self.changing.lock();
-        let gone = {
+        let _one_at_a_time = self.deploy_lock.lock();
+        let removed = {
             let mut deployed = self.deployed.write();
-            let gone = deployed.remove(name);
+            let removed = deployed.remove(name);
             self.executor.metrics.count_deployed(deployed.len());
-            gone
+            removed
         };
-        let Some(gone) = gone else {
+        let Some(removed) = removed else {
             return false;
         };
-        gone.withdraw();
+        removed.withdraw();
         self.rebuild_indexes();
         self.executor.revoke(name);
         self.executor.metrics.forget(name);
@@ -185,17 +187,15 @@ impl Reflexes {
         true
     }
 
-    /// Has the reflex of this name forget what it remembers, also if it is not there any more;
-    /// durable when it returns. Blocks.
+    /// Clears the memory of a reflex, even a removed one. Blocks until the change is durable.
     ///
     /// # Errors
-    /// `InvalidParams` when there is none, and nothing that one remembered, `Unavailable` when
-    /// the store fails.
+    /// `InvalidParams` if the name is neither deployed nor stored, `Unavailable` if the store fails.
     pub fn forget(&self, name: &str) -> Result<ForgottenReflex, Failure> {
-        // None comes into force meanwhile with what is forgotten.
-        let _one_at_a_time = self.changing.lock();
-        let known = self.deployed.read().get(name).cloned();
-        let groups = match &known {
+        // Keeps a concurrent deployment from loading the memory that is being cleared.
+        let _one_at_a_time = self.deploy_lock.lock();
+        let existing = self.deployed.read().get(name).cloned();
+        let groups = match &existing {
             Some(reflex) => reflex.forget(),
             None => self.flusher.forget(name),
         };
@@ -205,19 +205,19 @@ impl Reflexes {
             Failure::new(FailureKind::Unavailable, message)
                 .hint("check the disk that holds the data folder: kgents check")
         })?;
-        if known.is_none() && groups == 0 {
-            return Err(views::none(name));
+        if existing.is_none() && groups == 0 {
+            return Err(views::not_found(name));
         }
         tracing::info!(reflex = name, groups, "reflex memory cleared");
         let name = name.to_owned();
         Ok(ForgottenReflex { name, groups })
     }
 
-    /// Has a reflex woken as its version in force says, and not as one before it said.
+    /// Schedules the active version's timer, and invalidates the timers of earlier versions.
     pub(super) fn wake(&self, reflex: &Arc<Deployed>, now: Now) {
-        let wake = reflex.wake.fetch_add(1, Ordering::AcqRel) + 1;
+        let generation = reflex.trigger_generation.fetch_add(1, Ordering::AcqRel) + 1;
         let version = reflex.version();
-        let wakes = match &version.manifest().trigger {
+        let trigger = match &version.manifest().trigger {
             Trigger::Sense {
                 kind,
                 every,
@@ -230,37 +230,39 @@ impl Reflexes {
             Trigger::Schedule(schedule) => Some(TimerTrigger::Schedule(schedule.into())),
             Trigger::Request { .. } | Trigger::Health { .. } => None,
         };
-        if let Some(wakes) = wakes {
-            let reflex = (Arc::clone(reflex), wake);
-            self.timers.lock().add(wakes, reflex, now);
+        if let Some(trigger) = trigger {
+            let reflex = (Arc::clone(reflex), generation);
+            self.timers.lock().add(trigger, reflex, now);
             self.inbox.put(Event::Look);
         }
     }
 
-    /// Finds anew which reflexes see requests, heed agents' health, and may limit.
+    /// Rebuilds the indexes of request reflexes and health watchers, and turns traffic counting
+    /// on if any reflex may set rate limits.
     pub(super) fn rebuild_indexes(&self) {
         let deployed = self.deployed.read();
         self.request_filters
             .store(Arc::new(RequestFilters::of(deployed.values())));
-        let watches_health = |one: &&Arc<Deployed>| {
-            matches!(one.version().manifest().trigger, Trigger::Health { .. })
+        let watches_health = |reflex: &&Arc<Deployed>| {
+            matches!(reflex.version().manifest().trigger, Trigger::Health { .. })
         };
         let health_watchers = deployed.values().filter(watches_health).cloned().collect();
         self.health_watchers.store(Arc::new(health_watchers));
-        let limits = |one: &Arc<Deployed>| one.version().manifest().may.contains(&Deed::Limit);
+        let limits =
+            |reflex: &Arc<Deployed>| reflex.version().manifest().may.contains(&Deed::Limit);
         self.executor.limits.count(deployed.values().any(limits));
     }
 }
 
-/// Whether lists are kept of such reflexes, which are few: those that see requests or
-/// heed agents' health, and those that may limit.
-fn is_listed(manifest: &Manifest) -> bool {
+/// Whether the reflex appears in an index: it has a request or health trigger, or may set rate
+/// limits. Few reflexes do.
+fn is_indexed(manifest: &Manifest) -> bool {
     let trigger = &manifest.trigger;
     matches!(trigger, Trigger::Request { .. } | Trigger::Health { .. })
         || manifest.may.contains(&Deed::Limit)
 }
 
-/// What a component may say of itself that no reflex can be.
+/// Validates the name and the cron expression in a manifest.
 fn check(manifest: &Manifest) -> Result<(), Error> {
     if !kgents_types::is_label(&manifest.name) {
         return Err(Error::Name(manifest.name.chars().take(64).collect()));

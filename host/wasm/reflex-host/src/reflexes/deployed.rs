@@ -24,59 +24,59 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// How long a new version is on trial: one that errs meanwhile is taken back.
+/// A new version that fails within this time is rolled back.
 const PROBATION: Duration = Duration::from_secs(10 * 60);
 
-/// A moment, by both clocks.
+/// The current time on the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
     /// Milliseconds since the Unix epoch; may go back.
     pub wall_ms: u64,
-    /// Since the mesh began; never goes back.
+    /// Monotonic time since the mesh started.
     pub steady: Duration,
 }
 
-/// What wakes a reflex.
+/// The input of one run of a reflex.
 pub(super) struct Activation<'a> {
     pub stimulus: &'a Stimulus,
-    /// Under what it remembers; empty where it runs for no group.
-    pub remembered: &'a str,
+    /// The key of the group's memory; empty if the reflex is not grouped.
+    pub memory_key: &'a str,
     pub now: Now,
     /// The data subject of the request, which the reflex's own calls are then about.
     pub subject: Option<&'a str>,
-    /// How many pheromones are in it.
+    /// The number of pheromones in the stimulus.
     pub seen: usize,
-    /// The reflexes that led to it, as far as they matter to the one of this name.
+    /// Returns the chain of reflexes that caused this run, for the named reflex's cycle check.
     pub lineage: &'a dyn Fn(&str) -> Lineage,
 }
 
-/// Why a reaction was not done.
+/// Why a reaction was not executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
-    /// In words for an operator.
+    /// The explanation for the operator.
     pub reason: String,
-    /// Whether the reflex does harm, and has to be stopped.
+    /// Whether the reflex misbehaved and must be suspended.
     pub is_violation: bool,
 }
 
 /// A deployed reflex.
 pub(super) struct Deployed {
     pub name: Arc<str>,
-    pub who: Principal,
+    pub principal: Principal,
     pub run_log: RunLog,
     pub supervisor: Supervisor,
-    /// Number of its latest trigger: who was told to wake it by an older one does not.
-    pub wake: AtomicU64,
-    /// What it sent that has not come to an end.
+    /// Incremented when the trigger changes. Timers that hold an older value skip the reflex.
+    pub trigger_generation: AtomicU64,
+    /// The number of its outgoing calls that have not finished.
     pub in_flight: AtomicUsize,
     is_withdrawn: AtomicBool,
     current: ArcSwap<Version>,
-    /// Held while it reacts, where it remembers anything and reacts here.
+    /// Locked for the whole run of a local reflex that has memory.
     memory: Mutex<Memory>,
     services: Services,
 }
 
-/// Where a reflex leaves what others take up.
+/// Services shared by all deployed reflexes.
 #[derive(Clone)]
 pub(super) struct Services {
     pub flusher: Arc<StateFlusher>,
@@ -87,17 +87,17 @@ pub(super) struct Services {
 impl Deployed {
     pub fn new(
         name: Arc<str>,
-        who: Principal,
+        principal: Principal,
         version: Version,
         memory: Memory,
         services: Services,
     ) -> Self {
         Self {
             name,
-            who,
+            principal,
             run_log: RunLog::default(),
             supervisor: Supervisor::new(),
-            wake: AtomicU64::new(0),
+            trigger_generation: AtomicU64::new(0),
             in_flight: AtomicUsize::new(0),
             is_withdrawn: AtomicBool::new(false),
             current: ArcSwap::from_pointee(version),
@@ -108,20 +108,20 @@ impl Deployed {
 
     /// The namespace of its tenant; `None` for the operator's.
     pub fn tenant(&self) -> Option<&str> {
-        self.who.namespace()
+        self.principal.namespace()
     }
 
-    /// The version in force.
+    /// Returns the active version.
     pub fn version(&self) -> Arc<Version> {
         self.current.load_full()
     }
 
-    /// The same, for a moment only, which costs less.
+    /// Borrows the active version. Cheaper than [`Self::version`], but must not be held for long.
     pub fn current(&self) -> Guarded<Arc<Version>> {
         self.current.load()
     }
 
-    /// Whether this version is in force, or was taken back.
+    /// Whether `version` is active or was rolled back.
     pub fn knows(&self, version: &str) -> bool {
         let current = self.current.load();
         let refused = current.refused.as_ref();
@@ -129,22 +129,22 @@ impl Deployed {
             || refused.is_some_and(|refused| refused.version == version)
     }
 
-    /// Whether this version is in force; one that reacts may be out by the time it acts.
-    pub fn is_in_force(&self, version: &str) -> bool {
+    /// Whether `version` is still active. It can be replaced between a run and its actions.
+    pub fn is_active(&self, version: &str) -> bool {
         !self.is_withdrawn.load(Ordering::Acquire)
             && self.current.load().manifest().version == version
     }
 
-    /// Takes it out: whoever still holds it does not wake it any more.
+    /// Marks the reflex as removed, so that timers that still hold it skip it.
     pub fn withdraw(&self) {
         self.is_withdrawn.store(true, Ordering::Release);
-        self.wake.fetch_add(1, Ordering::AcqRel);
+        self.trigger_generation.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Puts another version in force, between two stimuli.
+    /// Activates another version between two runs.
     pub fn replace(&self, rule: Arc<dyn Rule>, owner: Owner, now: Now) {
-        // Whoever wakes it as the version before said does not any more.
-        self.wake.fetch_add(1, Ordering::AcqRel);
+        // Invalidate the previous version's timers.
+        self.trigger_generation.fetch_add(1, Ordering::AcqRel);
         let current = self.version();
         let before = Previous {
             rule: Arc::clone(&current.rule),
@@ -153,19 +153,16 @@ impl Deployed {
         let probation = Some((now.steady + PROBATION, before));
         self.current
             .store(Arc::new(Version::new(rule, owner, probation, None)));
-        self.supervisor.forget();
+        self.supervisor.reset();
     }
 
-    /// How many groups it remembers, and how many made room for new ones.
+    /// Returns the number of groups in memory and the number evicted.
     pub fn groups(&self) -> (usize, u64) {
         let memory = self.memory.lock();
         (memory.groups(), memory.forgotten())
     }
 
-    /// Forgets all that it remembers; tells of how many groups that was. Blocks.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Clears its memory and returns the number of groups cleared. Blocks on the store.
     pub fn forget(&self) -> Result<usize, store::Error> {
         let mut memory = self.memory.lock();
         let groups = self.services.flusher.forget(&self.name)?;
@@ -173,8 +170,8 @@ impl Deployed {
         Ok(groups)
     }
 
-    /// Lets it react. What it wants is handed to `act`, which does all of it or nothing;
-    /// only what was done is remembered.
+    /// Runs the rule and passes its reaction to `act`, which executes all of the actions or none.
+    /// Memory is updated only if `act` succeeds.
     pub fn run<T>(
         &self,
         activation: &Activation<'_>,
@@ -183,55 +180,56 @@ impl Deployed {
         if self.supervisor.is_suspended(activation.now.steady) {
             return self.deny_while_suspended(activation, act);
         }
-        self.run_log.ran(activation.now.wall_ms, activation.seen);
+        self.run_log
+            .record_run(activation.now.wall_ms, activation.seen);
         let version = self.current.load();
         if let Cause::Sense(sensed) = &activation.stimulus.cause
             && !version.least.is_in(sensed)
         {
-            // Its condition is false, as running it would tell.
+            // Static analysis shows that the condition is false.
             self.supervisor.succeeded();
             return None;
         }
-        if version.remembers.is_none() {
+        if version.memory_id.is_none() {
             let reaction = self.react(&version, activation, &[])?;
             return self.act(&version, activation, &reaction, act);
         }
         let mut memory = self.memory.lock();
-        // It may have been stopped, or another version have come, while this one waited.
+        // While waiting for the lock, the reflex may have been suspended or replaced.
         if self.supervisor.is_suspended(activation.now.steady) {
             return self.deny_while_suspended(activation, act);
         }
         let version = self.current.load();
-        let group = activation.remembered;
+        let group = activation.memory_key;
         let pause = version.pause.as_ref();
         if pause.is_some_and(|pause| pause.holds(activation.stimulus.now, memory.recall(group))) {
             self.supervisor.succeeded();
             return None;
         }
-        if memory.declared != version.remembers {
+        if memory.declared != version.memory_id {
             memory.declare(&version.manifest().memory);
-            memory.declared = version.remembers;
+            memory.declared = version.memory_id;
         }
         let mut reaction = if version.rule.is_elsewhere() {
-            // Others would wait on the threads that the whole mesh runs on.
+            // Holding the lock during a remote call would block the mesh's shared threads.
             let known = memory.recall(group).to_vec();
             MutexGuard::unlocked(&mut memory, || self.react(&version, activation, &known))?
         } else {
             self.react(&version, activation, memory.recall(group))?
         };
-        let mut remembers = reaction.memory.take();
-        if let Some(Err(invalid)) = remembers.as_ref().map(|entries| memory.check(entries)) {
+        let mut new_memory = reaction.memory.take();
+        if let Some(Err(invalid)) = new_memory.as_ref().map(|entries| memory.check(entries)) {
             self.refused(activation, invalid.to_string());
-            // A caller may have written what is too much.
-            (reaction, remembers) = (deny_unevaluated(&version, activation, UNEVALUATED)?, None);
+            // A caller's input may have made the memory too large.
+            (reaction, new_memory) = (deny_unevaluated(&version, activation, UNEVALUATED)?, None);
         }
         let done = self.act(&version, activation, &reaction, act)?;
-        if let Some(entries) = remembers {
+        if let Some(entries) = new_memory {
             let flusher = &self.services.flusher;
-            flusher.keep(&self.name, group, Some(&entries));
+            flusher.queue_write(&self.name, group, Some(&entries));
             if let Some(forgotten) = memory.remember(group, entries) {
-                flusher.keep(&self.name, &forgotten, None);
-                self.forgot(memory.forgotten());
+                flusher.queue_write(&self.name, &forgotten, None);
+                self.record_eviction(memory.forgotten());
             }
         }
         Some(done)
@@ -248,10 +246,10 @@ impl Deployed {
         act(version.manifest(), &denial).ok().map(|(done, _)| done)
     }
 
-    /// It forgot a group, so many by now. With more groups than it remembers that goes on
-    /// at each look: it is logged at the first, the tenth, the hundredth and so on.
-    fn forgot(&self, count: u64) {
-        self.services.metrics.forgot();
+    /// Records the `count`th eviction. A reflex with too many groups evicts on every run, so only
+    /// the 1st, 10th, 100th and so on are logged.
+    fn record_eviction(&self, count: u64) {
+        self.services.metrics.record_eviction();
         if count.checked_ilog10().map(|digits| 10_u64.pow(digits)) == Some(count) {
             tracing::warn!(
                 reflex = &*self.name,
@@ -262,7 +260,7 @@ impl Deployed {
         }
     }
 
-    /// What it wants, if it fired.
+    /// Evaluates the rule, and returns its reaction if it fired.
     fn react(
         &self,
         version: &Version,
@@ -306,21 +304,21 @@ impl Deployed {
         }
     }
 
-    fn note(&self, activation: &Activation<'_>, came: Outcome) {
+    fn note(&self, activation: &Activation<'_>, outcome: Outcome) {
         let group = activation.stimulus.group.as_deref();
-        self.services.metrics.came(came.name());
-        self.run_log.note(activation.now.wall_ms, group, came);
+        self.services.metrics.record_outcome(outcome.name());
+        self.run_log.note(activation.now.wall_ms, group, outcome);
     }
 
-    /// Something that it sent out failed.
-    pub fn failed(&self, at_ms: u64, what: String) {
-        let came = Outcome::Failed(what);
-        self.services.metrics.came(came.name());
-        self.run_log.note(at_ms, None, came);
+    /// Records that one of its outgoing calls failed.
+    pub fn failed(&self, at_ms: u64, reason: String) {
+        let outcome = Outcome::Failed(reason);
+        self.services.metrics.record_outcome(outcome.name());
+        self.run_log.note(at_ms, None, outcome);
     }
 
-    /// Whether it is still woken by the trigger of this number.
-    pub fn is_woken_by(&self, wake: u64) -> bool {
-        self.wake.load(Ordering::Acquire) == wake
+    /// Whether a timer that was set at this trigger generation is still valid.
+    pub fn is_woken_by(&self, trigger_generation: u64) -> bool {
+        self.trigger_generation.load(Ordering::Acquire) == trigger_generation
     }
 }

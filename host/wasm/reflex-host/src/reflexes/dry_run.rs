@@ -12,25 +12,25 @@ use kgents_pheromone_store::ActivePheromone;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// A rule with a memory of its own, which is empty at first.
+/// A rule with a private memory.
 pub struct DryRun {
     rule: Arc<dyn Rule>,
     memory: Memory,
 }
 
 impl DryRun {
-    /// Begins.
+    /// Starts a dry run with an empty memory.
     pub fn new(rule: Arc<dyn Rule>) -> Self {
         let memory = Memory::of(&rule.manifest().memory, std::iter::empty());
         Self { rule, memory }
     }
 
-    /// What the rule says of itself.
+    /// Returns the rule's manifest.
     pub fn manifest(&self) -> &Manifest {
         self.rule.manifest()
     }
 
-    /// What it would have done; it remembers what it wants to.
+    /// Returns the reaction that the rule would have had, and updates its memory.
     ///
     /// # Errors
     /// As [`Rule::react`].
@@ -43,7 +43,7 @@ impl DryRun {
         if let Some(entries) = reaction.memory.take() {
             if let Err(invalid) = self.memory.check(&entries) {
                 return Ok(Err(Fault {
-                    place: "then".to_owned(),
+                    index: "then".to_owned(),
                     reason: invalid.to_string(),
                 }));
             }
@@ -53,35 +53,39 @@ impl DryRun {
     }
 }
 
-/// What was in the air of one type, from one moment to later ones.
+/// Replays the recorded pheromones of one type, moving forward in time.
 pub struct PheromoneReplay {
     decider: Decider,
     kind: String,
-    /// Not emitted yet; the first comes first.
-    later: VecDeque<Pheromone>,
-    there: Vec<Pheromone>,
+    /// Pheromones not yet emitted, earliest first.
+    pending: VecDeque<Pheromone>,
+    emitted: Vec<Pheromone>,
 }
 
 impl PheromoneReplay {
-    /// All pheromones of this type that matter, in any order.
+    /// Starts a replay of `signals`, which have the type `kind` and may be in any order.
     pub fn new(decider: Decider, kind: &str, mut signals: Vec<Pheromone>) -> Self {
         signals.sort_by_key(|signal| signal.emitted_at_ms);
         Self {
             decider,
             kind: kind.to_owned(),
-            later: signals.into(),
-            there: Vec::new(),
+            pending: signals.into(),
+            emitted: Vec::new(),
         }
     }
 
-    /// When something is in the air again, if nothing is now.
+    /// Returns the time of the next emission, if no pheromone is active now.
     pub fn silent_until(&self) -> Option<u64> {
-        let next = || self.later.front().map_or(u64::MAX, |one| one.emitted_at_ms);
-        self.there.is_empty().then(next)
+        let next = || {
+            self.pending
+                .front()
+                .map_or(u64::MAX, |one| one.emitted_at_ms)
+        };
+        self.emitted.is_empty().then(next)
     }
 
-    /// What a rule that groups so is woken with at this moment, which is none before the
-    /// last one.
+    /// Returns the stimuli at `now_ms` for a rule with this grouping. `now_ms` must not decrease
+    /// between calls.
     ///
     /// # Errors
     /// When the decider fails.
@@ -90,8 +94,8 @@ impl PheromoneReplay {
         now_ms: u64,
         by: Option<GroupBy>,
     ) -> Result<Vec<Stimulus>, kgents_engine::Error> {
-        while let Some(next) = self.later.pop_front_if(|one| one.emitted_at_ms <= now_ms) {
-            self.there.push(next);
+        while let Some(next) = self.pending.pop_front_if(|one| one.emitted_at_ms <= now_ms) {
+            self.emitted.push(next);
         }
         let all = Filter {
             kind: None,
@@ -99,9 +103,9 @@ impl PheromoneReplay {
             min_intensity: 0.0,
             limit: 0,
         };
-        let sensed = self.decider.sense(&self.there, &all, now_ms)?;
-        let active = |(place, intensity): (u32, f64)| {
-            let signal = self.there.get(place as usize)?;
+        let sensed = self.decider.sense(&self.emitted, &all, now_ms)?;
+        let active = |(index, intensity): (u32, f64)| {
+            let signal = self.emitted.get(index as usize)?;
             Some(ActivePheromone {
                 source: signal.source.clone(),
                 target: signal.target.clone(),
@@ -112,13 +116,13 @@ impl PheromoneReplay {
         };
         let found = sensed.iter().map(|one| (one.index, one.intensity));
         let snapshot = SignalSnapshot::of(&self.kind, found.filter_map(active).collect(), now_ms);
-        if sensed.len() < self.there.len() {
+        if sensed.len() < self.emitted.len() {
             let mut alive: Vec<u32> = sensed.iter().map(|one| one.index).collect();
             alive.sort_unstable();
-            let mut place = 0..;
-            self.there.retain(|_| {
-                let place = place.next();
-                place.is_some_and(|place: u32| alive.binary_search(&place).is_ok())
+            let mut index = 0..;
+            self.emitted.retain(|_| {
+                let index = index.next();
+                index.is_some_and(|index: u32| alive.binary_search(&index).is_ok())
             });
         }
         let groups = snapshot.groups(by).iter();

@@ -22,14 +22,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Longest time that a limit or a mark lasts.
-const LASTS_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// Maximum duration of a rate limit or health mark.
+const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// Pheromones and messages of one reflex that are not done yet when it sends more: agents
-/// that hang may not hold up what others send.
+/// Maximum number of unfinished pheromones and messages per reflex, so that an agent that hangs
+/// cannot block the calls of other reflexes.
 const IN_FLIGHT_MAX: usize = 32;
 
-/// What reflexes act with.
+/// Executes reflex actions against the rest of the mesh.
 pub(super) struct Executor {
     pub policy: Arc<dyn Policy>,
     pub directory: Box<dyn Fn() -> Arc<Directory> + Send + Sync>,
@@ -41,15 +41,15 @@ pub(super) struct Executor {
     pub metrics: ReflexMetrics,
 }
 
-/// What a reflex says of a request.
+/// A reflex's decision about a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RequestDecision {
-    /// No further reflex of the same tenant, or of the operator, is asked.
+    /// Skip the remaining reflexes of the same tenant, or of the operator.
     pub allows: bool,
-    /// It is refused, for this reason.
+    /// Deny the request, with this reason.
     pub denies: Option<String>,
-    /// It is led to this agent.
-    pub leads: Option<String>,
+    /// Route the request to this agent.
+    pub route: Option<String>,
 }
 
 impl Refusal {
@@ -68,52 +68,56 @@ impl Refusal {
     }
 }
 
-/// Whether others see of an action, so that it is rationed.
+/// Whether an action is visible outside the reflex, and is therefore rate-limited.
 fn has_external_effect(action: &Action) -> bool {
     matches!(action, Action::Emit(_) | Action::Call(_) | Action::Log(_))
 }
 
 impl Executor {
-    /// Does all that a reaction wants, or nothing; tells what that was. Its word on a request
-    /// counts even where it may not tell others of it now: callers could else have a rule
-    /// talk until it is stopped. A denial counts whichever other action fails.
+    /// Executes all actions of a reaction or none, and returns their summaries.
+    ///
+    /// For a request, the decision still applies when emit, call or log actions are refused.
+    /// Otherwise callers could flood a rule until it is suspended. A denial applies even if every
+    /// other action fails.
     pub fn act(
         &self,
-        by: &Arc<Deployed>,
+        reflex: &Arc<Deployed>,
         manifest: &Manifest,
         activation: &Activation<'_>,
         reaction: &Reaction,
     ) -> Result<(RequestDecision, Vec<String>), Refusal> {
-        let mut done = self.act_all(by, manifest, activation, &reaction.actions);
+        let mut result = self.act_all(reflex, manifest, activation, &reaction.actions);
         if !matches!(activation.stimulus.cause, Cause::Request(_)) {
-            return done;
+            return result;
         }
-        if let Err(refusal) = &done
+        if let Err(refusal) = &result
             && reaction.actions.iter().any(has_external_effect)
         {
-            let mut quiet = reaction.actions.clone();
-            quiet.retain(|action| !has_external_effect(action));
+            let mut internal_actions = reaction.actions.clone();
+            internal_actions.retain(|action| !has_external_effect(action));
             let skipped = format!("skipped emit, call and log actions: {}", refusal.reason);
-            done = self.act_all(by, manifest, activation, &quiet);
-            done.iter_mut()
+            result = self.act_all(reflex, manifest, activation, &internal_actions);
+            result
+                .iter_mut()
                 .for_each(|(_, summaries)| summaries.push(skipped.clone()));
         }
         let denial = reaction
             .actions
             .iter()
             .find(|one| matches!(one, Action::Deny(_)));
-        if let (Err(refusal), Some(denial)) = (&done, denial)
+        if let (Err(refusal), Some(denial)) = (&result, denial)
             && reaction.actions.len() > 1
         {
             let skipped = format!("skipped the other actions: {}", refusal.reason);
-            done = self.act_all(by, manifest, activation, std::slice::from_ref(denial));
-            done.iter_mut()
+            result = self.act_all(reflex, manifest, activation, std::slice::from_ref(denial));
+            result
+                .iter_mut()
                 .for_each(|(_, summaries)| summaries.push(skipped.clone()));
         }
-        done
+        result
     }
 
-    /// Lifts what a reflex has put in force: its limits and its marks.
+    /// Revokes a reflex's rate limits and health marks.
     pub fn revoke(&self, reflex: &str) {
         self.limits.revoke(reflex);
         if let Some(health) = &self.health {
@@ -123,18 +127,18 @@ impl Executor {
 
     fn act_all(
         &self,
-        by: &Arc<Deployed>,
+        reflex: &Arc<Deployed>,
         manifest: &Manifest,
         activation: &Activation<'_>,
         actions: &[Action],
     ) -> Result<(RequestDecision, Vec<String>), Refusal> {
         declared(manifest, actions)?;
         let directory = (self.directory)();
-        self.judge(by, activation, actions, &directory)?;
+        self.authorize(reflex, activation, actions, &directory)?;
         let summaries: Vec<String> = actions.iter().map(summary).collect();
-        let lineage = self.lineage(by, activation, actions)?;
-        let in_flight = by.in_flight.load(Ordering::Relaxed);
-        let calls = self.outgoing_calls(by, activation, actions, &lineage)?;
+        let lineage = self.lineage(reflex, activation, actions)?;
+        let in_flight = reflex.in_flight.load(Ordering::Relaxed);
+        let calls = self.outgoing_calls(reflex, activation, actions, &lineage)?;
         if !calls.is_empty() && in_flight > IN_FLIGHT_MAX {
             let reason =
                 format!("more than {IN_FLIGHT_MAX} of its calls and pheromones are in flight");
@@ -144,32 +148,32 @@ impl Executor {
             .iter()
             .filter(|action| has_external_effect(action))
             .count();
-        if !by.supervisor.allows(external, activation.now.steady) {
+        if !reflex.supervisor.allows(external, activation.now.steady) {
             return Err(Refusal::violation(
                 "rate limit for emit, call and log actions exceeded",
             ));
         }
         let reservation = self.outbox.reserve(calls.len());
         let reservation = reservation.ok_or_else(|| Refusal::new("the reflex outbox is full"))?;
-        // What can still fail comes before what cannot.
+        // Setting a limit can fail, so it comes before the actions that cannot.
         let mut decision = RequestDecision::default();
         let limits = actions.iter().filter_map(|action| match action {
             Action::Limit(limit) => Some(limit),
             _ => None,
         });
         for (place, limit) in limits.enumerate() {
-            self.limit(by, manifest, activation.now, place, limit)?;
+            self.limit(reflex, manifest, activation.now, place, limit)?;
         }
         for action in actions {
             match action {
                 Action::Mark(mark) => {
-                    self.mark(by, manifest, activation.now, mark, &directory, &lineage);
+                    self.mark(reflex, manifest, activation.now, mark, &directory, &lineage);
                 }
-                Action::Log(line) => log(by, line),
-                Action::Count(count) => self.metrics.count(&by.name, &count.name, count.by),
+                Action::Log(line) => log(reflex, line),
+                Action::Count(count) => self.metrics.count(&reflex.name, &count.name, count.by),
                 Action::Allow => decision.allows = true,
                 Action::Deny(reason) => decision.denies = Some(reason.clone()),
-                Action::Route(agent) => decision.leads = Some(agent.clone()),
+                Action::Route(agent) => decision.route = Some(agent.clone()),
                 Action::Emit(_) | Action::Call(_) | Action::Limit(_) => {}
             }
         }
@@ -177,21 +181,21 @@ impl Executor {
         Ok((decision, summaries))
     }
 
-    /// Asks the policies about each action, in one go.
-    fn judge(
+    /// Authorizes all actions with one batch of policy requests.
+    fn authorize(
         &self,
-        by: &Deployed,
+        reflex: &Deployed,
         activation: &Activation<'_>,
         actions: &[Action],
         directory: &Directory,
     ) -> Result<(), Refusal> {
-        let mut asks: Vec<PolicyRequest<'_>> = Vec::with_capacity(actions.len() + 1);
-        let version = by.current();
+        let mut requests: Vec<PolicyRequest<'_>> = Vec::with_capacity(actions.len() + 1);
+        let version = reflex.current();
         let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
         let is_denial = |action: &Action| is_request && matches!(action, Action::Deny(_));
         // A sidecar does not know the agents that are hidden from it. Routing to one or limiting
         // one has no effect there, and must not void the other actions.
-        let is_moot = |action: &&Action| {
+        let is_irrelevant = |action: &&Action| {
             let agent = match action {
                 Action::Route(agent) => Some(agent),
                 Action::Limit(limit) => limit.agent.as_ref(),
@@ -199,48 +203,55 @@ impl Executor {
             };
             self.limits.is_leased() && agent.is_some_and(|name| directory.agent(name).is_none())
         };
-        for action in actions.iter().filter(|action| !is_moot(action)) {
+        for action in actions.iter().filter(|action| !is_irrelevant(action)) {
             if !(is_denial(action) && version.owner == Owner::Folder) {
-                policy_requests(action, activation, directory, &mut asks)?;
+                policy_requests(action, activation, directory, &mut requests)?;
             }
         }
-        for ask in &asks {
-            check_reach(&version.owner, ask, directory)?;
+        for request in &requests {
+            check_reach(&version.owner, request, directory)?;
         }
-        let judged = match self.policy.judge(&by.who, &asks) {
-            Ok(judged) => judged,
+        let decisions = match self.policy.judge(&reflex.principal, &requests) {
+            Ok(decisions) => decisions,
             // A failure of the policy decider must not let a request pass.
             Err(_) if matches!(actions, [only] if is_denial(only)) => return Ok(()),
             Err(failure) => return Err(Refusal::new(failure.message)),
         };
-        let denied = asks.iter().zip(&judged).find(|(_, answer)| !answer.allowed);
+        let denied = requests
+            .iter()
+            .zip(&decisions)
+            .find(|(_, decision)| !decision.allowed);
         match denied {
-            None if judged.len() == asks.len() => Ok(()),
+            None if decisions.len() == requests.len() => Ok(()),
             None => Err(Refusal::new("policy evaluation returned no decision")),
-            Some((ask, answer)) => Err(Refusal::new(denial_message(&by.name, ask, &answer.policy))),
+            Some((request, decision)) => Err(Refusal::new(denial_message(
+                &reflex.name,
+                request,
+                &decision.policy,
+            ))),
         }
     }
 
-    /// What led to whatever this reaction has others see.
+    /// Returns the lineage to attach to actions that can trigger other reflexes. Fails on a cycle.
     fn lineage(
         &self,
-        by: &Deployed,
+        reflex: &Deployed,
         activation: &Activation<'_>,
         actions: &[Action],
     ) -> Result<Lineage, Refusal> {
-        let wakes =
+        let can_trigger =
             |action: &Action| matches!(action, Action::Emit(_) | Action::Call(_) | Action::Mark(_));
-        if !actions.iter().any(wakes) {
+        if !actions.iter().any(can_trigger) {
             return Ok(Lineage::default());
         }
-        let lineage = (activation.lineage)(&by.name).then(&by.name);
-        lineage.map_err(|circle| Refusal::violation(circle.to_string()))
+        let lineage = (activation.lineage)(&reflex.name).then(&reflex.name);
+        lineage.map_err(|cycle| Refusal::violation(cycle.to_string()))
     }
 
-    /// What the exchange is to do, checked as far as that goes beforehand.
+    /// Builds the calls for the exchange, and validates them as far as possible in advance.
     fn outgoing_calls(
         &self,
-        by: &Arc<Deployed>,
+        reflex: &Arc<Deployed>,
         activation: &Activation<'_>,
         actions: &[Action],
         lineage: &Lineage,
@@ -256,15 +267,15 @@ impl Executor {
                     let pheromones = self.pheromones.as_ref();
                     let pheromones =
                         pheromones.ok_or_else(|| Refusal::new("only the nucleus can emit"))?;
-                    let accepted = pheromones.accept(&by.name, &draft, activation.now.wall_ms);
+                    let accepted = pheromones.accept(&reflex.name, &draft, activation.now.wall_ms);
                     accepted.map_err(|failure| Refusal::new(failure.message))?;
                     outbox::emit(draft)
                 }
-                Action::Call(message) => self.outbox.call(&by.name, message, activation.now),
+                Action::Call(message) => self.outbox.call(&reflex.name, message, activation.now),
                 _ => continue,
             };
             calls.push(ReflexCall::new(
-                by,
+                reflex,
                 call,
                 lineage.clone(),
                 activation.subject,
@@ -275,14 +286,14 @@ impl Executor {
 
     fn limit(
         &self,
-        by: &Deployed,
+        reflex: &Deployed,
         manifest: &Manifest,
         now: Now,
         place: usize,
         limit: &wit::Limit,
     ) -> Result<(), Refusal> {
         let origin = Origin {
-            reflex: Arc::clone(&by.name),
+            reflex: Arc::clone(&reflex.name),
             place,
         };
         let scope = Scope {
@@ -298,15 +309,15 @@ impl Executor {
             },
         };
         let lasts = length("limit.for", limit.lasts)?;
-        let is_in_force = || by.is_in_force(&manifest.version);
+        let is_active = || reflex.is_active(&manifest.version);
         self.limits
-            .set(&origin, &scope, allowance, lasts, now.steady, is_in_force)
+            .set(&origin, &scope, allowance, lasts, now.steady, is_active)
             .map_err(|full| Refusal::new(full.to_string()))
     }
 
     fn mark(
         &self,
-        by: &Deployed,
+        reflex: &Deployed,
         manifest: &Manifest,
         now: Now,
         mark: &wit::Mark,
@@ -324,18 +335,18 @@ impl Executor {
                 reason: mark.reason.clone(),
                 until: now.steady.saturating_add(lasts),
                 reflexes: lineage.clone(),
-                is_from_tenant: by.tenant().is_some(),
+                is_from_tenant: reflex.tenant().is_some(),
             },
-            || by.is_in_force(&manifest.version),
+            || reflex.is_active(&manifest.version),
         );
     }
 }
 
-/// A length of time that something can last.
+/// Converts a span to a duration, which must be positive and at most [`DURATION_MAX`].
 fn length(field: &str, nanoseconds: wit::Span) -> Result<Duration, Refusal> {
     let length = u64::try_from(nanoseconds).ok().map(Duration::from_nanos);
     length
-        .filter(|length| !length.is_zero() && *length <= LASTS_MAX)
+        .filter(|length| !length.is_zero() && *length <= DURATION_MAX)
         .ok_or_else(|| {
             Refusal::new(format!(
                 "`{field}` must be greater than 0 and at most 7 days"
@@ -343,8 +354,8 @@ fn length(field: &str, nanoseconds: wit::Span) -> Result<Duration, Refusal> {
         })
 }
 
-fn log(by: &Deployed, line: &wit::Line) {
-    let (reflex, text) = (&*by.name, line.text.as_str());
+fn log(reflex: &Deployed, line: &wit::Line) {
+    let (reflex, text) = (&*reflex.name, line.text.as_str());
     match line.level {
         wit::Level::Debug => tracing::debug!(reflex, text, "reflex"),
         wit::Level::Info => tracing::info!(reflex, text, "reflex"),

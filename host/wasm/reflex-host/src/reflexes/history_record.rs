@@ -9,16 +9,16 @@ use kgents_history::{Record, Sealed, Writer};
 use kgents_routing::routing::HistoryConfig;
 use serde::{Deserialize, Serialize};
 
-/// A request before it was routed, without the caller's words.
+/// A request before routing.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RequestRecord {
-    /// Name of the audit event of the first.
+    /// ID of the audit event of its first occurrence.
     pub event: String,
     /// SPIFFE id of the caller; empty for the anonymous one.
     pub who: String,
-    /// What rules see of it; text and headers are empty.
+    /// The request as rules see it, with empty text and headers.
     pub request: Request,
-    /// Text and headers, where they are kept: see [`Words`].
+    /// The encrypted text and headers, if history records them: see [`Words`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub words: Option<Sealed>,
 }
@@ -27,7 +27,7 @@ impl Record for RequestRecord {
     const KIND: &'static str = "request/1";
 }
 
-/// What a caller wrote; sealed as JSON.
+/// The text and headers of a request, stored as encrypted JSON.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Words {
     /// As [`Request::text`].
@@ -45,39 +45,41 @@ impl Record for HealthRecord {
     const KIND: &'static str = "health/1";
 }
 
-/// Hands a request over to history; `words` is asked only if they are kept.
-pub(super) fn keep(
-    keeping: &HistoryConfig,
+/// Records a request in history. Calls `words` only if text is recorded.
+pub(super) fn record_request(
+    config: &HistoryConfig,
     event: &str,
     who: &kgents_exchange::principal::Principal,
     request: &Request,
     words: impl FnOnce() -> Words,
 ) {
-    let kept = RequestRecord {
+    let record = RequestRecord {
         event: event.to_owned(),
         who: who.svid().to_owned(),
         request: request.clone(),
         words: None,
     };
-    let words = (keeping.has_text && who.subject().is_none()).then(words);
-    keeping.history.note(move |book| write(book, kept, words));
+    let words = (config.has_text && who.subject().is_none()).then(words);
+    config
+        .history
+        .note(move |writer| write(writer, record, words));
 }
 
-/// Writes a request, or counts it if one like it was written lately.
-fn write(book: &mut Writer, mut kept: RequestRecord, words: Option<Words>) {
+/// Writes a request, or only counts it if an identical one was written recently.
+fn write(writer: &mut Writer, mut record: RequestRecord, words: Option<Words>) {
     let words = words.map(|words| serde_json::to_string(&words).unwrap_or_default());
-    let request = &kept.request;
-    let id = book.id(&[
+    let request = &record.request;
+    let id = writer.id(&[
         RequestRecord::KIND.as_bytes(),
-        kept.who.as_bytes(),
+        record.who.as_bytes(),
         request.method.as_bytes(),
         request.target.as_deref().unwrap_or_default().as_bytes(),
         request.skill.as_deref().unwrap_or_default().as_bytes(),
         words.as_deref().unwrap_or_default().as_bytes(),
     ]);
-    if book.knows(&id) || !book.has_time() {
-        return book.again::<RequestRecord>(id, &kept.event);
+    if writer.knows(&id) || !writer.has_time() {
+        return writer.again::<RequestRecord>(id, &record.event);
     }
-    kept.words = words.and_then(|words| book.seal(&kept.who, &words));
-    book.write(Some(id), &kept);
+    record.words = words.and_then(|words| writer.seal(&record.who, &words));
+    writer.write(Some(id), &record);
 }

@@ -7,45 +7,45 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Events that wait, at most: of what is older the agents' state tells.
-const WAITING_MAX: usize = 10_000;
+/// Maximum queue length. Later events are dropped; an agent's current status is still available.
+const QUEUE_MAX: usize = 10_000;
 
 /// An event for the scheduler.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
-    /// An agent's health changed, and which reflexes led to that.
+    /// An agent's health changed. The lineage names the reflexes that caused it.
     Health(Change, Lineage),
-    /// An older version of this reflex is in force again.
+    /// This reflex was rolled back to its previous version.
     RolledBack(Arc<str>),
-    /// There is something new to wait for.
+    /// A timer was added, so the scheduler must recompute its timeout.
     Look,
 }
 
-/// Holds events until the thread of the reflexes has time.
+/// Queues events for the scheduler thread.
 #[derive(Default)]
 pub(super) struct Inbox {
-    waiting: Mutex<VecDeque<Event>>,
-    came: Condvar,
+    queue: Mutex<VecDeque<Event>>,
+    not_empty: Condvar,
 }
 
 impl Inbox {
-    pub fn put(&self, news: Event) {
-        let mut waiting = self.waiting.lock();
-        if waiting.len() < WAITING_MAX {
-            waiting.push_back(news);
+    pub fn put(&self, event: Event) {
+        let mut queue = self.queue.lock();
+        if queue.len() < QUEUE_MAX {
+            queue.push_back(event);
         } else {
-            tracing::error!(?news, "reflex event queue is full; dropping the event");
+            tracing::error!(news = ?event, "reflex event queue is full; dropping the event");
         }
-        drop(waiting);
-        self.came.notify_one();
+        drop(queue);
+        self.not_empty.notify_one();
     }
 
-    /// What has come; waits so long for something.
+    /// Takes all queued events, waiting up to `timeout` if there are none.
     pub fn take(&self, timeout: Duration) -> VecDeque<Event> {
-        let mut waiting = self.waiting.lock();
-        if waiting.is_empty() && !timeout.is_zero() {
-            self.came.wait_for(&mut waiting, timeout);
+        let mut queue = self.queue.lock();
+        if queue.is_empty() && !timeout.is_zero() {
+            self.not_empty.wait_for(&mut queue, timeout);
         }
-        std::mem::take(&mut waiting)
+        std::mem::take(&mut queue)
     }
 }

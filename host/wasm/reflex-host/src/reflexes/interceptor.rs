@@ -23,10 +23,10 @@ use kgents_types::{Call, Operation, Payload, Target};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Bytes of a caller's words that rules see: more than anybody writes by hand.
+/// Rules see at most this much of a request's text, which is more than a person would type.
 const TEXT_BYTES_MAX: usize = 16 * 1024;
 
-/// The reflexes that see requests, by what they filter.
+/// Request-triggered reflexes, indexed by their filter.
 #[derive(Default)]
 pub(super) struct RequestFilters {
     to: HashMap<String, Vec<Arc<Deployed>>>,
@@ -35,26 +35,26 @@ pub(super) struct RequestFilters {
 }
 
 impl RequestFilters {
-    /// Of all that are deployed, in the order of their names.
+    /// Indexes `deployed`, which must be sorted by name.
     pub fn of<'a>(deployed: impl Iterator<Item = &'a Arc<Deployed>>) -> Self {
         let mut request_filters = Self::default();
-        for one in deployed {
-            let version = one.version();
+        for reflex in deployed {
+            let version = reflex.version();
             let Trigger::Request { to, from } = &version.manifest().trigger else {
                 continue;
             };
-            // One that filters both is found by the agent, and the caller looked at.
-            let place = match (to, from) {
+            // A reflex with both filters is indexed by agent, and its caller is checked on lookup.
+            let bucket = match (to, from) {
                 (Some(to), _) => request_filters.to.entry(to.clone()).or_default(),
                 (None, Some(from)) => request_filters.from.entry(from.clone()).or_default(),
                 (None, None) => &mut request_filters.all,
             };
-            place.push(Arc::clone(one));
+            bucket.push(Arc::clone(reflex));
         }
         request_filters
     }
 
-    /// All of them, in no order.
+    /// Iterates over all request reflexes, in no particular order.
     pub fn each(&self) -> impl Iterator<Item = &Arc<Deployed>> {
         self.to
             .values()
@@ -63,21 +63,21 @@ impl RequestFilters {
             .chain(&self.all)
     }
 
-    /// Those whose filter fits: the operator's and then tenants', each in the order of their names.
-    fn fitting(&self, to: Option<&str>, from: &str) -> Vec<&Arc<Deployed>> {
-        let mut fitting = to.map_or_else(Vec::new, |to| self.guarding(to, from));
-        fitting.extend(self.from.get(from).into_iter().flatten());
-        fitting.extend(&self.all);
-        if fitting.len() > 1 {
-            fitting.sort_by(|a, b| (a.tenant(), &a.name).cmp(&(b.tenant(), &b.name)));
+    /// Returns the reflexes whose filter matches: the operator's and then tenants', each by name.
+    fn matching(&self, to: Option<&str>, from: &str) -> Vec<&Arc<Deployed>> {
+        let mut matching = to.map_or_else(Vec::new, |to| self.guarding(to, from));
+        matching.extend(self.from.get(from).into_iter().flatten());
+        matching.extend(&self.all);
+        if matching.len() > 1 {
+            matching.sort_by(|a, b| (a.tenant(), &a.name).cmp(&(b.tenant(), &b.name)));
         }
-        fitting
+        matching
     }
 
-    /// Those that see only what goes to this agent, in the order of their names.
+    /// Returns the matching reflexes that filter on `agent`, sorted by name.
     fn guarding(&self, agent: &str, from: &str) -> Vec<&Arc<Deployed>> {
-        let is_from = |one: &&Arc<Deployed>| match &one.version().manifest().trigger {
-            Trigger::Request { from: wanted, .. } => wanted.as_deref().is_none_or(|w| w == from),
+        let is_from = |reflex: &&Arc<Deployed>| match &reflex.version().manifest().trigger {
+            Trigger::Request { from: filter, .. } => filter.as_deref().is_none_or(|w| w == from),
             _ => false,
         };
         let guarding = self.to.get(agent).into_iter().flatten();
@@ -86,93 +86,96 @@ impl RequestFilters {
 }
 
 impl Interceptor for Reflexes {
-    /// Asks the reflexes about a request before it is routed: those whose filter fits,
-    /// in order, until one refuses it.
-    fn run_pre_route_rules(&self, seen: &InterceptedCall<'_>) -> Verdict {
+    /// Runs the matching reflexes in order before routing, until one denies the request.
+    fn run_pre_route_rules(&self, intercepted: &InterceptedCall<'_>) -> Verdict {
         let request_filters = self.request_filters.load();
-        let caller = seen.who.entity();
-        let target = match &seen.call.target {
+        let caller = intercepted.who.entity();
+        let target = match &intercepted.call.target {
             Target::Agent(name) => Some(name.as_str()),
             Target::Mesh => None,
         };
-        let mut fitting = request_filters.fitting(target, caller);
-        fitting.retain(|one| !is_deferred(one, seen.call));
-        if fitting.is_empty() && self.keeping.is_none() {
+        let mut matching = request_filters.matching(target, caller);
+        matching.retain(|reflex| !is_deferred(reflex, intercepted.call));
+        if matching.is_empty() && self.keeping.is_none() {
             return Verdict::default();
         }
-        let request = without_words(seen.call, caller, target);
+        let request = request_metadata(intercepted.call, caller, target);
         if let Some(keeping) = &self.keeping {
-            history_record::keep(keeping, seen.event, seen.who, &request, || words(seen.call));
+            history_record::record_request(
+                keeping,
+                intercepted.event,
+                intercepted.who,
+                &request,
+                || words(intercepted.call),
+            );
         }
-        self.consult(&fitting, seen, request)
+        self.run_request_rules(&matching, intercepted, request)
     }
 
-    /// Asks those that guard an agent about a request that was led there; tells whether one
-    /// refuses it. Where the caller named the agent they were asked before.
-    /// Those that read the skill are asked now, with `skill`, the one that the request was routed to.
+    /// Runs the deferred reflexes, and those that filter on `agent` unless they already ran because
+    /// the caller named it. `skill` is the skill that routing chose. Returns the denial, if any.
     fn run_post_route_rules(
         &self,
-        seen: &InterceptedCall<'_>,
+        intercepted: &InterceptedCall<'_>,
         agent: &str,
         skill: Option<String>,
     ) -> Option<RuleDenial> {
-        let is_named = matches!(&seen.call.target, Target::Agent(name) if name == agent);
+        let is_named = matches!(&intercepted.call.target, Target::Agent(name) if name == agent);
         let request_filters = self.request_filters.load();
-        let caller = seen.who.entity();
-        let mut asked = request_filters.fitting(Some(agent), caller);
-        asked.retain(|one| {
+        let caller = intercepted.who.entity();
+        let mut rules = request_filters.matching(Some(agent), caller);
+        rules.retain(|reflex| {
             let guards = || {
                 matches!(
-                    one.version().manifest().trigger,
+                    reflex.version().manifest().trigger,
                     Trigger::Request { to: Some(_), .. }
                 )
             };
-            is_deferred(one, seen.call) || (!is_named && guards())
+            is_deferred(reflex, intercepted.call) || (!is_named && guards())
         });
-        if asked.is_empty() {
+        if rules.is_empty() {
             return None;
         }
-        let mut request = without_words(seen.call, caller, Some(agent));
+        let mut request = request_metadata(intercepted.call, caller, Some(agent));
         request.skill = request.skill.or(skill);
-        self.consult(&asked, seen, request).refused
+        self.run_request_rules(&rules, intercepted, request).refused
     }
 
     /// Whether a reflex needs the skill of `agent` that this request is routed to.
     fn needs_skill(&self, who: &Principal, call: &Call, agent: &str) -> bool {
         let request_filters = self.request_filters.load();
-        let fitting = request_filters.fitting(Some(agent), who.entity());
-        fitting.iter().any(|one| awaits_skill(one, call))
+        let matching = request_filters.matching(Some(agent), who.entity());
+        matching.iter().any(|reflex| awaits_skill(reflex, call))
     }
 
-    /// Lets a request through to an agent, or says for how long not.
-    /// [`Throttled`] where a reflex put a limit in force that is used up.
+    /// Fails with [`Throttled`] and a retry delay if a rate limit set by a reflex is exhausted.
     fn check_rate_limit(&self, agent: &str, caller: &Principal) -> Result<(), Throttled> {
         self.executor
             .limits
-            .check_rate_limit(agent, caller.entity(), self.began.elapsed())
+            .check_rate_limit(agent, caller.entity(), self.started.elapsed())
     }
 }
 
 impl Reflexes {
-    /// Asks these, one after the other, until one refuses the request.
-    fn consult(
+    /// Runs `matching` in order, until one denies the request.
+    fn run_request_rules(
         &self,
-        fitting: &[&Arc<Deployed>],
-        seen: &InterceptedCall<'_>,
+        matching: &[&Arc<Deployed>],
+        intercepted: &InterceptedCall<'_>,
         mut request: Request,
     ) -> Verdict {
         let mut verdict = Verdict::default();
-        if fitting.is_empty() {
+        if matching.is_empty() {
             return verdict;
         }
         let now = self.now();
-        let reads = |one: &&Arc<Deployed>| one.version().manifest().reads_words;
-        if fitting.iter().any(reads) {
-            let words = words(seen.call);
+        let reads = |reflex: &&Arc<Deployed>| reflex.version().manifest().reads_words;
+        if matching.iter().any(reads) {
+            let words = words(intercepted.call);
             (request.text, request.headers) = (words.text, words.headers);
         }
         let target = request.target.clone();
-        let labelled = request.target.as_deref().and_then(|name| {
+        let labelled_subject = request.target.as_deref().and_then(|name| {
             let directory = (self.executor.directory)();
             directory
                 .agent(name)?
@@ -188,15 +191,15 @@ impl Reflexes {
         };
         let activation = Activation {
             stimulus: &stimulus,
-            remembered: "",
+            memory_key: "",
             now,
-            subject: seen.who.subject().or(labelled.as_deref()),
+            subject: intercepted.who.subject().or(labelled_subject.as_deref()),
             seen: 0,
-            lineage: &|_| seen.lineage.clone(),
+            lineage: &|_| intercepted.lineage.clone(),
         };
-        self.executor.metrics.ran("request", fitting.len());
+        self.executor.metrics.record_runs("request", matching.len());
         let mut allowed_by = None;
-        for &reflex in fitting {
+        for &reflex in matching {
             let tenant = reflex.tenant();
             if allowed_by == Some(tenant) || !self.may_see(reflex, target.as_deref()) {
                 continue;
@@ -209,7 +212,7 @@ impl Reflexes {
             };
             let reflex = || Arc::clone(&reflex.name);
             if let Some(agent) = decision
-                .leads
+                .route
                 .filter(|_| verdict.led.is_none() && tenant.is_none())
             {
                 let reflex = reflex();
@@ -273,13 +276,13 @@ fn named_skill(call: &Call) -> Option<String> {
             let tool = message.data.as_ref().and_then(|data| text(data, "tool"));
             tool.or_else(|| message.skill.clone())
         }
-        Operation::Mcp(asked) if asked.method == "tools/call" => text(&asked.params, "name"),
+        Operation::Mcp(mcp) if mcp.method == "tools/call" => text(&mcp.params, "name"),
         _ => None,
     }
 }
 
-/// A request as far as the mesh itself knows it.
-fn without_words(call: &Call, caller: &str, target: Option<&str>) -> Request {
+/// Builds the request that rules see, without text and headers.
+fn request_metadata(call: &Call, caller: &str, target: Option<&str>) -> Request {
     Request {
         method: call.operation.name().to_owned(),
         caller: caller.to_owned(),
@@ -290,7 +293,7 @@ fn without_words(call: &Call, caller: &str, target: Option<&str>) -> Request {
     }
 }
 
-/// What the caller wrote.
+/// Extracts the text and headers of a call.
 fn words(call: &Call) -> Words {
     let text = match &call.operation {
         Operation::SendMessage(message) | Operation::StreamMessage(message) => &*message.text,

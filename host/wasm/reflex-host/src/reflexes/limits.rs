@@ -18,40 +18,40 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The most limits of one reflex, so that none can crowd out another's. Each takes some hundred bytes.
+/// Maximum rate limits per reflex, so that one cannot crowd out another's. Each takes a few hundred bytes.
 const LIMITS_MAX: usize = 16_384;
-/// Pairs of agent and caller whose requests are counted, at most.
+/// Maximum number of agent and caller pairs whose traffic is counted.
 const FLOWS_MAX: usize = 16_384;
-/// What "lately" means where a limit is a share of what went through lately.
-pub const LATELY: Duration = Duration::from_secs(60);
+/// The window of recent traffic that [`Allowance::Factor`] is a share of.
+pub const TRAFFIC_WINDOW: Duration = Duration::from_secs(60);
 
-/// Which limit of which reflex.
+/// Identifies a rate limit by the reflex action that set it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// The reflex.
+    /// Name of the reflex.
     pub reflex: Arc<str>,
-    /// Its place among those that the reflex sets at once.
+    /// Index among the limit actions of one reaction.
     pub place: usize,
 }
 
-/// To whom a limit applies.
+/// The requests that a limit applies to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
-    /// The agent that requests go to; none: any.
+    /// The target agent; `None` for any.
     pub agent: Option<String>,
-    /// The caller; none: all together.
+    /// The caller; `None` for all callers combined.
     pub caller: Option<String>,
 }
 
-/// How much is let through.
+/// How much traffic a limit allows.
 #[derive(Clone, Copy, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Allowance {
-    /// This share, 0.0 to 1.0, of what went through in the last [`LATELY`].
+    /// This share, 0.0 to 1.0, of the requests in the last [`TRAFFIC_WINDOW`].
     Factor(f64),
-    /// So many requests in `per`, and at most `burst` at once.
+    /// A token bucket: `requests` in each `per`, and at most `burst` at once.
     Rate {
-        /// None: nothing passes.
+        /// Zero blocks all requests.
         requests: u32,
         /// Up to a day.
         per: Duration,
@@ -65,10 +65,10 @@ pub enum Allowance {
 #[error("maximum of {LIMITS_MAX} active rate limits of one reflex reached")]
 pub struct Full;
 
-/// The limits in force, and what went through lately.
+/// The active rate limits, and counts of recent traffic.
 #[derive(Default)]
 pub struct Limits {
-    in_force: RwLock<HashMap<String, Vec<Limit>>>,
+    active: RwLock<HashMap<String, Vec<Limit>>>,
     count: AtomicUsize,
     count_by_reflex: Mutex<HashMap<Arc<str>, usize>>,
     is_counting: AtomicBool,
@@ -81,22 +81,20 @@ struct Limit {
     origin: Origin,
     allowance: Allowance,
     until: Duration,
-    /// What went through lately when it came into force.
-    lately: f64,
+    /// The number of recent requests when the limit was first set.
+    recent: f64,
     bucket: RateLimiter,
     /// In a sidecar: used instead of the bucket, for a fixed rate.
     permits: Option<Mutex<Permits>>,
-    /// In the nucleus: sidecars draw on the bucket until then, also while it is not in force.
+    /// In the nucleus: sidecars may draw from the bucket until then, even if the limit has expired.
     lent_until: Duration,
 }
 
 impl Limits {
-    /// Puts a limit in force from `now` on, if `may_still` says so of its reflex: one that was
-    /// lifted stays so. The same one, if it is in force already, goes on: for longer, or at
-    /// another allowance.
+    /// Sets a limit from `now` on. If the same limit is already active, extends it or changes its
+    /// allowance without refilling its bucket.
     ///
-    /// # Errors
-    /// [`Full`].
+    /// Does nothing if `is_reflex_active` returns false, so that a late action cannot restore a revoked limit.
     pub fn set(
         &self,
         origin: &Origin,
@@ -104,36 +102,36 @@ impl Limits {
         allowance: Allowance,
         lasts: Duration,
         now: Duration,
-        may_still: impl FnOnce() -> bool,
+        is_reflex_active: impl FnOnce() -> bool,
     ) -> Result<(), Full> {
         let until = now.saturating_add(lasts);
         let key = key(scope.agent.as_deref(), scope.caller.as_deref());
-        let mut in_force = self.in_force.write();
-        if !may_still() {
+        let mut active = self.active.write();
+        if !is_reflex_active() {
             return Ok(());
         }
         let fresh = || {
-            let lately = self.lately(scope, now);
+            let recent = self.recent(scope, now);
             Limit {
                 origin: origin.clone(),
                 allowance,
                 until,
-                lately,
-                bucket: bucket(allowance, lately),
+                recent,
+                bucket: bucket(allowance, recent),
                 permits: self.is_leased.then(Mutex::default),
                 lent_until: Duration::ZERO,
             }
         };
-        let known = in_force.get_mut(&key);
-        let same = known.and_then(|all| all.iter_mut().find(|one| one.origin == *origin));
-        match same {
-            Some(same) if same.until.max(same.lent_until) > now => {
-                same.renew(allowance, until, now)
+        let known = active.get_mut(&key);
+        let existing = known.and_then(|all| all.iter_mut().find(|one| one.origin == *origin));
+        match existing {
+            Some(existing) if existing.until.max(existing.lent_until) > now => {
+                existing.renew(allowance, until, now)
             }
-            Some(over) => *over = fresh(),
+            Some(expired) => *expired = fresh(),
             None => {
                 self.count_one(origin)?;
-                in_force.entry(key).or_default().push(fresh());
+                active.entry(key).or_default().push(fresh());
             }
         }
         Ok(())
@@ -153,8 +151,8 @@ impl Limits {
 
     /// Drops the limits that `keep` rejects, and counts the rest.
     fn retain(&self, keep: impl Fn(&Limit) -> bool) {
-        let (mut in_force, mut counts) = (self.in_force.write(), HashMap::new());
-        in_force.retain(|_, limits| {
+        let (mut active, mut counts) = (self.active.write(), HashMap::new());
+        active.retain(|_, limits| {
             limits.retain(&keep);
             for limit in &*limits {
                 *counts.entry(Arc::clone(&limit.origin.reflex)).or_default() += 1;
@@ -165,11 +163,11 @@ impl Limits {
         *self.count_by_reflex.lock() = counts;
     }
 
-    /// Lets a request through, or says for how long not; then it uses up no other limit.
-    /// Costs nothing while no limit is in force and nobody counts.
+    /// Takes one permit from every matching limit, or from none if one is exhausted. Takes no lock
+    /// while no limit is active and counting is off.
     ///
     /// # Errors
-    /// [`Throttled`] by the first limit that is used up.
+    /// [`Throttled`] by the first exhausted limit.
     pub fn check_rate_limit(
         &self,
         agent: &str,
@@ -177,29 +175,29 @@ impl Limits {
         now: Duration,
     ) -> Result<(), Throttled> {
         if self.count.load(Ordering::Relaxed) > 0 {
-            let in_force = self.in_force.read();
-            for (place, limit) in fitting(&in_force, agent, caller, now).enumerate() {
-                if let Err(held) = limit.check_rate_limit(now) {
-                    let passed = fitting(&in_force, agent, caller, now).take(place);
+            let active = self.active.read();
+            for (place, limit) in matching(&active, agent, caller, now).enumerate() {
+                if let Err(throttled) = limit.check_rate_limit(now) {
+                    let passed = matching(&active, agent, caller, now).take(place);
                     passed.for_each(Limit::give_back);
-                    return Err(held);
+                    return Err(throttled);
                 }
             }
         }
         if self.is_counting.load(Ordering::Relaxed) {
-            self.passed(agent, caller, now);
+            self.record_request(agent, caller, now);
         }
         Ok(())
     }
 
-    /// Whether what goes through is counted, for limits that are a share of it. Counting
-    /// begins with the first reflex that may limit.
+    /// Turns traffic counting on or off. [`Allowance::Factor`] needs it, so it is on while any
+    /// deployed reflex may set limits.
     pub fn count(&self, is_counting: bool) {
         self.is_counting
             .store(is_counting || self.is_leased, Ordering::Relaxed);
     }
 
-    /// Forgets what is over.
+    /// Drops expired limits and stale traffic counts.
     pub fn expire(&self, now: Duration) {
         if self.count.load(Ordering::Relaxed) > 0 {
             self.retain(|limit| limit.until.max(limit.lent_until) > now);
@@ -207,27 +205,24 @@ impl Limits {
         self.flows.lock().retain(|_, flow| flow.is_recent(now));
     }
 
-    /// Forgets the limits of a reflex.
+    /// Drops the limits of a reflex.
     pub fn revoke(&self, reflex: &str) {
         self.retain(|limit| &*limit.origin.reflex != reflex);
     }
 
-    /// How many requests of this scope went through in the last [`LATELY`].
-    fn lately(&self, scope: &Scope, now: Duration) -> f64 {
+    /// Counts the requests of this scope that passed in the last [`TRAFFIC_WINDOW`].
+    fn recent(&self, scope: &Scope, now: Duration) -> f64 {
         let flows = self.flows.lock();
         let fits = |key: &str| {
             let (agent, caller) = key.split_once('\0').unwrap_or_default();
-            scope.agent.as_deref().is_none_or(|wanted| wanted == agent)
-                && scope
-                    .caller
-                    .as_deref()
-                    .is_none_or(|wanted| wanted == caller)
+            scope.agent.as_deref().is_none_or(|name| name == agent)
+                && scope.caller.as_deref().is_none_or(|name| name == caller)
         };
-        let these = flows.iter().filter(|(key, _)| fits(key));
-        these.map(|(_, flow)| flow.lately(now)).sum()
+        let matching_flows = flows.iter().filter(|(key, _)| fits(key));
+        matching_flows.map(|(_, flow)| flow.recent(now)).sum()
     }
 
-    fn passed(&self, agent: &str, caller: &str, now: Duration) {
+    fn record_request(&self, agent: &str, caller: &str, now: Duration) {
         let mut flows = self.flows.lock();
         let key = key(Some(agent), Some(caller));
         if let Some(flow) = flows.get_mut(&key) {
@@ -240,9 +235,9 @@ impl Limits {
     }
 }
 
-/// The limits that hold for requests of this caller to this agent.
-fn fitting<'a>(
-    in_force: &'a HashMap<String, Vec<Limit>>,
+/// Returns the active limits on requests from `caller` to `agent`.
+fn matching<'a>(
+    active: &'a HashMap<String, Vec<Limit>>,
     agent: &str,
     caller: &str,
     now: Duration,
@@ -253,24 +248,24 @@ fn fitting<'a>(
         key(Some(agent), None),
         key(None, None),
     ];
-    let limits = keys.into_iter().filter_map(move |key| in_force.get(&key));
+    let limits = keys.into_iter().filter_map(move |key| active.get(&key));
     limits.flatten().filter(move |limit| limit.until > now)
 }
 
 impl Limit {
-    /// Is set again while it is in force.
+    /// Extends an active limit, or changes its allowance.
     fn renew(&mut self, allowance: Allowance, until: Duration, now: Duration) {
         if self.allowance == allowance {
             self.until = self.until.max(until);
             return;
         }
-        // A share that a rule computes is another one at every look, and may not fill the
-        // bucket each time, nor be a share of what the last one left.
-        self.bucket = bucket(allowance, self.lately).filled_like(&self.bucket, now);
+        // A computed factor can change on every run. That must neither refill the bucket nor
+        // compound, so the fill level and the original traffic count are kept.
+        self.bucket = bucket(allowance, self.recent).filled_like(&self.bucket, now);
         (self.allowance, self.until) = (allowance, until);
     }
 
-    /// A share of a process's own traffic needs no permits.
+    /// Returns a sidecar's permits. A factor applies to local traffic and needs none.
     fn permits(&self) -> Option<&Mutex<Permits>> {
         self.permits
             .as_ref()
@@ -296,8 +291,8 @@ impl Limit {
     }
 }
 
-/// A full bucket for an allowance, where so many requests went through lately.
-fn bucket(allowance: Allowance, lately: f64) -> RateLimiter {
+/// Creates a full token bucket. `recent` is the traffic that a factor applies to.
+fn bucket(allowance: Allowance, recent: f64) -> RateLimiter {
     match allowance {
         Allowance::Rate {
             requests,
@@ -305,52 +300,52 @@ fn bucket(allowance: Allowance, lately: f64) -> RateLimiter {
             burst,
         } => RateLimiter::new(requests, per, burst),
         Allowance::Factor(factor) => {
-            let share = lately * factor.clamp(0.0, 1.0);
-            // Who sent next to nothing lately is not shut out by a share of it.
+            let share = recent * factor.clamp(0.0, 1.0);
+            // Allow at least one request, so that a caller with little traffic is not blocked.
             let least = u32::from(factor > 0.0);
             let requests = (share.round() as u32).max(least);
-            // At once no more than what comes in six seconds of that minute.
-            RateLimiter::new(requests, LATELY, requests.div_ceil(10))
+            // The burst is six seconds' worth of the one-minute window.
+            RateLimiter::new(requests, TRAFFIC_WINDOW, requests.div_ceil(10))
         }
     }
 }
 
-/// Names hold no NUL, and an empty one is anybody.
+/// Builds a map key. Names contain no NUL, and an empty name is a wildcard.
 fn key(agent: Option<&str>, caller: Option<&str>) -> String {
     [agent.unwrap_or_default(), caller.unwrap_or_default()].join("\0")
 }
 
-/// How much flows, in windows of [`LATELY`]: the one that runs and the one before it.
+/// A sliding-window request counter: the current and the previous window of [`TRAFFIC_WINDOW`].
 #[derive(Clone, Copy, Default)]
 struct Flow {
     window: u64,
-    running: u32,
-    before: u32,
+    current: u32,
+    previous: u32,
 }
 
 impl Flow {
     fn add(&mut self, now: Duration) {
-        let window = now.as_secs() / LATELY.as_secs();
+        let window = now.as_secs() / TRAFFIC_WINDOW.as_secs();
         if window != self.window {
-            self.before = if window == self.window + 1 {
-                self.running
+            self.previous = if window == self.window + 1 {
+                self.current
             } else {
                 0
             };
-            (self.window, self.running) = (window, 0);
+            (self.window, self.current) = (window, 0);
         }
-        self.running = self.running.saturating_add(1);
+        self.current = self.current.saturating_add(1);
     }
 
-    /// The running window, and as much of the one before as is not a minute ago.
-    fn lately(mut self, now: Duration) -> f64 {
+    /// Returns the current window's count plus the prorated count of the previous one.
+    fn recent(mut self, now: Duration) -> f64 {
         self.add(now);
-        let into = now.as_secs_f64() / LATELY.as_secs_f64();
-        f64::from(self.running - 1) + f64::from(self.before) * (1.0 - into.fract())
+        let windows = now.as_secs_f64() / TRAFFIC_WINDOW.as_secs_f64();
+        f64::from(self.current - 1) + f64::from(self.previous) * (1.0 - windows.fract())
     }
 
     fn is_recent(&self, now: Duration) -> bool {
-        now.as_secs() / LATELY.as_secs() <= self.window + 1
+        now.as_secs() / TRAFFIC_WINDOW.as_secs() <= self.window + 1
     }
 }
 
@@ -378,7 +373,7 @@ mod tests {
         }
     }
 
-    /// For a minute.
+    /// Sets a limit that lasts one minute.
     fn set(limits: &Limits, scope: &Scope, allowance: Allowance, now: Duration) {
         set_as(limits, 0, scope, allowance, now).unwrap();
     }
@@ -395,7 +390,7 @@ mod tests {
 
     fn origin(place: usize) -> Origin {
         Origin {
-            reflex: "r".into(),
+            reflex: "r".windows(),
             place,
         }
     }
@@ -407,8 +402,8 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_holds_for_whom_it_names_and_for_its_time() {
-        for (agent, caller, elsewhere) in [
+    fn a_limit_applies_only_to_its_scope_and_duration() {
+        for (agent, caller, expected_for_others) in [
             ("books", "ada", [100, 100, 100]),
             ("books", "", [2, 100, 100]),
             ("", "ada", [100, 2, 100]),
@@ -416,7 +411,9 @@ mod tests {
         ] {
             let other = [("books", "bob"), ("music", "ada"), ("music", "bob")];
             let named = scope(agent, caller);
-            for ((other_agent, other_caller), expected) in other.into_iter().zip(elsewhere) {
+            for ((other_agent, other_caller), expected) in
+                other.into_iter().zip(expected_for_others)
+            {
                 let limits = Limits::default();
                 set(&limits, &named, rate(6, 2), SECOND);
                 let passed = passing(&limits, other_agent, other_caller, SECOND);
@@ -425,22 +422,22 @@ mod tests {
             let limits = Limits::default();
             set(&limits, &named, rate(6, 2), SECOND);
             assert_eq!(passing(&limits, "books", "ada", SECOND), 2);
-            let held = limits.check_rate_limit("books", "ada", SECOND).unwrap_err();
-            assert_eq!((&*held.reflex, held.wait), ("r", SECOND * 10));
+            let throttled = limits.check_rate_limit("books", "ada", SECOND).unwrap_err();
+            assert_eq!((&*throttled.reflex, throttled.wait), ("r", SECOND * 10));
             assert_eq!(passing(&limits, "books", "ada", SECOND * 11), 1);
             assert_eq!(passing(&limits, "books", "ada", SECOND * 61), 100);
         }
     }
 
     #[test]
-    fn a_limit_that_is_set_again_goes_on_and_does_not_begin_anew() {
+    fn setting_a_limit_again_does_not_refill_it() {
         let limits = Limits::default();
         let books = scope("books", "");
         let set = |allowance, now| set(&limits, &books, allowance, now);
         set(rate(6, 2), SECOND);
         assert_eq!(passing(&limits, "books", "ada", SECOND), 2);
         set(rate(6, 2), SECOND * 2);
-        // One that would be over sooner does not end it sooner.
+        // An earlier expiry does not shorten the limit.
         let sooner = limits.set(&origin(0), &books, rate(6, 2), SECOND, SECOND * 2, || true);
         sooner.unwrap();
         assert_eq!(passing(&limits, "books", "ada", SECOND * 2), 0);
@@ -449,7 +446,7 @@ mod tests {
         assert_eq!(passing(&limits, "books", "ada", SECOND * 80), 0);
         limits.revoke("r");
         assert_eq!(passing(&limits, "books", "ada", SECOND * 81), 100);
-        // It was under way when the limits were lifted.
+        // An action that was still running when the limits were revoked.
         let (none, is_lifted) = (rate(0, 2), || false);
         let late = limits.set(&origin(0), &books, none, MINUTE, SECOND * 81, is_lifted);
         late.unwrap();
@@ -479,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_that_changes_all_the_time_does_not_begin_anew_each_time() {
+    fn a_changing_factor_does_not_refill_the_bucket() {
         let limits = Limits::default();
         limits.count(true);
         for half_second in 0..120 {
@@ -498,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_of_what_went_through_in_the_last_minute() {
+    fn a_factor_applies_to_the_last_minute_of_traffic() {
         let limits = Limits::default();
         limits.count(true);
         for second in 0..60 {
@@ -521,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sent_nothing_lately_may_send_one_a_minute_unless_the_share_is_nothing() {
+    fn an_idle_caller_gets_one_request_a_minute_unless_the_factor_is_zero() {
         for (factor, expected) in [(0.5, 1), (0.0, 0), (f64::NAN, 0)] {
             let limits = Limits::default();
             let share = Allowance::Factor(factor);
@@ -535,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_room_for_so_many_limits_until_they_are_over() {
+    fn the_number_of_limits_is_capped_until_they_expire() {
         let limits = Limits::default();
         let set = |number: usize, now| {
             let one = scope("books", &format!("caller-{number}"));
@@ -546,7 +543,7 @@ mod tests {
         }
         assert_eq!(set(LIMITS_MAX, SECOND), Err(Full));
         let other = Origin {
-            reflex: "other".into(),
+            reflex: "other".windows(),
             place: 0,
         };
         let everyone = Scope::default();

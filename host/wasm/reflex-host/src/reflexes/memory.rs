@@ -4,45 +4,42 @@ use kgents_engine::reflexes::{Cell, Entry, Scalar, Value};
 use std::collections::HashMap;
 use std::num::NonZeroU64;
 
-/// Groups that one reflex remembers, at most; the one that changed longest ago is
-/// forgotten for a new one.
+/// Maximum number of groups in one reflex's memory. The least recently changed is evicted.
 pub const GROUPS_MAX: usize = 1_000;
 /// Bytes of text that one group's memory may hold.
 const TEXT_BYTES_MAX: usize = 16 * 1024;
 
-/// What one reflex remembers.
+/// The memory of one reflex.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
-    /// Number of the declaration that the cells are of; see `Version::remembers`.
+    /// Fingerprint of the declaration of `cells`; see `Version::memory_id`.
     pub declared: Option<NonZeroU64>,
     cells: Vec<Cell>,
-    groups: HashMap<String, Remembered>,
+    groups: HashMap<String, GroupMemory>,
     changes: u64,
-    /// Groups that made room for new ones.
+    /// The number of evicted groups.
     forgotten: u64,
 }
 
 #[derive(Debug, Default)]
-struct Remembered {
+struct GroupMemory {
     entries: Vec<Entry>,
-    /// Number of the change that it last was.
+    /// The value of `changes` at its last update, for LRU eviction.
     changed: u64,
 }
 
-/// A reflex wants to remember what it may not.
+/// Why a reaction's new memory is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InvalidMemory {
-    /// Not as its specification declares it.
+    /// An entry is undeclared, duplicated or of the wrong type.
     #[error("`memory.{0}` does not match its declaration in the specification")]
     Undeclared(String),
-    /// Too much text.
     #[error("reflex memory exceeds {TEXT_BYTES_MAX} bytes of text")]
     TooLarge,
 }
 
 impl Memory {
-    /// A memory of these cells, with what was stored of it, by group. What is not
-    /// declared any more, or of another type, is left out.
+    /// Loads the stored groups. Drops entries that are no longer declared or cannot be converted.
     pub fn of(cells: &[Cell], stored: impl Iterator<Item = (String, Vec<Entry>)>) -> Self {
         let mut memory = Self {
             cells: cells.to_vec(),
@@ -50,41 +47,42 @@ impl Memory {
         };
         for (group, entries) in stored.take(GROUPS_MAX) {
             memory.changes += 1;
-            let entries = memory.fitted(entries);
+            let entries = memory.convert_entries(entries);
             let changed = memory.changes;
-            memory.groups.insert(group, Remembered { entries, changed });
+            memory
+                .groups
+                .insert(group, GroupMemory { entries, changed });
         }
         memory
     }
 
-    /// Takes another version's cells over; what fits them stays.
+    /// Switches to another version's cells, and keeps the entries that can be converted.
     pub fn declare(&mut self, cells: &[Cell]) {
         if self.cells == cells {
             return;
         }
         self.cells = cells.to_vec();
         let mut groups = std::mem::take(&mut self.groups);
-        for remembered in groups.values_mut() {
-            remembered.entries = self.fitted(std::mem::take(&mut remembered.entries));
+        for group_memory in groups.values_mut() {
+            group_memory.entries = self.convert_entries(std::mem::take(&mut group_memory.entries));
         }
         self.groups = groups;
     }
 
-    /// What is remembered of a group; of a reflex without groups, that named `""`.
+    /// Returns a group's entries. An ungrouped reflex uses the group `""`.
     pub fn recall(&self, group: &str) -> &[Entry] {
-        self.groups.get(group).map_or(&[], |known| &known.entries)
+        self.groups
+            .get(group)
+            .map_or(&[], |group_memory| &group_memory.entries)
     }
 
-    /// Whether these entries may be remembered.
-    ///
-    /// # Errors
-    /// [`InvalidMemory`].
+    /// Checks entries against the declared cells and the size limit.
     pub fn check(&self, entries: &[Entry]) -> Result<(), InvalidMemory> {
         let mut bytes = 0;
-        for (place, entry) in entries.iter().enumerate() {
+        for (index, entry) in entries.iter().enumerate() {
             let cell = self.cells.iter().find(|cell| cell.name == entry.name);
-            let is_double = entries.iter().take(place).any(|e| e.name == entry.name);
-            if is_double || cell.is_none_or(|cell| cell.of != scalar(&entry.value)) {
+            let is_duplicate = entries.iter().take(index).any(|e| e.name == entry.name);
+            if is_duplicate || cell.is_none_or(|cell| cell.of != scalar(&entry.value)) {
                 return Err(InvalidMemory::Undeclared(
                     entry.name.chars().take(64).collect(),
                 ));
@@ -99,16 +97,20 @@ impl Memory {
         Ok(())
     }
 
-    /// Remembers these from now on; gives back the group that was forgotten for it.
+    /// Replaces a group's entries. Returns the group that was evicted to make room, if any.
     pub fn remember(&mut self, group: &str, entries: Vec<Entry>) -> Option<String> {
         self.changes += 1;
         let changed = self.changes;
-        if let Some(known) = self.groups.get_mut(group) {
-            *known = Remembered { entries, changed };
+        if let Some(group_memory) = self.groups.get_mut(group) {
+            *group_memory = GroupMemory { entries, changed };
             return None;
         }
         let oldest = (self.groups.len() >= GROUPS_MAX)
-            .then(|| self.groups.iter().min_by_key(|(_, known)| known.changed))
+            .then(|| {
+                self.groups
+                    .iter()
+                    .min_by_key(|(_, group_memory)| group_memory.changed)
+            })
             .flatten()
             .map(|(oldest, _)| oldest.clone());
         if let Some(oldest) = &oldest {
@@ -116,26 +118,24 @@ impl Memory {
             self.forgotten += 1;
         }
         self.groups
-            .insert(group.to_owned(), Remembered { entries, changed });
+            .insert(group.to_owned(), GroupMemory { entries, changed });
         oldest
     }
 
-    /// Forgets all groups.
     pub fn clear(&mut self) {
         self.groups.clear();
     }
 
-    /// How many groups there are.
     pub fn groups(&self) -> usize {
         self.groups.len()
     }
 
-    /// How many groups made room for new ones, since the mesh began.
+    /// Returns the number of groups evicted since the mesh started.
     pub const fn forgotten(&self) -> u64 {
         self.forgotten
     }
 
-    fn fitted(&self, entries: Vec<Entry>) -> Vec<Entry> {
+    fn convert_entries(&self, entries: Vec<Entry>) -> Vec<Entry> {
         let fit = |entry: Entry| {
             let cell = self.cells.iter().find(|cell| cell.name == entry.name)?;
             let value = converted(entry.value, cell.of)?;
@@ -157,12 +157,12 @@ const fn scalar(value: &Value) -> Scalar {
     }
 }
 
-/// The value as another type, where that holds it exactly.
+/// Converts a value to another type, if that is lossless.
 fn converted(value: Value, of: Scalar) -> Option<Value> {
     if scalar(&value) == of {
         return Some(value);
     }
-    /// Whole numbers up to here are the same as doubles.
+    /// Integers up to this are exact as doubles.
     const EXACT: u64 = 1 << 53;
     match (value, of) {
         (Value::Whole(n), Scalar::Uint) => u64::try_from(n).ok().map(Value::Natural),
@@ -175,16 +175,16 @@ fn converted(value: Value, of: Scalar) -> Option<Value> {
     }
 }
 
-/// One group's memory as it is stored.
+/// Serializes one group's memory for the store.
 pub(super) fn encode(entries: &[Entry]) -> Vec<u8> {
-    // JSON has no word for what is not finite, and a cell that is not there is a case that
-    // every rule has to know. Rules of our own compiler remember no such number.
+    // JSON cannot represent NaN or infinity, so they are dropped; every rule must handle a missing
+    // cell anyway. Rules from our compiler never store such numbers.
     let is_serializable = |entry: &&Entry| !matches!(entry.value, Value::Real(n) if !n.is_finite());
     let entries: Vec<&Entry> = entries.iter().filter(is_serializable).collect();
     serde_json::to_vec(&entries).unwrap_or_default()
 }
 
-/// One group's memory as it was stored; none for what is unreadable.
+/// Deserializes one group's memory; `None` if it is unreadable.
 pub(super) fn decode(bytes: &[u8]) -> Option<Vec<Entry>> {
     serde_json::from_slice(bytes).ok()
 }
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn another_version_takes_over_what_fits_it() {
+    fn a_new_version_keeps_convertible_entries() {
         let (int, uint) = (Scalar::Int, Scalar::Uint);
         for (value, of, expected) in [
             (Value::Whole(7), int, Some(Value::Whole(7))),
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_comes_back() {
+    fn stored_memory_round_trips() {
         let entries = vec![
             entry("a", Value::Truth(true)),
             entry("b", Value::Natural(u64::MAX)),

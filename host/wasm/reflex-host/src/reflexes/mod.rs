@@ -31,7 +31,7 @@ pub use deploy::{DEPLOYED_MAX, Deployment, Error};
 pub use deployed::Now;
 pub use dry_run::{DryRun, PheromoneReplay};
 pub use executor::kubernetes_request;
-pub use limits::{LATELY, Lent, LimitSpec, PermitRequest};
+pub use limits::{Lent, LimitSpec, PermitRequest, TRAFFIC_WINDOW};
 pub use outbox::ReflexCall;
 pub use owner::Owner;
 pub use rule::{Rule, moment};
@@ -61,25 +61,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc};
 
-/// What reflexes work with.
+/// The dependencies of [`Reflexes`].
 pub struct Parts {
-    /// May they?
+    /// Authorizes reflex actions.
     pub policy: Arc<dyn Policy>,
-    /// Which agents there are.
+    /// The registered agents.
     pub registry: Arc<Registry>,
-    /// What is in the air.
+    /// The active pheromones.
     pub pheromones: Arc<Pheromones>,
-    /// How agents are doing.
+    /// The agents' health.
     pub health: Arc<Health>,
-    /// Where memories are kept.
+    /// Persists reflex memory.
     pub store: Arc<Store>,
-    /// What time it is.
+    /// The wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Root of their identities.
+    /// The SPIFFE trust domain of the reflexes' identities.
     pub trust_domain: String,
-    /// What is counted.
+    /// Counts runs and outcomes.
     pub metrics: ReflexMetrics,
-    /// Where what wakes them is kept, if it is.
+    /// Where triggers are recorded for replay; `None` if history is off.
     pub keeping: Option<HistoryConfig>,
 }
 
@@ -88,10 +88,10 @@ pub struct Reflexes {
     executor: Executor,
     clock: Arc<dyn Clock>,
     trust_domain: String,
-    began: Instant,
+    started: Instant,
     deployed: RwLock<BTreeMap<Arc<str>, Arc<Deployed>>>,
-    /// Held by whoever changes which reflexes there are.
-    changing: Mutex<()>,
+    /// Serializes deployments, removals and rollbacks.
+    deploy_lock: Mutex<()>,
     timers: Mutex<Timers>,
     request_filters: ArcSwap<RequestFilters>,
     health_watchers: ArcSwap<Vec<Arc<Deployed>>>,
@@ -100,12 +100,12 @@ pub struct Reflexes {
     keeping: Option<HistoryConfig>,
     expired_at: Mutex<Duration>,
     taken_back: Notify,
-    /// The sources of reflexes that have some which cannot be loaded.
+    /// Sources, such as the mesh folder, with a reflex that cannot be loaded.
     failing_sources: Mutex<BTreeSet<String>>,
 }
 
 impl Reflexes {
-    /// None deployed yet; hears of agents' health from now on.
+    /// Creates an empty set of reflexes, and subscribes to health changes.
     pub fn new(parts: Parts) -> Self {
         let inbox = Arc::new(Inbox::default());
         let listener = Arc::clone(&inbox);
@@ -142,9 +142,9 @@ impl Reflexes {
             executor,
             clock,
             trust_domain,
-            began: Instant::now(),
+            started: Instant::now(),
             deployed: RwLock::default(),
-            changing: Mutex::default(),
+            deploy_lock: Mutex::default(),
             timers: Mutex::default(),
             request_filters: ArcSwap::default(),
             health_watchers: ArcSwap::default(),
@@ -162,7 +162,7 @@ impl Reflexes {
         self.deployed.read().keys().cloned().collect()
     }
 
-    /// The version in force of the reflex of this name; none when there is none.
+    /// Returns the active version of the named reflex, if it is deployed.
     pub fn version(&self, name: &str) -> Option<String> {
         let deployed = self.deployed.read();
         let version = deployed.get(name)?.version();
@@ -174,12 +174,12 @@ impl Reflexes {
         Some(self.deployed.read().get(name)?.current().owner.clone())
     }
 
-    /// Waits until a version erred and was taken back, if none was since the last time.
+    /// Waits for a rollback. Returns at once if one happened since the last call.
     pub async fn taken_back(&self) {
         self.taken_back.notified().await;
     }
 
-    /// The rule that is in force again under this name, as a newer one was taken back.
+    /// Returns the named reflex's active rule, if a rollback restored it.
     pub fn took_over(&self, name: &str) -> Option<Arc<dyn Rule>> {
         let deployed = self.deployed.read();
         let version = deployed.get(name)?.version();
@@ -187,20 +187,17 @@ impl Reflexes {
         Some(Arc::clone(&version.rule))
     }
 
-    /// What reflexes want the exchange to do; it comes out here, once.
+    /// Takes the receiver of the reflexes' outgoing calls; `None` after the first call.
     pub fn take_outbox(&self) -> Option<mpsc::Receiver<ReflexCall>> {
         self.executor.outbox.receiver()
     }
 
-    /// Keeps what they remember durable, for ever.
+    /// Persists reflex memory as it changes. Never returns.
     pub async fn tend(&self) {
-        self.flusher.tend().await;
+        self.flusher.run().await;
     }
 
-    /// Brings home what they remember.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Writes unsaved reflex memory to the store. Blocks.
     pub fn save(&self) -> Result<(), store::Error> {
         self.flusher.save()
     }
@@ -208,14 +205,11 @@ impl Reflexes {
     fn now(&self) -> Now {
         Now {
             wall_ms: self.clock.now_ms(),
-            steady: self.began.elapsed(),
+            steady: self.started.elapsed(),
         }
     }
 
-    /// Starts the thread that wakes reflexes by the clock; it ends when the mesh does.
-    ///
-    /// # Errors
-    /// When the system gives no thread.
+    /// Starts the scheduler thread, which ends when these reflexes are dropped.
     pub fn start(self: &Arc<Self>) -> std::io::Result<()> {
         let (reflexes, inbox) = (Arc::downgrade(self), Arc::clone(&self.inbox));
         std::thread::Builder::new()

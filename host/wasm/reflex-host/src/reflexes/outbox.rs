@@ -11,98 +11,100 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
 
-/// Calls that wait, at most.
-const WAITING_MAX: usize = 1_024;
+/// Maximum number of queued calls.
+const QUEUE_MAX: usize = 1_024;
 
-/// Something that a reflex has done by the exchange.
+/// A call that a reflex sends through the exchange.
 pub struct ReflexCall {
-    /// What is to be done.
+    /// The operation and its target.
     pub call: Call,
-    /// The reflexes that led to it, its own included.
+    /// The chain of reflexes that caused the call, including the sender.
     pub lineage: Lineage,
-    by: Arc<Deployed>,
-    who: Principal,
+    reflex: Arc<Deployed>,
+    principal: Principal,
 }
 
 impl ReflexCall {
     pub(super) fn new(
-        by: &Arc<Deployed>,
+        reflex: &Arc<Deployed>,
         call: Call,
         lineage: Lineage,
         subject: Option<&str>,
     ) -> Self {
-        let who = subject.into_iter().fold(by.who.clone(), Principal::about);
-        let by = Arc::clone(by);
-        by.in_flight.fetch_add(1, Ordering::Relaxed);
+        let principal = subject
+            .into_iter()
+            .fold(reflex.principal.clone(), Principal::about);
+        let reflex = Arc::clone(reflex);
+        reflex.in_flight.fetch_add(1, Ordering::Relaxed);
         Self {
             call,
             lineage,
-            by,
-            who,
+            reflex,
+            principal,
         }
     }
 
-    /// The reflex, as a caller.
+    /// Returns the principal that makes the call.
     pub fn who(&self) -> &Principal {
-        &self.who
+        &self.principal
     }
 
-    /// It failed.
+    /// Logs a failure of the call, and records it in the reflex's run log.
     pub fn failed(&self, failure: &Failure, now_ms: u64) {
-        let what = self.call.operation.name();
+        let operation_name = self.call.operation.name();
         tracing::warn!(
-            reflex = &*self.by.name,
-            operation = what,
+            reflex = &*self.reflex.name,
+            operation = operation_name,
             code = failure.kind.code(),
             failure.message,
             "outgoing reflex call failed"
         );
-        self.by
-            .failed(now_ms, format!("{what}: {}", failure.message));
+        self.reflex
+            .failed(now_ms, format!("{operation_name}: {}", failure.message));
     }
 }
 
 impl Drop for ReflexCall {
     fn drop(&mut self) {
-        self.by.in_flight.fetch_sub(1, Ordering::Relaxed);
+        self.reflex.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Calls between the reflexes and the exchange.
+/// The queue of calls from reflexes to the exchange.
 pub(super) struct Outbox {
-    to: mpsc::Sender<ReflexCall>,
-    from: Mutex<Option<mpsc::Receiver<ReflexCall>>>,
+    sender: mpsc::Sender<ReflexCall>,
+    receiver: Mutex<Option<mpsc::Receiver<ReflexCall>>>,
     number: AtomicU64,
 }
 
-/// Room for some calls.
+/// Reserved slots in the queue.
 pub(super) struct Reservation<'a>(Option<mpsc::PermitIterator<'a, ReflexCall>>);
 
 impl Outbox {
     pub fn new() -> Self {
-        let (to, from) = mpsc::channel(WAITING_MAX);
+        let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         Self {
-            to,
-            from: Mutex::new(Some(from)),
+            sender,
+            receiver: Mutex::new(Some(receiver)),
             number: AtomicU64::new(0),
         }
     }
 
-    /// Where they come out; once.
+    /// Takes the receiving end; `None` after the first call.
     pub fn receiver(&self) -> Option<mpsc::Receiver<ReflexCall>> {
-        self.from.lock().take()
+        self.receiver.lock().take()
     }
 
-    /// Room for so many, if there is.
+    /// Reserves `count` slots; `None` if the queue is too full.
     pub fn reserve(&self, count: usize) -> Option<Reservation<'_>> {
         if count == 0 {
             return Some(Reservation(None));
         }
-        let reservation = self.to.try_reserve_many(count).ok()?;
+        let reservation = self.sender.try_reserve_many(count).ok()?;
         Some(Reservation(Some(reservation)))
     }
 
-    /// A message as a call.
+    /// Builds the `SendMessage` call for a message.
     pub fn call(&self, reflex: &str, message: &Message, now: Now) -> Call {
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let id = format!("{reflex}-{}-{number}", now.wall_ms);
@@ -125,7 +127,7 @@ impl Outbox {
 }
 
 impl Reservation<'_> {
-    /// Takes them; there are as many as there is room for.
+    /// Enqueues `calls`, one for each reserved slot.
     pub fn fill(self, calls: Vec<ReflexCall>) {
         for (permit, call) in self.0.into_iter().flatten().zip(calls) {
             permit.send(call);
@@ -133,12 +135,12 @@ impl Reservation<'_> {
     }
 }
 
-/// An emission as a call.
+/// Builds the call that emits a pheromone.
 pub(super) fn emit(draft: PheromoneDraft) -> Call {
     call(Target::Mesh, Operation::Emit(draft))
 }
 
-/// An emission in the words of whoever emits.
+/// Converts a reflex's emission to a pheromone draft.
 pub(super) fn draft(emission: &Emission) -> Result<PheromoneDraft, Refusal> {
     let seconds = |span: Span| span as f64 / 1e9;
     let payload = emission.payload.as_ref().map(|text| {

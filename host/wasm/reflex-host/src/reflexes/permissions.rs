@@ -1,4 +1,4 @@
-//! Finds reflexes that are not in force, above all those that declare an action which no policy
+//! Finds reflexes that have no effect, above all those that declare an action which no policy
 //! permits them on any resource.
 
 use super::Reflexes;
@@ -16,7 +16,7 @@ const REPORTED_MAX: usize = 20;
 /// The most agents that are tried as the target of `emit`, whose decisions are not cached.
 const EMIT_TARGETS_MAX: usize = 32;
 
-/// The actions that a version lacks, and the state for which that holds.
+/// A cached list of the permissions that a version lacks, and the state it was computed for.
 pub(super) struct MissingActions {
     policy_generation: u64,
     /// `None` if agents make no difference.
@@ -31,10 +31,10 @@ impl Reflexes {
         let deployed = self.all();
         let found = deployed.iter().filter_map(|reflex| {
             let name = &reflex.name;
-            let lack = self
+            let problem = self
                 .missing_permission(reflex)
-                .map(|lack| format!("`{name}` {lack}"));
-            lack.or_else(|| {
+                .map(|problem| format!("`{name}` {problem}"));
+            problem.or_else(|| {
                 let reason = reflex.run_log.refusal()?;
                 Some(format!(
                     "`{name}` was not allowed to act the last time it fired: {reason}"
@@ -76,7 +76,7 @@ impl Reflexes {
         self.deployed.read().values().cloned().collect()
     }
 
-    /// Whether a missing permission leaves it without effect. A permitted denial counts anyway.
+    /// Whether missing permissions leave the reflex without effect. A permitted denial still works.
     pub(super) fn is_inactive(&self, reflex: &Deployed) -> bool {
         let missing = self.missing_actions(reflex);
         let version = reflex.current();
@@ -85,7 +85,7 @@ impl Reflexes {
         !(missing.is_empty() || version.may_deny() && may_screen)
     }
 
-    /// The effect of its missing permissions and their fix, as the predicate of a sentence.
+    /// Describes the missing permissions and their fix, as a sentence without its subject.
     pub(super) fn missing_permission(&self, reflex: &Deployed) -> Option<String> {
         let actions = Some(self.missing_actions(reflex)).filter(|all| !all.is_empty())?;
         let effect = match self.is_inactive(reflex) {
@@ -104,14 +104,14 @@ impl Reflexes {
     fn missing_actions(&self, reflex: &Deployed) -> Vec<&'static str> {
         let (version, directory) = (reflex.version(), (self.executor.directory)());
         let policy_generation = self.executor.policy.generation();
-        let mut known = version.missing.lock();
-        if let Some(known) = known.as_ref().filter(|known| {
-            known.policy_generation == policy_generation
-                && known
+        let mut cached = version.missing.lock();
+        if let Some(cached) = cached.as_ref().filter(|cached| {
+            cached.policy_generation == policy_generation
+                && cached
                     .directory_revision
                     .is_none_or(|one| one == directory.revision)
         }) {
-            return known.names.clone();
+            return cached.names.clone();
         }
         let needed = needed_actions(&version);
         let ignores_agents =
@@ -121,7 +121,7 @@ impl Reflexes {
         let missing = needed.iter().filter(|action| !is_permitted(action));
         let names: Vec<&str> = missing.map(|action| action.name()).collect();
         let is_settled = names.is_empty() && needed.iter().all(ignores_agents);
-        *known = Some(MissingActions {
+        *cached = Some(MissingActions {
             policy_generation,
             directory_revision: (!is_settled).then_some(directory.revision),
             names: names.clone(),
@@ -137,9 +137,9 @@ impl Reflexes {
         action: Action,
         directory: &Directory,
     ) -> bool {
-        let is_allowed = |ask: PolicyRequest<'_>| {
-            let judged = self.executor.policy.judge(&reflex.who, &[ask]);
-            judged.is_ok_and(|judged| judged.iter().any(|one| one.allowed))
+        let is_allowed = |request: PolicyRequest<'_>| {
+            let decisions = self.executor.policy.judge(&reflex.principal, &[request]);
+            decisions.is_ok_and(|decisions| decisions.iter().any(|one| one.allowed))
         };
         let on_mesh = || is_allowed(PolicyRequest::new(action, Resource::Mesh));
         let on_agent = |agent: &Agent| {

@@ -6,39 +6,38 @@ use kgents_engine::reflexes::{
     Reaction, Reflex, Request, Status, Stimulus, Trigger,
 };
 
-/// A rule that says what it is, and what it makes of a stimulus. The same arguments
-/// give the same answer.
+/// A reflex's logic: a deterministic function from stimulus and memory to a reaction.
 pub trait Rule: Send + Sync {
-    /// What it says of itself.
+    /// Returns the rule's name, version, trigger and declared actions.
     fn manifest(&self) -> &Manifest;
 
-    /// What it makes of this, with what it remembers. Microseconds.
+    /// Evaluates the rule. A local rule takes microseconds.
     ///
     /// # Errors
-    /// When it did not answer; a rule whose expressions have no value has a [`Fault`].
+    /// If the rule traps, times out or is unreachable. An expression that fails is a [`Fault`].
     fn react(
         &self,
         stimulus: &Stimulus,
         memory: &[Entry],
     ) -> Result<Result<Reaction, Fault>, Error>;
 
-    /// Whether reacting is a request to somewhere else, and may take seconds.
+    /// Whether the rule runs remotely, so that a run may take seconds.
     fn is_elsewhere(&self) -> bool {
         false
     }
 
-    /// Digest of its component; none where that is not kept here.
+    /// Returns the digest of its component, if that is in the local cache.
     fn component(&self) -> Option<Digest> {
         None
     }
 
-    /// The rule for a sidecar; none where its component is not kept here.
+    /// Returns the rule's machine code for a sidecar, if its component is in the local cache.
     fn precompiled(&self) -> Option<Result<Precompiled, Error>> {
         None
     }
 }
 
-/// The forms of a compiled reflex: loaded, loaded when it is needed, elsewhere.
+/// Implements [`Rule`] for the engine's three kinds of reflex: loaded, lazily loaded and remote.
 macro_rules! rules {
     ($($reflex:ty: $is_elsewhere:literal $(, $digest:ident)?);*) => {$(
         impl Rule for $reflex {
@@ -71,11 +70,8 @@ macro_rules! rules {
 
 rules!(Reflex: false; Deployed: false, digest; Elsewhere: true);
 
-/// Has a rule react to nothing in particular, so that it is warm when something
-/// happens, and one that never answers is found before it is in force.
-///
-/// # Errors
-/// As [`Rule::react`].
+/// Runs a rule once on an empty stimulus. This warms it up, and detects a rule that cannot run
+/// before it becomes active.
 pub(super) fn warm(rule: &dyn Rule) -> Result<(), Error> {
     let (mut group, name) = (None, String::new);
     let cause = match &rule.manifest().trigger {
@@ -107,7 +103,7 @@ pub(super) fn warm(rule: &dyn Rule) -> Result<(), Error> {
     rule.react(&stimulus, &[]).map(drop)
 }
 
-/// An agent's state, as the mesh has it.
+/// Converts a status from its WIT type to the directory's.
 pub(super) const fn status(status: Status) -> kgents_directory::Status {
     match status {
         Status::Unknown => kgents_directory::Status::Unknown,

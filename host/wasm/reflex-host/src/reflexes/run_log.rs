@@ -10,23 +10,23 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Reactions that are kept.
-const KEPT: usize = 16;
+/// The number of recent outcomes that are kept.
+const OUTCOMES_MAX: usize = 16;
 
-/// What came of a run that did something, or would have.
+/// The outcome of a run that fired or failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It fired, and all of it was done.
+    /// The rule fired, and these actions were executed.
     Done(Vec<String>),
-    /// An expression had no value.
+    /// An expression could not be evaluated.
     Fault { place: String, reason: String },
-    /// It fired, and nothing was done: it may not, or it cannot be done.
+    /// The rule fired, but its actions were not permitted or not possible.
     Refused(String),
-    /// It was stopped for a while.
+    /// The reflex was suspended for `rest`.
     Stopped { reason: String, rest: Duration },
-    /// What was sent out came back as a failure, or a request could not be judged.
+    /// An outgoing call failed, or a request could not be evaluated.
     Failed(String),
-    /// An older version took over again.
+    /// The previous version was restored.
     RolledBack { version: String, reason: String },
 }
 
@@ -34,7 +34,7 @@ pub(super) enum Outcome {
 struct Entry {
     at_ms: u64,
     group: Option<String>,
-    came: Outcome,
+    outcome: Outcome,
 }
 
 /// The outcome of a reflex run.
@@ -62,18 +62,18 @@ pub(super) struct RunLog {
     runs: AtomicU64,
     fired: AtomicU64,
     faults: AtomicU64,
-    /// When it ran last, in milliseconds since the epoch; 0: never.
+    /// Time of the last run, in milliseconds since the epoch; 0 if it never ran.
     last_ms: AtomicU64,
-    /// How many pheromones it saw then, in all groups.
+    /// The number of pheromones sensed at that time, in all groups.
     last_seen: AtomicU64,
-    /// How often it ran then: once for each group.
+    /// The number of runs at that time, one per group.
     last_runs: AtomicU64,
-    lately: Mutex<VecDeque<Entry>>,
+    recent: Mutex<VecDeque<Entry>>,
 }
 
 impl RunLog {
-    /// It ran, and saw so many pheromones.
-    pub fn ran(&self, at_ms: u64, seen: usize) {
+    /// Counts a run that sensed `seen` pheromones.
+    pub fn record_run(&self, at_ms: u64, seen: usize) {
         self.runs.fetch_add(1, Ordering::Relaxed);
         if self.last_ms.swap(at_ms, Ordering::Relaxed) != at_ms {
             self.last_seen.store(0, Ordering::Relaxed);
@@ -83,100 +83,102 @@ impl RunLog {
         self.last_runs.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Something came of it.
-    pub fn note(&self, at_ms: u64, group: Option<&str>, came: Outcome) {
-        match &came {
+    /// Records the outcome of a run.
+    pub fn note(&self, at_ms: u64, group: Option<&str>, outcome: Outcome) {
+        match &outcome {
             Outcome::Done(_) => drop(self.fired.fetch_add(1, Ordering::Relaxed)),
             Outcome::Fault { .. } => drop(self.faults.fetch_add(1, Ordering::Relaxed)),
             _ => {}
         }
-        let mut lately = self.lately.lock();
-        // The same again and again would push out what tells more.
-        if let Some(last) = lately.back_mut()
-            && last.came == came
+        let mut recent = self.recent.lock();
+        // Collapse repeats, which would push out more useful entries.
+        if let Some(last) = recent.back_mut()
+            && last.outcome == outcome
             && last.group.as_deref() == group
         {
             last.at_ms = at_ms;
             return;
         }
-        if lately.len() >= KEPT {
-            lately.pop_front();
+        if recent.len() >= OUTCOMES_MAX {
+            recent.pop_front();
         }
         let group = group.map(str::to_owned);
-        lately.push_back(Entry { at_ms, group, came });
+        recent.push_back(Entry {
+            at_ms,
+            group,
+            outcome,
+        });
     }
 
     /// Forgets the recent outcomes, whose reasons can quote a request.
     pub fn clear(&self) {
-        self.lately.lock().clear();
+        self.recent.lock().clear();
     }
 
-    /// How often it ran.
     pub fn runs(&self) -> u64 {
         self.runs.load(Ordering::Relaxed)
     }
 
-    /// How often it fired and was let.
+    /// Returns how often the rule fired and its actions were executed.
     pub fn fired(&self) -> u64 {
         self.fired.load(Ordering::Relaxed)
     }
 
-    /// How often an expression had no value.
     pub fn faults(&self) -> u64 {
         self.faults.load(Ordering::Relaxed)
     }
 
-    /// When it last ran, since the epoch, and how many pheromones it saw in all groups.
+    /// Returns the time of the last run (ms since the epoch) and the number of pheromones it sensed.
     pub fn last(&self) -> Option<(u64, u64)> {
         let at_ms = self.last_ms.load(Ordering::Relaxed);
         (at_ms > 0).then(|| (at_ms, self.last_seen.load(Ordering::Relaxed)))
     }
 
-    /// For how many groups it ran then, if it runs for each.
+    /// Returns the number of groups in the last run.
     pub fn last_groups(&self) -> u64 {
         self.last_runs.load(Ordering::Relaxed)
     }
 
-    /// What came of its latest run, if anything did. What it sent may have failed since.
+    /// Returns the outcome of the last run, if it had one. Ignores later failures of its calls.
     pub fn latest(&self) -> Option<Outcome> {
         let (ran_ms, _) = self.last()?;
-        let lately = self.lately.lock();
-        let entry = lately.iter().rev().find(|entry| entry.at_ms == ran_ms)?;
-        Some(entry.came.clone())
+        let recent = self.recent.lock();
+        let entry = recent.iter().rev().find(|entry| entry.at_ms == ran_ms)?;
+        Some(entry.outcome.clone())
     }
 
-    /// The latest fault, in a sentence, if much else has not come since.
+    /// Describes the latest fault, if it is still among the recent outcomes.
     pub fn fault(&self) -> Option<String> {
-        let lately = self.lately.lock();
-        let mut latest = lately.iter().rev().map(|entry| &entry.came);
-        let fault = latest.find(|came| matches!(came, Outcome::Fault { .. }));
+        let recent = self.recent.lock();
+        let mut latest = recent.iter().rev().map(|entry| &entry.outcome);
+        let fault = latest.find(|outcome| matches!(outcome, Outcome::Fault { .. }));
         fault.map(ToString::to_string)
     }
 
-    /// Why its latest reaction was not carried out, if it was not.
+    /// Returns the reason, if the latest outcome is a refusal.
     pub fn refusal(&self) -> Option<String> {
-        match &self.lately.lock().back()?.came {
+        match &self.recent.lock().back()?.outcome {
             Outcome::Refused(reason) => Some(reason.clone()),
             _ => None,
         }
     }
 
-    /// The latest reactions, newest first.
-    pub fn lately(&self) -> Vec<ShownReaction> {
-        let lately = self.lately.lock();
-        lately.iter().rev().map(Entry::shown).collect()
+    /// Returns the recent outcomes, newest first.
+    pub fn recent(&self) -> Vec<ShownReaction> {
+        let recent = self.recent.lock();
+        recent.iter().rev().map(Entry::shown).collect()
     }
 }
 
 impl Entry {
     fn shown(&self) -> ShownReaction {
-        let (did, why) = match &self.came {
+        let (did, why) = match &self.outcome {
             Outcome::Done(effects) => (Some(effects.clone()), None),
             other => (None, Some(other.to_string())),
         };
         ShownReaction {
             at: kgents_audit::timestamp(self.at_ms),
-            came: self.came.name(),
+            came: self.outcome.name(),
             group: self.group.clone(),
             did,
             why,
@@ -185,7 +187,7 @@ impl Entry {
 }
 
 impl Outcome {
-    /// The closed name of what came of it.
+    /// Returns the stable name that metrics and the API use.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Done(_) => "done",
@@ -224,7 +226,7 @@ impl From<Fault> for Outcome {
     }
 }
 
-/// An action in a few words, without what is said in it.
+/// Summarizes an action, without any message contents.
 pub(super) fn summary(action: &Action) -> String {
     let to = |target: &Option<String>| match target {
         Some(target) => format!(" for {target}"),
@@ -245,14 +247,14 @@ pub(super) fn summary(action: &Action) -> String {
         Action::Limit(limit) => {
             let agent = limit.agent.as_deref().unwrap_or("any agent");
             let caller = limit.caller.as_deref().unwrap_or("all callers");
-            let how = match &limit.allowance {
-                Allowance::Factor(factor) => format!("{factor} of what went through"),
+            let allowance = match &limit.allowance {
+                Allowance::Factor(factor) => format!("{factor} of recent traffic"),
                 Allowance::Rate(rate) => {
                     let per = Duration::from_nanos(rate.per.unsigned_abs());
                     format!("{} in {}", rate.requests, humantime::format_duration(per))
                 }
             };
-            format!("limit {caller} to {agent}: {how}")
+            format!("limit {caller} to {agent}: {allowance}")
         }
         Action::Mark(mark) => format!("mark {} {}", mark.agent, status(mark.status).name()),
         Action::Log(_) => "log".to_owned(),
@@ -265,47 +267,47 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_reactions_are_kept_and_the_same_again_is_one() {
+    fn recent_outcomes_are_kept_and_repeats_collapse() {
         let run_log = RunLog::default();
         for at_ms in 1..=100 {
-            run_log.ran(at_ms, 0);
+            run_log.record_run(at_ms, 0);
             run_log.note(at_ms, None, Outcome::Refused("no".into()));
         }
-        assert_eq!(run_log.lately().len(), 1);
+        assert_eq!(run_log.recent().len(), 1);
         assert_eq!(run_log.latest(), Some(Outcome::Refused("no".into())));
         for at_ms in 1..=100 {
             run_log.note(at_ms, Some("books"), Outcome::Done(vec![at_ms.to_string()]));
         }
-        let lately = run_log.lately();
-        assert_eq!((lately.len(), run_log.fired()), (KEPT, 100));
-        assert_eq!(lately[0].did, Some(vec!["100".to_owned()]));
-        assert_eq!(lately[0].group.as_deref(), Some("books"));
+        let recent = run_log.recent();
+        assert_eq!((recent.len(), run_log.fired()), (OUTCOMES_MAX, 100));
+        assert_eq!(recent[0].did, Some(vec!["100".to_owned()]));
+        assert_eq!(recent[0].group.as_deref(), Some("books"));
     }
 
     #[test]
-    fn what_it_saw_last_is_that_of_all_groups_of_one_moment() {
+    fn the_last_run_sums_all_groups_with_one_timestamp() {
         let run_log = RunLog::default();
         for (at_ms, seen, expected) in [(1, 5, (5, 1)), (2, 3, (3, 1)), (2, 4, (7, 2))] {
-            run_log.ran(at_ms, seen);
+            run_log.record_run(at_ms, seen);
             assert_eq!(run_log.last(), Some((at_ms, expected.0)));
             assert_eq!(run_log.last_groups(), expected.1);
         }
     }
 
     #[test]
-    fn what_it_sent_and_failed_later_does_not_hide_that_it_fired() {
+    fn a_later_call_failure_does_not_hide_that_it_fired() {
         let run_log = RunLog::default();
         let fired = Outcome::Done(vec!["call books".into()]);
-        run_log.ran(1, 0);
+        run_log.record_run(1, 0);
         run_log.note(1, None, fired.clone());
         run_log.note(2, None, Outcome::Failed("SendMessage: no".into()));
         assert_eq!(run_log.latest(), Some(fired));
-        run_log.ran(3, 0);
-        assert_eq!(run_log.latest(), None, "nothing came of the next run");
+        run_log.record_run(3, 0);
+        assert_eq!(run_log.latest(), None, "the next run had no outcome");
     }
 
     #[test]
-    fn what_is_told_of_an_action_holds_no_words_of_a_message() {
+    fn a_summary_omits_message_contents() {
         let call = Action::Call(kgents_engine::reflexes::Message {
             agent: "books".into(),
             text: "secret".into(),

@@ -7,52 +7,50 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Shortest time between two looks. Source: the manifest's own bound, which a component
-/// that our compiler did not make need not keep.
+/// Minimum timer interval. The compiler enforces the same bound, but other components may not.
 const EVERY_MIN: Duration = Duration::from_millis(10);
-/// What runs at least so far apart does so by the clock on the wall, however often the mesh
-/// begins anew meanwhile.
+/// Intervals of at least this length are aligned to the wall clock, so restarts do not shift them.
 const WALL_CLOCK_MIN: Duration = Duration::from_secs(60);
-/// Longest wait for a time of the day: clocks are set.
+/// Maximum sleep before rechecking the wall clock, which can be adjusted.
 const CLOCK_RECHECK: Duration = Duration::from_secs(30);
 
-/// What wakes by the clock.
+/// A time-based trigger.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum TimerTrigger {
-    /// Senses this type so often, in such groups.
+    /// Senses pheromones of type `kind` at an interval.
     Sense {
         kind: String,
         every: Duration,
         group_by: Option<GroupBy>,
     },
-    /// Runs at these times.
+    /// Runs on a schedule.
     Schedule(ScheduleKey),
 }
 
-/// A schedule, as a key.
+/// A hashable form of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum ScheduleKey {
     Every(Duration),
     Cron(String),
 }
 
-/// Reflexes that are woken together, each with the number of the trigger that says so.
+/// Reflexes that share a trigger, each with the trigger generation at which it was added.
 pub(super) struct Timer {
-    pub wakes: TimerTrigger,
+    pub trigger: TimerTrigger,
     pub reflexes: Vec<(Arc<Deployed>, u64)>,
-    /// When the clock on the wall has to be at least this, in seconds since the epoch.
-    not_before: Option<i64>,
-    /// When the steady clock has to be at least this: the one on the wall may be set back, and
-    /// say again what it said when this ran.
-    not_sooner: Duration,
+    /// The earliest wall-clock time of the next run, in seconds since the epoch.
+    not_before_wall: Option<i64>,
+    /// The earliest monotonic time of the next run. Prevents a second run for the same scheduled
+    /// time if the wall clock is set back.
+    not_before_steady: Duration,
 }
 
-/// All timers, by when they are due.
+/// All timers, ordered by due time.
 #[derive(Default)]
 pub(super) struct Timers {
     due: BTreeMap<(Duration, u64), Timer>,
-    places: HashMap<TimerTrigger, (Duration, u64)>,
-    number: u64,
+    due_by_trigger: HashMap<TimerTrigger, (Duration, u64)>,
+    sequence: u64,
 }
 
 impl From<&Schedule> for ScheduleKey {
@@ -65,8 +63,7 @@ impl From<&Schedule> for ScheduleKey {
 }
 
 impl ScheduleKey {
-    /// The first time after `seconds`, both in seconds since the Unix epoch; none if there is
-    /// no more.
+    /// Returns the next scheduled time after `seconds`, if any. Both are seconds since the epoch.
     fn after(&self, seconds: i64) -> Option<i64> {
         match self {
             Self::Every(every) => {
@@ -81,23 +78,26 @@ impl ScheduleKey {
 }
 
 impl Timers {
-    /// Has a reflex woken so from now on.
-    pub fn add(&mut self, wakes: TimerTrigger, reflex: (Arc<Deployed>, u64), now: Now) {
-        let timer = self.places.get(&wakes).and_then(|at| self.due.get_mut(at));
+    /// Adds a reflex to the timer of this trigger, creating the timer if needed.
+    pub fn add(&mut self, trigger: TimerTrigger, reflex: (Arc<Deployed>, u64), now: Now) {
+        let timer = self
+            .due_by_trigger
+            .get(&trigger)
+            .and_then(|at| self.due.get_mut(at));
         if let Some(timer) = timer {
             timer.reflexes.push(reflex);
             return;
         }
         let timer = Timer {
-            wakes,
+            trigger,
             reflexes: vec![reflex],
-            not_before: None,
-            not_sooner: Duration::ZERO,
+            not_before_wall: None,
+            not_before_steady: Duration::ZERO,
         };
         self.put(timer, now.steady, now);
     }
 
-    /// Takes out what is due.
+    /// Removes and returns the timers that are due.
     pub fn due(&mut self, now: Now) -> Vec<Timer> {
         let mut due = Vec::new();
         while let Some(first) = self.due.first_entry() {
@@ -105,77 +105,76 @@ impl Timers {
                 break;
             }
             let timer = first.remove();
-            self.places.remove(&timer.wakes);
+            self.due_by_trigger.remove(&timer.trigger);
             due.push(timer);
         }
         due
     }
 
-    /// Puts a timer back that was due at `now`, until next time. Times that were missed
-    /// are not made up for. Without reflexes it is gone.
-    pub fn again(&mut self, mut timer: Timer, now: Now) {
+    /// Reschedules a timer that was due at `now`, or drops it if it has no reflexes left. Missed
+    /// runs are skipped.
+    pub fn reschedule(&mut self, mut timer: Timer, now: Now) {
         timer
             .reflexes
-            .retain(|(reflex, wake)| reflex.is_woken_by(*wake));
+            .retain(|(reflex, generation)| reflex.is_woken_by(*generation));
         if timer.reflexes.is_empty() {
             return;
         }
-        // Who came meanwhile made a timer of their own.
-        if let Some(at) = self.places.remove(&timer.wakes)
-            && let Some(meanwhile) = self.due.remove(&at)
+        // Merge the timer that was created for reflexes added in the meantime.
+        if let Some(at) = self.due_by_trigger.remove(&timer.trigger)
+            && let Some(newer) = self.due.remove(&at)
         {
-            timer.reflexes.extend(meanwhile.reflexes);
+            timer.reflexes.extend(newer.reflexes);
         }
         self.put(timer, now.steady, now);
     }
 
-    /// When the next is due.
+    /// Returns the earliest due time.
     pub fn next(&self) -> Option<Duration> {
         self.due.first_key_value().map(|((at, _), _)| *at)
     }
 
     fn put(&mut self, mut timer: Timer, from: Duration, now: Now) {
-        let wait = match &timer.wakes {
+        let wait = match &timer.trigger {
             TimerTrigger::Sense { every, .. } => (*every).max(EVERY_MIN),
             TimerTrigger::Schedule(ScheduleKey::Every(every)) if *every < WALL_CLOCK_MIN => {
                 (*every).max(EVERY_MIN)
             }
-            TimerTrigger::Schedule(timed) => {
+            TimerTrigger::Schedule(schedule) => {
                 let seconds = wall_seconds(now);
-                let has_run = timer.not_before.is_some_and(|time| time <= seconds);
-                if has_run && let Some(next) = timed.after(seconds) {
-                    timer.not_sooner = from + between(seconds, next) / 2;
+                let has_run = timer.not_before_wall.is_some_and(|time| time <= seconds);
+                if has_run && let Some(next) = schedule.after(seconds) {
+                    timer.not_before_steady = from + between(seconds, next) / 2;
                 }
-                let rest = timer.not_sooner.saturating_sub(from).as_secs();
-                let rest = i64::try_from(rest).unwrap_or(i64::MAX);
-                let Some(next) = timed.after(seconds.saturating_add(rest)) else {
+                let delay = timer.not_before_steady.saturating_sub(from).as_secs();
+                let delay = i64::try_from(delay).unwrap_or(i64::MAX);
+                let Some(next) = schedule.after(seconds.saturating_add(delay)) else {
                     return;
                 };
-                timer.not_before = Some(next);
+                timer.not_before_wall = Some(next);
                 between(seconds, next).min(CLOCK_RECHECK)
             }
         };
-        self.number += 1;
-        let at = (from + wait, self.number);
-        self.places.insert(timer.wakes.clone(), at);
+        self.sequence += 1;
+        let at = (from + wait, self.sequence);
+        self.due_by_trigger.insert(timer.trigger.clone(), at);
         self.due.insert(at, timer);
     }
 }
 
 impl Timer {
-    /// Whether it is time by the clock on the wall, too.
-    pub fn is_time(&self, now: Now) -> bool {
+    /// Whether the timer is also due on the wall clock.
+    pub fn is_due(&self, now: Now) -> bool {
         let seconds = wall_seconds(now);
-        self.not_before.is_none_or(|time| time <= seconds)
+        self.not_before_wall.is_none_or(|time| time <= seconds)
     }
 }
 
-/// Seconds since the epoch, as the clock on the wall has it.
 fn wall_seconds(now: Now) -> i64 {
     i64::try_from(now.wall_ms / 1_000).unwrap_or(i64::MAX)
 }
 
-/// From one time to a later one, both in seconds.
+/// Returns the time between two timestamps in seconds; zero if `to` is earlier.
 fn between(from: i64, to: i64) -> Duration {
     Duration::from_secs(u64::try_from(to.saturating_sub(from)).unwrap_or_default())
 }

@@ -16,35 +16,35 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How often what is over (limits, marks) is looked for.
+/// How often expired rate limits and health marks are removed.
 const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 
-/// Wakes reflexes for as long as they are there.
+/// Runs the scheduler until `reflexes` is dropped.
 pub(super) fn run_loop(reflexes: &Weak<Reflexes>, inbox: &Inbox) {
     let mut timeout = Duration::ZERO;
     loop {
-        let news = inbox.take(timeout);
+        let events = inbox.take(timeout);
         let Some(reflexes) = reflexes.upgrade() else {
             return;
         };
-        for one in news {
-            reflexes.handle_event(one);
+        for event in events {
+            reflexes.handle_event(event);
         }
         timeout = reflexes.beat(reflexes.now());
     }
 }
 
 impl Reflexes {
-    /// Runs what is due at `now`; tells how long until the next is.
+    /// Runs the timers that are due at `now`, and returns the time until the next one.
     pub fn beat(&self, now: Now) -> Duration {
         self.expire(now);
         let due = self.timers.lock().due(now);
         let mut snapshots: HashMap<String, Option<SignalSnapshot>> = HashMap::new();
         for timer in due {
-            if timer.is_time(now) {
+            if timer.is_due(now) {
                 self.run(&timer, &mut snapshots, now);
             }
-            self.timers.lock().again(timer, now);
+            self.timers.lock().reschedule(timer, now);
         }
         let next = self.timers.lock().next();
         let steady = self.now().steady.max(now.steady);
@@ -53,10 +53,10 @@ impl Reflexes {
         })
     }
 
-    /// Takes in whatever waits in the inbox, without waiting for more.
+    /// Handles the queued events, without waiting for more.
     pub fn catch_up(&self) {
-        for one in self.inbox.take(Duration::ZERO) {
-            self.handle_event(one);
+        for event in self.inbox.take(Duration::ZERO) {
+            self.handle_event(event);
         }
     }
 
@@ -80,10 +80,12 @@ impl Reflexes {
         snapshots: &mut HashMap<String, Option<SignalSnapshot>>,
         now: Now,
     ) {
-        match &timer.wakes {
+        match &timer.trigger {
             TimerTrigger::Schedule(_) => {
-                self.executor.metrics.ran("schedule", timer.reflexes.len());
-                for (reflex, _) in woken(timer) {
+                self.executor
+                    .metrics
+                    .record_runs("schedule", timer.reflexes.len());
+                for (reflex, _) in live_reflexes(timer) {
                     self.run_once(reflex, Cause::Schedule, now, &Lineage::default());
                 }
             }
@@ -98,9 +100,11 @@ impl Reflexes {
                     snapshot.ok()
                 });
                 if let Some(snapshot) = snapshot {
-                    self.executor.metrics.ran("sense", timer.reflexes.len());
+                    self.executor
+                        .metrics
+                        .record_runs("sense", timer.reflexes.len());
                     let groups = snapshot.groups(*group_by);
-                    for (reflex, _) in woken(timer) {
+                    for (reflex, _) in live_reflexes(timer) {
                         self.sense(reflex, groups, now);
                     }
                 }
@@ -108,7 +112,7 @@ impl Reflexes {
         }
     }
 
-    /// Runs a reflex on what is in the air, for each of its groups.
+    /// Runs a sense reflex once for each group of pheromones.
     fn sense(&self, reflex: &Arc<Deployed>, groups: &[Group], now: Now) {
         if !self.may_sense(reflex) {
             return;
@@ -116,7 +120,7 @@ impl Reflexes {
         for group in groups {
             let activation = Activation {
                 stimulus: &group.stimulus,
-                remembered: &group.remembered,
+                memory_key: &group.memory_key,
                 now,
                 subject: None,
                 seen: group.seen,
@@ -128,31 +132,31 @@ impl Reflexes {
         }
     }
 
-    /// Whether the policies let it sense what it does.
+    /// Whether policies permit the reflex to sense its pheromone type.
     pub(super) fn may_sense(&self, reflex: &Deployed) -> bool {
         let policy = &self.executor.policy;
         reflex.current().may_sense(policy.generation(), |kind| {
-            let ask = PolicyRequest::new(Action::Sense, Resource::Pheromone(kind));
-            let judged = policy.judge(&reflex.who, &[ask]).ok()?;
-            let may = judged.first().is_some_and(|answer| answer.allowed);
-            if !may {
+            let request = PolicyRequest::new(Action::Sense, Resource::Pheromone(kind));
+            let decisions = policy.judge(&reflex.principal, &[request]).ok()?;
+            let is_allowed = decisions.first().is_some_and(|answer| answer.allowed);
+            if !is_allowed {
                 tracing::warn!(
                     reflex = &*reflex.name,
                     kind,
                     "no policy permits the reflex to sense this pheromone type"
                 );
             }
-            Some(may)
+            Some(is_allowed)
         })
     }
 
-    pub(super) fn handle_event(&self, news: Event) {
+    pub(super) fn handle_event(&self, event: Event) {
         let now = self.now();
-        match news {
+        match event {
             Event::Look => {}
             Event::RolledBack(name) => {
-                // Before it is looked up: one that is withdrawn meanwhile stays out.
-                let _one_at_a_time = self.changing.lock();
+                // Lock before the lookup, so that a reflex removed meanwhile is not scheduled again.
+                let _one_at_a_time = self.deploy_lock.lock();
                 let reflex = self.deployed.read().get(&*name).cloned();
                 if let Some(reflex) = reflex {
                     self.executor.revoke(&name);
@@ -167,7 +171,7 @@ impl Reflexes {
                     .iter()
                     .filter(|one| watches_health(one, &change.agent))
                 {
-                    self.executor.metrics.ran("health", 1);
+                    self.executor.metrics.record_runs("health", 1);
                     self.run_once(reflex, Cause::Health(change.clone()), now, &lineage);
                 }
             }
@@ -182,7 +186,7 @@ impl Reflexes {
         };
         let activation = Activation {
             stimulus: &stimulus,
-            remembered: "",
+            memory_key: "",
             now,
             subject: None,
             seen: 0,
@@ -194,20 +198,20 @@ impl Reflexes {
     }
 }
 
-/// Those of a timer that are still woken by it.
-fn woken(timer: &Timer) -> impl Iterator<Item = &(Arc<Deployed>, u64)> {
+/// Returns the timer's reflexes whose trigger has not changed.
+fn live_reflexes(timer: &Timer) -> impl Iterator<Item = &(Arc<Deployed>, u64)> {
     let all = timer.reflexes.iter();
-    all.filter(|(reflex, wake)| reflex.is_woken_by(*wake))
+    all.filter(|(reflex, generation)| reflex.is_woken_by(*generation))
 }
 
 fn watches_health(reflex: &Deployed, agent: &str) -> bool {
     match &reflex.version().manifest().trigger {
-        Trigger::Health { agent: wanted } => wanted.as_deref().is_none_or(|one| one == agent),
+        Trigger::Health { agent: filter } => filter.as_deref().is_none_or(|one| one == agent),
         _ => false,
     }
 }
 
-/// A change of health as reflexes see it, and which of them led to it.
+/// Converts a health change to its WIT type, and returns the lineage that caused it.
 pub(super) fn to_wit_change(change: Change) -> (wit::Change, Lineage) {
     let status = |status: Status| match status {
         Status::Unknown => wit::Status::Unknown,
@@ -215,11 +219,11 @@ pub(super) fn to_wit_change(change: Change) -> (wit::Change, Lineage) {
         Status::Degraded => wit::Status::Degraded,
         Status::Failed => wit::Status::Failed,
     };
-    let to_wit_change = wit::Change {
+    let converted = wit::Change {
         agent: change.agent,
         was: status(change.was),
         status: status(change.status),
         reason: change.reason,
     };
-    (to_wit_change, change.reflexes)
+    (converted, change.reflexes)
 }

@@ -12,8 +12,8 @@ use kgents_exchange::ports::Policy;
 use std::sync::Arc;
 
 impl Reflexes {
-    /// The reflexes of a sidecar. They keep their memory only while it runs, and take the permits
-    /// of their rate limits from the nucleus.
+    /// Creates the reflexes of a sidecar. Their memory is not persisted, and their rate limits get
+    /// permits from the nucleus.
     pub fn in_sidecar(
         policy: Arc<dyn Policy>,
         directory: Box<dyn Fn() -> Arc<Directory> + Send + Sync>,
@@ -33,7 +33,7 @@ impl Reflexes {
         Self::without_state(executor, clock, trust_domain)
     }
 
-    /// Whether a sidecar can do all that this reflex may.
+    /// Whether a sidecar can execute every action that this reflex declares.
     pub fn fits_sidecar(manifest: &Manifest) -> bool {
         manifest.may.iter().all(|deed| match deed {
             Deed::Route | Deed::Allow | Deed::Deny | Deed::Limit | Deed::Log | Deed::Count => true,
@@ -47,7 +47,7 @@ impl Reflexes {
         })
     }
 
-    /// The rules in force that requests trigger, with their owners.
+    /// Returns the active request-triggered rules, with their owners.
     pub fn request_rules(&self) -> Vec<(Arc<dyn Rule>, Owner)> {
         let filters = self.request_filters.load();
         filters
@@ -57,9 +57,9 @@ impl Reflexes {
             .collect()
     }
 
-    /// The limits in force that sidecars cannot set themselves, since no request caused them.
+    /// Returns the active limits that sidecars cannot set themselves, since no request caused them.
     pub fn published_limits(&self) -> Vec<LimitSpec> {
-        let mut limits = self.executor.limits.in_force(self.began.elapsed());
+        let mut limits = self.executor.limits.active(self.started.elapsed());
         let deployed = self.deployed.read();
         limits.retain(|limit| {
             let reflex = deployed.get(&*limit.reflex);
@@ -74,27 +74,26 @@ impl Reflexes {
     pub fn adopt_limits(&self, before: &[LimitSpec], limits: &[LimitSpec]) {
         self.executor
             .limits
-            .adopt(before, limits, self.began.elapsed());
+            .adopt(before, limits, self.started.elapsed());
     }
 
-    /// In the nucleus: takes permits from a limit's one bucket. A reflex that may not limit has
-    /// none.
+    /// In the nucleus: takes permits from a limit's bucket. `None` if the reflex may not set limits.
     pub fn lend_permits(&self, request: &PermitRequest) -> Option<Lent> {
         let reflex = self.deployed.read().get(&*request.limit.reflex).cloned()?;
         let may_limit = reflex.current().manifest().may.contains(&Deed::Limit);
-        may_limit.then(|| self.executor.limits.lend(request, self.began.elapsed()))?
+        may_limit.then(|| self.executor.limits.lend(request, self.started.elapsed()))?
     }
 
     /// In a sidecar: the permits to ask the nucleus for now.
     pub fn permit_requests(&self) -> Vec<PermitRequest> {
-        self.executor.limits.requests(self.began.elapsed())
+        self.executor.limits.requests(self.started.elapsed())
     }
 
-    /// In a sidecar: takes in the answer to a request. Without one, the limit goes on at its rate
+    /// In a sidecar: applies the nucleus's response. Without one, the limit continues at its rate
     /// divided by `processes`.
     pub fn permits_answered(&self, request: &PermitRequest, lent: Option<Lent>, processes: u32) {
         self.executor
             .limits
-            .answered(request, lent, processes, self.began.elapsed());
+            .answered(request, lent, processes, self.started.elapsed());
     }
 }

@@ -9,17 +9,16 @@ use kgents_types::Failure;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-/// Pheromones of one type that are sensed for all groups together.
+/// Maximum number of pheromones in a snapshot, across all groups.
 const GROUPED_MAX: u32 = 16_384;
-/// Bytes of types, sources and targets that a run gets: a quarter of what its instance may
-/// hold, as the rule needs room for what it makes of them. A thousand pheromones fit whose
-/// names are labels; anybody who emits may use names of 2 KiB.
+/// Maximum bytes of types, sources and targets in one stimulus: a quarter of an instance's
+/// memory, which leaves the rule room to work. A thousand pheromones with 63-byte names fit, but
+/// emitters may use names of 2 KiB.
 const NAMES_BYTES_MAX: usize = 256 * 1024;
-/// A reflex that acts so long after it was woken is in no circle that has to be cut:
-/// what led to older pheromones does not count.
-const YOUNG_MS: u64 = 10_000;
+/// Cycle detection ignores the lineage of older pheromones, since such a slow cycle is harmless.
+const LINEAGE_AGE_MS_MAX: u64 = 10_000;
 
-/// What is sensed of one type.
+/// The active pheromones of one type.
 pub(super) struct SignalSnapshot {
     kind: String,
     now_ms: u64,
@@ -29,18 +28,18 @@ pub(super) struct SignalSnapshot {
     by_source: OnceCell<Vec<Group>>,
 }
 
-/// What one run gets.
+/// The pheromones that one run receives.
 pub(super) struct Group {
     pub stimulus: Stimulus,
-    /// Under what a reflex remembers it. A target and a source of one name are two.
-    pub remembered: String,
-    /// Which reflexes led to the pheromones in it.
-    led_by: Vec<Lineage>,
+    /// The key of the group's memory. A target and a source with the same name have different keys.
+    pub memory_key: String,
+    /// The lineages of the group's recent pheromones.
+    lineages: Vec<Lineage>,
     pub seen: usize,
 }
 
 impl SignalSnapshot {
-    /// Senses.
+    /// Takes a snapshot of the pheromones of type `kind`.
     ///
     /// # Errors
     /// `Unavailable` when the decider fails.
@@ -49,7 +48,7 @@ impl SignalSnapshot {
         Ok(Self::of(kind, sensed, now_ms))
     }
 
-    /// Of what was sensed of one type, strongest first.
+    /// Builds a snapshot from `sensed`, which is sorted strongest first.
     pub fn of(kind: &str, mut sensed: Vec<ActivePheromone>, now_ms: u64) -> Self {
         sensed.truncate(GROUPED_MAX as usize);
         Self {
@@ -62,30 +61,30 @@ impl SignalSnapshot {
         }
     }
 
-    /// What a reflex that groups so is run with: once in all, or once for each group.
+    /// Returns the groups for this grouping; a single group for `None`.
     pub fn groups(&self, by: Option<GroupBy>) -> &[Group] {
         match by {
             None => std::slice::from_ref(self.all.get_or_init(|| self.group(None, &self.sensed))),
             Some(GroupBy::Target) => self
                 .by_target
-                .get_or_init(|| self.grouped("", |one| one.target.as_deref())),
+                .get_or_init(|| self.grouped("", |active| active.target.as_deref())),
             Some(GroupBy::Source) => self
                 .by_source
-                .get_or_init(|| self.grouped("\0", |one| Some(&one.source))),
+                .get_or_init(|| self.grouped("\0", |active| Some(&active.source))),
         }
     }
 
-    /// One group for each key; `mark` tells what is remembered of them from what is of others.
-    fn grouped(&self, mark: &str, key: impl Fn(&ActivePheromone) -> Option<&str>) -> Vec<Group> {
+    /// Groups the pheromones by `key`. `prefix` is the prefix of the groups' memory keys.
+    fn grouped(&self, prefix: &str, key: impl Fn(&ActivePheromone) -> Option<&str>) -> Vec<Group> {
         let mut groups: BTreeMap<&str, Vec<&ActivePheromone>> = BTreeMap::new();
-        for one in &self.sensed {
-            if let Some(name) = key(one) {
-                groups.entry(name).or_default().push(one);
+        for active in &self.sensed {
+            if let Some(name) = key(active) {
+                groups.entry(name).or_default().push(active);
             }
         }
-        let group = |(name, these): (&str, Vec<&ActivePheromone>)| Group {
-            remembered: [mark, name].concat(),
-            ..self.group(Some(name), these)
+        let group = |(name, members): (&str, Vec<&ActivePheromone>)| Group {
+            memory_key: [prefix, name].concat(),
+            ..self.group(Some(name), members)
         };
         groups.into_iter().map(group).collect()
     }
@@ -93,47 +92,48 @@ impl SignalSnapshot {
     fn group<'a>(
         &self,
         name: Option<&str>,
-        these: impl IntoIterator<Item = &'a ActivePheromone>,
+        members: impl IntoIterator<Item = &'a ActivePheromone>,
     ) -> Group {
         let mut bytes = 0;
-        let fits = |one: &&ActivePheromone| {
-            let target = one.target.as_deref().unwrap_or_default();
-            bytes += self.kind.len() + one.source.len() + target.len();
+        let fits = |active: &&ActivePheromone| {
+            let target = active.target.as_deref().unwrap_or_default();
+            bytes += self.kind.len() + active.source.len() + target.len();
             bytes <= NAMES_BYTES_MAX
         };
-        let strongest = these.into_iter().take(SENSED_MAX);
-        let these: Vec<_> = strongest.take_while(fits).collect();
-        let is_young = |one: &&&ActivePheromone| {
-            !one.reflexes.is_empty() && self.now_ms.saturating_sub(one.emitted_at_ms) < YOUNG_MS
+        let strongest = members.into_iter().take(SENSED_MAX);
+        let members: Vec<_> = strongest.take_while(fits).collect();
+        let has_recent_lineage = |active: &&&ActivePheromone| {
+            !active.reflexes.is_empty()
+                && self.now_ms.saturating_sub(active.emitted_at_ms) < LINEAGE_AGE_MS_MAX
         };
-        let led_by = these
+        let lineages = members
             .iter()
-            .filter(is_young)
-            .map(|one| one.reflexes.clone());
-        let pheromone = |one: &&ActivePheromone| Pheromone {
+            .filter(has_recent_lineage)
+            .map(|active| active.reflexes.clone());
+        let pheromone = |active: &&ActivePheromone| Pheromone {
             kind: self.kind.clone(),
-            source: one.source.clone(),
-            target: one.target.clone(),
-            intensity: one.intensity,
-            emitted_at: moment(one.emitted_at_ms),
+            source: active.source.clone(),
+            target: active.target.clone(),
+            intensity: active.intensity,
+            emitted_at: moment(active.emitted_at_ms),
         };
         Group {
-            remembered: String::new(),
-            led_by: led_by.collect(),
-            seen: these.len(),
+            memory_key: String::new(),
+            lineages: lineages.collect(),
+            seen: members.len(),
             stimulus: Stimulus {
                 now: moment(self.now_ms),
                 group: name.map(str::to_owned),
-                cause: Cause::Sense(these.iter().map(pheromone).collect()),
+                cause: Cause::Sense(members.iter().map(pheromone).collect()),
             },
         }
     }
 }
 
 impl Group {
-    /// The reflexes that led to it, as far as they matter to this one.
+    /// Returns the lineage that matters for the cycle check of `reflex`.
     pub fn lineage(&self, reflex: &str) -> Lineage {
-        Lineage::telling(self.led_by.iter(), reflex)
+        Lineage::telling(self.lineages.iter(), reflex)
     }
 }
 
@@ -142,24 +142,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_strongest_are_shown_whose_names_a_reflex_has_room_for() {
+    fn the_strongest_pheromones_are_kept_up_to_the_name_limit() {
         for (name_bytes, shown) in [(63, SENSED_MAX), (2_048, 127)] {
-            let one = |number: u32| ActivePheromone {
+            let active = |number: u32| ActivePheromone {
                 source: "ada".into(),
                 target: Some("x".repeat(name_bytes)),
                 intensity: 1.0 / f64::from(number),
                 emitted_at_ms: 0,
                 reflexes: Lineage::default(),
             };
-            let air = SignalSnapshot::of("WARNING", (1..2_000).map(one).collect(), 0);
-            let [group] = air.groups(None) else {
+            let snapshot = SignalSnapshot::of("WARNING", (1..2_000).map(active).collect(), 0);
+            let [group] = snapshot.groups(None) else {
                 panic!("one group is expected")
             };
             assert_eq!(group.seen, shown, "{name_bytes} bytes");
             let Cause::Sense(sensed) = &group.stimulus.cause else {
                 panic!("pheromones are expected")
             };
-            assert_eq!(sensed.first().map(|one| one.intensity), Some(1.0));
+            assert_eq!(sensed.first().map(|active| active.intensity), Some(1.0));
         }
     }
 }

@@ -12,15 +12,15 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Shortest time between two commits.
-const PAUSE: Duration = Duration::from_millis(200);
+const COMMIT_INTERVAL_MIN: Duration = Duration::from_millis(200);
 
-/// Keeps memories durable, some moments late.
+/// A write-behind buffer for reflex memory.
 pub(super) struct StateFlusher {
     /// `None` in a sidecar, whose reflexes remember only while it runs.
     store: Option<Arc<Store>>,
-    /// By key; none for what is forgotten.
+    /// Pending writes by key; `None` is a deletion.
     unsaved: Mutex<HashMap<String, Option<Vec<u8>>>>,
-    /// Held while something is on its way to the store.
+    /// Held during a commit.
     saving: Mutex<()>,
     changed: Notify,
 }
@@ -35,10 +35,7 @@ impl StateFlusher {
         }
     }
 
-    /// What is stored of a reflex, by group. What cannot be read is left out.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Reads a reflex's stored memory by group, skipping unreadable groups.
     pub fn stored(&self, reflex: &str) -> Result<Vec<(String, Vec<Entry>)>, store::Error> {
         let rows = self.rows(reflex)?;
         let entries = |(key, bytes): (String, Vec<u8>)| {
@@ -52,8 +49,8 @@ impl StateFlusher {
         Ok(rows.into_iter().filter_map(entries).collect())
     }
 
-    /// A group's memory from now on; none: it is forgotten.
-    pub fn keep(&self, reflex: &str, group: &str, entries: Option<&[Entry]>) {
+    /// Queues a write of a group's memory, or its deletion if `entries` is `None`.
+    pub fn queue_write(&self, reflex: &str, group: &str, entries: Option<&[Entry]>) {
         if self.store.is_none() {
             return;
         }
@@ -63,10 +60,7 @@ impl StateFlusher {
         self.changed.notify_one();
     }
 
-    /// Brings home what changed.
-    ///
-    /// # Errors
-    /// When the store fails; it is tried again with what comes next.
+    /// Commits the pending writes. If the store fails, they stay queued for the next commit.
     pub fn save(&self) -> Result<(), store::Error> {
         let _one_at_a_time = self.saving.lock();
         let changes = std::mem::take(&mut *self.unsaved.lock());
@@ -81,25 +75,19 @@ impl StateFlusher {
         })
     }
 
-    /// Forgets all that is kept of a reflex; tells of how many groups that was. Blocks.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Deletes a reflex's stored memory, and returns the number of groups. Blocks.
     pub fn forget(&self, reflex: &str) -> Result<usize, store::Error> {
-        // What is on its way to the store is there before it is looked for.
+        // Commit pending writes first, so that the lookup finds them.
         self.save()?;
         let stored = self.rows(reflex)?;
         let groups = stored.len();
-        let gone = stored.into_iter().map(|(key, _)| (key, None));
-        self.unsaved.lock().extend(gone);
+        let deletions = stored.into_iter().map(|(key, _)| (key, None));
+        self.unsaved.lock().extend(deletions);
         self.save()?;
         Ok(groups)
     }
 
-    /// The reflexes that have stored a memory without a group, as all request rules do. Blocks.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Reads the stored memory of all ungrouped reflexes, which include all request rules. Blocks.
     pub fn ungrouped(&self) -> Result<Vec<(String, Vec<Entry>)>, store::Error> {
         self.save()?;
         let rows = self.store.as_ref().map(|store| store.reflex_memory(""));
@@ -122,8 +110,8 @@ impl StateFlusher {
         )
     }
 
-    /// Saves whatever changes, for ever.
-    pub async fn tend(self: &Arc<Self>) {
+    /// Commits changes as they arrive. Never returns.
+    pub async fn run(self: &Arc<Self>) {
         loop {
             self.changed.notified().await;
             let flusher = Arc::clone(self);
@@ -132,12 +120,12 @@ impl StateFlusher {
                 tracing::warn!(code = error.code(), %error, "cannot store reflex memory; retrying");
                 self.changed.notify_one();
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(COMMIT_INTERVAL_MIN).await;
         }
     }
 }
 
-/// Names hold no NUL.
+/// Builds a store key. Reflex names contain no NUL.
 fn key(reflex: &str, group: &str) -> String {
     [reflex, group].join("\0")
 }

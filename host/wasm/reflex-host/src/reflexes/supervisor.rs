@@ -6,32 +6,31 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// First rest.
+/// The first suspension.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// Longest rest: an operator who has mended what it stumbles over waits no longer.
+/// The longest suspension, so that a reflex resumes within an hour of the operator's fix.
 const BACKOFF_MAX: Duration = Duration::from_secs(60 * 60);
-/// Whoever behaves for so many times its last rest is as good as new.
-const FORGIVEN_AFTER: u32 = 10;
-/// So many evaluation faults in a row are no accident any more.
+/// The backoff resets after this many times the last suspension without a strike.
+const RESET_AFTER: u32 = 10;
+/// This many consecutive evaluation faults count as a strike.
 const FAULTS_MAX: u32 = 100;
-/// A new version of which nothing but faults came after so many runs is wrong, whoever woke it.
+/// A new version that faults on this many first runs is broken, whatever its trigger.
 const FIRST_RUNS: u32 = 20;
-/// What others see of a reflex (pheromones, messages, lines of the log): so many at
-/// once, and then so many a second.
+/// Burst and rate of a reflex's external effects: pheromones, messages and log lines.
 const EFFECTS_BURST: u32 = 100;
 const EFFECTS_PER_SECOND: u32 = 10;
-/// How often the log is told of the same trouble.
+/// Minimum time between log lines about the same kind of problem.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// For so long after a fault an operator is told of it.
-const LATELY: Duration = Duration::from_secs(10 * 60);
+/// How long a fault stays in the reflex's status.
+const FAULT_REPORTED_FOR: Duration = Duration::from_secs(10 * 60);
 
-/// Watches over one reflex.
+/// Tracks the failures and the effect rate of one reflex.
 pub(super) struct Supervisor {
-    /// When it may run again, in nanoseconds of the mesh's steady clock; 0: now.
+    /// End of the suspension, in nanoseconds on the monotonic clock; 0 if not suspended.
     suspended_until: AtomicU64,
     /// Evaluation faults in a row.
     faults: AtomicU32,
-    /// Whether this version ever reacted without one.
+    /// Whether this version has ever run without a fault.
     has_succeeded: AtomicBool,
     record: Mutex<Record>,
     effects: RateLimiter,
@@ -43,24 +42,24 @@ struct Record {
     struck_at: Duration,
     refusals: LogThrottle,
     faults: LogThrottle,
-    silences: LogThrottle,
+    timeouts: LogThrottle,
 }
 
-/// A trouble that the log is told of now and then.
+/// Throttles the log lines about one kind of problem.
 #[derive(Default)]
 struct LogThrottle {
-    /// When it last was.
+    /// When it was last logged.
     at: Option<Duration>,
-    /// How often there was this trouble since.
-    untold: u64,
+    /// Occurrences since then.
+    suppressed: u64,
 }
 
-/// What an evaluation fault is beside those before it.
+/// How serious a run of consecutive faults is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Faults {
-    /// It may be an accident.
+    /// Below both thresholds.
     Few,
-    /// All that came of the first runs of this version; said once.
+    /// The first [`FIRST_RUNS`] runs of this version all faulted. Reported once.
     Only,
     /// Too many in a row.
     TooMany,
@@ -77,26 +76,25 @@ impl Supervisor {
         }
     }
 
-    /// Whether it may not run now.
     pub fn is_suspended(&self, now: Duration) -> bool {
-        self.rest(now) > Duration::ZERO
+        self.remaining(now) > Duration::ZERO
     }
 
-    /// How long it still rests.
-    pub fn rest(&self, now: Duration) -> Duration {
+    /// Returns the remaining time of the suspension.
+    pub fn remaining(&self, now: Duration) -> Duration {
         let until = Duration::from_nanos(self.suspended_until.load(Ordering::Relaxed));
         until.saturating_sub(now)
     }
 
-    /// Stops it; tells for how long. None where it rests already: calls that were under way
-    /// when it was stopped are no further offence.
+    /// Suspends the reflex and returns for how long. Returns `None` if it is already suspended, so
+    /// that concurrent failures count as one strike.
     pub fn strike(&self, now: Duration) -> Option<Duration> {
         let mut record = self.record.lock();
         if self.is_suspended(now) {
             return None;
         }
         let last = backoff(record.strikes);
-        if now.saturating_sub(record.struck_at) > last * (FORGIVEN_AFTER + 1) {
+        if now.saturating_sub(record.struck_at) > last * (RESET_AFTER + 1) {
             record.strikes = 0;
         }
         record.strikes = record.strikes.saturating_add(1);
@@ -118,9 +116,9 @@ impl Supervisor {
         }
     }
 
-    /// It reacted without a fault.
+    /// Records a run without a fault.
     pub fn succeeded(&self) {
-        // Mostly there is nothing to forget, and others read the same line of memory.
+        // Load first: a store on every run would contend for the cache line.
         if self.faults.load(Ordering::Relaxed) > 0 {
             self.faults.store(0, Ordering::Relaxed);
         }
@@ -129,35 +127,34 @@ impl Supervisor {
         }
     }
 
-    /// Lets it do so many things that others see.
+    /// Takes `effects` permits from the rate limit on external effects.
     pub fn allows(&self, effects: usize, now: Duration) -> bool {
         (0..effects).all(|_| self.effects.take(now).is_ok())
     }
 
-    /// It is not let do something. Tells whether to log that: then how often it was not let,
-    /// unlogged, before.
+    /// Records a refused reaction. If it should be logged, returns how many were suppressed before it.
     pub fn refused(&self, now: Duration) -> Option<u64> {
-        self.record.lock().refusals.again(now)
+        self.record.lock().refusals.record(now)
     }
 
-    /// An expression of it had no value. Tells whether to log that, like `refused`.
+    /// Like [`Self::refused`], for an evaluation fault.
     pub fn faulted(&self, now: Duration) -> Option<u64> {
-        self.record.lock().faults.again(now)
+        self.record.lock().faults.record(now)
     }
 
-    /// Nobody answered where it reacts. Tells whether to log that, like `refused`.
+    /// Like [`Self::refused`], for a remote rule that did not respond.
     pub fn unanswered(&self, now: Duration) -> Option<u64> {
-        self.record.lock().silences.again(now)
+        self.record.lock().timeouts.record(now)
     }
 
-    /// Whether this version faulted lately.
+    /// Whether this version faulted recently.
     pub fn has_faulted(&self, now: Duration) -> bool {
-        let told_at = self.record.lock().faults.at;
-        told_at.is_some_and(|told_at| now.saturating_sub(told_at) < LATELY)
+        let logged_at = self.record.lock().faults.at;
+        logged_at.is_some_and(|logged_at| now.saturating_sub(logged_at) < FAULT_REPORTED_FOR)
     }
 
-    /// Another version begins without a record.
-    pub fn forget(&self) {
+    /// Resets all state for a new version.
+    pub fn reset(&self) {
         *self.record.lock() = Record::default();
         self.faults.store(0, Ordering::Relaxed);
         self.has_succeeded.store(false, Ordering::Relaxed);
@@ -166,16 +163,15 @@ impl Supervisor {
 }
 
 impl LogThrottle {
-    /// There is this trouble again. Tells whether to log it: then how often there was,
-    /// unlogged, before.
-    fn again(&mut self, now: Duration) -> Option<u64> {
-        let is_recent = |told_at| now.saturating_sub(told_at) < LOG_INTERVAL;
+    /// Records an occurrence. If it should be logged, returns how many were suppressed before it.
+    fn record(&mut self, now: Duration) -> Option<u64> {
+        let is_recent = |logged_at| now.saturating_sub(logged_at) < LOG_INTERVAL;
         if self.at.is_some_and(is_recent) {
-            self.untold = self.untold.saturating_add(1);
+            self.suppressed = self.suppressed.saturating_add(1);
             return None;
         }
         self.at = Some(now);
-        Some(std::mem::take(&mut self.untold))
+        Some(std::mem::take(&mut self.suppressed))
     }
 }
 
@@ -191,7 +187,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn who_errs_again_rests_twice_as_long_and_who_behaves_is_forgiven() {
+    fn backoff_doubles_and_resets_after_a_quiet_period() {
         let supervisor = Supervisor::new();
         let mut now = SECOND;
         for expected in [1, 2, 4, 8] {
@@ -205,22 +201,22 @@ mod tests {
         now += SECOND * 100;
         assert_eq!(supervisor.strike(now), Some(SECOND));
         for _ in 0..40 {
-            now += supervisor.rest(now);
+            now += supervisor.remaining(now);
             supervisor.strike(now);
         }
-        assert_eq!(supervisor.rest(now), BACKOFF_MAX);
-        supervisor.forget();
+        assert_eq!(supervisor.remaining(now), BACKOFF_MAX);
+        supervisor.reset();
         assert!(!supervisor.is_suspended(now));
     }
 
     #[test]
-    fn the_log_is_told_of_a_refusal_once_a_minute_and_of_how_many_there_were() {
+    fn refusals_are_logged_once_a_minute_with_their_count() {
         let supervisor = Supervisor::new();
-        let told = |second: u32| supervisor.refused(SECOND * second);
-        assert_eq!([1, 2, 60].map(told), [Some(0), None, None]);
-        assert_eq!([61, 62, 200].map(told), [Some(2), None, Some(1)]);
-        supervisor.forget();
-        assert_eq!(told(201), Some(0), "another version");
+        let logged = |second: u32| supervisor.refused(SECOND * second);
+        assert_eq!([1, 2, 60].map(logged), [Some(0), None, None]);
+        assert_eq!([61, 62, 200].map(logged), [Some(2), None, Some(1)]);
+        supervisor.reset();
+        assert_eq!(logged(201), Some(0), "another version");
     }
 
     #[test]
@@ -236,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_of_which_nothing_but_faults_came_is_told_once() {
+    fn a_version_that_only_faults_is_reported_once() {
         let supervisor = Supervisor::new();
         for _ in 0..2 {
             assert!((1..FIRST_RUNS).all(|_| supervisor.fault() == Faults::Few));
@@ -244,18 +240,18 @@ mod tests {
             assert_eq!(supervisor.fault(), Faults::Few);
             supervisor.succeeded();
             assert!((0..FIRST_RUNS).all(|_| supervisor.fault() == Faults::Few));
-            supervisor.forget();
+            supervisor.reset();
         }
     }
 
     #[test]
-    fn a_fault_is_told_for_some_minutes_and_of_another_version_never() {
+    fn a_fault_is_reported_for_some_minutes_and_only_for_its_version() {
         let supervisor = Supervisor::new();
         assert!(!supervisor.has_faulted(SECOND));
         assert_eq!(supervisor.faulted(SECOND), Some(0));
         assert_eq!(supervisor.faulted(SECOND * 2), None);
         assert!(supervisor.has_faulted(SECOND * 60) && !supervisor.has_faulted(SECOND * 3_600));
-        supervisor.forget();
+        supervisor.reset();
         assert!(!supervisor.has_faulted(SECOND * 60));
     }
 

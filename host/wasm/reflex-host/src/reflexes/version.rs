@@ -10,22 +10,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// In this order, as ten thousand reflexes are asked for what comes first at once, and each
-/// line of memory is waited for.
+/// The fields that every run reads come first, so that they share a cache line. Cache misses
+/// dominate when ten thousand reflexes run on one timer.
 #[repr(C)]
 pub(super) struct Version {
-    /// The policies' number, and in the last bit whether they let it sense.
+    /// Cached permission to sense: the policy generation shifted left, with the decision in bit 0.
     may_sense: AtomicU64,
-    /// As its manifest says, like `pause`.
+    /// Copied from the manifest, like `pause`.
     pub least: Least,
     pub rule: Arc<dyn Rule>,
-    /// Number of what it declares to remember, unlike any other version's; none where that is
-    /// nothing. To compare the declarations is to wait for each of their names.
-    pub remembers: Option<NonZeroU64>,
+    /// A unique ID of this version's memory declaration; `None` if it has no memory. Comparing IDs
+    /// is cheaper than comparing declarations.
+    pub memory_id: Option<NonZeroU64>,
     pub pause: Option<Pause>,
-    /// On trial until then, and the one that takes over if it errs.
+    /// The end of the probation period, and the version to restore on a failure before then.
     pub probation: Option<(Duration, Previous)>,
-    /// A version that was taken back for this one.
+    /// The newer version that was rolled back to this one.
     pub refused: Option<RolledBack>,
     pub owner: Owner,
     /// The last result of looking for missing permissions.
@@ -38,7 +38,7 @@ pub(super) struct Previous {
     pub owner: Owner,
 }
 
-/// A version that erred on trial.
+/// A version that failed during its probation period.
 pub(super) struct RolledBack {
     pub version: String,
     pub reason: String,
@@ -52,13 +52,13 @@ impl Version {
         refused: Option<RolledBack>,
     ) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
-        let remembers = match rule.manifest().memory.is_empty() {
+        let memory_id = match rule.manifest().memory.is_empty() {
             true => None,
             false => NonZeroU64::new(NEXT.fetch_add(1, Ordering::Relaxed)),
         };
         Self {
             may_sense: AtomicU64::new(0),
-            remembers,
+            memory_id,
             least: rule.manifest().least,
             pause: rule.manifest().pause.clone(),
             rule,
@@ -73,39 +73,39 @@ impl Version {
         self.rule.manifest()
     }
 
-    /// Whether it may refuse requests.
+    /// Whether the rule declares `deny`.
     pub fn may_deny(&self) -> bool {
-        self.manifest().may.contains(&Deed::Deny)
+        self.manifest().is_allowed.contains(&Deed::Deny)
     }
 
-    /// The one that takes over if it errs, while it is on trial.
+    /// Returns the version to roll back to, while this one is on probation.
     pub fn on_probation(&self, now: Duration) -> Option<&Previous> {
-        let (until, before) = self.probation.as_ref()?;
-        (now < *until).then_some(before)
+        let (until, previous) = self.probation.as_ref()?;
+        (now < *until).then_some(previous)
     }
 
-    /// Why a newer version was taken back for this one, in a sentence; none where none was.
-    pub fn took_over(&self) -> Option<String> {
+    /// Describes the rollback that restored this version, if there was one.
+    pub fn rollback_reason(&self) -> Option<String> {
         let RolledBack { version, reason } = self.refused.as_ref()?;
         Some(format!("version {version} was rolled back: {reason}"))
     }
 
-    /// Whether it may sense its type. `ask` tells what the policies of this number say of
-    /// one, and is asked once for each number.
-    pub fn may_sense(&self, policies: u64, ask: impl FnOnce(&str) -> Option<bool>) -> bool {
-        let policies = policies << 1;
-        let known = self.may_sense.load(Ordering::Relaxed);
-        if known & !1 == policies && known != 0 {
-            return known & 1 == 1;
+    /// Whether the rule may sense its pheromone type. Calls `evaluate` to evaluate the policies, and caches
+    /// the result for this policy generation.
+    pub fn may_sense(&self, generation: u64, evaluate: impl FnOnce(&str) -> Option<bool>) -> bool {
+        let generation = generation << 1;
+        let cached = self.may_sense.load(Ordering::Relaxed);
+        if cached & !1 == generation && cached != 0 {
+            return cached & 1 == 1;
         }
         let Trigger::Sense { kind, .. } = &self.manifest().trigger else {
             return false;
         };
-        let Some(may) = ask(kind) else {
+        let Some(is_allowed) = evaluate(kind) else {
             return false;
         };
-        let answer = policies | u64::from(may);
-        self.may_sense.store(answer, Ordering::Relaxed);
-        may
+        let packed = generation | u64::from(is_allowed);
+        self.may_sense.store(packed, Ordering::Relaxed);
+        is_allowed
     }
 }

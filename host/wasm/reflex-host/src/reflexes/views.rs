@@ -55,7 +55,7 @@ enum State {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ReflexDetail {
     #[serde(flatten)]
-    short: ShownReflex,
+    summary: ShownReflex,
     /// The purpose of the reflex.
     description: String,
     /// Its SPIFFE ID, the principal in policies.
@@ -84,8 +84,8 @@ pub struct ForgottenReflex {
     pub(super) groups: usize,
 }
 
-/// There is no reflex of this name.
-pub(super) fn none(name: &str) -> Failure {
+/// Builds the failure for an unknown reflex name.
+pub(super) fn not_found(name: &str) -> Failure {
     let shown: String = name.chars().take(64).collect();
     let message = format!("no reflex is named `{shown}`");
     Failure::new(FailureKind::InvalidParams, message)
@@ -93,14 +93,18 @@ pub(super) fn none(name: &str) -> Failure {
 }
 
 impl Reflexes {
-    /// All of them, by name, each in short.
+    /// Lists all reflexes, sorted by name.
     pub fn list(&self) -> ReflexList {
         let now = self.now();
-        let reflexes = self.all().iter().map(|one| self.short(one, now)).collect();
+        let reflexes = self
+            .all()
+            .iter()
+            .map(|one| self.summary(one, now))
+            .collect();
         ReflexList { reflexes }
     }
 
-    /// The names of those that may choose the agent for a query that names none.
+    /// Returns the names of the reflexes that may route a request which names no agent.
     pub fn routing(&self) -> Vec<String> {
         let may_route = |reflex: &Deployed| {
             let version = reflex.version();
@@ -112,65 +116,64 @@ impl Reflexes {
         routing.map(|reflex| reflex.name.to_string()).collect()
     }
 
-    /// One of them, with what it did lately and why it did nothing.
+    /// Describes one reflex, with its recent outcomes and the reason it is idle.
     ///
     /// # Errors
-    /// `InvalidParams` when there is none of that name.
+    /// `InvalidParams` if no reflex has that name.
     pub fn describe(&self, name: &str) -> Result<ReflexDetail, Failure> {
         let known = self.deployed.read().get(name).cloned();
         let Some(reflex) = known else {
-            return Err(none(name));
+            return Err(not_found(name));
         };
         let now = self.now();
         let version = reflex.version();
         let manifest = version.manifest();
         let (groups, forgotten) = reflex.groups();
         Ok(ReflexDetail {
-            short: self.short(&reflex, now),
+            summary: self.summary(&reflex, now),
             description: manifest.description.clone(),
-            identity: reflex.who.svid().to_owned(),
+            identity: reflex.principal.svid().to_owned(),
             may: manifest.may.clone(),
             cost: manifest.cost,
             groups,
             forgotten,
-            lately: reflex.run_log.lately(),
-            quiet: self.quiet(&reflex, manifest, now),
+            lately: reflex.run_log.recent(),
+            quiet: self.idle_reason(&reflex, manifest, now),
         })
     }
 
-    /// What is wrong with those that are deployed, a sentence each: one was stopped when it
-    /// ran last, or an older version took over.
+    /// Returns one sentence for each reflex that was rolled back, or suspended on its last run.
     pub fn troubles(&self) -> Vec<String> {
         let now = self.now();
         let deployed = self.deployed.read();
-        let told = deployed.values().filter_map(|reflex| {
-            let why = reflex
+        let lines = deployed.values().filter_map(|reflex| {
+            let reason = reflex
                 .version()
-                .took_over()
+                .rollback_reason()
                 .or_else(|| stopped(reflex, now))?;
-            Some(format!("`{}`: {why}", reflex.name))
+            Some(format!("`{}`: {reason}", reflex.name))
         });
-        told.collect()
+        lines.collect()
     }
 
-    /// Which faulted lately, and on what, a sentence each.
+    /// Returns one sentence for each reflex that faulted recently.
     pub fn faults(&self) -> Vec<String> {
         let now = self.now();
         let deployed = self.deployed.read();
         let faulted = deployed.values();
         let faulted = faulted.filter(|reflex| reflex.supervisor.has_faulted(now.steady));
-        let told = faulted.filter_map(|reflex| {
-            let why = reflex.run_log.fault()?;
+        let lines = faulted.filter_map(|reflex| {
+            let reason = reflex.run_log.fault()?;
             let then = match reflex.current().may_deny() {
                 true => " (such requests are refused)",
                 false => "",
             };
-            Some(format!("`{}`: {why}{then}", reflex.name))
+            Some(format!("`{}`: {reason}{then}", reflex.name))
         });
-        told.collect()
+        lines.collect()
     }
 
-    fn short(&self, reflex: &Deployed, now: Now) -> ShownReflex {
+    fn summary(&self, reflex: &Deployed, now: Now) -> ShownReflex {
         let version = reflex.version();
         let manifest = version.manifest();
         let state = if reflex.supervisor.is_suspended(now.steady) {
@@ -185,16 +188,16 @@ impl Reflexes {
             version: manifest.version.clone(),
             trigger: manifest.trigger.clone(),
             state,
-            rolled_back: version.took_over(),
+            rolled_back: version.rollback_reason(),
             runs: reflex.run_log.runs(),
             fired: reflex.run_log.fired(),
             faults: reflex.run_log.faults(),
         }
     }
 
-    /// Why it does nothing now, in a sentence.
-    fn quiet(&self, reflex: &Deployed, manifest: &Manifest, now: Now) -> String {
-        let rest = reflex.supervisor.rest(now.steady);
+    /// Explains in one sentence why the reflex is idle.
+    fn idle_reason(&self, reflex: &Deployed, manifest: &Manifest, now: Now) -> String {
+        let rest = reflex.supervisor.remaining(now.steady);
         if !rest.is_zero() {
             let rest =
                 humantime::format_duration(std::time::Duration::from_secs(rest.as_secs() + 1));
@@ -210,8 +213,8 @@ impl Reflexes {
                 reflex.name
             );
         }
-        if let Some(lack) = self.missing_permission(reflex) {
-            return format!("it {lack}");
+        if let Some(problem) = self.missing_permission(reflex) {
+            return format!("it {problem}");
         }
         let Some((at_ms, seen)) = reflex.run_log.last() else {
             return format!("not triggered yet: {}", waits_for(&manifest.trigger));
@@ -238,10 +241,10 @@ impl Reflexes {
     }
 }
 
-/// Why it was stopped, while it rests and until it has run again.
+/// Returns the reason for a suspension, until the reflex has run again.
 fn stopped(reflex: &Deployed, now: Now) -> Option<String> {
     match reflex.run_log.latest() {
-        Some(came @ Outcome::Stopped { .. }) => Some(came.to_string()),
+        Some(outcome @ Outcome::Stopped { .. }) => Some(outcome.to_string()),
         _ => reflex
             .supervisor
             .is_suspended(now.steady)

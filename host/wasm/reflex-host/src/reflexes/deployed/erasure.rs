@@ -1,5 +1,5 @@
 //! Removes request text from reflexes. A rule can transform what it remembers, so one person's text
-//! cannot be told from another's. Numbers and times stay, and so do the limits that rest on them.
+//! cannot be told from another's. Numbers and times are kept, and so are limits based on them.
 
 use crate::reflexes::Reflexes;
 use kgents_engine::reflexes::{Entry, Value};
@@ -8,26 +8,24 @@ use kgents_store::store;
 impl Reflexes {
     /// Clears the text cells and recent outcomes of the reflexes that read a request's text or
     /// headers, and the text cells of removed ones that may have. Durable on return. Blocks.
-    ///
-    /// # Errors
-    /// When the store fails.
     pub fn erase_request_text(&self) -> Result<(), store::Error> {
-        let _one_at_a_time = self.changing.lock();
+        let _one_at_a_time = self.deploy_lock.lock();
         let deployed = self.deployed.read().clone();
         for (name, stored) in self.flusher.ungrouped()? {
             if !deployed.contains_key(name.as_str()) {
-                self.flusher.keep(&name, "", Some(&without_text(&stored)));
+                self.flusher
+                    .queue_write(&name, "", Some(&without_text(&stored)));
             }
         }
         for reflex in deployed
             .values()
-            .filter(|it| it.version().manifest().reads_words)
+            .filter(|reflex| reflex.version().manifest().reads_words)
         {
             reflex.run_log.clear();
             let mut memory = reflex.memory.lock();
             if !memory.recall("").is_empty() {
                 let entries = without_text(memory.recall(""));
-                self.flusher.keep(&reflex.name, "", Some(&entries));
+                self.flusher.queue_write(&reflex.name, "", Some(&entries));
                 memory.remember("", entries);
             }
         }

@@ -9,7 +9,7 @@ use crate::reflexes::version::{Previous, RolledBack, Version};
 use kgents_engine::reflexes::{Action, Cause, Error, Fault, Reaction};
 use std::sync::Arc;
 
-/// What a caller is told whose request a rule cannot judge.
+/// The reason given to a caller whose request a rule cannot evaluate.
 pub(super) const UNEVALUATED: &str = "the rule cannot evaluate this request; try a shorter one";
 
 /// The reason given to a caller whose request made a rule fault.
@@ -19,8 +19,8 @@ const FAULTED: &str = "the rule failed on this request; `kgents check` shows why
 pub(super) const UNAVAILABLE: &str = "the rule is unavailable; `kgents check` shows why";
 
 impl Deployed {
-    /// An expression had no value. Nothing is done, but a request that the rule may deny is refused:
-    /// a caller could otherwise pass the rule by leaving a field out.
+    /// Handles an evaluation fault. No action is taken, but a rule that may deny denies the request.
+    /// Otherwise a caller could bypass the rule by omitting a field.
     pub(super) fn faulted(
         &self,
         version: &Version,
@@ -28,43 +28,48 @@ impl Deployed {
         fault: Fault,
     ) -> Option<Reaction> {
         let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
-        let is_too_much = fault.is_memory();
-        let came = Outcome::from(fault);
+        let is_out_of_memory = fault.is_memory();
+        let outcome = Outcome::from(fault);
         if let Some(untold) = self.supervisor.faulted(activation.now.steady) {
             let then = match is_request && version.may_deny() {
                 true => "the request is denied",
                 false => "no action is taken",
             };
-            tracing::warn!(reflex = &*self.name, reason = %came, then, untold, "reflex evaluation failed");
+            tracing::warn!(reflex = &*self.name, reason = %outcome, then, untold, "reflex evaluation failed");
         }
-        let reason = format!("repeated faults: {came}");
-        self.note(activation, came);
-        // What is too much for it any caller can write.
-        if !(is_request && is_too_much) && self.faults_too_often(version, activation) {
+        let reason = format!("repeated faults: {outcome}");
+        self.note(activation, outcome);
+        // Any caller can exhaust a rule's memory, so that must not suspend the rule.
+        if !(is_request && is_out_of_memory) && self.faults_too_often(version, activation) {
             self.strike(version, activation, reason);
         }
-        let reason = if is_too_much { UNEVALUATED } else { FAULTED };
+        let reason = if is_out_of_memory {
+            UNEVALUATED
+        } else {
+            FAULTED
+        };
         deny_unevaluated(version, activation, reason)
     }
 
-    /// Counts a fault; tells whether it has to be stopped for it. Callers write requests, and
-    /// could stop the rule for everybody by odd ones. But a new version that has a value for
-    /// none, where the one before it has, is wrong itself.
+    /// Counts a fault, and returns whether to suspend or roll back the reflex.
+    ///
+    /// Faults on requests do not suspend it, or one caller could disable the rule for everyone. The
+    /// exception is a new version that has only ever faulted, on input that the previous one handles.
     fn faults_too_often(&self, version: &Version, activation: &Activation<'_>) -> bool {
         match self.supervisor.fault() {
             Faults::Few => false,
             Faults::TooMany => !matches!(activation.stimulus.cause, Cause::Request(_)),
             Faults::Only => version
                 .on_probation(activation.now.steady)
-                .is_some_and(|before| {
-                    matches!(before.rule.react(activation.stimulus, &[]), Ok(Ok(_)))
+                .is_some_and(|previous| {
+                    matches!(previous.rule.react(activation.stimulus, &[]), Ok(Ok(_)))
                 }),
         }
     }
 
-    /// It gave no answer, so it is stopped. But callers write requests, and could have it
-    /// stopped for everybody by odd ones: where it still answers to nothing in particular
-    /// only this one is refused, if it may refuse any.
+    /// Handles a trap or timeout by suspending the reflex. If the stimulus was a request and the rule
+    /// still passes a trial run, only that request is denied (if the rule may deny). Otherwise one
+    /// caller could disable the rule for everyone.
     pub(super) fn failed_to_run(
         &self,
         version: &Version,
@@ -86,8 +91,8 @@ impl Deployed {
         deny_unevaluated(version, activation, UNEVALUATED)
     }
 
-    /// Its application does not answer. That is no fault of this version, so it is not suspended.
-    /// A request that it may deny is refused.
+    /// Handles a remote rule whose application does not respond. The version is not at fault, so it
+    /// is not suspended. A rule that may deny denies the request.
     pub(super) fn unanswered(
         &self,
         version: &Version,
@@ -108,7 +113,7 @@ impl Deployed {
         deny_unevaluated(version, activation, UNAVAILABLE)
     }
 
-    /// It is not let do what it wants.
+    /// Records and logs a refused reaction.
     pub(super) fn refused(&self, activation: &Activation<'_>, reason: String) {
         if let Some(untold) = self.supervisor.refused(activation.now.steady) {
             let reflex = &*self.name;
@@ -117,14 +122,14 @@ impl Deployed {
         self.note(activation, Outcome::Refused(reason));
     }
 
-    /// Stops it for a while; a version on trial is taken back instead.
+    /// Suspends the reflex, or rolls it back if the version is on probation.
     pub(super) fn strike(&self, version: &Version, activation: &Activation<'_>, reason: String) {
-        // One that errs after another took its place does not harm that one.
+        // A failure of a replaced version must not count against its successor.
         if !std::ptr::eq(&**self.current.load(), version) {
             return;
         }
-        if let Some(before) = version.on_probation(activation.now.steady) {
-            self.roll_back(version, before, activation, reason);
+        if let Some(previous) = version.on_probation(activation.now.steady) {
+            self.roll_back(version, previous, activation, reason);
             return;
         }
         let Some(rest) = self.supervisor.strike(activation.now.steady) else {
@@ -142,7 +147,7 @@ impl Deployed {
     fn roll_back(
         &self,
         version: &Version,
-        before: &Previous,
+        previous: &Previous,
         activation: &Activation<'_>,
         reason: String,
     ) {
@@ -151,12 +156,12 @@ impl Deployed {
             version: failed_version.clone(),
             reason: reason.clone(),
         };
-        let (rule, owner) = (Arc::clone(&before.rule), before.owner.clone());
-        let again = Arc::new(Version::new(rule, owner, None, Some(refused)));
-        let was = self
+        let (rule, owner) = (Arc::clone(&previous.rule), previous.owner.clone());
+        let restored = Arc::new(Version::new(rule, owner, None, Some(refused)));
+        let replaced = self
             .current
-            .compare_and_swap(std::ptr::from_ref(version), again);
-        if !std::ptr::eq(&**was, version) {
+            .compare_and_swap(std::ptr::from_ref(version), restored);
+        if !std::ptr::eq(&**replaced, version) {
             return;
         }
         tracing::error!(
@@ -165,8 +170,8 @@ impl Deployed {
             reason,
             "new reflex version failed; rolled back to the previous version"
         );
-        self.supervisor.forget();
-        // What wakes it may be another thing again.
+        self.supervisor.reset();
+        // The previous version may have a different trigger.
         self.services
             .inbox
             .put(Event::RolledBack(Arc::clone(&self.name)));
@@ -175,7 +180,7 @@ impl Deployed {
     }
 }
 
-/// What becomes of a request that a rule cannot judge: it is refused, if the rule may refuse any.
+/// Returns a denial for a request that the rule cannot evaluate, if the rule may deny requests.
 pub(super) fn deny_unevaluated(
     version: &Version,
     activation: &Activation<'_>,

@@ -9,7 +9,7 @@ use kgents_engine::reflexes::{self as wit, Action, Deed, Manifest};
 use kgents_exchange::ports::{Action as PolicyAction, PolicyRequest, Resource};
 use std::sync::Arc;
 
-/// Whether the specification declares all this.
+/// Checks that the manifest declares every action and counter.
 pub(super) fn declared(manifest: &Manifest, actions: &[Action]) -> Result<(), Refusal> {
     for action in actions {
         let deed = deed(action);
@@ -40,12 +40,12 @@ fn deed(action: &Action) -> Deed {
     }
 }
 
-/// What the policies are asked about an action.
+/// Appends the policy requests that authorize `action`.
 pub(super) fn policy_requests<'a>(
     action: &'a Action,
     activation: &'a Activation<'_>,
     directory: &'a Directory,
-    asks: &mut Vec<PolicyRequest<'a>>,
+    requests: &mut Vec<PolicyRequest<'a>>,
 ) -> Result<(), Refusal> {
     let agent = |name: &str| -> Result<Resource<'a>, Refusal> {
         let known: Option<&'a Arc<Agent>> = directory.agent(name);
@@ -59,27 +59,27 @@ pub(super) fn policy_requests<'a>(
                 "`route`, `allow` and `deny` require a request trigger",
             ));
         }
-        return standalone_policy_requests(action, agent, asks);
+        return standalone_policy_requests(action, agent, requests);
     };
     match action {
-        Action::Route(name) => asks.push(PolicyRequest::new(PolicyAction::Lead, agent(name)?)),
+        Action::Route(name) => requests.push(PolicyRequest::new(PolicyAction::Lead, agent(name)?)),
         Action::Allow | Action::Deny(_) => {
-            // Of an agent that is not there, too, a request may be refused.
+            // A request for an unknown agent can be denied too.
             let target = request.target.as_deref();
             let target = target.and_then(|name| directory.agent(name));
             let target = target.map_or(Resource::Mesh, |agent| Resource::Agent(agent));
-            asks.push(PolicyRequest::new(PolicyAction::Screen, target));
+            requests.push(PolicyRequest::new(PolicyAction::Screen, target));
         }
-        _ => return standalone_policy_requests(action, agent, asks),
+        _ => return standalone_policy_requests(action, agent, requests),
     }
     Ok(())
 }
 
-/// The same for what needs no request.
+/// Like [`policy_requests`], for actions that do not need a request trigger.
 fn standalone_policy_requests<'a>(
     action: &'a Action,
     agent: impl Fn(&str) -> Result<Resource<'a>, Refusal>,
-    asks: &mut Vec<PolicyRequest<'a>>,
+    requests: &mut Vec<PolicyRequest<'a>>,
 ) -> Result<(), Refusal> {
     match action {
         // The exchange authorizes it, by its target.
@@ -87,7 +87,7 @@ fn standalone_policy_requests<'a>(
         Action::Emit(emission) => {
             let target = emission.target.as_deref();
             let payload = emission.payload.as_deref().unwrap_or_default();
-            asks.push(
+            requests.push(
                 match Operation::decode(&emission.kind, payload.as_bytes()) {
                     Some(operation) => {
                         let operation = operation.map_err(Refusal::new)?;
@@ -98,11 +98,11 @@ fn standalone_policy_requests<'a>(
             );
         }
         Action::Call(message) => {
-            asks.push(PolicyRequest::new(
+            requests.push(PolicyRequest::new(
                 PolicyAction::List,
                 agent(&message.agent)?,
             ));
-            asks.push(PolicyRequest::new(
+            requests.push(PolicyRequest::new(
                 PolicyAction::Invoke,
                 agent(&message.agent)?,
             ));
@@ -110,17 +110,17 @@ fn standalone_policy_requests<'a>(
         Action::Limit(limit) => {
             length("limit.for", limit.lasts)?;
             let target = limit.agent.as_deref().map(agent).transpose()?;
-            asks.push(PolicyRequest::new(
+            requests.push(PolicyRequest::new(
                 PolicyAction::Limit,
                 target.unwrap_or(Resource::Mesh),
             ));
         }
         Action::Mark(mark) => {
             length("mark.for", mark.lasts)?;
-            asks.push(PolicyRequest::new(PolicyAction::Mark, agent(&mark.agent)?));
+            requests.push(PolicyRequest::new(PolicyAction::Mark, agent(&mark.agent)?));
         }
         Action::Log(_) | Action::Count(_) => {
-            asks.push(PolicyRequest::new(PolicyAction::Report, Resource::Mesh));
+            requests.push(PolicyRequest::new(PolicyAction::Report, Resource::Mesh));
         }
         Action::Route(_) | Action::Allow | Action::Deny(_) => {}
     }
@@ -131,17 +131,17 @@ fn standalone_policy_requests<'a>(
 /// whatever policies permit.
 pub(super) fn check_reach(
     owner: &Owner,
-    ask: &PolicyRequest<'_>,
+    request: &PolicyRequest<'_>,
     directory: &Directory,
 ) -> Result<(), Refusal> {
     let Some(tenant) = owner.tenant() else {
         return Ok(());
     };
-    let affected = match (ask.action, &ask.resource) {
+    let affected = match (request.action, &request.resource) {
         // A call is judged like any caller's, and a report concerns only the reflex.
         (PolicyAction::List | PolicyAction::Invoke | PolicyAction::Report, _) => return Ok(()),
         (_, Resource::Agent(agent)) => Some(*agent),
-        _ => ask
+        _ => request
             .target
             .and_then(|name| directory.agent(name))
             .map(|agent| &**agent),
@@ -151,7 +151,7 @@ pub(super) fn check_reach(
     }
     Err(Refusal::new(format!(
         "the action `{}` must name an agent of the namespace `{tenant}`",
-        ask.action.name()
+        request.action.name()
     )))
 }
 
@@ -167,10 +167,10 @@ pub fn kubernetes_request<'a>(operation: &Operation, agent: Resource<'a>) -> Pol
     }
 }
 
-/// Why not, and the policy that would permit it.
-pub(super) fn denial_message(reflex: &str, ask: &PolicyRequest<'_>, policy: &str) -> String {
-    let action = ask.action.name();
-    let resource = match &ask.resource {
+/// Explains a denial, and suggests a policy that would permit the action.
+pub(super) fn denial_message(reflex: &str, request: &PolicyRequest<'_>, policy: &str) -> String {
+    let action = request.action.name();
+    let resource = match &request.resource {
         Resource::Agent(agent) => format!("resource == Agent::\"{}\"", agent.name),
         Resource::Pheromone(kind) => format!("resource == Pheromone::\"{kind}\""),
         _ => "resource".to_owned(),

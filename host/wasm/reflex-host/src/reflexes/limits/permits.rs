@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Permits expire, or sidecars could save them up for a larger burst.
 const VALID_FOR: Duration = Duration::from_secs(2);
 /// A sidecar asks for about this much of its traffic in advance.
-const AHEAD: Duration = Duration::from_secs(1);
+const PREFETCH: Duration = Duration::from_secs(1);
 
 /// The nucleus's answer to a request for permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,17 +27,17 @@ pub(super) struct Permits {
     empty_until: Duration,
     /// Requests that wait for the nucleus.
     waiting: u32,
-    /// Requests since `asked_at`.
-    seen: u32,
-    asked_at: Duration,
+    /// Requests since `requested_at`.
+    requests_seen: u32,
+    requested_at: Duration,
     /// This process's share of the rate, while the nucleus does not answer.
     standby: Option<RateLimiter>,
 }
 
 impl Permits {
-    /// Takes one, or tells how long to wait. A wait of zero means that the nucleus must be asked.
+    /// Takes a permit, or returns how long to wait. Zero means that the nucleus must be asked.
     pub fn take(&mut self, now: Duration) -> Result<(), Duration> {
-        self.seen = self.seen.saturating_add(1);
+        self.requests_seen = self.requests_seen.saturating_add(1);
         if self.left > 0 && now < self.valid_until {
             self.left -= 1;
             return Ok(());
@@ -57,22 +57,22 @@ impl Permits {
         }
     }
 
-    /// How many to ask for now, under a limit of `per_second`; `None` if there is no need.
+    /// Returns how many permits to request now at a rate of `per_second`; `None` if none are needed.
     pub fn request(&mut self, per_second: f64, now: Duration) -> Option<u32> {
-        let elapsed = now.saturating_sub(self.asked_at);
+        let elapsed = now.saturating_sub(self.requested_at);
         if now >= self.valid_until {
             self.left = 0;
         }
-        let is_due = self.seen > 0 && elapsed >= AHEAD / 2 && now >= self.empty_until;
+        let is_due = self.requests_seen > 0 && elapsed >= PREFETCH / 2 && now >= self.empty_until;
         if self.waiting == 0 && !is_due {
             return None;
         }
         // Under a slow limit nothing is taken in advance, since an unused permit is lost.
-        let demand = f64::from(self.seen) / elapsed.max(AHEAD / 10).as_secs_f64();
-        let ahead = (demand.min(per_second) * AHEAD.as_secs_f64()) as u32;
-        let wanted = ahead.saturating_sub(self.left).max(self.waiting);
-        (self.seen, self.waiting, self.asked_at) = (0, 0, now);
-        (wanted > 0 || self.standby.is_some()).then_some(wanted)
+        let demand = f64::from(self.requests_seen) / elapsed.max(PREFETCH / 10).as_secs_f64();
+        let ahead = (demand.min(per_second) * PREFETCH.as_secs_f64()) as u32;
+        let count = ahead.saturating_sub(self.left).max(self.waiting);
+        (self.requests_seen, self.waiting, self.requested_at) = (0, 0, now);
+        (count > 0 || self.standby.is_some()).then_some(count)
     }
 
     pub fn lent(&mut self, lent: Lent, now: Duration) {
@@ -81,7 +81,7 @@ impl Permits {
         self.standby = None;
     }
 
-    /// Goes on with `share`, which starts empty.
+    /// Falls back to the local limiter `share`, which starts empty.
     pub fn unanswered(&mut self, share: RateLimiter, now: Duration) {
         self.standby.get_or_insert_with(|| {
             while share.take(now).is_ok() {}

@@ -14,7 +14,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub struct LimitSpec {
     /// The reflex that set it.
     pub reflex: String,
-    /// Its place among the limits of that reflex.
+    /// Index among the limit actions of that reflex.
     pub place: usize,
     /// The agent that it protects; `None` for any.
     pub agent: Option<String>,
@@ -26,9 +26,9 @@ pub struct LimitSpec {
 /// A sidecar's request for permits.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PermitRequest {
-    /// The limit.
+    /// The limit to draw from.
     pub limit: LimitSpec,
-    /// How many.
+    /// The number of permits requested.
     pub permits: u32,
 }
 
@@ -45,7 +45,7 @@ impl LimitSpec {
         }
     }
 
-    /// How long its bucket is kept after a loan: until it is full again, and so like a new one.
+    /// Returns how long to keep the bucket after lending: until it is full, and so equals a new one.
     pub fn refill(&self) -> Duration {
         match self.allowance {
             Allowance::Rate {
@@ -72,7 +72,7 @@ impl LimitSpec {
 }
 
 impl Limits {
-    /// The limits of a sidecar.
+    /// Creates the limits of a sidecar, which get their permits from the nucleus.
     pub fn leased() -> Self {
         Self {
             is_leased: true,
@@ -81,15 +81,15 @@ impl Limits {
         }
     }
 
-    /// Whether these are a sidecar's.
+    /// Whether these are a sidecar's limits.
     pub const fn is_leased(&self) -> bool {
         self.is_leased
     }
 
-    /// The limits in force, in a stable order.
-    pub fn in_force(&self, now: Duration) -> Vec<LimitSpec> {
+    /// Returns the active limits, in a stable order.
+    pub fn active(&self, now: Duration) -> Vec<LimitSpec> {
         let mut specs = Vec::new();
-        for (key, limits) in self.in_force.read().iter() {
+        for (key, limits) in self.active.read().iter() {
             let limits = limits.iter().filter(|limit| limit.until > now);
             specs.extend(limits.map(|limit| LimitSpec::of(key, limit)));
         }
@@ -97,20 +97,20 @@ impl Limits {
         specs
     }
 
-    /// Ends the limits `before` and puts `specs` in force. Those in both keep their state.
+    /// Replaces the limits `before` by `specs`. Limits in both keep their state.
     pub fn adopt(&self, before: &[LimitSpec], specs: &[LimitSpec], now: Duration) {
         let slots: std::collections::HashSet<_> = specs
             .iter()
             .map(|spec| (spec.key(), &spec.reflex, spec.place))
             .collect();
-        for gone in before
+        for removed in before
             .iter()
             .filter(|spec| !slots.contains(&(spec.key(), &spec.reflex, spec.place)))
         {
-            let mut in_force = self.in_force.write();
-            let limits = in_force.get_mut(&gone.key()).into_iter().flatten();
+            let mut active = self.active.write();
+            let limits = active.get_mut(&removed.key()).into_iter().flatten();
             limits
-                .filter(|limit| limit.origin == gone.origin())
+                .filter(|limit| limit.origin == removed.origin())
                 .for_each(|limit| limit.until = now);
         }
         for spec in specs {
@@ -131,14 +131,14 @@ impl Limits {
         }
     }
 
-    /// Takes permits for a sidecar. `None` for a limit without a fixed rate, or without room.
+    /// Takes permits for a sidecar. `None` if the limit has no fixed rate, or its reflex has too many limits.
     pub fn lend(&self, request: &PermitRequest, now: Duration) -> Option<Lent> {
         let (origin, allowance) = (request.limit.origin(), request.limit.allowance);
         if !matches!(allowance, Allowance::Rate { .. }) {
             return None;
         }
-        let mut in_force = self.in_force.write();
-        let limits = in_force.entry(request.limit.key()).or_default();
+        let mut active = self.active.write();
+        let limits = active.entry(request.limit.key()).or_default();
         if !limits.iter().any(|limit| limit.origin == origin) {
             self.count_one(&origin).ok()?;
             let (until, lent_until, bucket) = (Duration::ZERO, now, bucket(allowance, 0.0));
@@ -146,7 +146,7 @@ impl Limits {
                 origin: origin.clone(),
                 allowance,
                 until,
-                lately: 0.0,
+                recent: 0.0,
                 bucket,
                 permits: None,
                 lent_until,
@@ -170,10 +170,10 @@ impl Limits {
         Some(lent)
     }
 
-    /// The permits to ask for now.
+    /// Returns the permit requests to send to the nucleus now.
     pub fn requests(&self, now: Duration) -> Vec<PermitRequest> {
         let mut all = Vec::new();
-        for (key, limits) in self.in_force.read().iter() {
+        for (key, limits) in self.active.read().iter() {
             for limit in limits.iter().filter(|limit| limit.until > now) {
                 if let (Some(permits), Allowance::Rate { requests, per, .. }) =
                     (limit.permits(), limit.allowance)
@@ -191,7 +191,7 @@ impl Limits {
         all
     }
 
-    /// Takes in the nucleus's answer, or that there was none.
+    /// Applies the nucleus's response. Without one, falls back to the rate divided by `processes`.
     pub fn answered(
         &self,
         request: &PermitRequest,
@@ -199,8 +199,8 @@ impl Limits {
         processes: u32,
         now: Duration,
     ) {
-        let in_force = self.in_force.read();
-        let mut limits = in_force.get(&request.limit.key()).into_iter().flatten();
+        let active = self.active.read();
+        let mut limits = active.get(&request.limit.key()).into_iter().flatten();
         let limit = limits.find(|limit| limit.origin == request.limit.origin());
         let (
             Some(permits),
@@ -254,10 +254,11 @@ mod tests {
                     let lent = nucleus.and_then(|nucleus| nucleus.lend(&request, now));
                     sidecar.answered(&request, lent, SIDECARS, now);
                 }
-                let again = |held: kgents_exchange::ports::Throttled| {
-                    held.wait.is_zero() && sidecar.check_rate_limit("agent", "caller", now).is_ok()
+                let retry = |throttled: kgents_exchange::ports::Throttled| {
+                    throttled.wait.is_zero()
+                        && sidecar.check_rate_limit("agent", "caller", now).is_ok()
                 };
-                passed += usize::from(first.map_or_else(again, |()| true));
+                passed += usize::from(first.map_or_else(retry, |()| true));
             }
         }
         passed
