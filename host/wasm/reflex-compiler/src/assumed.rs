@@ -7,17 +7,17 @@ use kgents_engine::reflexes::Trigger;
 
 use crate::program::{Expr, Field, Function, Kind, Literal, Program};
 
-/// Headers that a rule reads without ever asking whether they are there, sorted.
+/// Returns the headers that a rule reads without an `in` test, sorted.
 pub fn headers(program: &Program) -> Vec<&str> {
-    let (mut read, mut asked) = (BTreeSet::new(), BTreeSet::new());
+    let (mut read, mut tested) = (BTreeSet::new(), BTreeSet::new());
     let values = program.then.iter().flat_map(|step| step.action.values());
     for value in values.chain([&program.when]) {
-        look(value, &mut read, &mut asked);
+        collect_headers(value, &mut read, &mut tested);
     }
-    read.difference(&asked).copied().collect()
+    read.difference(&tested).copied().collect()
 }
 
-/// The optional fields that a rule reads without ever asking `has(…)`.
+/// Returns the optional fields that a rule reads without a `has(…)` test.
 pub fn fields(program: &Program) -> Vec<&'static str> {
     let optional = [
         ("request.target", Field::RequestTarget),
@@ -26,11 +26,11 @@ pub fn fields(program: &Program) -> Vec<&'static str> {
     // A rule with `to` sees only requests that have a target.
     let has_target = matches!(program.trigger, Trigger::Request { to: Some(_), .. });
     let is_assumed = |field: Field| {
-        let is_asked = any(
+        let is_tested = any(
             program,
             &|kind| matches!(kind, Kind::HasField(_, of) if *of == field),
         );
-        reads(program, field) && !is_asked && !(field == Field::RequestTarget && has_target)
+        reads(program, field) && !is_tested && !(field == Field::RequestTarget && has_target)
     };
     let assumed = optional.into_iter().filter(|(_, field)| is_assumed(*field));
     assumed.map(|(name, _)| name).collect()
@@ -44,11 +44,11 @@ pub fn reads(program: &Program, field: Field) -> bool {
     )
 }
 
-fn any(program: &Program, is_it: &dyn Fn(&Kind) -> bool) -> bool {
+fn any(program: &Program, predicate: &dyn Fn(&Kind) -> bool) -> bool {
     let values = program.then.iter().flat_map(|step| step.action.values());
     let mut pending: Vec<&Expr> = values.chain([&program.when]).collect();
     while let Some(expr) = pending.pop() {
-        if is_it(&expr.kind) {
+        if predicate(&expr.kind) {
             return true;
         }
         pending.extend(expr.parts());
@@ -56,25 +56,29 @@ fn any(program: &Program, is_it: &dyn Fn(&Kind) -> bool) -> bool {
     false
 }
 
-fn look<'a>(of: &'a Expr, read: &mut BTreeSet<&'a str>, asked: &mut BTreeSet<&'a str>) {
-    if let Kind::Call(function, operands) = &of.kind {
+fn collect_headers<'a>(
+    expr: &'a Expr,
+    read: &mut BTreeSet<&'a str>,
+    tested: &mut BTreeSet<&'a str>,
+) {
+    if let Kind::Call(function, operands) = &expr.kind {
         match (function, &operands[..]) {
             (Function::Index, [map, key]) if is_headers(map) => read.extend(text(key)),
-            (Function::In, [key, map]) if is_headers(map) => asked.extend(text(key)),
+            (Function::In, [key, map]) if is_headers(map) => tested.extend(text(key)),
             _ => {}
         }
     }
-    for part in of.parts() {
-        look(part, read, asked);
+    for part in expr.parts() {
+        collect_headers(part, read, tested);
     }
 }
 
-fn is_headers(of: &Expr) -> bool {
-    matches!(of.kind, Kind::Field(_, Field::RequestHeaders))
+fn is_headers(expr: &Expr) -> bool {
+    matches!(expr.kind, Kind::Field(_, Field::RequestHeaders))
 }
 
-fn text(of: &Expr) -> Option<&str> {
-    match &of.kind {
+fn text(expr: &Expr) -> Option<&str> {
+    match &expr.kind {
         Kind::Literal(Literal::String(text)) => Some(text.as_str()),
         _ => None,
     }
@@ -85,16 +89,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_that_is_read_and_never_asked_for_is_found() {
-        let asks = include_str!("../../../../reflexes/deny-by-header.yaml");
-        let question = "\"x-environment\" in request.headers && ";
-        for (instead, found) in [
-            (question, ""),
+    fn a_header_that_is_read_without_a_test_is_found() {
+        let specification = include_str!("../../../../reflexes/deny-by-header.yaml");
+        let guard = "\"x-environment\" in request.headers && ";
+        for (replacement, found) in [
+            (guard, ""),
             ("\"x-other\" in request.headers && ", "x-environment"),
             ("", "x-environment"),
         ] {
-            let rule = crate::check(&asks.replace(question, instead)).unwrap();
-            assert_eq!(headers(&rule.program).join(" "), found, "{instead}");
+            let rule = crate::check(&specification.replace(guard, replacement)).unwrap();
+            assert_eq!(headers(&rule.program).join(" "), found, "{replacement}");
         }
     }
 }

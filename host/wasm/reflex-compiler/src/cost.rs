@@ -8,33 +8,32 @@ use kgents_engine::reflexes::SENSED_MAX;
 
 use crate::program::{Action, Comprehension, Expr, Field, Function, Kind, Literal, Program, Type};
 
-/// Most steps of one run: at a nanosecond each, what the engine lets one reaction take.
-/// Two macros over all that is sensed, one within the other, still fit.
+/// Maximum steps per run. At a nanosecond each, this is the engine's timeout. Two nested macros
+/// over `sensed` still fit.
 pub const STEPS_MAX: u64 = 20_000_000;
 
-/// Members of a list that nobody can count beforehand.
-const MEMBERS: u64 = SENSED_MAX as u64;
-/// What it costs to search a name or to make one; to read or compare one costs no more than a
-/// number. Measured with names of ten letters: 35 to 48 ns, and 1 ns.
-const TEXT: u64 = 128;
-/// Letters of a name, where each may be a piece or a name becomes part of a longer text.
-const NAME: u64 = 64;
-/// What it costs to look at one byte of a longer text, be it to find, match, count or compare
-/// it. Each access checks where it goes, and a pattern's next state waits for the one before.
-const BYTE: u64 = 16;
-/// What it costs to cut a piece out of a text or to put one in, which may be for each byte.
-const PIECE: u64 = 80;
-/// What it costs to write a double or a time as text: about a microsecond.
-const DIGITS: u64 = 4_096;
-/// Most bytes of what callers write, of all headers, of a reason, and of a text that is
-/// remembered: as much as the mesh shows and keeps.
-const LONG: u64 = 16 * 1024;
-/// Most headers of a request: each takes 32 of those bytes.
-const HEADERS: u64 = LONG / 32;
-/// Longest text that a run can make, in bytes: then its memory ends.
-const ROOM: u64 = 1024 * 1024;
+/// The assumed length of a list whose length is unknown at compile time.
+const LIST_ITEMS_MAX: u64 = SENSED_MAX as u64;
+/// Fixed cost of searching or building a short string; reading or comparing one costs one step.
+/// Measured with ten-letter names: 35 to 48 ns, and 1 ns.
+const STRING_STEPS: u64 = 128;
+/// The assumed length of a name, when it is split or becomes part of a longer string.
+const NAME_BYTES: u64 = 64;
+/// Cost per byte of searching, matching, counting or comparing a long string. Each access is
+/// bounds-checked, and each DFA step depends on the previous one.
+const BYTE_STEPS: u64 = 16;
+/// Cost per piece of splitting or replacing. In the worst case every byte is a piece.
+const PIECE_STEPS: u64 = 80;
+/// Cost of formatting a double or a time: about a microsecond.
+const FORMAT_STEPS: u64 = 4_096;
+/// The host's limit, in bytes, on request text, all headers, a health reason and remembered text.
+const TEXT_BYTES_MAX: u64 = 16 * 1024;
+/// Maximum number of headers; each counts as at least 32 bytes.
+const HEADERS_MAX: u64 = TEXT_BYTES_MAX / 32;
+/// The longest string that a run can build before its memory is exhausted.
+const ARENA_BYTES: u64 = 1024 * 1024;
 
-/// What one run costs at most, in steps.
+/// Returns the worst-case cost of one run, in steps.
 pub fn of(program: &Program) -> u64 {
     let mut costs = Costs::default();
     let when = costs.expr(&program.when);
@@ -42,25 +41,25 @@ pub fn of(program: &Program) -> u64 {
     steps.fold(when, u64::saturating_add)
 }
 
-/// Place in `spec.then` of the action that costs most; none where the condition costs more.
-pub fn dearest(program: &Program) -> Option<usize> {
+/// Returns the index in `spec.then` of the costliest action; `None` if the condition costs more.
+pub fn costliest_action(program: &Program) -> Option<usize> {
     let mut costs = Costs::default();
     let when = costs.expr(&program.when);
     let steps = program.then.iter();
-    let dearest = steps
+    let costliest_action = steps
         .map(|step| (costs.action(&step.action), step.place))
         .max_by_key(|(cost, _)| *cost);
-    dearest
+    costliest_action
         .filter(|(cost, _)| *cost > when)
         .map(|(_, place)| place)
 }
 
-/// How much there can be of a value.
+/// An upper bound on the size of a value.
 #[derive(Clone, Copy, Default)]
 struct Size {
-    /// Of a list or a map; none of anything else.
+    /// Items of a list or map; 0 for other types.
     members: u64,
-    /// Of all texts in it; of names none, since [`TEXT`] has them.
+    /// Bytes of all strings in it. Names count as 0, since [`STRING_STEPS`] covers them.
     bytes: u64,
 }
 
@@ -69,19 +68,19 @@ impl Size {
         Self { members: 0, bytes }
     }
 
-    /// A member of a list. Where it is a list too, it may hold the pieces of a text.
-    fn one(bytes: u64) -> Self {
+    /// The size of one list item. If that is itself a list, it may have one piece per byte.
+    fn item(bytes: u64) -> Self {
         Self {
-            members: bytes.max(MEMBERS),
+            members: bytes.max(LIST_ITEMS_MAX),
             bytes,
         }
     }
 
     /// Bytes of all texts in it, names included.
-    const fn letters(self) -> u64 {
+    const fn total_bytes(self) -> u64 {
         match (self.bytes, self.members) {
-            (0, 0) => NAME,
-            (0, members) => members.saturating_mul(NAME),
+            (0, 0) => NAME_BYTES,
+            (0, members) => members.saturating_mul(NAME_BYTES),
             (bytes, _) => bytes,
         }
     }
@@ -89,49 +88,49 @@ impl Size {
 
 /// The variable of a comprehension.
 struct Variable<'p> {
-    /// What it goes over.
+    /// The list or map that it iterates.
     over: &'p Expr,
-    /// Its bytes: on average over the list, of which each member is looked at once.
+    /// Its average size in bytes. The average suffices, since each item is visited once.
     bytes: u64,
 }
 
 /// Counts the steps of one rule.
 #[derive(Default)]
 struct Costs<'p> {
-    /// By their numbers.
+    /// Comprehension variables, by number.
     variables: BTreeMap<u32, Variable<'p>>,
 }
 
 impl<'p> Costs<'p> {
     fn action(&mut self, action: &'p Action) -> u64 {
-        let facts = match action {
+        let fields = match action {
             Action::Emit { payload, .. } => payload.as_slice(),
             _ => &[],
         };
-        let facts = total(facts.iter().map(|(_, value)| self.fact(value)));
+        let fields = total(fields.iter().map(|(_, value)| self.payload_field(value)));
         let values = self.sum(action.values());
-        values.saturating_add(facts).saturating_add(TEXT)
+        values.saturating_add(fields).saturating_add(STRING_STEPS)
     }
 
-    /// What it costs to write a fact of a payload: in JSON, up to six letters for one.
-    fn fact(&self, value: &Expr) -> u64 {
-        let letters = self.bytes(value).saturating_mul(2 * PIECE);
-        let value = self.written([value]).saturating_add(TEXT);
-        value.saturating_add(letters)
+    /// Cost of encoding one payload field. JSON escaping can turn one byte into six.
+    fn payload_field(&self, value: &Expr) -> u64 {
+        let total_bytes = self.bytes(value).saturating_mul(2 * PIECE_STEPS);
+        let value = self.format_cost([value]).saturating_add(STRING_STEPS);
+        value.saturating_add(total_bytes)
     }
 
     fn sum(&mut self, parts: impl IntoIterator<Item = &'p Expr>) -> u64 {
         total(parts.into_iter().map(|part| self.expr(part)))
     }
 
-    /// What an expression costs at most.
+    /// Worst-case cost of an expression.
     fn expr(&mut self, of: &'p Expr) -> u64 {
         let parts = match &of.kind {
             Kind::If(test, yes, no) => {
                 let chosen = self.expr(yes).max(self.expr(no));
                 self.expr(test).saturating_add(chosen)
             }
-            // Whoever looks at a list as a whole may have to look at every member.
+            // A function of a list may have to visit every item.
             Kind::Call(_, parts) => {
                 let cost = self.sum(parts);
                 let members = parts.iter().map(|part| self.members(part));
@@ -140,40 +139,40 @@ impl<'p> Costs<'p> {
             Kind::Over(over) => self.comprehension(over),
             _ => self.sum(of.parts()),
         };
-        let own = match &of.kind {
-            Kind::Matches(text, _) => self.search([&**text]),
-            Kind::Join(values) => self.written(values),
+        let extra = match &of.kind {
+            Kind::Matches(text, _) => self.scan_cost([&**text]),
+            Kind::Join(values) => self.format_cost(values),
             Kind::Call(function, operands) => self.call(*function, operands, &of.of),
             _ => 0,
         };
-        parts.saturating_add(own).saturating_add(1)
+        parts.saturating_add(extra).saturating_add(1)
     }
 
-    /// What a function costs that goes through texts, beyond its operands.
-    fn call(&self, function: Function, operands: &[Expr], gives: &Type) -> u64 {
+    /// Cost of a string function, excluding its operands.
+    fn call(&self, function: Function, operands: &[Expr], result_type: &Type) -> u64 {
         use Function as F;
         let is_text = |of: &Type| matches!(of, Type::String | Type::Bytes);
         match (function, operands) {
             (F::Contains | F::Hash | F::LowerAscii | F::UpperAscii | F::Trim, _) => {
-                self.search(operands)
+                self.scan_cost(operands)
             }
-            (F::Size, [of]) if of.of == Type::String => self.search([of]),
-            (F::Convert, _) if *gives == Type::String => self.written(operands),
-            (F::Convert, [from]) if is_text(&from.of) => self.search([from]),
-            (F::Add, _) if is_text(gives) => self.written(operands),
+            (F::Size, [of]) if of.of == Type::String => self.scan_cost([of]),
+            (F::Convert, _) if *result_type == Type::String => self.format_cost(operands),
+            (F::Convert, [from]) if is_text(&from.of) => self.scan_cost([from]),
+            (F::Add, _) if is_text(result_type) => self.format_cost(operands),
             (F::Split | F::Replace, [text, ..]) => {
-                let pieces = self.size(text).letters().saturating_mul(PIECE);
-                self.search(operands)
+                let pieces = self.size(text).total_bytes().saturating_mul(PIECE_STEPS);
+                self.scan_cost(operands)
                     .saturating_add(pieces)
-                    .saturating_add(TEXT)
+                    .saturating_add(STRING_STEPS)
             }
             (F::JoinWith, [list, ..]) => {
-                let pieces = self.members(list).saturating_mul(PIECE);
-                self.written(operands).saturating_add(pieces)
+                let pieces = self.members(list).saturating_mul(PIECE_STEPS);
+                self.format_cost(operands).saturating_add(pieces)
             }
             (F::In, [item, list]) => {
-                let looked = self.bytes(item).saturating_mul(self.members(list));
-                looked.min(self.bytes(list)).saturating_mul(BYTE)
+                let compared = self.bytes(item).saturating_mul(self.members(list));
+                compared.min(self.bytes(list)).saturating_mul(BYTE_STEPS)
             }
             (
                 F::Equal
@@ -185,24 +184,24 @@ impl<'p> Costs<'p> {
                 | F::StartsWith
                 | F::EndsWith,
                 [a, b],
-            ) => self.bytes(a).min(self.bytes(b)).saturating_mul(BYTE),
+            ) => self.bytes(a).min(self.bytes(b)).saturating_mul(BYTE_STEPS),
             _ => 0,
         }
     }
 
-    /// What it costs to go through all of these texts once.
-    fn search<'a>(&self, texts: impl IntoIterator<Item = &'a Expr>) -> u64 {
-        let bytes = self.all_bytes(texts).saturating_mul(BYTE);
-        bytes.saturating_add(TEXT)
+    /// Cost of scanning these strings once.
+    fn scan_cost<'a>(&self, texts: impl IntoIterator<Item = &'a Expr>) -> u64 {
+        let bytes = self.all_bytes(texts).saturating_mul(BYTE_STEPS);
+        bytes.saturating_add(STRING_STEPS)
     }
 
-    /// What it costs to write these values behind one another.
-    fn written<'a>(&self, values: impl IntoIterator<Item = &'a Expr>) -> u64 {
+    /// Cost of formatting and concatenating these values.
+    fn format_cost<'a>(&self, values: impl IntoIterator<Item = &'a Expr>) -> u64 {
         total(values.into_iter().map(|value| match value.of {
-            Type::Double | Type::Timestamp | Type::Duration => DIGITS,
-            // They have to be UTF-8.
-            Type::Bytes => self.search([value]),
-            _ => self.bytes(value).saturating_add(TEXT),
+            Type::Double | Type::Timestamp | Type::Duration => FORMAT_STEPS,
+            // Bytes must be validated as UTF-8.
+            Type::Bytes => self.scan_cost([value]),
+            _ => self.bytes(value).saturating_add(STRING_STEPS),
         }))
     }
 
@@ -214,8 +213,8 @@ impl<'p> Costs<'p> {
             bytes: bytes.div_ceil(members.max(1)),
         };
         self.variables.insert(over.local, variable);
-        let one = self.sum(over.test.iter().chain(&over.each));
-        list.saturating_add(one.saturating_add(1).saturating_mul(members))
+        let per_item = self.sum(over.test.iter().chain(&over.each));
+        list.saturating_add(per_item.saturating_add(1).saturating_mul(members))
     }
 
     fn members(&self, of: &Expr) -> u64 {
@@ -230,7 +229,7 @@ impl<'p> Costs<'p> {
         total(parts.into_iter().map(|part| self.bytes(part)))
     }
 
-    /// How much there can be of a value. Looks at each part of it once, since they nest.
+    /// Bounds the size of a value. Visits each subexpression once, to stay linear under nesting.
     fn size(&self, of: &Expr) -> Size {
         let is_text = match of.of {
             Type::String | Type::Bytes => true,
@@ -240,14 +239,14 @@ impl<'p> Costs<'p> {
         let size = match &of.kind {
             Kind::Literal(_) => Size::text(literal(of).unwrap_or(0)),
             Kind::Memory(_) | Kind::Field(_, Field::RequestText | Field::ChangeReason) => {
-                Size::text(LONG)
+                Size::text(TEXT_BYTES_MAX)
             }
             Kind::Field(_, Field::RequestHeaders) => Size {
-                members: HEADERS,
-                bytes: LONG,
+                members: HEADERS_MAX,
+                bytes: TEXT_BYTES_MAX,
             },
             Kind::Local(number) => {
-                Size::one(self.variables.get(number).map_or(0, |local| local.bytes))
+                Size::item(self.variables.get(number).map_or(0, |local| local.bytes))
             }
             Kind::If(_, yes, no) => {
                 let (yes, no) = (self.size(yes), self.size(no));
@@ -274,55 +273,59 @@ impl<'p> Costs<'p> {
             }
             Kind::Join(values) => self.joined(values),
             Kind::Call(Function::Add | Function::Convert, values) if is_text => self.joined(values),
-            Kind::Call(function, operands) => self.made(*function, operands),
+            Kind::Call(function, operands) => self.result_size(*function, operands),
             _ => Size {
-                members: MEMBERS,
+                members: LIST_ITEMS_MAX,
                 bytes: 0,
             },
         };
         if is_text {
-            return Size::text(size.bytes.min(ROOM));
+            return Size::text(size.bytes.min(ARENA_BYTES));
         }
         size
     }
 
-    /// Values behind one another, as a text.
+    /// Size of the concatenation of these values.
     fn joined(&self, values: &[Expr]) -> Size {
-        Size::text(total(values.iter().map(|value| self.put(value))))
+        Size::text(total(values.iter().map(|value| self.inserted_bytes(value))))
     }
 
-    /// Letters of a value that is put into a text.
-    fn put(&self, value: &Expr) -> u64 {
-        literal(value).unwrap_or_else(|| self.size(value).letters())
+    /// Bytes that a value adds to a string.
+    fn inserted_bytes(&self, value: &Expr) -> u64 {
+        literal(value).unwrap_or_else(|| self.size(value).total_bytes())
     }
 
-    /// What a function makes of texts and lists.
-    fn made(&self, function: Function, operands: &[Expr]) -> Size {
+    /// Size of a function's result.
+    fn result_size(&self, function: Function, operands: &[Expr]) -> Size {
         match (function, operands) {
             (Function::Split, [text, ..]) => {
                 let text = self.size(text);
                 Size {
-                    members: text.letters().saturating_add(1),
+                    members: text.total_bytes().saturating_add(1),
                     bytes: text.bytes,
                 }
             }
             (Function::Replace, [text, old, new]) => {
-                let (text, put) = (self.size(text), self.put(new));
-                // It grows where more is put in than taken out.
-                if put <= literal(old).unwrap_or(0) {
+                let (text, inserted_bytes) = (self.size(text), self.inserted_bytes(new));
+                // The string grows only if the replacement is longer than the pattern.
+                if inserted_bytes <= literal(old).unwrap_or(0) {
                     return text;
                 }
-                Size::text(text.letters().saturating_mul(put.saturating_add(1)))
+                Size::text(
+                    text.total_bytes()
+                        .saturating_mul(inserted_bytes.saturating_add(1)),
+                )
             }
             (Function::JoinWith, [list, between @ ..]) => {
                 let list = self.size(list);
-                let put = total(between.iter().map(|between| self.put(between)));
-                let between = put.saturating_mul(list.members);
-                Size::text(list.letters().saturating_add(between))
+                let inserted_bytes =
+                    total(between.iter().map(|between| self.inserted_bytes(between)));
+                let between = inserted_bytes.saturating_mul(list.members);
+                Size::text(list.total_bytes().saturating_add(between))
             }
             (Function::Index, [all, key]) => {
-                let own = self.own_value(all, key);
-                Size::one(own.unwrap_or_else(|| self.bytes(all)))
+                let extra = self.iterated_value_bytes(all, key);
+                Size::item(extra.unwrap_or_else(|| self.bytes(all)))
             }
             // Only `+` makes a longer list of two.
             _ => {
@@ -335,9 +338,8 @@ impl<'p> Costs<'p> {
         }
     }
 
-    /// Bytes of `map[key]` where a comprehension goes through that map by its keys: it looks
-    /// at each value once.
-    fn own_value(&self, map: &Expr, key: &Expr) -> Option<u64> {
+    /// Average bytes of `map[key]` inside a comprehension over that map, which visits each value once.
+    fn iterated_value_bytes(&self, map: &Expr, key: &Expr) -> Option<u64> {
         let Kind::Local(number) = &key.kind else {
             return None;
         };
@@ -346,7 +348,7 @@ impl<'p> Costs<'p> {
     }
 }
 
-/// Bytes of a text that is written there; none if it is computed.
+/// Length of a string or bytes literal; `None` for other expressions.
 fn literal(of: &Expr) -> Option<u64> {
     match &of.kind {
         Kind::Literal(Literal::String(text)) => Some(text.len() as u64),

@@ -8,24 +8,24 @@ use serde::{Serialize, Serializer};
 
 use crate::source_map::SourceMap;
 
-/// Something that is wrong with a specification.
+/// An error in a specification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Mistake {
-    /// What kind of mistake it is; in JSON by its code.
+    /// The kind of error, serialized as its code.
     #[serde(rename = "code")]
     pub kind: MistakeKind,
     /// 1-based; 0 when it concerns the whole file.
     pub line: u64,
     /// In characters, 1-based; 0 when it concerns the whole line.
     pub column: u64,
-    /// Characters on that line that it is about; at least 1.
+    /// The number of characters to underline; at least 1.
     pub width: u64,
     /// Where in the document, dotted, for example `spec.then[1].limit.factor`; empty for
     /// the whole file.
     pub path: String,
-    /// What is wrong; starts small and ends without a stop.
+    /// The message, in lower case and without a final period.
     pub message: String,
-    /// What to do about it, if that is not said yet.
+    /// A suggested fix, if the message has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }
@@ -33,9 +33,9 @@ pub struct Mistake {
 /// Kinds of mistakes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MistakeKind {
-    /// The document is no ReflexSpec, or an expression in it is wrong.
+    /// The document is not a valid ReflexSpec, or has an invalid expression.
     Wrong,
-    /// It asks for what no reflex can do: an agent of its own can.
+    /// The rule needs something that only an agent can do.
     ReflexTooComplex,
 }
 
@@ -55,16 +55,16 @@ impl Serialize for MistakeKind {
     }
 }
 
-/// What to do where a reflex is not enough.
+/// The hint for a rule that needs an agent.
 pub const AN_AGENT: &str =
     "implement this as an agent in a container, and `call` it from the reflex";
-/// Why a reflex has no language model.
+/// The message for a rule that needs a language model.
 pub const NO_MODEL: &str = "a reflex cannot use a language model: it must decide in microseconds";
 
-/// Characters of a line that are shown; of a longer one, those around the mistake.
-const SHOWN_MAX: usize = 100;
-/// Of these, how many before the mistake.
-const BEFORE: usize = 40;
+/// Maximum length of a source excerpt, in characters.
+const EXCERPT_CHARS_MAX: usize = 100;
+/// How many characters before the error are shown of a longer line.
+const CONTEXT_CHARS: usize = 40;
 
 impl Mistake {
     /// A mistake at a node of the document.
@@ -80,21 +80,21 @@ impl Mistake {
         }
     }
 
-    /// The same with what to do about it.
+    /// Adds a suggested fix.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// The same as something that no reflex can do.
+    /// Marks the error as something that no reflex can do.
     #[must_use]
     pub const fn too_complex(mut self) -> Self {
         self.kind = MistakeKind::ReflexTooComplex;
         self
     }
 
-    /// Underlines the whole word that the message quotes, where it stands on `line`.
+    /// Extends the underline to the word that the message quotes, if `line` has it at this column.
     pub(crate) fn widen(&mut self, line: &str) {
         let column = usize::try_from(self.column).unwrap_or(0).saturating_sub(1);
         let begin = line.char_indices().nth(column).map(|(at, _)| at);
@@ -109,7 +109,7 @@ impl Mistake {
         }
     }
 
-    /// What is wrong with the text that `node` of `file` holds at `path`.
+    /// Maps the errors in the expression at `node` to their positions in `file`.
     pub fn of_text(
         file: &str,
         node: &Node,
@@ -117,10 +117,10 @@ impl Mistake {
         problems: Vec<Problem>,
     ) -> impl Iterator<Item = Self> {
         let text = node.text().unwrap_or_default();
-        let places = (!problems.is_empty()).then(|| SourceMap::new(file, node, text));
+        let source_map = (!problems.is_empty()).then(|| SourceMap::new(file, node, text));
         let path = path.to_owned();
         problems.into_iter().filter_map(move |problem| {
-            let (place, width) = places.as_ref()?.find(problem.at.start, problem.at.end);
+            let (place, width) = source_map.as_ref()?.find(problem.at.start, problem.at.end);
             Some(Self {
                 kind: if problem.too_complex {
                     MistakeKind::ReflexTooComplex
@@ -137,8 +137,8 @@ impl Mistake {
         })
     }
 
-    /// The mistake with its line underlined, as plain text of several lines; `file` is
-    /// what it is called and `text` what is in it.
+    /// Renders the error with its source line underlined. `file` is the file's name and `text` its
+    /// contents.
     pub fn shown(&self, file: &str, text: &str) -> String {
         let mut shown = match self.kind {
             MistakeKind::Wrong => format!("error: {}\n", self.message),
@@ -166,22 +166,21 @@ impl Mistake {
         shown
     }
 
-    /// The part of the line around the mistake, harmless to a terminal, and what
-    /// underlines it.
+    /// Returns the part of the line around the error, with control characters replaced, and its underline.
     fn excerpt(&self, line: &str) -> (String, String) {
-        let harmless = |c: char| if is_hidden(c) { '\u{fffd}' } else { c };
+        let sanitize = |c: char| if is_hidden(c) { '\u{fffd}' } else { c };
         let letters: Vec<char> = line
             .chars()
-            .map(|c| if c == '\t' { ' ' } else { harmless(c) })
+            .map(|c| if c == '\t' { ' ' } else { sanitize(c) })
             .collect();
         let column = usize::try_from(self.column).unwrap_or(0).saturating_sub(1);
         let column = column.min(letters.len());
-        let from = if letters.len() > SHOWN_MAX {
-            column.saturating_sub(BEFORE)
+        let from = if letters.len() > EXCERPT_CHARS_MAX {
+            column.saturating_sub(CONTEXT_CHARS)
         } else {
             0
         };
-        let part: String = letters.iter().skip(from).take(SHOWN_MAX).collect();
+        let part: String = letters.iter().skip(from).take(EXCERPT_CHARS_MAX).collect();
         let room = part.chars().count().saturating_sub(column - from).max(1);
         let width = usize::try_from(self.width).unwrap_or(1).clamp(1, room);
         let underline = format!("{}{}", " ".repeat(column - from), "^".repeat(width));
@@ -189,8 +188,7 @@ impl Mistake {
     }
 }
 
-/// Characters that change how others are shown without being seen: controls, and marks
-/// that turn the direction of text around. Source: CVE-2021-42574.
+/// Whether a character is an invisible control or bidirectional mark. Source: CVE-2021-42574.
 pub fn is_hidden(letter: char) -> bool {
     letter.is_control()
         || matches!(
@@ -229,21 +227,21 @@ impl std::fmt::Display for Mistake {
     }
 }
 
-/// Something that is wrong with an expression.
+/// An error in an expression, located by byte offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Bytes of the text it is about.
+    /// The byte range in the expression.
     pub at: Range<usize>,
-    /// What is wrong.
+    /// The message.
     pub message: String,
-    /// What to do about it.
+    /// A suggested fix.
     pub hint: Option<String>,
     /// Whether no reflex can do this, however it is written.
     pub too_complex: bool,
 }
 
 impl Problem {
-    /// A problem with what stands `at` these bytes.
+    /// Creates an error for the byte range `at`.
     pub fn new(at: Range<usize>, message: impl Into<String>) -> Self {
         Self {
             at,
@@ -253,14 +251,14 @@ impl Problem {
         }
     }
 
-    /// The same with what to do about it.
+    /// Adds a suggested fix.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// The same as something that no reflex can do.
+    /// Marks the error as something that no reflex can do.
     #[must_use]
     pub const fn too_complex(mut self) -> Self {
         self.too_complex = true;

@@ -10,13 +10,10 @@ use crate::time;
 /// Longest name of an agent or caller, in bytes. Source: SPIFFE-ID 2.3.
 const NAME_BYTES_MAX: usize = 2_048;
 
-/// Longest time in which the mesh counts a rate, in hours.
+/// Maximum period of a rate, in hours.
 pub const RATE_HOURS_MAX: i64 = 24;
 
-/// Checks a text against the `format` that the schema names.
-///
-/// # Errors
-/// What is wrong with it, with what would be right.
+/// Validates a string against a schema `format`. The error message says what would be valid.
 pub fn check(format: &str, text: &str) -> Result<(), String> {
     match format {
         "kgents-label" => label(text),
@@ -34,8 +31,8 @@ pub fn check(format: &str, text: &str) -> Result<(), String> {
 /// An RFC 1123 label.
 fn label(text: &str) -> Result<(), String> {
     let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    let ends = text.starts_with('-') || text.ends_with('-');
-    if (1..=63).contains(&text.len()) && text.chars().all(allowed) && !ends {
+    let has_edge_dash = text.starts_with('-') || text.ends_with('-');
+    if (1..=63).contains(&text.len()) && text.chars().all(allowed) && !has_edge_dash {
         return Ok(());
     }
     Err(format!(
@@ -68,7 +65,7 @@ pub fn name(text: &str) -> Result<(), String> {
     ))
 }
 
-/// A type of pheromones. Others are never in the air: the mesh takes none.
+/// A pheromone type. The mesh accepts only the types in [`KINDS`].
 pub fn pheromone(text: &str) -> Result<(), String> {
     if KINDS.contains(&text) {
         return Ok(());
@@ -95,7 +92,7 @@ pub fn header(text: &str) -> Result<(), String> {
     ))
 }
 
-/// So many in a length of time: `20/s`, `5/10s`.
+/// Parses a rate such as `20/s` or `5/10s` into requests and period.
 pub fn rate(text: &str) -> Result<(u32, time::Span), String> {
     let read = || {
         let (requests, per) = text.split_once('/')?;
@@ -124,7 +121,7 @@ mod tests {
 
     #[test]
     fn each_format_takes_what_is_right_and_refuses_what_is_wrong() {
-        for (format, text, right) in [
+        for (format, text, is_valid) in [
             ("label", "back-off", true),
             ("label", "match", true),
             ("label", "../evil", false),
@@ -153,7 +150,7 @@ mod tests {
         ] {
             assert_eq!(
                 check(&format!("kgents-{format}"), text).is_ok(),
-                right,
+                is_valid,
                 "{format} {text}"
             );
         }

@@ -51,20 +51,20 @@ pub use diagnostic::{Mistake, MistakeKind};
 pub use examples::Example;
 use program::{Action, Program};
 use rule::part::Part;
-use rule::trigger::meant;
+use rule::trigger::guess_trigger;
 use rule::{Reader, unsupported};
 
-/// Longest specification, in bytes: a rule that needs more is no small rule.
+/// Maximum size of a specification, in bytes.
 pub const TEXT_BYTES_MAX: usize = 256 * 1024;
 
-/// A specification in which nothing is wrong.
+/// A valid specification.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Checked {
-    /// The rule, typed throughout.
+    /// The type-checked rule.
     pub program: Program,
     /// Its tests, in the order of the file.
     pub examples: Vec<Example>,
-    /// What its component will say of itself.
+    /// The manifest to embed in its component.
     pub manifest: Manifest,
 }
 
@@ -80,12 +80,12 @@ pub fn check(text: &str) -> Result<Checked, Vec<Mistake>> {
         );
         return Err(vec![kgents_config_yaml::Mistake::whole("", message).into()]);
     }
-    let mut hidden = hidden(text);
+    let mut bidi_errors = bidi_errors(text);
     let mut document = match Node::parse(text) {
         Ok(document) => document,
         Err(mistake) => {
-            hidden.push(broken(text, mistake));
-            return Err(hidden);
+            bidi_errors.push(syntax_error(text, mistake));
+            return Err(bidi_errors);
         }
     };
     if document.value == Value::Null {
@@ -93,10 +93,13 @@ pub fn check(text: &str) -> Result<Checked, Vec<Mistake>> {
     }
     kgents_config_yaml::kubernetes::strip_server_fields(&mut document);
     unsupported::complete(&mut document);
-    let wrong = shape::check(&document, schema(), formats::check);
-    let mut reader = Reader::new(text, wrong.into_iter().map(unsupported::said).collect());
+    let schema_errors = shape::check(&document, schema(), formats::check);
+    let mut reader = Reader::new(
+        text,
+        schema_errors.into_iter().map(unsupported::reword).collect(),
+    );
     let checked = read(&mut reader, &document);
-    reader.mistakes.extend(hidden);
+    reader.mistakes.extend(bidi_errors);
     let mut mistakes = reader.mistakes;
     match checked {
         Some(checked) if mistakes.is_empty() => Ok(checked),
@@ -123,7 +126,7 @@ pub fn split(file: &[u8]) -> Option<Vec<String>> {
     (!texts.is_empty()).then_some(texts)
 }
 
-/// The name that a text gives its reflex, also where the rest has mistakes.
+/// Returns `metadata.name`, even if the rest of the specification is invalid.
 pub fn name(text: &str) -> Option<String> {
     if text.len() > TEXT_BYTES_MAX {
         return None;
@@ -133,17 +136,14 @@ pub fn name(text: &str) -> Option<String> {
     name.text().map(str::to_owned)
 }
 
-/// The text of a file.
-///
-/// # Errors
-/// Where it is not UTF-8, which people do not see.
+/// Decodes a file as UTF-8. The error locates the first invalid byte, which editors may hide.
 pub fn text(bytes: &[u8]) -> Result<&str, Mistake> {
     std::str::from_utf8(bytes).map_err(|error| {
-        let good = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        let good = String::from_utf8_lossy(good);
-        let line = good.rsplit('\n').next().unwrap_or_default();
+        let valid = bytes.get(..error.valid_up_to()).unwrap_or_default();
+        let valid = String::from_utf8_lossy(valid);
+        let line = valid.rsplit('\n').next().unwrap_or_default();
         let place = kgents_config_yaml::Mistake {
-            line: good.matches('\n').count() as u64 + 1,
+            line: valid.matches('\n').count() as u64 + 1,
             column: line.chars().count() as u64 + 1,
             path: String::new(),
             message: "invalid UTF-8".to_owned(),
@@ -152,18 +152,22 @@ pub fn text(bytes: &[u8]) -> Result<&str, Mistake> {
     })
 }
 
-/// The schema of a ReflexSpec, made once.
+/// Returns the JSON schema of a ReflexSpec.
 fn schema() -> &'static serde_json::Value {
     static SCHEMA: OnceLock<serde_json::Value> = OnceLock::new();
     SCHEMA.get_or_init(schema_of::<spec::Reflex>)
 }
 
-/// What makes a text say another thing to a person than to a program.
-fn hidden(text: &str) -> Vec<Mistake> {
-    let turns = |c: &char| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+/// Reports bidirectional control characters, which can make a rule read differently than it runs.
+fn bidi_errors(text: &str) -> Vec<Mistake> {
+    let is_bidi_control = |c: &char| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let mut found = Vec::new();
     for (line, written) in text.lines().enumerate() {
-        let Some((column, letter)) = written.chars().enumerate().find(|(_, c)| turns(c)) else {
+        let Some((column, letter)) = written
+            .chars()
+            .enumerate()
+            .find(|(_, c)| is_bidi_control(c))
+        else {
             continue;
         };
         let code = u32::from(letter);
@@ -182,8 +186,8 @@ fn hidden(text: &str) -> Vec<Mistake> {
     found
 }
 
-/// Why a text is no YAML, with what is the usual reason.
-fn broken(text: &str, mistake: kgents_config_yaml::Mistake) -> Mistake {
+/// Adds a hint for the common causes of a YAML syntax error.
+fn syntax_error(text: &str, mistake: kgents_config_yaml::Mistake) -> Mistake {
     let mistake = Mistake::from(mistake);
     let index = usize::try_from(mistake.line).unwrap_or(0).saturating_sub(1);
     let line = text.lines().nth(index).unwrap_or_default();
@@ -200,30 +204,30 @@ fn broken(text: &str, mistake: kgents_config_yaml::Mistake) -> Mistake {
     mistake
 }
 
-/// Reads the parts one after another, as far as each goes.
+/// Reads and checks each section, continuing after errors.
 fn read(reader: &mut Reader<'_>, document: &Node) -> Option<Checked> {
     let whole = Part::whole(document);
     let spec = whole.get("spec")?;
     for mistake in unsupported::needs(&spec) {
-        reader.say(mistake);
+        reader.report(mistake);
     }
     let part = spec.get("trigger");
     let trigger = part.as_ref().and_then(|part| reader.trigger(part));
-    let is_known = trigger.is_some();
-    let (memory, lost) = reader.memory(&spec);
-    let Some(trigger) = trigger.or_else(|| part.as_ref().and_then(meant)) else {
+    let has_valid_trigger = trigger.is_some();
+    let (memory, invalid_cells) = reader.memory(&spec);
+    let Some(trigger) = trigger.or_else(|| part.as_ref().and_then(guess_trigger)) else {
         reader.grammar(&spec);
         return None;
     };
     let scope = Scope {
         trigger: &trigger,
         memory: &memory,
-        lost: &lost,
+        invalid_cells: &invalid_cells,
     };
     let when = reader.when(&spec, scope);
     let then = reader.actions(&spec, scope);
-    if !is_known {
-        // What examples may give depends on all of it.
+    if !has_valid_trigger {
+        // Examples cannot be checked without a valid trigger.
         return None;
     }
     let examples = reader.examples(&spec, scope);
@@ -248,10 +252,10 @@ fn read(reader: &mut Reader<'_>, document: &Node) -> Option<Checked> {
             program.cost,
             cost::STEPS_MAX
         );
-        let action = cost::dearest(&program)
+        let action = cost::costliest_action(&program)
             .and_then(|place| spec.get("then")?.items().into_iter().nth(place));
         let at = action.or_else(|| spec.get("when")).unwrap_or(spec);
-        reader.say(Mistake::at(at.node, at.path, message).too_complex().hint(
+        reader.report(Mistake::at(at.node, at.path, message).too_complex().hint(
             "nested macros multiply the cost: `filter` first, then iterate over the result; a \
              single `matches` with `a|b|c` finds many words at once",
         ));
@@ -264,7 +268,7 @@ fn read(reader: &mut Reader<'_>, document: &Node) -> Option<Checked> {
     })
 }
 
-/// What the component of a rule will say of itself.
+/// Derives a rule's manifest.
 fn manifest(program: &Program) -> Manifest {
     let mut may = Vec::new();
     let mut counts = Vec::new();
@@ -295,8 +299,8 @@ fn manifest(program: &Program) -> Manifest {
             may.push(deed);
         }
     }
-    // The checked rule, not its text: comments, order of keys and `60s` or `1m` make no
-    // other version.
+    // Hash the checked rule rather than its text, so that comments, key order and `60s` versus `1m`
+    // do not change the version.
     let digest = Sha256::digest(format!("{program:?}").as_bytes());
     let mut version = hex::encode(digest);
     version.truncate(32);

@@ -205,8 +205,8 @@ mod tests {
                 let text = node.text().unwrap_or_default();
                 let _ = SourceMap::new(&file, node, text).find(at, end);
             }
-            let lost = Node { value: kgents_config_yaml::Value::Null, line: at as u64, column: end as u64 };
-            let _ = SourceMap::new(&file, &lost, "a b").find(at, end);
+            let invalid_cells = Node { value: kgents_config_yaml::Value::Null, line: at as u64, column: end as u64 };
+            let _ = SourceMap::new(&file, &invalid_cells, "a b").find(at, end);
         }
     }
 }

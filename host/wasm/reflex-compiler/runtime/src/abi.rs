@@ -8,7 +8,7 @@ use crate::context::Call;
 use crate::fault::{Failure, Fault};
 use crate::records::{Answer, Entry, Reaction, Stimulus};
 
-/// The arguments of `react`, as they lie in memory.
+/// The arguments of `react`, in their canonical ABI layout.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
 pub struct Arguments<'a> {
@@ -20,44 +20,44 @@ pub struct Arguments<'a> {
 #[derive(Clone, Copy, Debug)]
 #[repr(C, u8)]
 pub enum AbiResult<'a> {
-    /// The rule had an answer.
+    /// The rule was evaluated.
     Ok(Reaction<'a>),
-    /// An expression had no value.
+    /// An expression could not be evaluated.
     Err(Failure<'a>),
 }
 
 struct Memory {
     arena: Arena,
-    /// A call has ended: what it left may be forgotten when the next begins.
-    over: core::cell::Cell<bool>,
+    /// Whether the last call has ended, so that the arena can be reset for the next.
+    call_ended: core::cell::Cell<bool>,
 }
 
-// SAFETY: an instance has one thread, and a host enters it once at a time.
+// SAFETY: an instance has one thread, and the host never re-enters it.
 unsafe impl Sync for Memory {}
 
 static MEMORY: Memory = Memory {
     arena: Arena::EMPTY,
-    over: core::cell::Cell::new(true),
+    call_ended: core::cell::Cell::new(true),
 };
 
-/// Answered when there is not even room for an answer.
+/// The result if the arena has no room left for a result.
 static FULL: AbiResult<'static> = AbiResult::Err(Failure {
     place: "trigger",
     reason: Fault::Memory.reason(),
 });
 
 unsafe extern "C" {
-    /// Where the linker put the end of all that is fixed.
+    /// The end of static data and stack, defined by the linker.
     static __heap_base: u8;
 }
 
-/// Memory for what a host hands in: the canonical ABI's `realloc`.
+/// Allocates memory for the host's arguments: the canonical ABI's `realloc`.
 pub fn realloc(old: *const u8, old_length: usize, align: usize, length: usize) -> *mut u8 {
     const PAGE: usize = 65_536;
-    if MEMORY.over.replace(false) {
+    if MEMORY.call_ended.replace(false) {
         let start = (&raw const __heap_base).expose_provenance();
-        // SAFETY: the last call is over and its answer was read, since the host now
-        // prepares the next; behind `__heap_base` nobody else keeps anything.
+        // SAFETY: the host is preparing a new call, so it has read the last result. Nothing
+        // else uses memory above `__heap_base`.
         unsafe {
             MEMORY
                 .arena
@@ -65,42 +65,40 @@ pub fn realloc(old: *const u8, old_length: usize, align: usize, length: usize) -
         }
     }
     let Ok(start) = MEMORY.arena.take(length, align) else {
-        // The ABI has no other word for no.
+        // The ABI has no way to report an allocation failure.
         core::arch::wasm32::unreachable()
     };
     let new = ptr::with_exposed_provenance_mut(start);
-    // SAFETY: the host says that so many bytes are at `old`; the new ones are apart.
+    // SAFETY: the host guarantees `old_length` bytes at `old`, and the new block does not overlap them.
     unsafe { ptr::copy_nonoverlapping(old, new, old_length.min(length)) };
     new
 }
 
-/// Lets a rule answer.
+/// Runs `rule` on the host's arguments, and returns a pointer to the result.
 ///
 /// # Safety
-/// `arguments` must lie in memory from [`realloc`], as the canonical ABI has them.
+/// `arguments` must point to memory from [`realloc`], in the canonical ABI layout.
 pub unsafe fn enter(
     arguments: *const Arguments<'static>,
     rule: impl for<'a> Fn(&Call<'a>) -> Answer<'a>,
 ) -> *const AbiResult<'static> {
     let arena = &MEMORY.arena;
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     let arguments = unsafe { &*arguments };
     let answer = rule(&Call {
         arena,
         stimulus: &arguments.stimulus,
         memory: arguments.memory,
     });
-    MEMORY.over.set(true);
-    let answered = match answer {
+    MEMORY.call_ended.set(true);
+    let result = match answer {
         Ok(reaction) => AbiResult::Ok(reaction),
         Err(failure) => AbiResult::Err(failure),
     };
-    arena
-        .keep([answered])
-        .map_or(&raw const FULL, <[_]>::as_ptr)
+    arena.keep([result]).map_or(&raw const FULL, <[_]>::as_ptr)
 }
 
-/// Exports a rule: `export!(SenseContext, rule::react)`, with the type of what it sees.
+/// Exports a rule with its context type: `export!(SenseContext, rule::react)`.
 #[macro_export]
 macro_rules! export {
     ($context:ident, $react:path) => {
@@ -126,7 +124,7 @@ macro_rules! export {
     };
 }
 
-/// Nothing here panics on purpose; what does ends the instance.
+/// Traps. The runtime never panics on purpose.
 #[panic_handler]
 fn panic(_: &core::panic::PanicInfo<'_>) -> ! {
     core::arch::wasm32::unreachable()

@@ -5,10 +5,7 @@ use crate::fault::{Fault, Outcome};
 use crate::records::Status;
 use crate::time::Span;
 
-/// A strength or a share.
-///
-/// # Errors
-/// When it is not between 0.0 and 1.0.
+/// Checks that an intensity or a factor is between 0.0 and 1.0.
 pub fn share(number: f64) -> Outcome<f64> {
     if (0.0..=1.0).contains(&number) {
         Ok(number)
@@ -17,10 +14,7 @@ pub fn share(number: f64) -> Outcome<f64> {
     }
 }
 
-/// A number that is remembered: what keeps it, and what carries it, has no word for others.
-///
-/// # Errors
-/// When it is infinite, or no number at all.
+/// Checks that a number to remember is finite: memory is stored and sent as JSON.
 pub fn finite(number: f64) -> Outcome<f64> {
     if number.is_finite() {
         Ok(number)
@@ -29,10 +23,7 @@ pub fn finite(number: f64) -> Outcome<f64> {
     }
 }
 
-/// How long something is to last.
-///
-/// # Errors
-/// When it is no time at all.
+/// Checks that a duration is positive.
 pub const fn above_zero(span: Span) -> Outcome<Span> {
     if span.0 > 0 {
         Ok(span)
@@ -41,18 +32,12 @@ pub const fn above_zero(span: Span) -> Outcome<Span> {
     }
 }
 
-/// How many requests.
-///
-/// # Errors
-/// Beyond 32 bits.
+/// Checks that a request count fits in 32 bits.
 pub fn small(number: u64) -> Outcome<u32> {
     u32::try_from(number).map_err(|_| Fault::Range)
 }
 
-/// An agent's state, by its name.
-///
-/// # Errors
-/// When there is no such state.
+/// Parses the name of a health status.
 pub fn status(name: &str) -> Outcome<Status> {
     [
         Status::Unknown,

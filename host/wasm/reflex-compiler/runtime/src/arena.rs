@@ -11,21 +11,21 @@ use crate::fault::{Fault, Outcome};
 /// Memory for one call.
 #[derive(Debug)]
 pub struct Arena {
-    /// Address of what is free.
+    /// Address of the first free byte.
     next: Cell<usize>,
-    /// Address behind the last byte that there is for now.
+    /// Address just past the memory available so far.
     end: Cell<usize>,
 }
 
 impl Arena {
-    /// An arena that has nothing yet.
+    /// An arena without any memory yet.
     #[cfg(target_family = "wasm")]
     pub(crate) const EMPTY: Self = Self {
         next: Cell::new(0),
         end: Cell::new(0),
     };
 
-    /// An arena of these bytes, which nobody else uses from now on.
+    /// Creates an arena that owns `memory`.
     pub fn new(memory: &'static mut [u8]) -> Self {
         let start = memory.as_mut_ptr().expose_provenance();
         Self {
@@ -34,18 +34,17 @@ impl Arena {
         }
     }
 
-    /// Forgets everything; what is free now is between these addresses.
+    /// Frees all allocations, and uses the addresses `start..end` from now on.
     ///
     /// # Safety
-    /// The bytes between them are this arena's alone, and nothing that it ever gave is
-    /// used again.
+    /// The arena must be the only user of that range, and no earlier allocation may be used again.
     #[cfg(target_family = "wasm")]
     pub(crate) unsafe fn start_again(&self, start: usize, end: usize) {
         self.next.set(start);
         self.end.set(end);
     }
 
-    /// Address of that many free bytes, aligned to a power of two.
+    /// Allocates `bytes` and returns their address. `align` is a power of two.
     pub(crate) fn take(&self, bytes: usize, align: usize) -> Outcome<usize> {
         let start = self
             .next
@@ -55,35 +54,29 @@ impl Arena {
             & !(align - 1);
         let next = start.checked_add(bytes).ok_or(Fault::Memory)?;
         if next > self.end.get() {
-            self.end.set(more(next).ok_or(Fault::Memory)?);
+            self.end.set(grow(next).ok_or(Fault::Memory)?);
         }
         self.next.set(next);
         Ok(start)
     }
 
-    /// Keeps these for the rest of the call.
-    ///
-    /// # Errors
-    /// When the memory is used up.
+    /// Copies `items` into the arena, where they live for the rest of the call.
     pub fn keep<T: Copy, const N: usize>(&self, items: [T; N]) -> Outcome<&[T]> {
-        let mut kept = self.list(N)?;
+        let mut list = self.list(N)?;
         for item in items {
-            kept.add(item)?;
+            list.add(item)?;
         }
-        Ok(kept.done())
+        Ok(list.done())
     }
 
-    /// A list that is yet to be filled, with at most so many members.
-    ///
-    /// # Errors
-    /// When the memory is used up.
-    pub fn list<T: Copy>(&self, most: usize) -> Outcome<ListBuilder<'_, T>> {
-        let bytes = most.checked_mul(size_of::<T>()).ok_or(Fault::Memory)?;
+    /// Starts a list with room for `capacity` items.
+    pub fn list<T: Copy>(&self, capacity: usize) -> Outcome<ListBuilder<'_, T>> {
+        let bytes = capacity.checked_mul(size_of::<T>()).ok_or(Fault::Memory)?;
         let start = self.take(bytes, align_of::<T>())?;
-        // SAFETY: `take` gives each byte once, aligned; whatever it holds is fine for
-        // `MaybeUninit`, and it lives as long as this arena is borrowed.
+        // SAFETY: `take` returns aligned bytes that are not handed out twice. Any content is valid
+        // for `MaybeUninit`, and the bytes live as long as the arena is borrowed.
         let slots =
-            unsafe { slice::from_raw_parts_mut(ptr::with_exposed_provenance_mut(start), most) };
+            unsafe { slice::from_raw_parts_mut(ptr::with_exposed_provenance_mut(start), capacity) };
         Ok(ListBuilder {
             arena: self,
             slots,
@@ -91,7 +84,7 @@ impl Arena {
         })
     }
 
-    /// A text that is yet to be written.
+    /// Starts an empty string.
     pub const fn text(&self) -> TextBuilder<'_> {
         TextBuilder {
             arena: self,
@@ -101,28 +94,28 @@ impl Arena {
     }
 }
 
-/// More memory, up to this address at least; the new end of it.
+/// Grows linear memory to at least the address `to`, and returns the new end.
 #[cfg(target_family = "wasm")]
-fn more(to: usize) -> Option<usize> {
+fn grow(to: usize) -> Option<usize> {
     use core::arch::wasm32::{memory_grow, memory_size};
     const PAGE: usize = 65_536;
-    /// A mebibyte: as much as the mesh's engine gives an instance. Asking it for more
-    /// would end the instance; here it is a fault that names its place.
-    const MOST: usize = 16 * PAGE;
-    if to > MOST {
+    /// 1 MiB, the engine's limit per instance. Growing past it would trap, whereas a fault can
+    /// name the expression.
+    const MEMORY_BYTES_MAX: usize = 16 * PAGE;
+    if to > MEMORY_BYTES_MAX {
         return None;
     }
-    let has = memory_size(0);
-    let needs = to.div_ceil(PAGE).checked_sub(has)?;
-    (memory_grow(0, needs) != usize::MAX).then(|| (has + needs) * PAGE)
+    let pages = memory_size(0);
+    let missing_pages = to.div_ceil(PAGE).checked_sub(pages)?;
+    (memory_grow(0, missing_pages) != usize::MAX).then(|| (pages + missing_pages) * PAGE)
 }
 
 #[cfg(not(target_family = "wasm"))]
-const fn more(_to: usize) -> Option<usize> {
+const fn grow(_to: usize) -> Option<usize> {
     None
 }
 
-/// A list that is being filled.
+/// A list under construction.
 #[derive(Debug)]
 pub struct ListBuilder<'a, T> {
     arena: &'a Arena,
@@ -131,10 +124,7 @@ pub struct ListBuilder<'a, T> {
 }
 
 impl<'a, T: Copy> ListBuilder<'a, T> {
-    /// Puts one more at its end.
-    ///
-    /// # Errors
-    /// When it has as many members as it was made for.
+    /// Appends an item. Fails if the list is at its capacity.
     pub fn add(&mut self, item: T) -> Outcome<()> {
         let slot = self.slots.get_mut(self.length).ok_or(Fault::Memory)?;
         slot.write(item);
@@ -142,7 +132,7 @@ impl<'a, T: Copy> ListBuilder<'a, T> {
         Ok(())
     }
 
-    /// The list. What it did not need is free again, if nothing was taken since.
+    /// Finishes the list. Unused capacity is freed if the list is the latest allocation.
     pub fn done(self) -> &'a [T] {
         let start = self.slots.as_ptr();
         let end = self.slots.as_ptr_range().end.addr();
@@ -156,7 +146,7 @@ impl<'a, T: Copy> ListBuilder<'a, T> {
     }
 }
 
-/// A text that is being written.
+/// A string under construction.
 #[derive(Debug)]
 pub struct TextBuilder<'a> {
     arena: &'a Arena,
@@ -165,16 +155,13 @@ pub struct TextBuilder<'a> {
 }
 
 impl<'a> TextBuilder<'a> {
-    /// Writes this behind what is there.
-    ///
-    /// # Errors
-    /// When the memory is used up.
+    /// Appends `text`. Fails if the arena is exhausted.
     pub fn add(&mut self, text: &str) -> Outcome<()> {
-        let behind = self.start + self.length;
-        if self.length > 0 && behind == self.arena.next.get() {
+        let end = self.start + self.length;
+        if self.length > 0 && end == self.arena.next.get() {
             self.arena.take(text.len(), 1)?;
         } else {
-            // Begins, or something was put behind it: all of it goes where there is room.
+            // The string is empty or no longer the latest allocation, so move it to the end.
             let start = self.arena.take(self.length + text.len(), 1)?;
             copy(self.start, start, self.length);
             self.start = start;
@@ -188,12 +175,12 @@ impl<'a> TextBuilder<'a> {
         Ok(())
     }
 
-    /// The text.
+    /// Finishes the string.
     pub fn done(self) -> &'a str {
         if self.length == 0 {
             return "";
         }
-        // SAFETY: these bytes were written by `add`, whole texts behind one another.
+        // SAFETY: `add` wrote these bytes as a concatenation of valid strings.
         unsafe {
             let start = ptr::with_exposed_provenance(self.start);
             str::from_utf8_unchecked(slice::from_raw_parts(start, self.length))
@@ -205,8 +192,8 @@ fn copy(from: usize, to: usize, length: usize) {
     if length == 0 {
         return;
     }
-    // SAFETY: `add` calls this with bytes that somebody lends it, or that it wrote, and
-    // bytes that were just taken for it; so the two do not overlap.
+    // SAFETY: `add` copies from a borrowed string or its own earlier output into newly allocated
+    // bytes, so the ranges do not overlap.
     unsafe {
         ptr::copy_nonoverlapping(
             ptr::with_exposed_provenance::<u8>(from),

@@ -5,11 +5,11 @@ use crate::arena::Arena;
 use crate::fault::{Fault, Outcome};
 use crate::map::Map;
 
-/// What can be gone through.
+/// A list or map that a comprehension can iterate.
 pub trait Each {
-    /// Of each.
+    /// A list's item, or a map's key.
     type Item: Copy;
-    /// All of them, in order.
+    /// Iterates in order.
     fn each(self) -> impl ExactSizeIterator<Item = Self::Item>;
 }
 
@@ -27,53 +27,53 @@ impl<K: Copy, V: Copy> Each for Map<'_, K, V> {
     }
 }
 
-/// `list[place]`
+/// `list[position]`. Fails if the index is out of range.
+pub fn index<T: Copy>(list: &[T], position: i64) -> Outcome<T> {
+    let position = usize::try_from(position).map_err(|_| Fault::Place)?;
+    list.get(position).copied().ok_or(Fault::Place)
+}
+
+/// `collection.exists(x, test)`
+pub fn any<E: Each>(collection: E, test: impl FnMut(E::Item) -> bool) -> bool {
+    collection.each().any(test)
+}
+
+/// `collection.all(x, test)`
+pub fn every<E: Each>(collection: E, test: impl FnMut(E::Item) -> bool) -> bool {
+    collection.each().all(test)
+}
+
+/// `collection.exists_one(x, test)`
+pub fn one<E: Each>(collection: E, test: impl FnMut(E::Item) -> bool) -> bool {
+    count(collection, test) == 1
+}
+
+/// `collection.filter(x, test).size()`
+pub fn count<E: Each>(collection: E, mut test: impl FnMut(E::Item) -> bool) -> i64 {
+    collection.each().filter(|item| test(*item)).count() as i64
+}
+
+/// `collection.exists(x, test)`. Stops at the first true item.
 ///
 /// # Errors
-/// When the list has no such place.
-pub fn index<T: Copy>(list: &[T], place: i64) -> Outcome<T> {
-    let place = usize::try_from(place).map_err(|_| Fault::Place)?;
-    list.get(place).copied().ok_or(Fault::Place)
+/// If no item is true: out of memory if that occurred, otherwise the first fault.
+pub fn try_any<E: Each>(
+    collection: E,
+    mut test: impl FnMut(E::Item) -> Outcome<bool>,
+) -> Outcome<bool> {
+    try_every(collection, |item| test(item).map(|holds| !holds)).map(|none| !none)
 }
 
-/// `over.exists(x, test)`
-pub fn any<E: Each>(over: E, test: impl FnMut(E::Item) -> bool) -> bool {
-    over.each().any(test)
-}
-
-/// `over.all(x, test)`
-pub fn every<E: Each>(over: E, test: impl FnMut(E::Item) -> bool) -> bool {
-    over.each().all(test)
-}
-
-/// `over.exists_one(x, test)`
-pub fn one<E: Each>(over: E, test: impl FnMut(E::Item) -> bool) -> bool {
-    count(over, test) == 1
-}
-
-/// `over.filter(x, test).size()`
-pub fn count<E: Each>(over: E, mut test: impl FnMut(E::Item) -> bool) -> i64 {
-    over.each().filter(|item| test(*item)).count() as i64
-}
-
-/// `over.exists(x, test)`: true as soon as one is.
+/// `collection.all(x, test)`. Stops at the first false item.
 ///
 /// # Errors
-/// The first there was, or that the memory is used up, if none is true.
-pub fn try_any<E: Each>(over: E, mut test: impl FnMut(E::Item) -> Outcome<bool>) -> Outcome<bool> {
-    try_every(over, |item| test(item).map(|holds| !holds)).map(|none| !none)
-}
-
-/// `over.all(x, test)`: false as soon as one is.
-///
-/// # Errors
-/// The first there was, or that the memory is used up, if none is false.
+/// If no item is false: out of memory if that occurred, otherwise the first fault.
 pub fn try_every<E: Each>(
-    over: E,
+    collection: E,
     mut test: impl FnMut(E::Item) -> Outcome<bool>,
 ) -> Outcome<bool> {
     let mut all = Ok(true);
-    for item in over.each() {
+    for item in collection.each() {
         match test(item) {
             Ok(true) => {}
             Ok(false) => return Ok(false),
@@ -84,48 +84,42 @@ pub fn try_every<E: Each>(
     all
 }
 
-/// `over.exists_one(x, test)`
-///
-/// # Errors
-/// The first there was.
-pub fn try_one<E: Each>(over: E, test: impl FnMut(E::Item) -> Outcome<bool>) -> Outcome<bool> {
-    Ok(try_count(over, test)? == 1)
+/// `collection.exists_one(x, test)`. Stops at the first fault.
+pub fn try_one<E: Each>(
+    collection: E,
+    test: impl FnMut(E::Item) -> Outcome<bool>,
+) -> Outcome<bool> {
+    Ok(try_count(collection, test)? == 1)
 }
 
-/// `over.filter(x, test).size()`
-///
-/// # Errors
-/// The first there was.
-pub fn try_count<E: Each>(over: E, mut test: impl FnMut(E::Item) -> Outcome<bool>) -> Outcome<i64> {
+/// `collection.filter(x, test).size()`. Stops at the first fault.
+pub fn try_count<E: Each>(
+    collection: E,
+    mut test: impl FnMut(E::Item) -> Outcome<bool>,
+) -> Outcome<i64> {
     let mut count = 0;
-    for item in over.each() {
+    for item in collection.each() {
         count += i64::from(test(item)?);
     }
     Ok(count)
 }
 
-/// `over.filter(x, test)`
-///
-/// # Errors
-/// The first there was, or when the memory is used up.
+/// `collection.filter(x, test)`. Stops at the first fault.
 pub fn filter<E: Each>(
     arena: &Arena,
-    over: E,
+    collection: E,
     mut test: impl FnMut(E::Item) -> Outcome<bool>,
 ) -> Outcome<&[E::Item]> {
-    map(arena, over, |item| Ok(test(item)?.then_some(item)))
+    map(arena, collection, |item| Ok(test(item)?.then_some(item)))
 }
 
-/// `over.map(x, test, each)`: of those that are given something.
-///
-/// # Errors
-/// The first there was, or when the memory is used up.
+/// `collection.map(x, test, each)`. Skips items for which `each` returns `None`; stops at the first fault.
 pub fn map<E: Each, T: Copy>(
     arena: &Arena,
-    over: E,
+    collection: E,
     mut each: impl FnMut(E::Item) -> Outcome<Option<T>>,
 ) -> Outcome<&[T]> {
-    let items = over.each();
+    let items = collection.each();
     let mut list = arena.list(items.len())?;
     for item in items {
         if let Some(item) = each(item)? {

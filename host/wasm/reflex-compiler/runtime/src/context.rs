@@ -5,18 +5,18 @@ use crate::fault::{Fault, Outcome};
 use crate::records::{Cause, Change, Entry, Maybe, Pheromone, Request, Stimulus, Value};
 use crate::time::{Span, Timestamp};
 
-/// All that one call brings.
+/// The inputs of one call.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
     /// Memory for this call.
     pub arena: &'a Arena,
-    /// What happened.
+    /// The event that triggered the rule.
     pub stimulus: &'a Stimulus<'a>,
-    /// What is remembered.
+    /// The rule's remembered values.
     pub memory: &'a [Entry<'a>],
 }
 
-/// What a rule sees that senses pheromones.
+/// The variables of a rule with a `sense` trigger.
 #[derive(Clone, Copy, Debug)]
 #[expect(missing_docs, reason = "named as in expressions")]
 pub struct SenseContext<'a> {
@@ -28,7 +28,7 @@ pub struct SenseContext<'a> {
     pub memory: Memory<'a>,
 }
 
-/// What a rule sees that judges requests.
+/// The variables of a rule with a `request` trigger.
 #[derive(Clone, Copy, Debug)]
 #[expect(missing_docs, reason = "named as in expressions")]
 pub struct RequestContext<'a> {
@@ -38,7 +38,7 @@ pub struct RequestContext<'a> {
     pub memory: Memory<'a>,
 }
 
-/// What a rule sees at its time.
+/// The variables of a rule with a `schedule` trigger.
 #[derive(Clone, Copy, Debug)]
 #[expect(missing_docs, reason = "named as in expressions")]
 pub struct ScheduleContext<'a> {
@@ -47,7 +47,7 @@ pub struct ScheduleContext<'a> {
     pub memory: Memory<'a>,
 }
 
-/// What a rule sees when an agent's health changed.
+/// The variables of a rule with a `health` trigger.
 #[derive(Clone, Copy, Debug)]
 #[expect(missing_docs, reason = "named as in expressions")]
 pub struct HealthContext<'a> {
@@ -58,10 +58,7 @@ pub struct HealthContext<'a> {
 }
 
 impl<'a> SenseContext<'a> {
-    /// What it sees of this call.
-    ///
-    /// # Errors
-    /// When something else woke it.
+    /// Builds the context. Fails if the call has another trigger.
     pub const fn of(call: &Call<'a>) -> Outcome<Self> {
         let Cause::Sense(sensed) = call.stimulus.cause else {
             return Err(Fault::Cause);
@@ -80,10 +77,7 @@ impl<'a> SenseContext<'a> {
 }
 
 impl<'a> RequestContext<'a> {
-    /// What it sees of this call.
-    ///
-    /// # Errors
-    /// When something else woke it.
+    /// Builds the context. Fails if the call has another trigger.
     pub const fn of(call: &Call<'a>) -> Outcome<Self> {
         let Cause::Request(request) = &call.stimulus.cause else {
             return Err(Fault::Cause);
@@ -98,10 +92,7 @@ impl<'a> RequestContext<'a> {
 }
 
 impl<'a> ScheduleContext<'a> {
-    /// What it sees of this call.
-    ///
-    /// # Errors
-    /// When something else woke it.
+    /// Builds the context. Fails if the call has another trigger.
     pub const fn of(call: &Call<'a>) -> Outcome<Self> {
         let Cause::Schedule = call.stimulus.cause else {
             return Err(Fault::Cause);
@@ -115,10 +106,7 @@ impl<'a> ScheduleContext<'a> {
 }
 
 impl<'a> HealthContext<'a> {
-    /// What it sees of this call.
-    ///
-    /// # Errors
-    /// When something else woke it.
+    /// Builds the context. Fails if the call has another trigger.
     pub const fn of(call: &Call<'a>) -> Outcome<Self> {
         let Cause::Health(health) = &call.stimulus.cause else {
             return Err(Fault::Cause);
@@ -132,16 +120,13 @@ impl<'a> HealthContext<'a> {
     }
 }
 
-/// What a rule remembers; each value is asked for by its type.
+/// A rule's remembered values, with one getter per type.
 #[derive(Clone, Copy, Debug)]
 pub struct Memory<'a>(pub &'a [Entry<'a>]);
 
-macro_rules! remembered {
+macro_rules! getters {
     ($($name:ident $case:ident $of:ty,)*) => { $(
-        /// What is remembered by this name.
-        ///
-        /// # Errors
-        /// When there is nothing, or something of another type.
+        /// Returns the named value. Fails if it is absent or has another type.
         pub fn $name(self, name: &str) -> Outcome<$of> {
             match self.value(name) {
                 Some(Value::$case(value)) => Ok(value),
@@ -152,7 +137,7 @@ macro_rules! remembered {
 }
 
 impl<'a> Memory<'a> {
-    remembered! {
+    getters! {
         boolean Bool bool,
         int Int i64,
         uint Uint u64,
@@ -162,7 +147,7 @@ impl<'a> Memory<'a> {
         duration Duration Span,
     }
 
-    /// Whether there is something by this name.
+    /// Whether the named value is set.
     pub fn has(self, name: &str) -> bool {
         self.value(name).is_some()
     }
@@ -172,26 +157,23 @@ impl<'a> Memory<'a> {
         Some(entry.value)
     }
 
-    /// All that is remembered once these are (of two by one name the later counts);
-    /// nothing where that changes nothing.
-    ///
-    /// # Errors
-    /// When the memory of this call is used up.
-    pub fn with(self, arena: &'a Arena, news: &[Entry<'a>]) -> Outcome<Maybe<&'a [Entry<'a>]>> {
-        let latest = |name| news.iter().rev().find(|entry| entry.name == name);
-        let mut all = arena.list(self.0.len() + news.len())?;
+    /// Returns the memory with `updates` applied, or `None` if nothing changes. Of two updates to one
+    /// name, the later wins.
+    pub fn with(self, arena: &'a Arena, updates: &[Entry<'a>]) -> Outcome<Maybe<&'a [Entry<'a>]>> {
+        let latest = |name| updates.iter().rev().find(|entry| entry.name == name);
+        let mut all = arena.list(self.0.len() + updates.len())?;
         let mut changed = false;
         for old in self.0 {
             let entry = latest(old.name).unwrap_or(old);
             changed |= entry.value != old.value;
             all.add(*entry)?;
         }
-        for (place, entry) in news.iter().enumerate() {
-            let again = news
+        for (index, entry) in updates.iter().enumerate() {
+            let is_overwritten = updates
                 .iter()
-                .skip(place + 1)
+                .skip(index + 1)
                 .any(|later| later.name == entry.name);
-            if !again && !self.has(entry.name) {
+            if !is_overwritten && !self.has(entry.name) {
                 changed = true;
                 all.add(*entry)?;
             }

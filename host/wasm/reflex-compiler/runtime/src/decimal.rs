@@ -1,34 +1,34 @@
 //! Shortest round-trip formatting of doubles (Steele and White, with big integers), in about a
 //! microsecond. Rust's own formatter is as exact, but its tables are larger than a whole rule.
 
-/// Numbers of 32 bits that hold the largest double times ten, or the smallest's divisor.
-const PARTS: usize = 36;
+/// Enough 32-bit limbs for ten times the largest double, or the smallest double's denominator.
+const LIMBS: usize = 36;
 
-/// A whole number of any length that occurs here, its least part first.
+/// An unsigned big integer, least significant limb first.
 #[derive(Clone, Copy)]
 struct BigUint {
-    parts: [u32; PARTS],
-    /// Parts that may be other than zero.
+    limbs: [u32; LIMBS],
+    /// The number of limbs that may be nonzero.
     length: usize,
 }
 
 impl BigUint {
     const fn new(number: u64) -> Self {
-        let mut parts = [0; PARTS];
-        parts[0] = number as u32;
-        parts[1] = (number >> 32) as u32;
-        Self { parts, length: 2 }
+        let mut limbs = [0; LIMBS];
+        limbs[0] = number as u32;
+        limbs[1] = (number >> 32) as u32;
+        Self { limbs, length: 2 }
     }
 
     fn multiply(&mut self, by: u32) {
         let mut carry = 0;
-        for part in self.parts.iter_mut().take(self.length) {
+        for part in self.limbs.iter_mut().take(self.length) {
             let product = u64::from(*part) * u64::from(by) + carry;
             *part = product as u32;
             carry = product >> 32;
         }
         if carry > 0
-            && let Some(part) = self.parts.get_mut(self.length)
+            && let Some(part) = self.limbs.get_mut(self.length)
         {
             *part = carry as u32;
             self.length += 1;
@@ -41,13 +41,13 @@ impl BigUint {
         }
     }
 
-    /// Times ten to the power of `zeros`.
+    /// Multiplies by ten to the power of `zeros`.
     fn shift(&mut self, zeros: u32) {
         self.power(1_000_000_000, zeros / 9);
         self.power(10, zeros % 9);
     }
 
-    /// Times two to the power of `bits`.
+    /// Multiplies by two to the power of `bits`.
     fn double(&mut self, bits: u32) {
         self.power(1 << 16, bits / 16);
         self.multiply(1 << (bits % 16));
@@ -55,20 +55,20 @@ impl BigUint {
 
     fn add(&mut self, other: &Self) {
         let mut carry = 0;
-        self.length = (self.length.max(other.length) + 1).min(PARTS);
-        let others = other.parts.iter();
-        for (part, other) in self.parts.iter_mut().zip(others).take(self.length) {
+        self.length = (self.length.max(other.length) + 1).min(LIMBS);
+        let others = other.limbs.iter();
+        for (part, other) in self.limbs.iter_mut().zip(others).take(self.length) {
             let sum = u64::from(*part) + u64::from(*other) + carry;
             *part = sum as u32;
             carry = sum >> 32;
         }
     }
 
-    /// Takes away what is not greater.
+    /// Subtracts `other`, which must not be greater than `self`.
     fn subtract(&mut self, other: &Self) {
         let mut borrow = false;
-        let others = other.parts.iter();
-        for (part, other) in self.parts.iter_mut().zip(others).take(self.length) {
+        let others = other.limbs.iter();
+        for (part, other) in self.limbs.iter_mut().zip(others).take(self.length) {
             let (rest, under) = part.overflowing_sub(*other);
             let (rest, again) = rest.overflowing_sub(u32::from(borrow));
             *part = rest;
@@ -78,7 +78,7 @@ impl BigUint {
 
     fn order(&self, other: &Self) -> core::cmp::Ordering {
         let length = self.length.max(other.length);
-        let high = |long: &Self| long.parts.into_iter().take(length).rev();
+        let high = |long: &Self| long.limbs.into_iter().take(length).rev();
         high(self).cmp(high(other))
     }
 }
@@ -90,7 +90,7 @@ pub struct Digits {
 }
 
 impl Digits {
-    /// In ASCII, the first not zero unless it is the only one.
+    /// Returns ASCII digits without leading zeros.
     pub fn as_slice(&self) -> &[u8] {
         self.text.get(..self.length).unwrap_or_default()
     }
@@ -103,8 +103,8 @@ impl Digits {
     }
 }
 
-/// The digits of a finite double not below zero, and how many of them stand before the
-/// point: `0.5` is 5 and 0, `500.0` is 5 and 3.
+/// Returns the shortest digits of a finite, non-negative double, and the position of the decimal
+/// point: `0.5` gives 5 and 0, `500.0` gives 5 and 3.
 pub fn shortest(number: f64) -> (Digits, i32) {
     let mut digits = Digits {
         text: [b'0'; 17],
@@ -117,17 +117,17 @@ pub fn shortest(number: f64) -> (Digits, i32) {
         return (digits, 1);
     }
     // number = whole * 2^exponent
-    let (whole, exponent) = if field == 0 {
+    let (mantissa, exponent) = if field == 0 {
         (fraction, -1_074)
     } else {
         (fraction | (1 << 52), field - 1_075)
     };
     // Below a power of two the next number is half as far away as above it.
     let uneven = fraction == 0 && field > 1;
-    let even = whole.is_multiple_of(2);
+    let even = mantissa.is_multiple_of(2);
 
-    // number = rest / unit; above / unit and below / unit are half the way to the next.
-    let (mut rest, mut unit) = (BigUint::new(whole), BigUint::new(1));
+    // number = rest / unit; above / unit and below / unit are half the gaps to its neighbours.
+    let (mut rest, mut unit) = (BigUint::new(mantissa), BigUint::new(1));
     let (mut above, mut below) = (BigUint::new(1), BigUint::new(1));
     let up = exponent.max(0) as u32;
     rest.double(up + 1 + u32::from(uneven));
@@ -135,8 +135,8 @@ pub fn shortest(number: f64) -> (Digits, i32) {
     above.double(up + u32::from(uneven));
     below.double(up);
 
-    // Digits before the point: by the logarithm, or one more.
-    let top = exponent + 63 - whole.leading_zeros() as i32;
+    // Estimate the digits before the point from the logarithm; it can be one too low.
+    let top = exponent + 63 - mantissa.leading_zeros() as i32;
     let mut point = ((top * 78_913) >> 18) + 1;
     if point > 0 {
         unit.shift(point as u32);
@@ -156,7 +156,7 @@ pub fn shortest(number: f64) -> (Digits, i32) {
     (digits, point)
 }
 
-/// Whether the next number above is not below `unit`.
+/// Whether the upper rounding boundary, `rest + above`, reaches `unit`.
 fn reaches(rest: &BigUint, above: &BigUint, unit: &BigUint, even: bool) -> bool {
     let mut sum = *rest;
     sum.add(above);
@@ -164,7 +164,7 @@ fn reaches(rest: &BigUint, above: &BigUint, unit: &BigUint, even: bool) -> bool 
     order.is_gt() || (even && order.is_eq())
 }
 
-/// Digit by digit, until what is left is nearer to this number than to its neighbours.
+/// Generates digits until they identify this number and none of its neighbours.
 fn write(
     digits: &mut Digits,
     mut rest: BigUint,
@@ -183,7 +183,7 @@ fn write(
         let low = order.is_lt() || (even && order.is_eq());
         let high = reaches(&rest, &above, unit, even);
         if low || high {
-            // Where both would do, the nearer one.
+            // If both digits would round-trip, take the nearer one.
             rest.multiply(2);
             let up = high && (!low || rest.order(unit).is_ge());
             digits.add(digit + u8::from(up));

@@ -1,44 +1,44 @@
 //! CEL evaluation errors. A fault ends the rule unless `&&`, `||`, `all` or `exists` can decide
 //! its result without the failed operand.
 
-/// A value, or why there is none.
+/// The result of evaluating an expression.
 pub type Outcome<T> = Result<T, Fault>;
 
-/// Why an expression has no value.
+/// Why an expression could not be evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A number, a time or a conversion beyond what the type holds.
+    /// A number, time or conversion overflowed its type.
     Range,
-    /// A whole number divided by zero.
+    /// Integer division by zero.
     Zero,
-    /// Nothing is remembered by that name, or a record has no such part.
+    /// A memory cell or an optional field is not set.
     Absent,
     /// A map has no such key.
     Key,
-    /// A map was given a key twice.
+    /// A map literal has a duplicate key.
     Twice,
-    /// A list has no such place.
+    /// A list index is out of range.
     Place,
-    /// A text that does not say what it is converted to.
+    /// A string cannot be parsed as the requested type.
     Unreadable,
-    /// Bytes that are no UTF-8.
+    /// Bytes are not valid UTF-8.
     NoText,
-    /// The rule needs more memory than it may have.
+    /// The rule exceeded its memory limit.
     Memory,
-    /// A share that is not between 0 and 1.
+    /// An intensity or factor is not between 0 and 1.
     Share,
-    /// A number to remember that is infinite, or none.
+    /// A number to remember is infinite or NaN.
     Infinite,
-    /// A time that should last, and is zero or below.
+    /// A duration is zero or negative.
     Past,
-    /// Not one of an agent's states.
+    /// A string is not the name of a health status.
     Status,
-    /// What woke the rule is not what its specification names.
+    /// The stimulus does not match the rule's trigger.
     Cause,
 }
 
 impl Fault {
-    /// In a few words.
+    /// Returns the message for the operator.
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Range => "out of range",
@@ -64,18 +64,15 @@ impl Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Failure<'a> {
-    /// Where in the specification, for example `when`.
+    /// The path in the specification, for example `when`.
     pub place: &'a str,
-    /// In a few words.
+    /// The message from [`Fault::reason`].
     pub reason: &'a str,
 }
 
-/// Says where in the specification a fault arose.
+/// Attaches a specification path to a fault.
 pub trait At<T> {
-    /// The value, or a fault at `place`, for example `then[1].limit.factor`.
-    ///
-    /// # Errors
-    /// The fault there was.
+    /// Converts a fault to a [`Failure`] at `place`, for example `then[1].limit.factor`.
     fn at(self, place: &'static str) -> Result<T, Failure<'static>>;
 }
 

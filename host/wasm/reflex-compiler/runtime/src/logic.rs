@@ -4,10 +4,7 @@
 
 use crate::fault::{Fault, Outcome};
 
-/// `a && b`: false if either is, whatever the other.
-///
-/// # Errors
-/// When one has no value and the other is not false.
+/// `a && b`: false if either operand is false, even if the other faults.
 pub fn and(a: impl FnOnce() -> Outcome<bool>, b: impl FnOnce() -> Outcome<bool>) -> Outcome<bool> {
     match a() {
         Ok(false) => Ok(false),
@@ -20,10 +17,7 @@ pub fn and(a: impl FnOnce() -> Outcome<bool>, b: impl FnOnce() -> Outcome<bool>)
     }
 }
 
-/// `a || b`: true if either is, whatever the other.
-///
-/// # Errors
-/// When one has no value and the other is not true.
+/// `a || b`: true if either operand is true, even if the other faults.
 pub fn or(a: impl FnOnce() -> Outcome<bool>, b: impl FnOnce() -> Outcome<bool>) -> Outcome<bool> {
     match a() {
         Ok(true) => Ok(true),

@@ -9,7 +9,7 @@ use crate::fault::{Fault, Outcome};
 pub struct Pair<K, V> {
     /// Unique in its map.
     pub key: K,
-    /// What it leads to.
+    /// The value of that key.
     pub value: V,
 }
 
@@ -19,14 +19,11 @@ pub struct Pair<K, V> {
 pub struct Map<'a, K, V>(&'a [Pair<K, V>]);
 
 impl<'a, K: Copy + PartialEq, V: Copy> Map<'a, K, V> {
-    /// `{key: value, …}`
-    ///
-    /// # Errors
-    /// When a key is there twice, or the memory is used up.
+    /// `{key: value, …}`. Fails on a duplicate key.
     pub fn new<const N: usize>(arena: &'a Arena, pairs: [(K, V); N]) -> Outcome<Self> {
         let mut all = arena.list(N)?;
-        for (place, (key, value)) in pairs.iter().enumerate() {
-            if pairs.iter().take(place).any(|(other, _)| other == key) {
+        for (index, (key, value)) in pairs.iter().enumerate() {
+            if pairs.iter().take(index).any(|(other, _)| other == key) {
                 return Err(Fault::Twice);
             }
             all.add(Pair {
@@ -37,10 +34,7 @@ impl<'a, K: Copy + PartialEq, V: Copy> Map<'a, K, V> {
         Ok(Self(all.done()))
     }
 
-    /// `map[key]`
-    ///
-    /// # Errors
-    /// When there is no such key.
+    /// `map[key]`. Fails if the key is absent.
     pub fn get(self, key: K) -> Outcome<V> {
         let pair = self.0.iter().find(|pair| pair.key == key);
         Ok(pair.ok_or(Fault::Key)?.value)
@@ -53,18 +47,18 @@ impl<'a, K: Copy + PartialEq, V: Copy> Map<'a, K, V> {
 }
 
 impl<'a, K, V> Map<'a, K, V> {
-    /// Of these, whose keys are unique.
+    /// Wraps `pairs`, whose keys must be unique.
     pub const fn of(pairs: &'a [Pair<K, V>]) -> Self {
         Self(pairs)
     }
 
-    /// All of them.
+    /// Returns the entries in order.
     pub const fn pairs(self) -> &'a [Pair<K, V>] {
         self.0
     }
 }
 
-/// The same keys lead to equal values, whatever the order.
+/// Maps are equal if they have the same entries, in any order.
 impl<K: PartialEq, V: PartialEq> PartialEq for Map<'_, K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.0.len() == other.0.len() && self.0.iter().all(|pair| other.0.contains(pair))

@@ -1,17 +1,16 @@
 //! Matches regular expressions with a DFA table, in one step per byte for any pattern and
 //! input.
 
-/// A regular expression as a table.
+/// A regular expression compiled to a DFA.
 #[derive(Debug)]
 pub struct Automaton {
     /// Class of each byte; the last class is the end of the text.
     pub classes: &'static [u8; 256],
     /// How many classes there are.
     pub width: usize,
-    /// Next state by state and class. State 0 has failed and state 1 has matched, both
-    /// for good.
+    /// The next state, by state and class. States 0 (no match) and 1 (match) are final.
     pub next: &'static [u16],
-    /// Where it starts.
+    /// The initial state.
     pub start: u16,
 }
 

@@ -3,24 +3,24 @@
 
 use crate::fault::{Fault, Outcome};
 
-/// What `+` takes.
+/// Operands of `+`.
 pub trait Plus<B = Self> {
-    /// Of the sum.
+    /// The result type.
     type Sum;
     /// `self + other`, unless that is out of range.
     fn plus(self, other: B) -> Option<Self::Sum>;
 }
 
-/// What `-` takes.
+/// Operands of `-`.
 pub trait Minus<B = Self> {
-    /// Of the difference.
+    /// The result type.
     type Difference;
     /// `self - other`, unless that is out of range.
     fn minus(self, other: B) -> Option<Self::Difference>;
 }
 
-/// Whole numbers.
-pub trait Whole: Copy + PartialEq {
+/// Checked integer arithmetic.
+pub trait Integer: Copy + PartialEq {
     /// `0`
     const ZERO: Self;
     /// `self * other`
@@ -31,7 +31,7 @@ pub trait Whole: Copy + PartialEq {
     fn remainder(self, other: Self) -> Option<Self>;
 }
 
-macro_rules! whole {
+macro_rules! integer {
     ($of:ty) => {
         impl Plus for $of {
             type Sum = Self;
@@ -47,7 +47,7 @@ macro_rules! whole {
             }
         }
 
-        impl Whole for $of {
+        impl Integer for $of {
             const ZERO: Self = 0;
             fn multiply(self, other: Self) -> Option<Self> {
                 self.checked_mul(other)
@@ -62,74 +62,50 @@ macro_rules! whole {
     };
 }
 
-whole!(i64);
-whole!(u64);
+integer!(i64);
+integer!(u64);
 
-/// `a + b`, of whole numbers and times.
-///
-/// # Errors
-/// When the sum is out of range.
+/// `a + b` for integers and times. Fails on overflow.
 pub fn add<A: Plus<B>, B>(a: A, b: B) -> Outcome<A::Sum> {
     a.plus(b).ok_or(Fault::Range)
 }
 
-/// `a - b`, of whole numbers and times.
-///
-/// # Errors
-/// When the difference is out of range.
+/// `a - b` for integers and times. Fails on overflow.
 pub fn subtract<A: Minus<B>, B>(a: A, b: B) -> Outcome<A::Difference> {
     a.minus(b).ok_or(Fault::Range)
 }
 
-/// `a * b`
-///
-/// # Errors
-/// When the product is out of range.
-pub fn multiply<N: Whole>(a: N, b: N) -> Outcome<N> {
+/// `a * b`. Fails on overflow.
+pub fn multiply<N: Integer>(a: N, b: N) -> Outcome<N> {
     a.multiply(b).ok_or(Fault::Range)
 }
 
-/// `a / b`, towards zero.
-///
-/// # Errors
-/// When `b` is zero, or the quotient is out of range.
-pub fn divide<N: Whole>(a: N, b: N) -> Outcome<N> {
+/// `a / b`, rounded towards zero. Fails on overflow or if `b` is zero.
+pub fn divide<N: Integer>(a: N, b: N) -> Outcome<N> {
     if b == N::ZERO {
         return Err(Fault::Zero);
     }
     a.divide(b).ok_or(Fault::Range)
 }
 
-/// `a % b`, with the sign of `a`.
-///
-/// # Errors
-/// When `b` is zero, or the quotient is out of range.
-pub fn remainder<N: Whole>(a: N, b: N) -> Outcome<N> {
+/// `a % b`, with the sign of `a`. Fails on overflow or if `b` is zero.
+pub fn remainder<N: Integer>(a: N, b: N) -> Outcome<N> {
     if b == N::ZERO {
         return Err(Fault::Zero);
     }
     a.remainder(b).ok_or(Fault::Range)
 }
 
-/// `-a`
-///
-/// # Errors
-/// When that is out of range.
+/// `-a`. Fails on overflow.
 pub fn negate(a: i64) -> Outcome<i64> {
     a.checked_neg().ok_or(Fault::Range)
 }
 
-/// What converts to a number or a truth value.
+/// Conversions to integers. They fail if the value is out of range or cannot be parsed.
 pub trait Convert: Sized {
     /// `int(self)`
-    ///
-    /// # Errors
-    /// When it is no whole number, or out of range.
     fn int(self) -> Outcome<i64>;
     /// `uint(self)`
-    ///
-    /// # Errors
-    /// When it is no natural number, or out of range.
     fn uint(self) -> Outcome<u64>;
 }
 
@@ -152,7 +128,7 @@ impl Convert for u64 {
 }
 
 impl Convert for f64 {
-    /// Both ends of the range are excluded, as the specification has it.
+    /// The CEL specification excludes both ends of the range.
     fn int(self) -> Outcome<i64> {
         const LIMIT: f64 = 9_223_372_036_854_775_808.0;
         if self > -LIMIT && self < LIMIT {
@@ -180,34 +156,22 @@ impl Convert for &str {
     }
 }
 
-/// `int(x)`: doubles are cut towards zero, timestamps are seconds since the epoch.
-///
-/// # Errors
-/// When it is no whole number, or out of range.
+/// `int(x)`. Truncates doubles, and converts timestamps to seconds since the epoch.
 pub fn int(x: impl Convert) -> Outcome<i64> {
     x.int()
 }
 
-/// `uint(x)`: doubles are cut towards zero.
-///
-/// # Errors
-/// When it is no natural number, or out of range.
+/// `uint(x)`. Truncates doubles.
 pub fn uint(x: impl Convert) -> Outcome<u64> {
     x.uint()
 }
 
 /// `double(text)`
-///
-/// # Errors
-/// When the text is no number.
 pub fn double(text: &str) -> Outcome<f64> {
     text.parse().map_err(|_| Fault::Unreadable)
 }
 
 /// `bool(text)`
-///
-/// # Errors
-/// When the text is neither.
 pub fn boolean(text: &str) -> Outcome<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),

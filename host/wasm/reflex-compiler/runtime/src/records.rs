@@ -8,8 +8,8 @@ use crate::fault::{Failure, Fault, Outcome};
 use crate::map::Map;
 use crate::time::{Span, Timestamp};
 
-/// A reference to a slice, as the component model has it. Rust does not promise that
-/// its own are the same; this fails to compile where they are not.
+/// The component model's layout of a slice. Rust does not guarantee the same layout, so the
+/// assertions below check it at compile time.
 #[repr(C)]
 struct Slice {
     start: *const u8,
@@ -18,28 +18,25 @@ struct Slice {
 
 const _: () = {
     assert!(size_of::<&str>() == size_of::<Slice>());
-    // SAFETY: of one size. Were the order another, `length` would be a pointer, which
-    // the compiler refuses to look at.
+    // SAFETY: the sizes are equal. If the field order differed, `length` would hold a pointer, and
+    // constant evaluation would fail.
     let slice = unsafe { core::mem::transmute::<&str, Slice>("four") };
     assert!(slice.length == 4);
     let _ = slice.start;
 };
 
-/// What may be absent.
+/// WIT's `option<T>`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C, u8)]
 pub enum Maybe<T> {
-    /// Nothing.
+    /// The value is absent.
     None,
-    /// This.
+    /// The value is present.
     Some(T),
 }
 
 impl<T> Maybe<T> {
-    /// What is there.
-    ///
-    /// # Errors
-    /// When nothing is.
+    /// Returns the value, or [`Fault::Absent`].
     pub fn get(self) -> Outcome<T> {
         match self {
             Self::None => Err(Fault::Absent),
@@ -47,13 +44,13 @@ impl<T> Maybe<T> {
         }
     }
 
-    /// Whether something is there.
+    /// Whether the value is present.
     pub const fn is_some(&self) -> bool {
         matches!(self, Self::Some(_))
     }
 }
 
-/// What a memory can hold.
+/// The value of a memory cell.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C, u8)]
 #[expect(missing_docs, reason = "the names are CEL's types")]
@@ -67,29 +64,29 @@ pub enum Value<'a> {
     Duration(Span),
 }
 
-/// One thing remembered.
+/// A memory cell and its value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C)]
 pub struct Entry<'a> {
-    /// As `memory` declares it.
+    /// The name declared in `memory`.
     pub name: &'a str,
-    /// What it holds.
+    /// The current value.
     pub value: Value<'a>,
 }
 
-/// A signal between agents, as it is now.
+/// An active pheromone, with its current intensity.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[repr(C)]
 pub struct Pheromone<'a> {
     /// `type`
     pub kind: &'a str,
-    /// Who emitted it.
+    /// The emitter.
     pub source: &'a str,
-    /// Whom it is meant for.
+    /// The agent that it is addressed to.
     pub target: Maybe<&'a str>,
     /// 0.0 to 1.0.
     pub intensity: f64,
-    /// When.
+    /// The time of emission.
     pub emitted_at: Timestamp,
 }
 
@@ -99,19 +96,19 @@ pub struct Pheromone<'a> {
 pub struct Request<'a> {
     /// For example `SendMessage`.
     pub method: &'a str,
-    /// Name of who asks.
+    /// The name of the caller.
     pub caller: &'a str,
     /// The agent that was named.
     pub target: Maybe<&'a str>,
     /// The skill that was named.
     pub skill: Maybe<&'a str>,
-    /// The caller's words.
+    /// The text of the message.
     pub text: &'a str,
     /// Names in lower case.
     pub headers: Map<'a, &'a str, &'a str>,
 }
 
-/// An agent's state.
+/// An agent's health status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 #[expect(missing_docs, reason = "the names say it")]
@@ -123,7 +120,7 @@ pub enum Status {
 }
 
 impl Status {
-    /// As expressions see it.
+    /// Returns the string that expressions compare with.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -145,7 +142,7 @@ pub struct Change<'a> {
     pub reason: &'a str,
 }
 
-/// What woke the rule.
+/// The trigger of a run, with its data.
 #[derive(Clone, Copy, Debug)]
 #[repr(C, u8)]
 #[expect(missing_docs, reason = "documented in reflex.wit")]
@@ -156,7 +153,7 @@ pub enum Cause<'a> {
     Health(Change<'a>),
 }
 
-/// What happened.
+/// The input of one run.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
 #[expect(missing_docs, reason = "documented in reflex.wit")]
@@ -188,7 +185,7 @@ pub struct Message<'a> {
     pub text: &'a str,
 }
 
-/// Requests in a time.
+/// A token bucket's rate and burst.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
 #[expect(missing_docs, reason = "documented in reflex.wit")]
@@ -199,7 +196,7 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// At once no more than in the whole time.
+    /// Creates a rate whose burst equals `requests`.
     pub const fn steady(requests: u32, per: Span) -> Self {
         Self {
             requests,
@@ -209,7 +206,7 @@ impl Rate {
     }
 }
 
-/// How much is let through.
+/// How much traffic a limit allows.
 #[derive(Clone, Copy, Debug)]
 #[repr(C, u8)]
 #[expect(missing_docs, reason = "documented in reflex.wit")]
@@ -218,7 +215,7 @@ pub enum Allowance {
     Rate(Rate),
 }
 
-/// Holds requests back.
+/// A temporary rate limit.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
 #[expect(missing_docs, reason = "documented in reflex.wit")]
@@ -240,7 +237,7 @@ pub struct Mark<'a> {
     pub reason: &'a str,
 }
 
-/// How loud a line of the log is.
+/// A log level.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 #[expect(missing_docs, reason = "the names say it")]
@@ -269,7 +266,7 @@ pub struct Count<'a> {
     pub by: u64,
 }
 
-/// One thing that a rule wants done.
+/// An action for the host to execute.
 #[derive(Clone, Copy, Debug)]
 #[repr(C, u8)]
 #[expect(missing_docs, reason = "documented in reflex.wit")]
@@ -285,7 +282,7 @@ pub enum Action<'a> {
     Count(Count<'a>),
 }
 
-/// What a rule makes of what happened.
+/// The output of one run.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
 pub struct Reaction<'a> {
@@ -293,7 +290,7 @@ pub struct Reaction<'a> {
     pub fired: bool,
     /// Empty unless it fired.
     pub actions: &'a [Action<'a>],
-    /// What it remembers from now on, where that changed.
+    /// The new memory, if it changed.
     pub memory: Maybe<&'a [Entry<'a>]>,
 }
 
@@ -306,5 +303,5 @@ impl Reaction<'_> {
     };
 }
 
-/// What a rule answers.
+/// The return type of a generated rule.
 pub type Answer<'a> = Result<Reaction<'a>, Failure<'a>>;

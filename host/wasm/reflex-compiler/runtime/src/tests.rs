@@ -20,7 +20,7 @@ fn shown(value: impl Show) -> String {
 #[test]
 fn doubles_have_the_digits_that_rust_gives_them() {
     let check = |number: f64| {
-        // Rust's own digits are the reference; where CEL's form ends differs.
+        // Rust's digits are the reference; only the switch to an exponent differs in CEL.
         let text = shown(number);
         assert_eq!(
             text.parse::<f64>().unwrap().to_bits(),
@@ -39,7 +39,7 @@ fn doubles_have_the_digits_that_rust_gives_them() {
             check(near);
         }
     }
-    // Any odd factor goes through all bits in a mixed order.
+    // A linear congruential generator covers arbitrary bit patterns.
     let mut bits = 1_u64;
     for _ in 0..20_000 {
         bits = bits
@@ -228,7 +228,7 @@ fn times_add_up_to_the_edge_of_their_range() {
 }
 
 #[test]
-fn whole_numbers_never_wrap() {
+fn integers_never_wrap() {
     for (result, expected) in [
         (add(i64::MAX, 1), Err(Fault::Range)),
         (subtract(i64::MIN, 1), Err(Fault::Range)),
@@ -252,7 +252,7 @@ fn whole_numbers_never_wrap() {
 }
 
 #[test]
-fn what_decides_absorbs_the_fault_beside_it() {
+fn a_deciding_operand_absorbs_a_fault() {
     let (fault, full) = (Err(Fault::Zero), Err(Fault::Memory));
     for (a, b, both, either) in [
         (fault, Ok(false), Ok(false), fault),
@@ -288,7 +288,7 @@ fn texts_are_cut_and_joined() {
 }
 
 #[test]
-fn used_up_memory_is_a_fault_and_what_was_written_stays() {
+fn an_exhausted_arena_faults_and_keeps_its_contents() {
     let arena = arena(16);
     let kept = arena.keep([1_u8, 2, 3]).unwrap();
     assert_eq!(
@@ -321,7 +321,7 @@ fn memory_changes_only_where_something_is_new() {
         value: Value::Int(value),
     };
     let old = [entry("a", 1), entry("b", 2)];
-    let with = |news: &[_]| Memory(&old).with(&arena, news).unwrap();
+    let with = |updates: &[_]| Memory(&old).with(&arena, updates).unwrap();
     assert_eq!(with(&[]), Maybe::None);
     assert_eq!(with(&[entry("a", 1)]), Maybe::None);
     assert_eq!(with(&[entry("a", 5), entry("a", 1)]), Maybe::None);

@@ -4,7 +4,7 @@ use crate::arena::Arena;
 use crate::fault::{Fault, Outcome};
 use crate::map::Map;
 
-/// What has a size.
+/// Operands of `size`.
 pub trait Measure {
     /// How many code points, bytes or members.
     fn size(self) -> usize;
@@ -12,7 +12,7 @@ pub trait Measure {
 
 impl Measure for &str {
     fn size(self) -> usize {
-        // Every code point has one byte that continues none.
+        // Each code point has exactly one byte that is not a continuation byte.
         self.bytes().filter(|byte| byte & 0xc0 != 0x80).count()
     }
 }
@@ -34,17 +34,14 @@ pub fn size(x: impl Measure) -> i64 {
     x.size() as i64
 }
 
-/// These, for whoever wants a list.
+/// Coerces an array reference to a slice, for list literals in generated code.
 pub const fn list<T>(items: &[T]) -> &[T] {
     items
 }
 
-/// What can be put behind another of its kind.
+/// Values that `+` concatenates.
 pub trait Concat<'a>: Copy {
     /// `self + other`
-    ///
-    /// # Errors
-    /// When the memory is used up.
     fn chain(self, arena: &'a Arena, other: Self) -> Outcome<Self>;
 }
 
@@ -67,10 +64,7 @@ impl<'a, T: Copy> Concat<'a> for &'a [T] {
     }
 }
 
-/// `a + b`, of texts, bytes or lists.
-///
-/// # Errors
-/// When the memory is used up.
+/// `a + b` for strings, bytes or lists.
 pub fn concat<'a, T: Concat<'a>>(arena: &'a Arena, a: T, b: T) -> Outcome<T> {
     a.chain(arena, b)
 }
@@ -81,17 +75,11 @@ pub fn contains(text: &str, part: &str) -> bool {
 }
 
 /// `text.lowerAscii()`
-///
-/// # Errors
-/// When the memory is used up.
 pub fn lower_ascii<'a>(arena: &'a Arena, text: &str) -> Outcome<&'a str> {
     each_ascii(arena, text, |byte| byte.to_ascii_lowercase())
 }
 
 /// `text.upperAscii()`
-///
-/// # Errors
-/// When the memory is used up.
 pub fn upper_ascii<'a>(arena: &'a Arena, text: &str) -> Outcome<&'a str> {
     each_ascii(arena, text, |byte| byte.to_ascii_uppercase())
 }
@@ -104,52 +92,42 @@ fn each_ascii<'a>(arena: &'a Arena, text: &str, change: fn(&u8) -> u8) -> Outcom
     str::from_utf8(bytes.done()).map_err(|_| Fault::NoText)
 }
 
-/// `text.trim()`: without the white space around it, as Unicode has it.
+/// `text.trim()`: removes Unicode white space at both ends.
 pub fn trim(text: &str) -> &str {
     text.trim()
 }
 
-/// `text.replace(old, new)`; an empty `old` is found before, between and after all
-/// code points.
-///
-/// # Errors
-/// When the memory is used up.
+/// `text.replace(old, new)`. An empty `old` matches before, between and after all code points.
 pub fn replace<'a>(arena: &'a Arena, text: &str, old: &str, new: &str) -> Outcome<&'a str> {
     joined(arena, text.split(old), new)
 }
 
-/// `text.split(by)`; by nothing: its code points.
-///
-/// # Errors
-/// When the memory is used up.
-pub fn split<'a>(arena: &'a Arena, text: &'a str, by: &str) -> Outcome<&'a [&'a str]> {
-    // The empty text is found before the first code point and behind the last one, too.
-    let ends = usize::from(by.is_empty());
-    let pieces = text.split(by).count() - 2 * ends;
+/// `text.split(separator)`. An empty separator splits into code points.
+pub fn split<'a>(arena: &'a Arena, text: &'a str, separator: &str) -> Outcome<&'a [&'a str]> {
+    // An empty separator also matches at both ends, which gives two empty pieces.
+    let ends = usize::from(separator.is_empty());
+    let pieces = text.split(separator).count() - 2 * ends;
     let mut list = arena.list(pieces)?;
-    for piece in text.split(by).skip(ends).take(pieces) {
+    for piece in text.split(separator).skip(ends).take(pieces) {
         list.add(piece)?;
     }
     Ok(list.done())
 }
 
-/// `list.join(between)`
-///
-/// # Errors
-/// When the memory is used up.
-pub fn join<'a>(arena: &'a Arena, list: &[&str], between: &str) -> Outcome<&'a str> {
-    joined(arena, list.iter().copied(), between)
+/// `list.join(separator)`
+pub fn join<'a>(arena: &'a Arena, list: &[&str], separator: &str) -> Outcome<&'a str> {
+    joined(arena, list.iter().copied(), separator)
 }
 
 fn joined<'a, 't>(
     arena: &'a Arena,
     pieces: impl Iterator<Item = &'t str>,
-    between: &str,
+    separator: &str,
 ) -> Outcome<&'a str> {
     let mut joined = arena.text();
-    for (place, piece) in pieces.enumerate() {
-        if place > 0 {
-            joined.add(between)?;
+    for (index, piece) in pieces.enumerate() {
+        if index > 0 {
+            joined.add(separator)?;
         }
         joined.add(piece)?;
     }

@@ -28,33 +28,33 @@ pub struct Span(
     pub i64,
 );
 
-/// So many seconds; at most some 292 years.
+/// Creates a duration from seconds, saturating at about 292 years.
 pub const fn seconds(count: i64) -> Span {
     Span(count.saturating_mul(SECOND))
 }
 
-/// So many milliseconds; at most some 292 years.
+/// Creates a duration from milliseconds, saturating at about 292 years.
 pub const fn milliseconds(count: i64) -> Span {
     Span(count.saturating_mul(1_000_000))
 }
 
-/// So many nanoseconds.
+/// Creates a duration from nanoseconds.
 pub const fn nanoseconds(count: i64) -> Span {
     Span(count)
 }
 
 impl Span {
-    /// All its hours, without the rest.
+    /// The total number of whole hours.
     pub const fn hours(self) -> i64 {
         self.seconds() / 3_600
     }
 
-    /// All its minutes, without the rest.
+    /// The total number of whole minutes.
     pub const fn minutes(self) -> i64 {
         self.seconds() / 60
     }
 
-    /// All its seconds, without the rest.
+    /// The total number of whole seconds.
     pub const fn seconds(self) -> i64 {
         self.0 / SECOND
     }
@@ -66,8 +66,7 @@ impl Span {
 }
 
 impl Timestamp {
-    /// This second and so many nanoseconds, which may be more than one second or below
-    /// zero; none out of range.
+    /// Normalizes `nanoseconds`, which may be negative or exceed a second. `None` if out of range.
     pub(crate) fn new(seconds: i64, nanoseconds: i64) -> Option<Self> {
         let seconds = seconds.checked_add(nanoseconds.div_euclid(SECOND))?;
         (FIRST..=LAST).contains(&seconds).then(|| Self {
@@ -87,8 +86,8 @@ impl Plus<Span> for Timestamp {
 
 impl Plus<Timestamp> for Span {
     type Sum = Timestamp;
-    fn plus(self, moment: Timestamp) -> Option<Timestamp> {
-        moment.plus(self)
+    fn plus(self, timestamp: Timestamp) -> Option<Timestamp> {
+        timestamp.plus(self)
     }
 }
 
@@ -103,13 +102,13 @@ impl Minus<Span> for Timestamp {
 impl Minus for Timestamp {
     type Difference = Span;
     fn minus(self, other: Self) -> Option<Span> {
-        // Both within 64 bits: moments are within 10,000 years.
+        // Neither overflows, since timestamps span only 10,000 years.
         let (seconds, rest) = (
             self.seconds - other.seconds,
             i64::from(self.nanoseconds) - i64::from(other.nanoseconds),
         );
-        // The rest goes against the seconds' sign only where it brings them back into
-        // the range, so it is counted in first.
+        // Give the nanoseconds the sign of the seconds, so that the multiplication overflows only if
+        // the result does.
         let (seconds, rest) = (seconds + rest.div_euclid(SECOND), rest.rem_euclid(SECOND));
         let (seconds, rest) = if seconds < 0 && rest > 0 {
             (seconds + 1, rest - SECOND)
@@ -134,10 +133,10 @@ impl Minus for Span {
     }
 }
 
-/// A moment as people say it, all counted as CEL counts.
+/// The date and time fields of a timestamp, numbered as in CEL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Calendar {
-    /// 1 to 9999, or one beyond by the zone.
+    /// 1 to 9999; a time zone can shift it one year further.
     pub year: i64,
     /// 0 to 11
     pub month: i64,
@@ -157,14 +156,15 @@ pub struct Calendar {
     pub millisecond: i64,
 }
 
-/// A moment on the calendar and the clock of a zone, by its seconds east of Greenwich.
-/// Source: the proleptic Gregorian calendar, counted in years that begin in March, so
-/// that a leap day is the last.
-pub const fn calendar(moment: Timestamp, zone: i64) -> Calendar {
-    let seconds = moment.seconds.saturating_add(zone);
+/// Splits a timestamp into calendar fields, at the offset `zone` in seconds east of UTC.
+///
+/// Uses the proleptic Gregorian calendar. Years start in March internally, so that the leap day
+/// comes last.
+pub const fn calendar(timestamp: Timestamp, zone: i64) -> Calendar {
+    let seconds = timestamp.seconds.saturating_add(zone);
     let (days, time) = (seconds.div_euclid(DAY), seconds.rem_euclid(DAY));
-    // Since 0000-03-01, in rounds of 400 years.
-    let (round, day) = {
+    // Days since 0000-03-01, in eras of 400 years.
+    let (era, day) = {
         let days = days + 719_468;
         (days.div_euclid(146_097), days.rem_euclid(146_097))
     };
@@ -173,9 +173,9 @@ pub const fn calendar(moment: Timestamp, zone: i64) -> Calendar {
     let month = (5 * day + 2) / 153;
     let date = day - (153 * month + 2) / 5 + 1;
     let (month, year) = if month < 10 {
-        (month + 2, round * 400 + year)
+        (month + 2, era * 400 + year)
     } else {
-        (month - 10, round * 400 + year + 1)
+        (month - 10, era * 400 + year + 1)
     };
     Calendar {
         year,
@@ -186,21 +186,21 @@ pub const fn calendar(moment: Timestamp, zone: i64) -> Calendar {
         hour: time / 3_600,
         minute: time / 60 % 60,
         second: time % 60,
-        millisecond: moment.nanoseconds as i64 / 1_000_000,
+        millisecond: timestamp.nanoseconds as i64 / 1_000_000,
     }
 }
 
-/// The same in a zone whose offset changes. Each 12 bytes of `table` are the second from which
+/// Like [`calendar`], for a zone whose offset changes. Each 12 bytes of `table` are the second from which
 /// an offset applies (`i64`) and that offset (`i32`), little-endian and in order of time.
-pub fn calendar_in(moment: Timestamp, table: &[u8]) -> Calendar {
+pub fn calendar_in(timestamp: Timestamp, table: &[u8]) -> Calendar {
     let (rows, _) = table.as_chunks::<12>();
     let has_begun =
-        |[from @ .., _, _, _, _]: &[u8; 12]| i64::from_le_bytes(*from) <= moment.seconds;
+        |[from @ .., _, _, _, _]: &[u8; 12]| i64::from_le_bytes(*from) <= timestamp.seconds;
     let offset = match rows.get(rows.partition_point(has_begun).wrapping_sub(1)) {
         Some(&[.., a, b, c, d]) => i32::from_le_bytes([a, b, c, d]),
         None => 0,
     };
-    calendar(moment, i64::from(offset))
+    calendar(timestamp, i64::from(offset))
 }
 
 /// Days from the epoch to a date; month 1 to 12, date 1 to 31.
@@ -211,12 +211,12 @@ const fn days_before(year: i64, month: i64, date: i64) -> i64 {
     } else {
         (year - 1, month + 9)
     };
-    let (round, of) = (year.div_euclid(400), year.rem_euclid(400));
+    let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
     let day = (153 * month + 2) / 5 + date - 1;
-    round * 146_097 + of * 365 + of / 4 - of / 100 + day - 719_468
+    era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day - 719_468
 }
 
-/// A moment by its date and time in UTC; month 1 to 12.
+/// Builds a timestamp from a UTC date and time; month 1 to 12.
 pub const fn utc(date: [i64; 3], time: [i64; 3], nanoseconds: u32) -> Timestamp {
     let [year, month, day] = date;
     let [hour, minute, second] = time;

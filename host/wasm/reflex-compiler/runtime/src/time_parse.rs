@@ -3,19 +3,13 @@
 use crate::fault::{Fault, Outcome};
 use crate::time::{SECOND, Span, Timestamp, utc};
 
-/// What converts to a point in time.
+/// Values that convert to a timestamp.
 pub trait ToTimestamp {
     /// `timestamp(self)`
-    ///
-    /// # Errors
-    /// When it says none, or one out of range.
     fn timestamp(self) -> Outcome<Timestamp>;
 }
 
-/// `timestamp(x)`: of seconds since the epoch, or a text by RFC 3339.
-///
-/// # Errors
-/// When it says none, or one out of range.
+/// `timestamp(x)`, from seconds since the epoch or an RFC 3339 string.
 pub fn timestamp(x: impl ToTimestamp) -> Outcome<Timestamp> {
     x.timestamp()
 }
@@ -29,15 +23,15 @@ impl ToTimestamp for i64 {
 impl ToTimestamp for &str {
     fn timestamp(self) -> Outcome<Timestamp> {
         let mut text = Reader(self.as_bytes());
-        let parts = read_moment(&mut text).ok_or(Fault::Unreadable)?;
+        let parts = read_timestamp(&mut text).ok_or(Fault::Unreadable)?;
         let (date, time, nanoseconds, zone) = parts;
         let moment = utc(date, time, 0);
         Timestamp::new(moment.seconds - zone, nanoseconds).ok_or(Fault::Range)
     }
 }
 
-/// Date, time, nanoseconds and the zone's seconds.
-fn read_moment(text: &mut Reader<'_>) -> Option<([i64; 3], [i64; 3], i64, i64)> {
+/// Parses the date, time, nanoseconds and UTC offset in seconds.
+fn read_timestamp(text: &mut Reader<'_>) -> Option<([i64; 3], [i64; 3], i64, i64)> {
     let year = text.number(4)?;
     text.skip(b"-")?;
     let month = text.number(2)?;
@@ -56,18 +50,18 @@ fn read_moment(text: &mut Reader<'_>) -> Option<([i64; 3], [i64; 3], i64, i64)> 
     };
     let zone = text.zone()?;
     let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let longest = match month {
+    let days_in_month = match month {
         2 => 28 + i64::from(leap),
         4 | 6 | 9 | 11 => 30,
         _ => 31,
     };
-    let fits = (1..=12).contains(&month)
-        && (1..=longest).contains(&day)
+    let is_valid = (1..=12).contains(&month)
+        && (1..=days_in_month).contains(&day)
         && hour < 24
         && minute < 60
         && second < 60
         && text.0.is_empty();
-    fits.then_some((
+    is_valid.then_some((
         [year, month, day],
         [hour, minute, second],
         nanoseconds,
@@ -75,10 +69,7 @@ fn read_moment(text: &mut Reader<'_>) -> Option<([i64; 3], [i64; 3], i64, i64)> 
     ))
 }
 
-/// `duration(text)`: numbers with units, for example `1h30m` or `-1.5s`.
-///
-/// # Errors
-/// When it says none, or one beyond some 292 years.
+/// `duration(text)`: numbers with units, such as `1h30m` or `-1.5s`, up to about 292 years.
 pub fn duration(text: &str) -> Outcome<Span> {
     let mut text = Reader(text.as_bytes());
     let minus = text.skip(b"-").is_some();
@@ -88,7 +79,7 @@ pub fn duration(text: &str) -> Outcome<Span> {
     if text.0 == b"0" {
         return Ok(Span(0));
     }
-    // Counted below zero, where there is room for one more.
+    // Accumulate as a negative number, so that `i64::MIN` fits.
     let mut total = 0_i64;
     if text.0.is_empty() {
         return Err(Fault::Unreadable);
@@ -102,12 +93,12 @@ pub fn duration(text: &str) -> Outcome<Span> {
     total.checked_neg().map(Span).ok_or(Fault::Range)
 }
 
-/// Reads a text from its front.
+/// A cursor over the unread bytes.
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
-    fn skip(&mut self, what: &[u8]) -> Option<()> {
-        self.0 = self.0.strip_prefix(what)?;
+    fn skip(&mut self, prefix: &[u8]) -> Option<()> {
+        self.0 = self.0.strip_prefix(prefix)?;
         Some(())
     }
 
@@ -120,7 +111,7 @@ impl Reader<'_> {
         })
     }
 
-    /// A number of exactly so many digits.
+    /// Reads exactly `digits` digits.
     fn number(&mut self, digits: u32) -> Option<i64> {
         let mut number = 0;
         for _ in 0..digits {
@@ -129,13 +120,13 @@ impl Reader<'_> {
         Some(number)
     }
 
-    /// Nanoseconds behind a point; what is smaller is left out.
+    /// Reads a decimal fraction as nanoseconds, ignoring further digits.
     fn fraction(&mut self) -> Option<i64> {
-        let (mut number, mut worth) = (0, SECOND / 10);
-        number += self.digit()? * worth;
+        let (mut number, mut scale) = (0, SECOND / 10);
+        number += self.digit()? * scale;
         while let Some(digit) = self.digit() {
-            worth /= 10;
-            number += digit * worth;
+            scale /= 10;
+            number += digit * scale;
         }
         Some(number)
     }
@@ -157,7 +148,7 @@ impl Reader<'_> {
         (hours < 24 && minutes < 60).then_some(sign * (hours * 3_600 + minutes * 60))
     }
 
-    /// Nanoseconds of one number with its unit.
+    /// Reads one number with its unit, as nanoseconds.
     fn part(&mut self) -> Outcome<i64> {
         let (mut whole, mut digits) = (0_i64, 0);
         while let Some(digit) = self.digit() {
@@ -167,14 +158,14 @@ impl Reader<'_> {
                 .and_then(|whole| whole.checked_add(digit))
                 .ok_or(Fault::Range)?;
         }
-        let (mut above, mut below) = (0.0, 1.0);
+        let (mut numerator, mut denominator) = (0.0, 1.0);
         if self.skip(b".").is_some() {
             while let Some(digit) = self.digit() {
                 digits += 1;
-                // An hour has fewer nanoseconds: further digits say nothing.
-                if below < 1e14 {
-                    above = above * 10.0 + digit as f64;
-                    below *= 10.0;
+                // An hour has fewer than 1e14 nanoseconds, so further digits have no effect.
+                if denominator < 1e14 {
+                    numerator = numerator * 10.0 + digit as f64;
+                    denominator *= 10.0;
                 }
             }
         }
@@ -182,14 +173,14 @@ impl Reader<'_> {
         if digits == 0 {
             return Err(Fault::Unreadable);
         }
-        let rest = above * (unit as f64 / below);
+        let rest = numerator * (unit as f64 / denominator);
         whole
             .checked_mul(unit)
             .and_then(|whole| whole.checked_add(rest as i64))
             .ok_or(Fault::Range)
     }
 
-    /// Nanoseconds of a unit.
+    /// Reads a unit, and returns its length in nanoseconds.
     fn unit(&mut self) -> Option<i64> {
         // `ms` before `m`.
         const UNITS: [(&str, i64); 8] = [
@@ -205,6 +196,6 @@ impl Reader<'_> {
         UNITS
             .iter()
             .find(|(name, _)| self.skip(name.as_bytes()).is_some())
-            .map(|(_, worth)| *worth)
+            .map(|(_, scale)| *scale)
     }
 }

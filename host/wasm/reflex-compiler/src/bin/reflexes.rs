@@ -19,7 +19,7 @@ fn main() -> ExitCode {
         eprintln!("usage: reflexes SPECIFICATIONS OUT");
         return ExitCode::from(2);
     };
-    match folder(Path::new(&from), Path::new(&to)) {
+    match compile_folder(Path::new(&from), Path::new(&to)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -28,44 +28,44 @@ fn main() -> ExitCode {
     }
 }
 
-fn folder(from: &Path, to: &Path) -> Result<()> {
+fn compile_folder(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to).with_context(|| format!("cannot create `{}`", to.display()))?;
     let engine = ReflexEngine::new(ReflexConfig::default())?;
-    // Beside what it makes: what was compiled before is not compiled again.
+    // The cache is in the output folder, so unchanged rules are not recompiled.
     let builder = Builder::new(to.join("cache"));
     let mut names = Vec::new();
     for file in files(from, "yaml")? {
         let name = file.file_stem().unwrap_or_default().to_owned();
-        one(&file, &to.join(&name), &engine, &builder)
+        compile_file(&file, &to.join(&name), &engine, &builder)
             .with_context(|| format!("`{}`", file.display()))?;
         names.push(name);
     }
-    // What has no specification any more is not shipped.
-    for kind in ["wasm", "cwasm"] {
-        for made in files(to, kind)? {
+    // Delete outputs whose specification was removed.
+    for extension in ["wasm", "cwasm"] {
+        for output in files(to, extension)? {
             if !names
                 .iter()
-                .any(|name| Some(name.as_os_str()) == made.file_stem())
+                .any(|name| Some(name.as_os_str()) == output.file_stem())
             {
-                fs::remove_file(&made)?;
+                fs::remove_file(&output)?;
             }
         }
     }
     Ok(())
 }
 
-/// Files of this kind, sorted.
-fn files(folder: &Path, kind: &str) -> Result<Vec<PathBuf>> {
+/// Lists the files with this extension, sorted.
+fn files(folder: &Path, extension: &str) -> Result<Vec<PathBuf>> {
     let entries = fs::read_dir(folder).with_context(|| format!("`{}`", folder.display()))?;
     let mut files = entries
         .map(|entry| Ok(entry?.path()))
         .collect::<Result<Vec<_>>>()?;
-    files.retain(|path| path.extension() == Some(OsStr::new(kind)));
+    files.retain(|path| path.extension() == Some(OsStr::new(extension)));
     files.sort();
     Ok(files)
 }
 
-fn one(file: &Path, to: &Path, engine: &ReflexEngine, builder: &Builder) -> Result<()> {
+fn compile_file(file: &Path, to: &Path, engine: &ReflexEngine, builder: &Builder) -> Result<()> {
     let checked = match check(&fs::read_to_string(file)?) {
         Ok(checked) => checked,
         Err(mistakes) => {
@@ -94,7 +94,7 @@ fn one(file: &Path, to: &Path, engine: &ReflexEngine, builder: &Builder) -> Resu
     write(&to.with_extension("cwasm"), &code)
 }
 
-/// Writes only what changed, so that what embeds it is not built again for nothing.
+/// Writes the file only if it changed, so that crates which embed it are not rebuilt.
 fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     if fs::read(path).is_ok_and(|current| current == bytes) {
         return Ok(());

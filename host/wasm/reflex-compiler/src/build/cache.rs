@@ -11,12 +11,12 @@ use sha2::{Digest, Sha256};
 
 use super::error::{Error, at};
 
-/// Names of files: a digest over all that went into one.
+/// A cache key: the SHA-256 digest of all build inputs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Key(pub(super) String);
 
 impl Key {
-    /// Over these, each with its length, so that no two lists are one text.
+    /// Hashes `parts`, each prefixed with its length so that different lists cannot collide.
     pub(super) fn of(parts: &[&str]) -> Self {
         let mut digest = Sha256::new();
         for part in parts {
@@ -27,34 +27,35 @@ impl Key {
     }
 }
 
-/// The folder.
+/// The cache folder.
 #[derive(Clone, Debug)]
 pub(super) struct Cache(pub(super) PathBuf);
 
-/// How kept components end.
-const ENDING: &str = ".reflex";
-/// Bytes of the checksum before each kept component.
-const SUM: usize = 32;
+/// The file extension of cached components.
+const EXTENSION: &str = ".reflex";
+/// Length of the checksum that precedes each cached component.
+const CHECKSUM_BYTES: usize = 32;
 
 impl Cache {
-    /// A compiled component, if it is there and whole.
+    /// Returns a cached component, if it exists and its checksum matches.
     pub(super) fn component(&self, key: &Key) -> Option<Vec<u8>> {
         let bytes = fs::read(self.path(key)).ok()?;
-        let (sum, component) = bytes.split_at_checked(SUM)?;
-        let is_whole = Sha256::digest(component).as_slice() == sum;
-        if is_whole {
+        let (sum, component) = bytes.split_at_checked(CHECKSUM_BYTES)?;
+        let is_intact = Sha256::digest(component).as_slice() == sum;
+        if is_intact {
             touch(&self.path(key));
         }
-        is_whole.then(|| component.to_vec())
+        is_intact.then(|| component.to_vec())
     }
 
-    /// Drops what nobody used for long: each version of a rule, and each compiler, leaves
-    /// something behind; and so does who was killed at it.
+    /// Deletes entries that have long been unused: old rule versions, runtimes of old compilers, and
+    /// work folders of killed processes.
     pub(super) fn prune(&self, now: SystemTime) {
-        const OURS: [&str; 3] = ["libruntime-", "refused-", "work-"];
+        const PREFIXES: [&str; 3] = ["libruntime-", "refused-", "work-"];
         for path in unused(&self.0, now) {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            let is_ours = name.ends_with(ENDING) || OURS.iter().any(|one| name.starts_with(one));
+            let is_ours =
+                name.ends_with(EXTENSION) || PREFIXES.iter().any(|prefix| name.starts_with(prefix));
             let removed = match is_ours {
                 true if path.is_dir() => fs::remove_dir_all(&path),
                 true => fs::remove_file(&path),
@@ -66,22 +67,22 @@ impl Cache {
         }
     }
 
-    /// Keeps a compiled component.
+    /// Stores a compiled component.
     pub(super) fn keep(&self, key: &Key, component: &[u8]) -> Result<(), Error> {
         let sum = Sha256::digest(component);
         self.put(&self.path(key), &[&sum, component])
     }
 
     fn path(&self, key: &Key) -> PathBuf {
-        self.0.join(format!("{}{ENDING}", key.0))
+        self.0.join(format!("{}{EXTENSION}", key.0))
     }
 
-    /// Where the runtime lies, or would, under a name that rustc takes.
+    /// Returns the path for the compiled runtime, with a file name that rustc accepts.
     pub(super) fn runtime(&self, key: &Key) -> PathBuf {
         self.0.join(format!("libruntime-{}.rlib", key.0))
     }
 
-    /// A folder of one's own, gone when it is dropped.
+    /// Creates a temporary work folder, which is deleted on drop.
     pub(super) fn folder(&self) -> Result<tempfile::TempDir, Error> {
         fs::create_dir_all(&self.0).map_err(at(&self.0))?;
         tempfile::TempDir::with_prefix_in("work-", &self.0).map_err(at(&self.0))
@@ -103,7 +104,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn what_nobody_used_for_long_is_dropped() {
+    fn unused_entries_are_pruned() {
         let folder = tempfile::tempdir().unwrap();
         let cache = Cache(folder.path().to_owned());
         let key = Key::of(&["rule"]);

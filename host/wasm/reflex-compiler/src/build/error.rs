@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A rule did not become a component.
+/// Why a rule could not be built.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// There is no Rust compiler.
@@ -20,16 +20,16 @@ pub enum Error {
     OldRustc {
         /// Its version.
         found: String,
-        /// The first version that will do.
+        /// The minimum version.
         needed: String,
     },
-    /// The Rust compiler cannot write WebAssembly yet.
+    /// The WebAssembly target is not installed.
     #[error("rustc has no WebAssembly target installed; run `rustup target add {target}`")]
     NoTarget {
         /// The missing target.
         target: &'static str,
     },
-    /// The Rust compiler refused what this one wrote.
+    /// rustc rejected the generated code.
     #[error(
         "rustc rejected the code generated for `{name}`; this is a bug in kgents, not in the \
          specification: please report it and attach `{}`", kept.display()
@@ -37,39 +37,39 @@ pub enum Error {
     Refused {
         /// The reflex.
         name: String,
-        /// What rustc said.
+        /// rustc's error output.
         message: String,
-        /// Folder with the Rust and the message.
+        /// The folder in which the generated code and the output were saved.
         kept: PathBuf,
     },
-    /// It took too long.
+    /// rustc timed out.
     #[error(
         "rustc timed out after {seconds} s; the machine is overloaded or the rule is very large"
     )]
     Slow {
-        /// How long it may take.
+        /// The timeout.
         seconds: u64,
     },
-    /// The system stopped it, as it used more than it may or there is.
+    /// rustc was killed by a signal, usually for lack of memory or at a resource limit.
     #[error("rustc was killed ({status}); it may have run out of memory")]
     Stopped {
-        /// How it ended.
+        /// The exit status.
         status: String,
-        /// Whether it used more than it may, as it would again.
-        is_at_bounds: bool,
+        /// Whether it hit a sandbox resource limit, so that a retry would fail too.
+        hit_resource_limit: bool,
     },
-    /// It was stopped at a rule.
+    /// rustc hit a resource limit while compiling the rule itself.
     #[error(
         "the rule is too large to compile within one minute and 4 GiB of memory; split it into \
          smaller rules"
     )]
     Large,
-    /// A file or process cannot be had.
+    /// A file operation failed, or a process could not be started.
     #[error("`{}`: {source}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         source: io::Error,
     },
 }
@@ -89,23 +89,24 @@ impl Error {
         }
     }
 
-    /// Whether the rule has to change, and not the machine or this crate.
+    /// Whether the rule is at fault, rather than the machine or this crate.
     pub const fn is_of_rule(&self) -> bool {
         matches!(self, Self::Large)
     }
 
-    /// The same, said of a rule, which is too large if rustc came to its bounds.
-    pub(super) fn at_rule(self) -> Self {
+    /// Converts a hit resource limit to [`Self::Large`], for an error from compiling a rule.
+    pub(super) fn for_rule(self) -> Self {
         match self {
             Self::Stopped {
-                is_at_bounds: true, ..
+                hit_resource_limit: true,
+                ..
             } => Self::Large,
             other => other,
         }
     }
 }
 
-/// Says which file it was.
+/// Returns a function that adds `path` to an I/O error.
 pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.to_owned();
     move |source| Error::File { path, source }

@@ -29,7 +29,7 @@ use error::at;
 use sandbox::Exit;
 use toolchain::Toolchain;
 
-/// The runtime's sources, by the names they have beside each other.
+/// The runtime's source files, by file name.
 const RUNTIME: &[(&str, &str)] = &[
     ("abi.rs", include_str!("../../runtime/src/abi.rs")),
     ("action.rs", include_str!("../../runtime/src/action.rs")),
@@ -56,8 +56,8 @@ const RUNTIME: &[(&str, &str)] = &[
     ),
 ];
 
-/// How both crates are compiled. Measured: `s` is the smallest and the fastest to
-/// compile, and no slower than `3` where a reaction takes a microsecond.
+/// rustc flags for the runtime and for rules. In measurements, `opt-level=s` gives the smallest
+/// code, compiles fastest, and runs as fast as `3`.
 const FLAGS: &[&str] = &[
     "--edition=2024",
     "--target=wasm32-unknown-unknown",
@@ -68,16 +68,15 @@ const FLAGS: &[&str] = &[
     "-Cpanic=abort",
 ];
 
-/// How a rule is linked: with 32 KiB of stack, so that all of an instance fits into the
-/// first page of memory.
-const LINKED: &[&str] = &[
+/// Additional flags for a rule. With 32 KiB of stack, an instance fits in one page of memory.
+const RULE_FLAGS: &[&str] = &[
     "--crate-type=cdylib",
     "--crate-name=reflex",
     "-Cstrip=symbols",
     "-Clink-arg=-zstack-size=32768",
 ];
 
-/// Compiles rules, and remembers what it compiled.
+/// Compiles rules, with a cache on disk.
 #[derive(Debug)]
 pub struct Builder {
     cache: Cache,
@@ -87,17 +86,17 @@ pub struct Builder {
 /// A compiled rule.
 #[derive(Clone, Debug)]
 pub struct Built {
-    /// What it became on the way, formatted.
+    /// The generated Rust, formatted.
     pub rust: String,
-    /// What runs: a component with its manifest inside.
+    /// The component, with its manifest embedded.
     pub component: Vec<u8>,
     /// Whether the same rule had been compiled before.
     pub from_cache: bool,
 }
 
 impl Builder {
-    /// With a folder for what was compiled, which other processes may use too. Whoever
-    /// can write there decides what reflexes do.
+    /// Creates a builder that caches in `folder`, which other processes may share. Write access to
+    /// that folder gives control over the code of reflexes.
     pub fn new(folder: impl Into<PathBuf>) -> Self {
         Self {
             cache: Cache(folder.into()),
@@ -105,13 +104,11 @@ impl Builder {
         }
     }
 
-    /// Compiles a rule: 0.1 s of processor time, or a fraction of a millisecond if the
-    /// same one was compiled before, for which no rustc is needed. The first ever takes a
-    /// second more. Blocks meanwhile.
+    /// Compiles a rule. Blocks for about 0.1 s of CPU time, plus 1 s for the runtime on first use.
+    /// A cache hit takes under a millisecond and needs no rustc.
     ///
     /// # Errors
-    /// What the machine lacks, or what went wrong; the rule's fault only where it is
-    /// [too large](Error::is_of_rule).
+    /// If the toolchain is missing or fails, or the rule is [too large](Error::is_of_rule).
     pub fn build(&self, program: &Program, manifest: &Manifest) -> Result<Built, Error> {
         let (root, rust) = (emit::root(program), emit::module(program));
         let (mut component, from_cache) = self.component(&program.name, &root, &rust)?;
@@ -123,7 +120,7 @@ impl Builder {
         })
     }
 
-    /// The component of a crate of two files, without a manifest; true if it was there.
+    /// Builds a component without a manifest from two source files. The flag is true on a cache hit.
     pub(crate) fn component(
         &self,
         name: &str,
@@ -147,7 +144,7 @@ impl Builder {
         let runtime = self.runtime(&toolchain, digest)?;
         let sources = [("lib.rs", root), ("rule.rs", rule)];
         let mut command = Command::new(&toolchain.rustc);
-        command.args(FLAGS).args(LINKED).arg("--extern");
+        command.args(FLAGS).args(RULE_FLAGS).arg("--extern");
         command.arg({
             let mut library = std::ffi::OsString::from("runtime=");
             library.push(&runtime);
@@ -162,10 +159,10 @@ impl Builder {
             name,
             "reflex.wasm",
         )
-        .map_err(Error::at_rule)
+        .map_err(Error::for_rule)
     }
 
-    /// The runtime as a library, compiled now if this rustc never did.
+    /// Returns the path of the runtime library, compiling it if it is not cached for this rustc.
     fn runtime(&self, toolchain: &Toolchain, digest: &str) -> Result<PathBuf, Error> {
         let flags = FLAGS.join(" ");
         let key = Key::of(&[digest, &toolchain.version, &flags]);
@@ -179,13 +176,20 @@ impl Builder {
         command.args(FLAGS);
         command.args(["--crate-type=rlib", "--crate-name=runtime"]);
         let readable = [toolchain.root.as_path()];
-        let made = "libruntime.rlib";
-        self.rustc(command, folder.path(), RUNTIME, &readable, "runtime", made)?;
-        // Two may do this at once. The first stays: somebody may be linking with it, and
-        // another one, equal as it is, has other names inside.
-        let made = folder.path().join(made);
-        let made = tempfile::TempPath::try_from_path(&made).map_err(at(&made))?;
-        match made.persist_noclobber(&library) {
+        let output = "libruntime.rlib";
+        self.rustc(
+            command,
+            folder.path(),
+            RUNTIME,
+            &readable,
+            "runtime",
+            output,
+        )?;
+        // Two processes can race here. The first library must stay: a linker may be reading it, and a
+        // second build has different symbol names.
+        let output = folder.path().join(output);
+        let output = tempfile::TempPath::try_from_path(&output).map_err(at(&output))?;
+        match output.persist_noclobber(&library) {
             Err(error) if error.error.kind() != io::ErrorKind::AlreadyExists => {
                 return Err(at(&library)(error.error));
             }
@@ -194,7 +198,7 @@ impl Builder {
         Ok(library)
     }
 
-    /// One call of rustc on `lib.rs` of these files; what it made.
+    /// Writes `sources`, runs rustc on `lib.rs`, and returns the contents of the output file.
     fn rustc(
         &self,
         mut command: Command,
@@ -202,35 +206,35 @@ impl Builder {
         sources: &[(&str, &str)],
         readable: &[&Path],
         name: &str,
-        made: &str,
+        output: &str,
     ) -> Result<Vec<u8>, Error> {
         for (file, text) in sources {
             let path = folder.join(file);
             fs::write(&path, text).map_err(at(&path))?;
         }
-        command.args(["lib.rs", "-o", made]);
+        command.args(["lib.rs", "-o", output]);
         let rustc = PathBuf::from(command.get_program());
-        let end = sandbox::run(command, folder, readable).map_err(at(&rustc))?;
-        match end {
+        let exit = sandbox::run(command, folder, readable).map_err(at(&rustc))?;
+        match exit {
             None => Err(Error::Slow {
                 seconds: sandbox::LIMIT.as_secs(),
             }),
-            // A signal ended it: it used more than it may, or than there is.
-            Some(end) if end.status.code().is_none() => Err(Error::Stopped {
-                status: end.status.to_string(),
-                is_at_bounds: end.is_at_bounds(),
+            // Killed by a signal: a resource limit, or the machine ran out of memory.
+            Some(exit) if exit.status.code().is_none() => Err(Error::Stopped {
+                status: exit.status.to_string(),
+                hit_resource_limit: exit.hit_resource_limit(),
             }),
-            Some(Exit { status, said }) if !status.success() => {
-                Err(self.refused(name, sources, format!("{said}{status}")))
+            Some(Exit { status, stderr }) if !status.success() => {
+                Err(self.refused(name, sources, format!("{stderr}{status}")))
             }
             Some(_) => {
-                let path = folder.join(made);
+                let path = folder.join(output);
                 fs::read(&path).map_err(at(&path))
             }
         }
     }
 
-    /// Keeps what rustc refused, for the report.
+    /// Saves the rejected sources and rustc's output for a bug report.
     fn refused(&self, name: &str, sources: &[(&str, &str)], message: String) -> Error {
         let kept = self.cache.0.join(format!("refused-{name}"));
         let written = fs::create_dir_all(&kept).and_then(|()| {
@@ -250,24 +254,24 @@ impl Builder {
     }
 
     fn toolchain(&self, folder: &Path) -> Result<Toolchain, Error> {
-        let mut known = self
+        let mut cached = self
             .toolchain
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some(toolchain) = known.as_ref().filter(|known| known.is_current()) {
+        if let Some(toolchain) = cached.as_ref().filter(|cached| cached.is_current()) {
             return Ok(toolchain.clone());
         }
-        // The first time that this process compiles anything.
-        if known.is_none() {
+        // Prune once per process, on its first compilation.
+        if cached.is_none() {
             self.cache.prune(SystemTime::now());
         }
         let found = Toolchain::find(folder)?;
-        *known = Some(found.clone());
+        *cached = Some(found.clone());
         Ok(found)
     }
 }
 
-/// Over the runtime's sources: with others, every component is made anew.
+/// Hashes the runtime's sources, so that any change to them invalidates the build cache.
 fn runtime_digest() -> String {
     let parts: Vec<_> = RUNTIME
         .iter()

@@ -12,47 +12,47 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-/// How long a compilation may take; a rule takes a quarter of a second on an idle
-/// machine, and the runtime, once, a second.
+/// The timeout of a compilation. On an idle machine, a rule takes 0.25 s and the runtime 1 s.
 pub(super) const LIMIT: Duration = Duration::from_secs(120);
 
-/// What the process may use, far above what it needs: 60 s of processor time, 4 GiB of
-/// addresses (half a gigabyte is the compiler itself), files of 64 MiB.
+/// Resource limits, far above normal use: 60 s of CPU time, 4 GiB of address space (rustc itself
+/// maps 0.5 GiB), and files of 64 MiB.
 #[cfg(target_os = "linux")]
-const BOUNDS: [(rustix::process::Resource, u64); 3] = [
+const RESOURCE_LIMITS: [(rustix::process::Resource, u64); 3] = [
     (rustix::process::Resource::Cpu, 60),
     (rustix::process::Resource::As, 4 << 30),
     (rustix::process::Resource::Fsize, 64 << 20),
 ];
 
-/// What a process left behind.
+/// The result of a finished process.
 pub(super) struct Exit {
     pub(super) status: ExitStatus,
-    /// What it wrote to its error stream.
-    pub(super) said: String,
+    pub(super) stderr: String,
 }
 
 impl Exit {
-    /// Whether it ended at its bounds: by a signal that it brought upon itself. The kernel
-    /// that lacks memory, or a person, sends others.
+    /// Whether the process died of a signal that a resource limit causes. The OOM killer and users
+    /// send other signals.
     #[cfg(target_os = "linux")]
-    pub(super) fn is_at_bounds(&self) -> bool {
+    pub(super) fn hit_resource_limit(&self) -> bool {
         use rustix::process::Signal;
         use std::os::unix::process::ExitStatusExt as _;
-        let own = [Signal::XCPU, Signal::XFSZ, Signal::ABORT, Signal::SEGV];
+        let limit_signals = [Signal::XCPU, Signal::XFSZ, Signal::ABORT, Signal::SEGV];
         let signal = self.status.signal();
-        own.iter().any(|own| signal == Some(own.as_raw()))
+        limit_signals
+            .iter()
+            .any(|limit| signal == Some(limit.as_raw()))
     }
 
-    /// There are none.
+    /// Resource limits are set only on Linux.
     #[cfg(not(target_os = "linux"))]
-    pub(super) fn is_at_bounds(&self) -> bool {
+    pub(super) fn hit_resource_limit(&self) -> bool {
         false
     }
 }
 
-/// Runs a program in `folder`, the only place that it may write to; `readable` it may
-/// read and run. `None` when it took longer than [`LIMIT`].
+/// Runs a command with write access only to `folder`, and read and execute access to `readable`.
+/// Returns `None` if it exceeds [`LIMIT`].
 ///
 /// # Errors
 /// When it cannot be started.
@@ -68,10 +68,10 @@ pub(super) fn run(
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
-    // Landlock binds a thread and what it starts, for good: so a thread of its own.
+    // Landlock permanently restricts the calling thread and its children, so use a new thread.
     let started = thread::scope(|scope| {
         let child = scope.spawn(|| {
-            fence(folder, readable);
+            apply_landlock(folder, readable);
             command.spawn()
         });
         child.join().unwrap_or_else(|_| {
@@ -81,23 +81,23 @@ pub(super) fn run(
         })
     });
     let mut child = started?;
-    bound(&child);
+    set_resource_limits(&child);
     wait(&mut child)
 }
 
 fn wait(child: &mut Child) -> io::Result<Option<Exit>> {
     let mut stream = child.stderr.take();
     let (sender, receiver) = mpsc::channel();
-    // Ends with the process, which holds the other end.
+    // This thread ends when the process closes its end of the pipe.
     thread::spawn(move || {
-        let mut said = Vec::new();
+        let mut stderr = Vec::new();
         if let Some(stream) = &mut stream {
-            // What cannot be read is not there to be shown.
-            let _ = stream.read_to_end(&mut said);
+            // After a read error, report the output so far.
+            let _ = stream.read_to_end(&mut stderr);
         }
-        let _ = sender.send(said);
+        let _ = sender.send(stderr);
     });
-    let Ok(said) = receiver.recv_timeout(LIMIT) else {
+    let Ok(stderr) = receiver.recv_timeout(LIMIT) else {
         child.kill()?;
         child.wait()?;
         return Ok(None);
@@ -105,21 +105,21 @@ fn wait(child: &mut Child) -> io::Result<Option<Exit>> {
     let status = child.wait()?;
     Ok(Some(Exit {
         status,
-        said: String::from_utf8_lossy(&said).into_owned(),
+        stderr: String::from_utf8_lossy(&stderr).into_owned(),
     }))
 }
 
 #[cfg(target_os = "linux")]
-fn bound(child: &Child) {
+fn set_resource_limits(child: &Child) {
     use rustix::process::{Pid, Rlimit, prlimit};
     let Some(process) = Pid::from_raw(child.id().cast_signed()) else {
         return;
     };
-    for (resource, most) in BOUNDS {
+    for (resource, soft_limit) in RESOURCE_LIMITS {
         let limit = Rlimit {
-            current: Some(most),
-            // A second more: at this one it is killed, which does not tell why.
-            maximum: Some(most + 1),
+            current: Some(soft_limit),
+            // The hard limit is higher because its SIGKILL, unlike SIGXCPU, does not show the cause.
+            maximum: Some(soft_limit + 1),
         };
         if let Err(error) = prlimit(Some(process), resource, limit) {
             tracing::debug!(?resource, %error, "cannot set a resource limit on the compiler");
@@ -128,17 +128,17 @@ fn bound(child: &Child) {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn bound(_child: &Child) {}
+fn set_resource_limits(_child: &Child) {}
 
-/// Takes from this thread, and from what it starts, all files but these and the network.
+/// Denies this thread and its children the network and all files except these.
 #[cfg(target_os = "linux")]
-fn fence(folder: &Path, readable: &[&Path]) {
+fn apply_landlock(folder: &Path, readable: &[&Path]) {
     use landlock::{
         ABI, Access, AccessFs, AccessNet, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetError,
         path_beneath_rules,
     };
-    /// The newest whose rights are meant here; older kernels take what they know.
-    const KNOWN: ABI = ABI::V5;
+    /// The newest Landlock ABI that is requested. Older kernels enforce the parts they support.
+    const LANDLOCK_ABI: ABI = ABI::V5;
     /// What every program needs to start.
     const SYSTEM: [&str; 6] = [
         "/lib",
@@ -148,26 +148,32 @@ fn fence(folder: &Path, readable: &[&Path]) {
         "/etc/ld.so.cache",
         "/dev/urandom",
     ];
-    let fenced = || -> Result<_, RulesetError> {
+    let restricted = || -> Result<_, RulesetError> {
         let system = SYSTEM.map(Path::new);
         let readable = system.iter().chain(readable);
         let writable = [folder, Path::new("/dev/null")];
         Ruleset::default()
-            .handle_access(AccessFs::from_all(KNOWN))?
-            .handle_access(AccessNet::from_all(KNOWN))?
+            .handle_access(AccessFs::from_all(LANDLOCK_ABI))?
+            .handle_access(AccessNet::from_all(LANDLOCK_ABI))?
             .create()?
-            .add_rules(path_beneath_rules(readable, AccessFs::from_read(KNOWN)))?
-            .add_rules(path_beneath_rules(writable, AccessFs::from_all(KNOWN)))?
+            .add_rules(path_beneath_rules(
+                readable,
+                AccessFs::from_read(LANDLOCK_ABI),
+            ))?
+            .add_rules(path_beneath_rules(
+                writable,
+                AccessFs::from_all(LANDLOCK_ABI),
+            ))?
             .restrict_self()
     };
-    match fenced() {
+    match restricted() {
         Ok(status) => tracing::debug!(status = ?status.ruleset, "the compiler is sandboxed"),
         Err(error) => tracing::debug!(%error, "the compiler runs without a sandbox"),
     }
 }
 
 #[cfg(not(target_os = "linux"))]
-fn fence(_folder: &Path, _readable: &[&Path]) {}
+fn apply_landlock(_folder: &Path, _readable: &[&Path]) {}
 
 #[cfg(test)]
 #[cfg(target_os = "linux")]
@@ -181,18 +187,18 @@ mod tests {
     }
 
     #[test]
-    fn a_fenced_process_writes_nowhere_but_in_its_folder() {
+    fn a_sandboxed_process_writes_only_in_its_folder() {
         let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let end = shell("echo inside > here", own.path());
-        assert!(end.status.success(), "{}", end.said);
+        let exit = shell("echo inside > here", own.path());
+        assert!(exit.status.success(), "{}", exit.stderr);
         let outside = other.path().join("there");
-        let end = shell(&format!("echo outside > {}", outside.display()), own.path());
-        // Kernels without Landlock are fenced by the rest only.
-        let fenced = landlock_there();
-        assert_eq!(outside.exists(), !fenced, "{}", end.said);
+        let exit = shell(&format!("echo outside > {}", outside.display()), own.path());
+        // Without Landlock, only the other restrictions apply.
+        let restricted = has_landlock();
+        assert_eq!(outside.exists(), !restricted, "{}", exit.stderr);
     }
 
-    fn landlock_there() -> bool {
+    fn has_landlock() -> bool {
         use landlock::{ABI, Access, AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr};
         Ruleset::default()
             .set_compatibility(CompatLevel::HardRequirement)
@@ -202,18 +208,18 @@ mod tests {
     }
 
     #[test]
-    fn a_fenced_process_knows_nothing_of_its_parents_environment() {
+    fn a_sandboxed_process_inherits_no_environment() {
         let folder = tempfile::tempdir().unwrap();
-        let end = shell("env >&2", folder.path());
-        assert!(!end.said.contains("CARGO"), "{}", end.said);
-        assert!(end.said.contains("TMPDIR="), "{}", end.said);
+        let exit = shell("env >&2", folder.path());
+        assert!(!exit.stderr.contains("CARGO"), "{}", exit.stderr);
+        assert!(exit.stderr.contains("TMPDIR="), "{}", exit.stderr);
     }
 
     #[test]
-    fn a_process_is_told_of_its_time_before_it_is_killed() {
+    fn the_soft_cpu_limit_comes_before_the_hard_one() {
         let folder = tempfile::tempdir().unwrap();
-        // It is bound just after it began.
+        // The limits are set just after the process starts.
         let script = "until [ \"$(ulimit -S -t)\" = 60 ]; do :; done; ulimit -H -t >&2";
-        assert_eq!(shell(script, folder.path()).said.trim(), "61");
+        assert_eq!(shell(script, folder.path()).stderr.trim(), "61");
     }
 }

@@ -18,8 +18,8 @@ fn check(specification: &str) -> (Reflex, Built) {
     let built = built.unwrap_or_else(|error| panic!("{error:?}"));
     let engine = ReflexEngine::new(ReflexConfig::default()).unwrap();
     let reflex = engine.load(&built.component, None).unwrap();
-    // With a note before its module it is nobody's that the engine knows, and entered as
-    // any component is.
+    // With a custom section before the module, the engine does not recognize the standard shell and
+    // loads it as a generic component.
     let (preamble, sections) = built.component.split_at(8);
     let foreign = [preamble, &[0, 2, 1, b'n'], sections].concat();
     assert!(shell::module(&built.component).is_some() && shell::module(&foreign).is_none());
@@ -32,9 +32,9 @@ fn check(specification: &str) -> (Reflex, Built) {
     (reflex, built)
 }
 
-/// Every record of `wit/reflex` passes through: each member in, and out again.
+/// Passes every field of every `wit/reflex` record into a component and back out.
 #[test]
-fn what_goes_in_and_comes_out_is_where_the_wit_package_says() {
+fn record_layouts_match_the_wit_package() {
     check(
         "
 metadata: { name: all-of-a-request }
@@ -153,7 +153,7 @@ spec:
 }
 
 #[test]
-fn a_rule_that_uses_up_its_memory_is_told_where_and_lives_on() {
+fn running_out_of_memory_is_a_fault_and_the_instance_survives() {
     let (reflex, _) = check(
         "
 metadata: { name: greedy }
@@ -184,10 +184,10 @@ spec:
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_rule_at_which_rustc_comes_to_its_bounds_is_too_large() {
+fn a_rule_that_hits_a_resource_limit_is_too_large() {
     let folder = tempfile::tempdir().unwrap();
     let builder = Builder::new(folder.path());
-    // The last two come from a kernel that lacks memory, and from people.
+    // The OOM killer and users send the last two.
     let signals = [
         ("XCPU", true),
         ("ABRT", true),
@@ -200,20 +200,20 @@ fn a_rule_at_which_rustc_comes_to_its_bounds_is_too_large() {
         let stopped = builder.rustc(command, folder.path(), &[], &[], "huge", "reflex.wasm");
         let error = stopped.unwrap_err();
         assert_eq!(error.code(), "reflex-rustc-stopped");
-        let error = error.at_rule();
+        let error = error.for_rule();
         assert_eq!(error.is_of_rule(), is_of_rule, "{signal}: {error}");
     }
 }
 
-/// Also says how to bring `shell.bin` up to date.
+/// On failure, the message explains how to update `shell.bin`.
 #[test]
-fn what_stands_around_a_module_is_what_the_wit_package_says() {
+fn the_shell_matches_the_wit_package() {
     const MODULE: &str = r#"(module
         (memory (export "memory") 1)
         (func (export "cabi_realloc") (param i32 i32 i32 i32) (result i32) unreachable)
         (func (export "kgents:reflex/react@0.1.0#react") (param i32) (result i32) unreachable))"#;
     let mut module = wat::parse_str(MODULE).unwrap();
-    let ours = shell::around(&module);
+    let stored = shell::around(&module);
     let mut resolve = wit_parser::Resolve::default();
     let wit = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../wit/reflex");
     let (package, _) = resolve.push_dir(&wit).unwrap();
@@ -222,11 +222,14 @@ fn what_stands_around_a_module_is_what_the_wit_package_says() {
     wit_component::embed_component_metadata(&mut module, &resolve, world, utf8, false).unwrap();
     let mut encoder = wit_component::ComponentEncoder::default();
     let encoder = encoder.validate(true).module(&module).unwrap();
-    let theirs = encoder.encode().unwrap();
-    let (ours, theirs) = (behind_the_module(&ours), behind_the_module(&theirs));
-    if ours != theirs {
+    let derived = encoder.encode().unwrap();
+    let (stored, derived) = (
+        sections_after_module(&stored),
+        sections_after_module(&derived),
+    );
+    if stored != derived {
         let right = folder().join("shell.bin");
-        fs::write(&right, theirs).unwrap();
+        fs::write(&right, derived).unwrap();
         panic!(
             "copy `{}` over `host/wasm/engine/src/reflexes/shell.bin`",
             right.display()
@@ -234,8 +237,8 @@ fn what_stands_around_a_module_is_what_the_wit_package_says() {
     }
 }
 
-/// All sections behind the module but those that only people read.
-fn behind_the_module(component: &[u8]) -> Vec<u8> {
+/// Returns the sections after the core module, without custom sections.
+fn sections_after_module(component: &[u8]) -> Vec<u8> {
     let (mut kept, mut rest) = (Vec::new(), &component[8..]);
     while let [id, after @ ..] = rest {
         let digits = after.iter().position(|byte| *byte < 0x80).unwrap() + 1;

@@ -8,66 +8,65 @@ use std::time::SystemTime;
 
 use super::error::{Error, at};
 
-/// What reflexes are compiled for.
+/// The compilation target of reflexes.
 pub(super) const TARGET: &str = "wasm32-unknown-unknown";
 
-/// The first minor version of Rust 1 that has all that the runtime uses.
-const OLDEST: u32 = 88;
+/// The minimum supported Rust version, 1.x.
+const MINOR_VERSION_MIN: u32 = 88;
 
 /// A Rust compiler.
 #[derive(Clone, Debug)]
 pub(super) struct Toolchain {
-    /// The compiler itself: rustup's stand-in takes as long to find it as a small rule
-    /// takes to compile.
+    /// The real binary. Going through rustup's proxy takes as long as compiling a small rule.
     pub(super) rustc: PathBuf,
-    /// Where its libraries are.
+    /// The sysroot.
     pub(super) root: PathBuf,
-    /// All that `rustc -vV` says.
+    /// The output of `rustc -vV`.
     pub(super) version: String,
-    /// When the compiler was written: another time, another compiler.
-    written: Option<SystemTime>,
+    /// The binary's modification time, to detect an update.
+    modified_at: Option<SystemTime>,
 }
 
 impl Toolchain {
-    /// The one that `rustc` on the PATH stands for, seen from `folder`.
+    /// Resolves the `rustc` on the PATH, with `folder` as the working directory.
     ///
     /// # Errors
     /// [`Error::NoRustc`], [`Error::OldRustc`] or [`Error::NoTarget`].
     pub(super) fn find(folder: &Path) -> Result<Self, Error> {
-        let root = said(Path::new("rustc"), folder, &["--print", "sysroot"])?;
+        let root = query(Path::new("rustc"), folder, &["--print", "sysroot"])?;
         let root = PathBuf::from(root.trim());
         let rustc = root
             .join("bin")
             .join(format!("rustc{}", std::env::consts::EXE_SUFFIX));
-        let version = said(&rustc, folder, &["-vV"])?;
+        let version = query(&rustc, folder, &["-vV"])?;
         let release = version
             .lines()
             .find_map(|line| line.strip_prefix("release: "));
         let release = release.unwrap_or("of an unknown version");
-        if minor(release).is_none_or(|minor| minor < OLDEST) {
+        if minor(release).is_none_or(|minor| minor < MINOR_VERSION_MIN) {
             return Err(Error::OldRustc {
                 found: release.to_owned(),
-                needed: format!("1.{OLDEST}"),
+                needed: format!("1.{MINOR_VERSION_MIN}"),
             });
         }
         if !root.join("lib/rustlib").join(TARGET).join("lib").is_dir() {
             return Err(Error::NoTarget { target: TARGET });
         }
         Ok(Self {
-            written: written(&rustc),
+            modified_at: modified_at(&rustc),
             rustc,
             root,
             version,
         })
     }
 
-    /// Whether it is still there and still the same.
+    /// Whether the binary still exists and is unmodified.
     pub(super) fn is_current(&self) -> bool {
-        self.written.is_some() && written(&self.rustc) == self.written
+        self.modified_at.is_some() && modified_at(&self.rustc) == self.modified_at
     }
 }
 
-fn written(file: &Path) -> Option<SystemTime> {
+fn modified_at(file: &Path) -> Option<SystemTime> {
     fs::metadata(file).ok()?.modified().ok()
 }
 
@@ -76,8 +75,8 @@ fn minor(release: &str) -> Option<u32> {
     release.strip_prefix("1.")?.split('.').next()?.parse().ok()
 }
 
-/// What a compiler says about itself.
-fn said(rustc: &Path, folder: &Path, arguments: &[&str]) -> Result<String, Error> {
+/// Runs rustc and returns its standard output.
+fn query(rustc: &Path, folder: &Path, arguments: &[&str]) -> Result<String, Error> {
     let output = Command::new(rustc)
         .args(arguments)
         .current_dir(folder)
@@ -87,7 +86,7 @@ fn said(rustc: &Path, folder: &Path, arguments: &[&str]) -> Result<String, Error
         Ok(output) if output.status.success() => {
             Ok(String::from_utf8_lossy(&output.stdout).into_owned())
         }
-        // Rustup's stand-in, with nothing behind it.
+        // rustup's proxy exists, but no toolchain is installed.
         Ok(_) => Err(Error::NoRustc),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Error::NoRustc),
         Err(error) => Err(at(rustc)(error)),

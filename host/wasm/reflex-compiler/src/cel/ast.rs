@@ -4,34 +4,34 @@ use std::ops::Range;
 
 use crate::program::{Function, Literal};
 
-/// A part of an expression and where it stands.
+/// A syntax tree node and its source range.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Tree {
-    /// What it is.
+    /// The kind of node, with its children.
     pub kind: Kind,
-    /// Bytes of the text.
+    /// Its byte range in the source.
     pub at: Range<usize>,
-    /// Levels below and including this one; bounded by the parser.
+    /// The height of this subtree; bounded by the parser.
     pub depth: u16,
 }
 
-/// A name with its place.
+/// An identifier and its source range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name {
     /// As written.
     pub text: String,
-    /// Bytes of the text.
+    /// Its byte range in the source.
     pub at: Range<usize>,
 }
 
-/// What a part is.
+/// The kinds of syntax tree node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Kind {
-    /// A value as written; never a time.
+    /// A literal; never a timestamp or duration.
     Literal(Literal),
     /// `null`
     Null,
-    /// `a`; or `.a`, with its point, which no variable of a macro hides.
+    /// `a`, or `.a` including the dot, which a macro's variable cannot shadow.
     Name(String),
     /// `a.b`
     Member(Box<Tree>, Name),
@@ -41,9 +41,9 @@ pub enum Kind {
     List(Vec<Tree>),
     /// `{k: v}`
     Map(Vec<(Tree, Tree)>),
-    /// `a && b && …`, all in a row.
+    /// `a && b && …`, flattened.
     All(Vec<Tree>),
-    /// `a || b || …`, all in a row.
+    /// `a || b || …`, flattened.
     Any(Vec<Tree>),
     /// `a ? b : c`
     If(Box<[Tree; 3]>),
@@ -52,15 +52,20 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Levels below this one.
+    /// Returns the height of the tallest child.
     pub fn depth(&self) -> u16 {
-        let most = |trees: &[Tree]| trees.iter().map(|tree| tree.depth).max().unwrap_or(0);
+        let max_depth = |trees: &[Tree]| trees.iter().map(|tree| tree.depth).max().unwrap_or(0);
         match self {
             Self::Literal(_) | Self::Null | Self::Name(_) => 0,
-            Self::Member(of, _) => of.depth,
-            Self::Call(of, _, with) => most(with).max(of.as_ref().map_or(0, |of| of.depth)),
-            Self::List(all) | Self::All(all) | Self::Any(all) | Self::Operator(_, all) => most(all),
-            Self::If(all) => most(all.as_slice()),
+            Self::Member(receiver, _) => receiver.depth,
+            Self::Call(receiver, _, arguments) => {
+                max_depth(arguments).max(receiver.as_ref().map_or(0, |receiver| receiver.depth))
+            }
+            Self::List(children)
+            | Self::All(children)
+            | Self::Any(children)
+            | Self::Operator(_, children) => max_depth(children),
+            Self::If(children) => max_depth(children.as_slice()),
             Self::Map(entries) => entries
                 .iter()
                 .map(|(key, value)| key.depth.max(value.depth))

@@ -7,15 +7,15 @@ use kgents_engine::reflexes::offset;
 use super::Problem;
 use super::ast::{Kind as Node, Name, Tree};
 use super::check::Checker;
-use super::functions::{self, ALONE, METHODS};
-use super::types::{a, instead, moment, of_literal, settle, span};
+use super::functions::{self, GLOBAL_FUNCTIONS, METHODS};
+use super::types::{a, conversion_hint, infer_empty_operands, moment, of_literal, span};
 use super::{impossible, pattern, zone};
 use crate::diagnostic::AN_AGENT;
 use crate::diagnostic::unknown;
 use crate::formats;
 use crate::program::{Comprehension, Expr, Field, Function, Kind, Literal, Macro, Type};
 
-/// Macros over lists, by the names they go by.
+/// The comprehension macros, by name.
 const MACROS: [(&str, Macro); 6] = [
     ("all", Macro::All),
     ("exists", Macro::Exists),
@@ -27,15 +27,15 @@ const MACROS: [(&str, Macro); 6] = [
 
 impl Checker<'_> {
     /// `has(a.b)`
-    fn has(&mut self, tree: &Tree, with: &[Tree]) -> Option<Expr> {
+    fn has(&mut self, tree: &Tree, arguments: &[Tree]) -> Option<Expr> {
         let [
             Tree {
                 kind: Node::Member(of, name),
                 ..
             },
-        ] = with
+        ] = arguments
         else {
-            return self.say(Problem::new(
+            return self.report(Problem::new(
                 tree.at.clone(),
                 "`has` takes one field, for example `has(memory.last)`",
             ));
@@ -45,9 +45,9 @@ impl Checker<'_> {
         } else {
             match self.member(of, name)?.kind {
                 Kind::Field(of, field) => Kind::HasField(of, field),
-                // What `member` made of a map is the index of a key.
-                Kind::Call(_, mut with) => {
-                    Kind::HasKey(Box::new(with.swap_remove(0)), name.text.clone())
+                // `member` turns `map.key` into an index expression.
+                Kind::Call(_, mut arguments) => {
+                    Kind::HasKey(Box::new(arguments.swap_remove(0)), name.text.clone())
                 }
                 _ => return None,
             }
@@ -55,61 +55,72 @@ impl Checker<'_> {
         Some(Expr::new(kind, Type::Bool))
     }
 
-    /// A function that stands alone.
-    pub(super) fn alone(&mut self, tree: &Tree, name: &Name, with: &[Tree]) -> Option<Expr> {
+    /// Checks a call of a global function.
+    pub(super) fn global_function(
+        &mut self,
+        tree: &Tree,
+        name: &Name,
+        arguments: &[Tree],
+    ) -> Option<Expr> {
         match name.text.as_str() {
-            "has" => return self.has(tree, with),
-            "size" => return self.apply(tree, Function::Size, with),
-            "hash" => return self.apply(tree, Function::Hash, with),
+            "has" => return self.has(tree, arguments),
+            "size" => return self.apply(tree, Function::Size, arguments),
+            "hash" => return self.apply(tree, Function::Hash, arguments),
             "matches" => {
-                if let [text, pattern] = with {
+                if let [text, pattern] = arguments {
                     return self.matches(text, pattern);
                 }
             }
             _ => {}
         }
-        let known = ALONE.iter().find(|(known, _)| *known == name.text);
+        let known = GLOBAL_FUNCTIONS
+            .iter()
+            .find(|(known, _)| *known == name.text);
         let Some((_, Some(to))) = known else {
-            return self.no_function(name, ALONE.iter().map(|(known, _)| *known));
+            return self.no_function(name, GLOBAL_FUNCTIONS.iter().map(|(known, _)| *known));
         };
-        let [from] = with else {
-            let message = format!("`{}` takes one argument, found {}", name.text, with.len());
-            return self.say(Problem::new(tree.at.clone(), message));
+        let [from] = arguments else {
+            let message = format!(
+                "`{}` takes one argument, found {}",
+                name.text,
+                arguments.len()
+            );
+            return self.report(Problem::new(tree.at.clone(), message));
         };
         let value = self.expr(from)?;
         if !functions::converts(&value.of, to) {
             let message = format!("cannot convert {} to {}", a(&value.of), a(to));
-            return self.say(Problem::new(from.at.clone(), message));
+            return self.report(Problem::new(from.at.clone(), message));
         }
         if let Kind::Literal(Literal::String(text)) = &value.kind {
-            let read = match to {
+            let parsed = match to {
                 Type::Timestamp => moment(text),
                 Type::Duration => span(text),
                 _ => Ok(Literal::String(text.clone())),
             };
-            match read {
+            match parsed {
                 Ok(Literal::String(_)) => {}
                 Ok(literal) => return Some(of_literal(literal)),
-                Err(message) => return self.say(Problem::new(from.at.clone(), message)),
+                Err(message) => return self.report(Problem::new(from.at.clone(), message)),
             }
         }
         let kind = Kind::Call(Function::Convert, vec![value]);
         Some(Expr::new(kind, to.clone()))
     }
 
-    /// A function that is called on a value.
+    /// Checks a method call.
     pub(super) fn method(
         &mut self,
         tree: &Tree,
-        on: &Tree,
+        receiver: &Tree,
         name: &Name,
-        with: &[Tree],
+        arguments: &[Tree],
     ) -> Option<Expr> {
         if let Some((_, of)) = MACROS.iter().find(|(known, _)| *known == name.text) {
-            return self.comprehension(tree, *of, on, name, with);
+            return self.comprehension(tree, *of, receiver, name, arguments);
         }
-        if let ("matches", [pattern]) = (name.text.as_str(), with) {
-            return self.matches(on, pattern);
+        if let ("matches", [pattern]) = (name.text.as_str(), arguments) {
+            return self.matches(receiver, pattern);
         }
         let known = METHODS.iter().find(|(known, _)| *known == name.text);
         let Some((_, function)) = known else {
@@ -117,18 +128,18 @@ impl Checker<'_> {
             let macros = MACROS.iter().map(|(known, _)| *known);
             return self.no_function(name, methods.chain(macros).chain(["matches"]));
         };
-        let mut operands = vec![self.expr(on)];
+        let mut operands = vec![self.expr(receiver)];
         if let [
             Tree {
                 kind: Node::Literal(Literal::String(zone)),
                 ..
             },
-        ] = with
+        ] = arguments
             && name.text.starts_with("get")
             && !matches!(zone.as_str(), "UTC" | "Z")
             && let Some(table) = zone::offsets(zone)
         {
-            // Checked like an offset, whose place the table then takes.
+            // Type-check with a placeholder offset, then replace it by the zone's table.
             operands.push(Some(of_literal(Literal::Int(0))));
             let mut call = self.call(tree, *function, operands)?;
             if let Kind::Call(_, operands) = &mut call.kind {
@@ -136,10 +147,10 @@ impl Checker<'_> {
             }
             return Some(call);
         }
-        for operand in with {
+        for operand in arguments {
             let text = &operand.kind;
             operands.push(match text {
-                // The zone of a time, which is a text in CEL and a number here.
+                // A time zone is a string in CEL, and an offset in seconds here.
                 Node::Literal(Literal::String(zone)) if name.text.starts_with("get") => {
                     self.zone(operand, zone)
                 }
@@ -152,12 +163,12 @@ impl Checker<'_> {
     fn zone(&mut self, tree: &Tree, zone: &str) -> Option<Expr> {
         let offset = match zone {
             "UTC" | "Z" => Some(0),
-            // CEL's own implementations take an offset without its plus, too.
+            // Other CEL implementations also accept an offset without its plus sign.
             _ => offset(zone).or_else(|| offset(&format!("+{zone}"))),
         };
         match offset {
             Some(offset) => Some(of_literal(Literal::Int(offset))),
-            None => self.say(
+            None => self.report(
                 Problem::new(
                     tree.at.clone(),
                     format!("invalid time zone or UTC offset `{zone}`"),
@@ -173,33 +184,33 @@ impl Checker<'_> {
         known: impl Iterator<Item = &'n str>,
     ) -> Option<Expr> {
         let at = name.at.clone();
-        if let Some(instead) = functions::refused(&name.text) {
+        if let Some(conversion_hint) = functions::refused(&name.text) {
             let message = format!(
                 "`{}` is valid CEL but is not supported in reflexes",
                 name.text
             );
-            return self.say(Problem::new(at, message).hint(instead));
+            return self.report(Problem::new(at, message).hint(conversion_hint));
         }
-        if let Some(why) = functions::beyond(&name.text) {
-            return self.say(Problem::new(at, why).too_complex().hint(AN_AGENT));
+        if let Some(reason) = functions::out_of_scope(&name.text) {
+            return self.report(Problem::new(at, reason).too_complex().hint(AN_AGENT));
         }
         let message = unknown(&name.text, known);
-        self.say(Problem::new(at, message))
+        self.report(Problem::new(at, message))
     }
 
     fn matches(&mut self, text: &Tree, pattern: &Tree) -> Option<Expr> {
         let text = self.typed(text, &Type::String);
-        let Node::Literal(Literal::String(written)) = &pattern.kind else {
+        let Node::Literal(Literal::String(source)) = &pattern.kind else {
             let message =
                 "the pattern must be a string literal, because it is compiled with the rule";
-            return self.say(Problem::new(pattern.at.clone(), message));
+            return self.report(Problem::new(pattern.at.clone(), message));
         };
-        match pattern::automaton(written) {
+        match pattern::automaton(source) {
             Ok(automaton) => {
                 let kind = Kind::Matches(Box::new(text?), automaton);
                 Some(Expr::new(kind, Type::Bool))
             }
-            Err(message) => self.say(Problem::new(pattern.at.clone(), message)),
+            Err(message) => self.report(Problem::new(pattern.at.clone(), message)),
         }
     }
 
@@ -207,11 +218,11 @@ impl Checker<'_> {
         &mut self,
         tree: &Tree,
         of: Macro,
-        on: &Tree,
+        receiver: &Tree,
         name: &Name,
-        with: &[Tree],
+        arguments: &[Tree],
     ) -> Option<Expr> {
-        let (variable, test, each) = match (of, with) {
+        let (variable, test, each) = match (of, arguments) {
             (Macro::Map, [variable, each]) => (variable, None, Some(each)),
             (Macro::Map, [variable, test, each]) => (variable, Some(test), Some(each)),
             (Macro::Map, _) => (tree, None, None),
@@ -229,9 +240,9 @@ impl Checker<'_> {
                     "p.intensity > 0.5"
                 }
             );
-            return self.say(Problem::new(name.at.clone(), message));
+            return self.report(Problem::new(name.at.clone(), message));
         };
-        let over = self.expr(on)?;
+        let over = self.expr(receiver)?;
         let member = match &over.of {
             Type::List(of) => (**of).clone(),
             Type::Map(key, _) => (**key).clone(),
@@ -241,16 +252,16 @@ impl Checker<'_> {
                     name.text,
                     a(other)
                 );
-                return self.say(Problem::new(on.at.clone(), message));
+                return self.report(Problem::new(receiver.at.clone(), message));
             }
         };
         let number = *self.next;
         *self.next += 1;
         self.locals.push((local.clone(), number, member.clone()));
         let tested = test.map(|test| self.typed(test, &Type::Bool));
-        let made = each.map(|each| self.expr(each));
+        let mapped = each.map(|each| self.expr(each));
         self.locals.pop();
-        let each = made.map_or(Some(None), |made| made.map(Some))?;
+        let each = mapped.map_or(Some(None), |mapped| mapped.map(Some))?;
         let test = tested.map_or(Some(None), |tested| tested.map(Some))?;
         let result = match (of, &each) {
             (Macro::Map, Some(each)) => Type::List(Box::new(each.of.clone())),
@@ -268,11 +279,17 @@ impl Checker<'_> {
         Some(Expr::new(Kind::Over(Box::new(comprehension)), result))
     }
 
-    /// An operator or a function of operands that are yet to be checked.
-    pub(super) fn apply(&mut self, tree: &Tree, function: Function, with: &[Tree]) -> Option<Expr> {
-        let operands: Vec<_> = with.iter().map(|operand| self.expr(operand)).collect();
+    /// Checks the operands, and then the call of an operator or function.
+    pub(super) fn apply(
+        &mut self,
+        tree: &Tree,
+        function: Function,
+        arguments: &[Tree],
+    ) -> Option<Expr> {
+        let operands: Vec<_> = arguments.iter().map(|operand| self.expr(operand)).collect();
         if let (Function::Index, [_, at], [Some(map), Some(key)])
-        | (Function::In, [at, _], [Some(key), Some(map)]) = (function, with, operands.as_slice())
+        | (Function::In, [at, _], [Some(key), Some(map)]) =
+            (function, arguments, operands.as_slice())
             && let Kind::Literal(Literal::String(key)) = &key.kind
         {
             self.header(map, key, &at.at);
@@ -280,7 +297,7 @@ impl Checker<'_> {
         self.call(tree, function, operands)
     }
 
-    /// Refuses a key that no request's headers have: rules see their names in lower case.
+    /// Reports a header name that can never match, since rules see header names in lower case.
     pub(super) fn header(&mut self, map: &Expr, key: &str, at: &Range<usize>) {
         if matches!(map.kind, Kind::Field(_, Field::RequestHeaders))
             && let Err(message) = formats::header(key)
@@ -296,33 +313,37 @@ impl Checker<'_> {
         operands: Vec<Option<Expr>>,
     ) -> Option<Expr> {
         let mut operands = operands.into_iter().collect::<Option<Vec<Expr>>>()?;
-        settle(function, &mut operands);
+        infer_empty_operands(function, &mut operands);
         let types: Vec<Type> = operands.iter().map(|operand| operand.of.clone()).collect();
         if let Some(of) = functions::result(function, &types) {
             if self.rejects_impossible
-                && let Some(why) = impossible::comparison(function, &operands, self.scope.trigger)
+                && let Some(reason) =
+                    impossible::comparison(function, &operands, self.scope.trigger)
             {
-                return self.say(Problem::new(tree.at.clone(), why));
+                return self.report(Problem::new(tree.at.clone(), reason));
             }
             return Some(Expr::new(Kind::Call(function, operands), of));
         }
         let given: Vec<String> = types.iter().map(a).collect();
         let message = format!(
             "`{}` takes {}; found {}",
-            functions::written(function),
+            functions::source(function),
             functions::takes(function),
             given.join(" and ")
         );
         let problem = Problem::new(tree.at.clone(), message);
-        // A literal is more easily written otherwise than anything is converted.
+        // Prefer the hint that rewrites a literal to the one that adds a conversion.
         let hints = match operands.as_slice() {
-            [left, right] => vec![instead(right, &left.of), instead(left, &right.of)],
+            [left, right] => vec![
+                conversion_hint(right, &left.of),
+                conversion_hint(left, &right.of),
+            ],
             _ => Vec::new(),
         };
         let mut hints: Vec<String> = hints.into_iter().flatten().collect();
         hints.sort_by_key(|hint| !hint.starts_with("write"));
         let hint = hints.into_iter().next();
-        self.say(match hint {
+        self.report(match hint {
             Some(hint) if function != Function::Index => problem.hint(hint),
             _ => problem,
         })

@@ -5,17 +5,17 @@ use super::Problem;
 use super::ast::{Kind as Node, Name, Tree};
 use super::functions::METHODS;
 use super::scope::{self, Scope};
-use super::types::{a, adopt, fits, instead, of_literal};
+use super::types::{a, adopt, conversion_hint, fits, of_literal};
 use crate::diagnostic::unknown;
 use crate::program::{Expr, Function, Kind, Literal, Type};
 
-/// Checks the expressions of one place of a rule.
+/// Type-checks the expressions in one field of a rule.
 #[derive(Debug)]
 pub struct Checker<'a> {
     pub(super) scope: Scope<'a>,
-    /// Everything wrong so far.
+    /// The errors found so far.
     pub found: Vec<Problem>,
-    /// Variables of the macros around, innermost last.
+    /// Variables of the enclosing macros, innermost last.
     pub(super) locals: Vec<(String, u32, Type)>,
     /// The next variable's number, unique in the program.
     pub(super) next: &'a mut u32,
@@ -35,31 +35,30 @@ impl<'a> Checker<'a> {
         }
     }
 
-    pub(super) fn say(&mut self, problem: Problem) -> Option<Expr> {
+    pub(super) fn report(&mut self, problem: Problem) -> Option<Expr> {
         self.found.push(problem);
         None
     }
 
-    /// The expression of type `want` that `tree` is; without one something is
-    /// [`found`](Self::found).
-    pub fn typed(&mut self, tree: &Tree, want: &Type) -> Option<Expr> {
+    /// Checks that `tree` has the type `expected`. On `None`, an error is in [`found`](Self::found).
+    pub fn typed(&mut self, tree: &Tree, expected: &Type) -> Option<Expr> {
         let mut expr = self.expr(tree)?;
-        if adopt(&mut expr, want) {
+        if adopt(&mut expr, expected) {
             return Some(expr);
         }
-        let message = format!("expected {}, found {}", a(want), a(&expr.of));
+        let message = format!("expected {}, found {}", a(expected), a(&expr.of));
         let problem = Problem::new(tree.at.clone(), message);
-        self.say(match instead(&expr, want) {
+        self.report(match conversion_hint(&expr, expected) {
             Some(hint) => problem.hint(hint),
             None => problem,
         })
     }
 
-    /// The expression that `tree` is, of whatever type.
+    /// Checks `tree` and infers its type.
     pub fn expr(&mut self, tree: &Tree) -> Option<Expr> {
         match &tree.kind {
             Node::Literal(literal) => Some(of_literal(literal.clone())),
-            Node::Null => self.say(
+            Node::Null => self.report(
                 Problem::new(
                     tree.at.clone(),
                     "`null` is valid CEL but is not supported in reflexes",
@@ -68,29 +67,31 @@ impl<'a> Checker<'a> {
             ),
             Node::Name(name) => self.name(name, tree),
             Node::Member(of, name) => self.member(of, name),
-            Node::Call(None, name, with) => self.alone(tree, name, with),
-            Node::Call(Some(on), name, with) => self.method(tree, on, name, with),
+            Node::Call(None, name, arguments) => self.global_function(tree, name, arguments),
+            Node::Call(Some(receiver), name, arguments) => {
+                self.method(tree, receiver, name, arguments)
+            }
             Node::List(items) => {
-                let (items, of) = self.same(items, "the items of a list")?;
+                let (items, of) = self.common_type(items, "the items of a list")?;
                 Some(Expr::new(Kind::List(items), Type::List(Box::new(of))))
             }
             Node::Map(entries) => self.map(tree, entries),
-            Node::All(row) => {
-                let all = self.row(row, Kind::And)?;
+            Node::All(chain) => {
+                let all = self.chain(chain, Kind::And)?;
                 match super::impossible::conjunction(&all).filter(|_| self.rejects_impossible) {
-                    Some(why) => self.say(Problem::new(tree.at.clone(), why)),
+                    Some(why) => self.report(Problem::new(tree.at.clone(), why)),
                     None => Some(all),
                 }
             }
-            Node::Any(row) => self.row(row, Kind::Or),
+            Node::Any(chain) => self.chain(chain, Kind::Or),
             Node::If(parts) => {
                 let [test, yes, no] = parts.as_ref();
                 let test = self.typed(test, &Type::Bool);
-                let (branches, of) = self.same(&[yes, no], "both branches of `?:`")?;
+                let (branches, of) = self.common_type(&[yes, no], "both branches of `?:`")?;
                 let [yes, no] = <[Expr; 2]>::try_from(branches).ok()?.map(Box::new);
                 Some(Expr::new(Kind::If(Box::new(test?), yes, no), of))
             }
-            Node::Operator(function, with) => self.apply(tree, *function, with),
+            Node::Operator(function, arguments) => self.apply(tree, *function, arguments),
         }
     }
 
@@ -105,29 +106,29 @@ impl<'a> Checker<'a> {
         }
         let problem = |message: String| Problem::new(tree.at.clone(), message);
         if name == "memory" && self.scope.remembers() {
-            return self.say(problem(
+            return self.report(problem(
                 "`memory` is not a value by itself; write `memory.NAME`".into(),
             ));
         }
-        if let Some(who) = scope::who_has(name) {
-            return self.say(problem(format!("`{name}` is only available in {who}")));
+        if let Some(triggers) = scope::triggers_with(name) {
+            return self.report(problem(format!("`{name}` is only available in {triggers}")));
         }
         let locals = self.locals.iter().map(|(name, ..)| name.as_str());
         let message = unknown(name, self.scope.names().into_iter().chain(locals));
-        self.say(problem(message))
+        self.report(problem(message))
     }
 
-    /// `memory.NAME`, if that is what it is.
+    /// Resolves `memory.NAME`. The outer `None` means that this is not a memory access.
     pub(super) fn remembered(&mut self, of: &Tree, name: &Name) -> Option<Option<(usize, Type)>> {
         let Node::Name(memory) = &of.kind else {
             return None;
         };
-        let hidden = self.locals.iter().any(|(local, ..)| local == memory);
-        if hidden || memory.trim_start_matches('.') != "memory" || !self.scope.remembers() {
+        let is_shadowed = self.locals.iter().any(|(local, ..)| local == memory);
+        if is_shadowed || memory.trim_start_matches('.') != "memory" || !self.scope.remembers() {
             return None;
         }
         let found = self.scope.remembered(&name.text);
-        if found.is_none() && !self.scope.lost.contains(&name.text) {
+        if found.is_none() && !self.scope.invalid_cells.contains(&name.text) {
             let known = self.scope.memory.iter().map(|cell| cell.name.as_str());
             let message = unknown(&name.text, known);
             self.found.push(Problem::new(name.at.clone(), message));
@@ -153,7 +154,7 @@ impl<'a> Checker<'a> {
                 let found = members.iter().find(|(known, _)| *known == name.text);
                 let Some((_, field)) = found else {
                     let message = unknown(&name.text, members.iter().map(|(name, _)| *name));
-                    return self.say(Problem::new(name.at.clone(), message));
+                    return self.report(Problem::new(name.at.clone(), message));
                 };
                 let kind = Kind::Field(Box::new(of), *field);
                 Some(Expr::new(kind, scope::member(*field)))
@@ -168,7 +169,7 @@ impl<'a> Checker<'a> {
             of => {
                 let message = format!("{} has no field `{}`", a(of), name.text);
                 let problem = Problem::new(name.at.clone(), message);
-                self.say(if METHODS.iter().any(|(known, _)| *known == name.text) {
+                self.report(if METHODS.iter().any(|(known, _)| *known == name.text) {
                     problem.hint(format!(
                         "to call the method, add parentheses: `{}()`",
                         name.text
@@ -180,45 +181,48 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// `&&` and `||` in a row, as a tree that is no deeper than it must be: which of
-    /// them are taken together changes nothing.
-    fn row(&mut self, row: &[Tree], join: fn(Box<Expr>, Box<Expr>) -> Kind) -> Option<Expr> {
-        let typed: Vec<Option<Expr>> = row
+    /// Builds a balanced tree from a chain of `&&` or `||`, which are associative.
+    fn chain(&mut self, chain: &[Tree], join: fn(Box<Expr>, Box<Expr>) -> Kind) -> Option<Expr> {
+        let typed: Vec<Option<Expr>> = chain
             .iter()
             .map(|part| self.typed(part, &Type::Bool))
             .collect();
-        let mut row: Vec<Expr> = typed.into_iter().collect::<Option<_>>()?;
-        while row.len() > 1 {
-            let mut halved = Vec::with_capacity(row.len().div_ceil(2));
-            let mut parts = row.into_iter();
+        let mut chain: Vec<Expr> = typed.into_iter().collect::<Option<_>>()?;
+        while chain.len() > 1 {
+            let mut halved = Vec::with_capacity(chain.len().div_ceil(2));
+            let mut parts = chain.into_iter();
             while let Some(left) = parts.next() {
                 halved.push(match parts.next() {
                     Some(right) => Expr::new(join(Box::new(left), Box::new(right)), Type::Bool),
                     None => left,
                 });
             }
-            row = halved;
+            chain = halved;
         }
-        row.pop()
+        chain.pop()
     }
 
     fn map(&mut self, tree: &Tree, entries: &[(Tree, Tree)]) -> Option<Expr> {
         let keys: Vec<&Tree> = entries.iter().map(|(key, _)| key).collect();
         let values: Vec<&Tree> = entries.iter().map(|(_, value)| value).collect();
-        let keys = self.same(&keys, "the keys of a map");
-        let (values, value) = self.same(&values, "the values of a map")?;
+        let keys = self.common_type(&keys, "the keys of a map");
+        let (values, value) = self.common_type(&values, "the values of a map")?;
         let (keys, key) = keys?;
         if !matches!(key, Type::Bool | Type::Int | Type::Uint | Type::String) {
             let message = format!("{} cannot be a map key", a(&key));
-            return self.say(Problem::new(tree.at.clone(), message));
+            return self.report(Problem::new(tree.at.clone(), message));
         }
         let kind = Kind::Map(keys.into_iter().zip(values).collect());
         Some(Expr::new(kind, Type::Map(Box::new(key), Box::new(value))))
     }
 
-    /// Expressions that must be of one type, and that type; of none at all it is int,
-    /// until something asks for another.
-    fn same<T: AsRef<Tree>>(&mut self, trees: &[T], what: &str) -> Option<(Vec<Expr>, Type)> {
+    /// Checks expressions that must share a type, and returns that type. An empty list defaults to
+    /// int until its context requires another type.
+    fn common_type<T: AsRef<Tree>>(
+        &mut self,
+        trees: &[T],
+        what: &str,
+    ) -> Option<(Vec<Expr>, Type)> {
         let checked: Vec<Option<Expr>> =
             trees.iter().map(|tree| self.expr(tree.as_ref())).collect();
         let mut exprs: Vec<Expr> = checked.into_iter().collect::<Option<_>>()?;
@@ -241,15 +245,15 @@ impl<'a> Checker<'a> {
             }
             return Some((exprs, of));
         }
-        let odd = exprs.iter().position(|expr| !fits(expr, &first))?;
-        let (expr, tree) = (exprs.get(odd)?, trees.get(odd)?.as_ref());
+        let mismatch = exprs.iter().position(|expr| !fits(expr, &first))?;
+        let (expr, tree) = (exprs.get(mismatch)?, trees.get(mismatch)?.as_ref());
         let message = format!(
             "{what} must have one type; found {} after {}",
             a(&expr.of),
             a(&first)
         );
         let problem = Problem::new(tree.at.clone(), message);
-        self.found.push(match instead(expr, &first) {
+        self.found.push(match conversion_hint(expr, &first) {
             Some(hint) => problem.hint(hint),
             None => problem,
         });

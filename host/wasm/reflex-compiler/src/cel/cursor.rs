@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::Problem;
 use super::token::{Kind as Token, Token as Placed};
 
-/// A place among tokens.
+/// A position in a list of tokens.
 pub struct Cursor {
     tokens: Vec<Placed>,
     next: usize,
@@ -14,7 +14,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// Before the first of them; `end` is where the text ends, in bytes.
+    /// Starts at the first token. `end` is the length of the source in bytes.
     pub const fn new(tokens: Vec<Placed>, end: usize) -> Self {
         Self {
             tokens,
@@ -28,7 +28,7 @@ impl Cursor {
         self.tokens.get(self.next).map(|token| &token.kind)
     }
 
-    /// Where the next token stands; at the end, the last character.
+    /// Returns the range of the next token, or of the last character at the end.
     pub fn here(&self) -> Range<usize> {
         let last = || {
             let end = self.tokens.last().map_or(self.end, |token| token.at.end);
@@ -39,19 +39,19 @@ impl Cursor {
             .map_or_else(last, |token| token.at.clone())
     }
 
-    /// Where the last token that was taken ends.
+    /// Returns the end offset of the last consumed token.
     pub fn taken(&self) -> usize {
         let last = self.next.checked_sub(1);
         last.and_then(|last| self.tokens.get(last))
             .map_or(0, |token| token.at.end)
     }
 
-    /// Passes over the next token.
+    /// Skips the next token.
     pub const fn step(&mut self) {
         self.next += 1;
     }
 
-    /// Passes over this mark or word, if it is the next token.
+    /// Consumes the next token if it is this punctuation or keyword.
     pub fn take(&mut self, mark: &str) -> bool {
         let found = match self.peek() {
             Some(Token::Mark(next)) => *next == mark,
@@ -62,10 +62,7 @@ impl Cursor {
         found
     }
 
-    /// Passes over this mark.
-    ///
-    /// # Errors
-    /// When something else stands there.
+    /// Consumes this punctuation, or fails.
     pub fn expect(&mut self, mark: &str) -> Result<(), Problem> {
         if self.take(mark) {
             return Ok(());
@@ -73,13 +70,13 @@ impl Cursor {
         Err(self.unexpected(&format!("`{mark}`")))
     }
 
-    /// What is said of the next token where something else should stand.
-    pub fn unexpected(&self, wanted: &str) -> Problem {
+    /// Builds the "expected X, found Y" error for the next token.
+    pub fn unexpected(&self, expected: &str) -> Problem {
         let found = match self.peek() {
             None => {
                 return Problem::new(
                     self.here(),
-                    format!("expected {wanted}, found the end of the expression"),
+                    format!("expected {expected}, found the end of the expression"),
                 );
             }
             Some(Token::Mark(mark)) => format!("`{mark}`"),
@@ -87,7 +84,7 @@ impl Cursor {
             Some(Token::Text(_) | Token::Bytes(_)) => "a string".to_owned(),
             Some(_) => "a number".to_owned(),
         };
-        let problem = Problem::new(self.here(), format!("expected {wanted}, found {found}"));
+        let problem = Problem::new(self.here(), format!("expected {expected}, found {found}"));
         match self.peek() {
             Some(Token::Word(word)) if word == "and" => problem.hint("use `&&` instead of `and`"),
             Some(Token::Word(word)) if word == "or" => problem.hint("use `||` instead of `or`"),

@@ -29,8 +29,8 @@ pub const METHODS: [(&str, Function); 20] = [
     ("getMilliseconds", Function::Milliseconds),
 ];
 
-/// Functions that stand alone: `size(list)`; those that convert give the type.
-pub const ALONE: [(&str, Option<Type>); 12] = [
+/// Global functions such as `size(list)`. Conversions are listed with their result type.
+pub const GLOBAL_FUNCTIONS: [(&str, Option<Type>); 12] = [
     ("size", None),
     ("hash", None),
     ("has", None),
@@ -45,8 +45,8 @@ pub const ALONE: [(&str, Option<Type>); 12] = [
     ("duration", Some(Type::Duration)),
 ];
 
-/// What CEL or its extensions have and reflexes do not, with what to do instead.
-const REFUSED: [(&str, &str); 14] = [
+/// CEL functions that reflexes do not support, each with a hint.
+const UNSUPPORTED: [(&str, &str); 14] = [
     ("dyn", "every value in a reflex has a static type"),
     ("type", "every value in a reflex has a static type"),
     ("charAt", "use `startsWith`, `contains` or `matches`"),
@@ -63,15 +63,15 @@ const REFUSED: [(&str, &str); 14] = [
     ("optMap", "check with `has(…)` first"),
 ];
 
-/// Why a function of CEL is not there, if it is one of CEL's.
+/// Returns the hint for a CEL function that reflexes do not support.
 pub fn refused(name: &str) -> Option<&'static str> {
-    let known = REFUSED.into_iter().find(|(known, _)| *known == name);
-    known.map(|(_, instead)| instead)
+    let known = UNSUPPORTED.into_iter().find(|(known, _)| *known == name);
+    known.map(|(_, hint)| hint)
 }
 
-/// What people call who want a language model; as a part of a name, or the whole of it.
-const MODELS: [&str; 5] = ["llm", "gpt", "prompt", "embed", "chat"];
-const ASKS: [&str; 9] = [
+/// Names that suggest a language model: substrings here, and exact names in the next list.
+const MODEL_SUBSTRINGS: [&str; 5] = ["llm", "gpt", "prompt", "embed", "chat"];
+const MODEL_NAMES: [&str; 9] = [
     "ask",
     "complete",
     "completion",
@@ -82,29 +82,31 @@ const ASKS: [&str; 9] = [
     "similarity",
     "translate",
 ];
-/// What people call who want the network, files or a shell.
-const REACHES: [&str; 8] = [
+/// Names that suggest network, file or shell access.
+const IO_NAMES: [&str; 8] = [
     "fetch", "http", "https", "curl", "post", "exec", "shell", "sql",
 ];
 
-/// Why no reflex can have a function of this name, if it asks for more than any has.
-pub fn beyond(name: &str) -> Option<&'static str> {
+/// Explains why no reflex can have this function, if its name suggests a model or I/O.
+pub fn out_of_scope(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
-    if MODELS.iter().any(|part| name.contains(part)) || ASKS.contains(&name.as_str()) {
+    if MODEL_SUBSTRINGS.iter().any(|part| name.contains(part))
+        || MODEL_NAMES.contains(&name.as_str())
+    {
         return Some(NO_MODEL);
     }
-    REACHES
+    IO_NAMES
         .contains(&name.as_str())
         .then_some("a reflex cannot do I/O: it has no network or file access")
 }
 
-/// What a function gives for operands of these types; nothing where it takes none
-/// such. [`Function::Convert`] is [`converts`]' business.
-pub fn result(function: Function, with: &[Type]) -> Option<Type> {
+/// Returns a function's result type for these operand types; `None` if no overload matches.
+/// [`converts`] handles [`Function::Convert`].
+pub fn result(function: Function, operands: &[Type]) -> Option<Type> {
     use Function as F;
     use Type::{Bool, Bytes, Double, Duration, Int, List, Map, Timestamp, Uint};
     let text = Type::String;
-    let of = match (function, with) {
+    let of = match (function, operands) {
         (F::Equal | F::NotEqual, [a, b]) if a == b => Bool,
         (F::Less | F::LessEqual | F::Greater | F::GreaterEqual, [a, b])
             if (a == b && ordered(a)) || (number(a) && number(b)) =>
@@ -178,7 +180,7 @@ pub fn converts(from: &Type, to: &Type) -> bool {
         }
 }
 
-/// Whether a value of this type is one thing, not many.
+/// Whether this is a scalar type.
 pub const fn scalar(of: &Type) -> bool {
     number(of)
         || matches!(
@@ -187,7 +189,7 @@ pub const fn scalar(of: &Type) -> bool {
         )
 }
 
-/// How people write an operator or a function.
+/// Returns the CEL spelling of an operator or function.
 pub fn written(function: Function) -> &'static str {
     let method = METHODS.iter().find(|(_, known)| *known == function);
     match function {
@@ -210,7 +212,7 @@ pub fn written(function: Function) -> &'static str {
     }
 }
 
-/// What a function takes, for who gave it something else.
+/// Describes a function's operand types, for error messages.
 pub const fn takes(function: Function) -> &'static str {
     match function {
         Function::Equal | Function::NotEqual => "two values of the same type",

@@ -9,7 +9,7 @@ use kgents_types::{McpCall, PushVerb};
 use crate::program::{Expr, Field, Function, Kind, Literal, Type};
 
 const STATUSES: [&str; 4] = ["unknown", "healthy", "degraded", "failed"];
-/// The requests that reflexes see, beside those about push notifications and those of MCP.
+/// The request methods that reflexes see, apart from push notification and MCP methods.
 const METHODS: [&str; 7] = [
     "SendMessage",
     "SendStreamingMessage",
@@ -63,10 +63,10 @@ pub(super) fn conjunction(all: &Expr) -> Option<String> {
         if let Kind::And(left, right) = &part.kind {
             pending.extend([&**left, &**right]);
         } else if let Some((value, bounds)) = bounds(part) {
-            let is_apart = |(other, range): &(&Expr, RangeInclusive<f64>)| {
+            let is_disjoint = |(other, range): &(&Expr, RangeInclusive<f64>)| {
                 *other == value && (range.end() < bounds.start() || bounds.end() < range.start())
             };
-            if seen.iter().any(is_apart) {
+            if seen.iter().any(is_disjoint) {
                 return Some(
                     "no number satisfies all of these conditions; did you mean `||`?".to_owned(),
                 );
@@ -77,7 +77,7 @@ pub(super) fn conjunction(all: &Expr) -> Option<String> {
     None
 }
 
-/// What a comparison with a number constrains, and the values for which it can hold.
+/// Returns the expression that is compared with a number, and the range in which the comparison holds.
 fn bounds(comparison: &Expr) -> Option<(&Expr, RangeInclusive<f64>)> {
     let Kind::Call(function, operands) = &comparison.kind else {
         return None;
@@ -106,7 +106,7 @@ fn number(literal: &Expr) -> Option<f64> {
     }
 }
 
-/// `matches` compares a value that `value` can have with the text of `literal`.
+/// Reports a string `literal` that no possible value of `value` matches.
 fn wrong_text(
     value: &Expr,
     literal: &Expr,
@@ -145,13 +145,13 @@ fn wrong_text(
                 "an agent name contains only a-z, 0-9 and `-`, so it never matches `{text}`"
             ));
         }
-        (Kind::Call(Function::LowerAscii, on), _)
-            if is_computed(on) && text.contains(|c: char| c.is_ascii_uppercase()) =>
+        (Kind::Call(Function::LowerAscii, operands), _)
+            if is_computed(operands) && text.contains(|c: char| c.is_ascii_uppercase()) =>
         {
             return Some(format!("a lower-case string never matches `{text}`"));
         }
-        (Kind::Call(Function::UpperAscii, on), _)
-            if is_computed(on) && text.contains(|c: char| c.is_ascii_lowercase()) =>
+        (Kind::Call(Function::UpperAscii, operands), _)
+            if is_computed(operands) && text.contains(|c: char| c.is_ascii_lowercase()) =>
         {
             return Some(format!("an upper-case string never matches `{text}`"));
         }
@@ -165,7 +165,7 @@ fn wrong_text(
     })
 }
 
-/// `can_hold` tells from the range of `value` and the number whether the comparison can be true.
+/// Reports a comparison that `can_hold` rules out, given the range of `value` and the number.
 fn out_of_range(
     value: &Expr,
     literal: &Expr,
@@ -173,13 +173,18 @@ fn out_of_range(
 ) -> Option<String> {
     let number = number(literal)?;
     let (name, range) = match &value.kind {
-        Kind::Call(Function::Modulo, on)
-            if matches!(on.first()?.kind, Kind::Call(Function::Hash, _)) =>
+        Kind::Call(Function::Modulo, operands)
+            if matches!(operands.first()?.kind, Kind::Call(Function::Hash, _)) =>
         {
-            ("hash(…) % n", 0.0..=self::number(on.get(1)?)?.abs() - 1.0)
+            (
+                "hash(…) % n",
+                0.0..=self::number(operands.get(1)?)?.abs() - 1.0,
+            )
         }
         Kind::Field(_, Field::PheromoneIntensity) => ("intensity", 0.0..=1.0),
-        Kind::Call(part, on) if on.first()?.of == Type::Timestamp && is_computed(on) => {
+        Kind::Call(part, operands)
+            if operands.first()?.of == Type::Timestamp && is_computed(operands) =>
+        {
             let range = match part {
                 Function::Hours => 0.0..=23.0,
                 Function::Minutes | Function::Seconds => 0.0..=59.0,
@@ -202,9 +207,9 @@ fn out_of_range(
     })
 }
 
-/// Whether a call is on something else than a literal; one on a literal is a test of the function.
+/// Whether the receiver is not a literal. A call on a literal only tests the function.
 fn is_computed(operands: &[Expr]) -> bool {
     operands
         .first()
-        .is_some_and(|on| !matches!(on.kind, Kind::Literal(_)))
+        .is_some_and(|operands| !matches!(operands.kind, Kind::Literal(_)))
 }

@@ -4,44 +4,44 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// For each row the number of all that lead to the same, in the order of the first of each.
-/// Last in a row is what it says at the end of a text, 0 or 1.
+/// Returns the equivalence class of each state, numbered in order of first appearance. `next` has
+/// `width` columns per state; the last is 1 if the state accepts at the end of input, else 0.
 pub fn merged(next: &[usize], width: usize) -> Vec<usize> {
     let rows = || next.chunks_exact(width);
     let mut parts = Partition::new(rows().filter_map(|row| row.last().copied()).collect());
-    // By state: on which class of bytes which others lead to it.
-    let mut arrows: Vec<Vec<(usize, usize)>> = vec![Vec::new(); parts.of.len()];
+    // The incoming transitions of each state, as (byte class, source state).
+    let mut incoming: Vec<Vec<(usize, usize)>> = vec![Vec::new(); parts.of.len()];
     for (state, row) in rows().enumerate() {
         for (class, to) in row.iter().enumerate() {
-            if let Some(arrows) = arrows.get_mut(*to) {
-                arrows.push((class, state));
+            if let Some(incoming) = incoming.get_mut(*to) {
+                incoming.push((class, state));
             }
         }
     }
-    while let Some(part) = parts.waiting.pop() {
+    while let Some(part) = parts.worklist.pop() {
         let states = parts.states.get(part).into_iter().flatten();
-        let arrows = states.filter_map(|state| arrows.get(*state)).flatten();
-        let mut arrows: Vec<(usize, usize)> = arrows.copied().collect();
-        arrows.sort_unstable();
-        for alike in arrows.chunk_by(|one, other| one.0 == other.0) {
-            parts.tell_apart(alike.iter().map(|(_, from)| *from));
+        let incoming = states.filter_map(|state| incoming.get(*state)).flatten();
+        let mut incoming: Vec<(usize, usize)> = incoming.copied().collect();
+        incoming.sort_unstable();
+        for same_class in incoming.chunk_by(|one, other| one.0 == other.0) {
+            parts.split(same_class.iter().map(|(_, from)| *from));
         }
     }
     parts.numbers()
 }
 
-/// States by what they are taken for.
+/// A partition of the states into candidate equivalence classes.
 struct Partition {
     /// The part of each state.
     of: Vec<usize>,
     /// The states of each part.
     states: Vec<BTreeSet<usize>>,
-    /// Parts by which others have yet to be told apart.
-    waiting: Vec<usize>,
+    /// The worklist of parts to refine the others by.
+    worklist: Vec<usize>,
 }
 
 impl Partition {
-    /// Begins with two, 0 and 1.
+    /// Starts with two parts: rejecting (0) and accepting (1) states.
     fn new(of: Vec<usize>) -> Self {
         let states_of = |part: usize| {
             let states = of.iter().enumerate().filter(move |(_, of)| **of == part);
@@ -49,44 +49,44 @@ impl Partition {
         };
         Self {
             states: vec![states_of(0), states_of(1)],
-            waiting: vec![0, 1],
+            worklist: vec![0, 1],
             of,
         }
     }
 
-    /// Tells these states from the others of their parts.
-    fn tell_apart(&mut self, these: impl Iterator<Item = usize>) {
+    /// Splits these states off from the rest of their parts.
+    fn split(&mut self, selected: impl Iterator<Item = usize>) {
         let mut by_part: BTreeMap<usize, BTreeSet<usize>> = BTreeMap::new();
-        for state in these {
+        for state in selected {
             if let Some(part) = self.of.get(state) {
                 by_part.entry(*part).or_default().insert(state);
             }
         }
-        for (part, mut fresh) in by_part {
+        for (part, mut split_off) in by_part {
             let Some(rest) = self.states.get_mut(part) else {
                 continue;
             };
-            if rest.len() == fresh.len() {
+            if rest.len() == split_off.len() {
                 continue;
             }
-            for state in &fresh {
+            for state in &split_off {
                 rest.remove(state);
             }
-            if rest.len() < fresh.len() {
-                std::mem::swap(rest, &mut fresh);
+            if rest.len() < split_off.len() {
+                std::mem::swap(rest, &mut split_off);
             }
             let number = self.states.len();
-            for state in &fresh {
+            for state in &split_off {
                 if let Some(of) = self.of.get_mut(*state) {
                     *of = number;
                 }
             }
-            self.states.push(fresh);
-            self.waiting.push(number);
+            self.states.push(split_off);
+            self.worklist.push(number);
         }
     }
 
-    /// The parts in the order of the first state of each.
+    /// Renumbers the parts in order of their first state.
     fn numbers(self) -> Vec<usize> {
         let mut numbers = HashMap::new();
         let number = |part| {
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The same round by round. Source: Moore, "Gedanken-experiments on sequential machines",
+    /// The reference: refinement in rounds. Source: Moore, "Gedanken-experiments on sequential machines",
     /// 1956.
     fn by_rounds(next: &[usize], width: usize) -> Vec<usize> {
         let rows = || next.chunks_exact(width);
@@ -110,14 +110,14 @@ mod tests {
         let mut count = 0;
         loop {
             let mut numbers: HashMap<Vec<usize>, usize> = HashMap::new();
-            let mut told_apart = Vec::new();
-            for (row, own) in rows().zip(&merged) {
+            let mut refined = Vec::new();
+            for (row, part) in rows().zip(&merged) {
                 let mut key: Vec<usize> = row.iter().map(|state| merged[*state]).collect();
-                key.push(*own);
+                key.push(*part);
                 let new = numbers.len();
-                told_apart.push(*numbers.entry(key).or_insert(new));
+                refined.push(*numbers.entry(key).or_insert(new));
             }
-            merged = told_apart;
+            merged = refined;
             if numbers.len() == count {
                 return merged;
             }
@@ -127,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_same_states_are_one_as_round_by_round(
+        fn hopcroft_agrees_with_moore(
             rows in prop::collection::vec((0usize..12, 0usize..12, 0usize..2), 12)
         ) {
             let next: Vec<usize> = rows.into_iter().flat_map(|(a, b, end)| [a, b, end]).collect();

@@ -9,11 +9,10 @@ use super::cursor::Cursor;
 use super::token::{Kind as Token, tokens};
 use crate::program::{Function, Literal};
 
-/// Levels of an expression. CEL asks for 32; whoever reads more is lost, and so may
-/// be a compiler's stack.
+/// Maximum nesting depth. CEL requires at least 32; much more could overflow the compiler's stack.
 pub const DEPTH_MAX: u16 = 64;
 
-/// Words that CEL keeps for itself. Source: RESERVED of the language definition.
+/// Reserved words. Source: RESERVED in the CEL language definition.
 const RESERVED: [&str; 21] = [
     "false",
     "in",
@@ -38,7 +37,7 @@ const RESERVED: [&str; 21] = [
     "while",
 ];
 
-/// Operators of two operands, and how tightly each binds; all are left-associative.
+/// Binary operators with their precedence; all are left-associative.
 const OPERATORS: [(&str, u8, Function); 12] = [
     ("==", 0, Function::Equal),
     ("!=", 0, Function::NotEqual),
@@ -54,11 +53,8 @@ const OPERATORS: [(&str, u8, Function); 12] = [
     ("%", 2, Function::Modulo),
 ];
 
-/// Reads the expression that begins at byte `from` of `text` and goes to its end or,
-/// where `braced`, to the `}` that closes it; and where that was.
-///
-/// # Errors
-/// The first place that fits no rule of the grammar.
+/// Parses the expression that starts at byte `from`, and returns it with its end offset. It ends
+/// with `text` or, if `braced`, at the closing `}`. Fails on the first syntax error.
 pub fn parse(text: &str, from: usize, braced: bool) -> Result<(Tree, usize), Problem> {
     let (tokens, end) = tokens(text, from, braced)?;
     let mut parser = Parser {
@@ -76,12 +72,12 @@ pub fn parse(text: &str, from: usize, braced: bool) -> Result<(Tree, usize), Pro
 
 struct Parser {
     tokens: Cursor,
-    /// How deep the parser itself has gone.
+    /// The current recursion depth.
     depth: u16,
 }
 
 impl Parser {
-    /// Puts a part together, if it is not too deep.
+    /// Builds a node, unless it exceeds [`DEPTH_MAX`].
     fn tree(&self, begin: usize, kind: Kind) -> Result<Tree, Problem> {
         let depth = kind.depth() + 1;
         let at = begin..self.tokens.taken();
@@ -109,14 +105,14 @@ impl Parser {
     }
 
     fn any(&mut self) -> Result<Tree, Problem> {
-        self.row("||", Self::all, Kind::Any)
+        self.chain("||", Self::all, Kind::Any)
     }
 
     fn all(&mut self) -> Result<Tree, Problem> {
-        self.row("&&", |parser| parser.binary(0), Kind::All)
+        self.chain("&&", |parser| parser.binary(0), Kind::All)
     }
 
-    fn row(
+    fn chain(
         &mut self,
         mark: &str,
         part: fn(&mut Self) -> Result<Tree, Problem>,
@@ -127,35 +123,34 @@ impl Parser {
         if !self.tokens.take(mark) {
             return Ok(first);
         }
-        let mut row = vec![first, part(self)?];
+        let mut chain = vec![first, part(self)?];
         while self.tokens.take(mark) {
-            row.push(part(self)?);
+            chain.push(part(self)?);
         }
-        self.tree(begin, kind(row))
+        self.tree(begin, kind(chain))
     }
 
-    /// Operators that bind at least this tightly. One function for all of them: each
-    /// level of brackets goes through it, and the stack is not endless.
-    fn binary(&mut self, least: u8) -> Result<Tree, Problem> {
+    /// Parses binary operators of at least this precedence. Precedence climbing in a single function
+    /// keeps the stack use per nesting level small.
+    fn binary(&mut self, precedence_min: u8) -> Result<Tree, Problem> {
         let begin = self.tokens.here().start;
         let mut left = self.unary()?;
-        while let Some((tightness, function)) = self.operator(least) {
-            let right = self.binary(tightness + 1)?;
+        while let Some((precedence, function)) = self.operator(precedence_min) {
+            let right = self.binary(precedence + 1)?;
             left = self.tree(begin, Kind::Operator(function, vec![left, right]))?;
         }
         Ok(left)
     }
 
-    /// Takes an operator, if one stands here that binds at least this tightly.
-    fn operator(&mut self, least: u8) -> Option<(u8, Function)> {
-        let found = OPERATORS
-            .iter()
-            .find(|(mark, tightness, _)| *tightness >= least && self.tokens.take(mark))?;
+    /// Consumes the next token if it is an operator of at least this precedence.
+    fn operator(&mut self, precedence_min: u8) -> Option<(u8, Function)> {
+        let found = OPERATORS.iter().find(|(mark, precedence, _)| {
+            *precedence >= precedence_min && self.tokens.take(mark)
+        })?;
         Some((found.1, found.2))
     }
 
-    /// `!` and `-` before a value; two of one kind undo each other, so that a row of
-    /// them is no deeper than two.
+    /// Parses prefix `!` and `-`. Pairs cancel out, so any run of them is at most two levels deep.
     fn unary(&mut self) -> Result<Tree, Problem> {
         let begin = self.tokens.here().start;
         let (mark, function) = match self.tokens.peek() {
@@ -177,14 +172,14 @@ impl Parser {
         Ok(tree)
     }
 
-    /// A value and what is asked of it; where `negative`, a minus stood before it.
+    /// Parses a primary with its field accesses, calls and indexes. `negative`: a minus preceded it.
     fn member(&mut self, negative: bool) -> Result<Tree, Problem> {
         let begin = self.tokens.here().start - usize::from(negative);
         let mut tree = self.primary(negative)?;
         loop {
             if self.tokens.take(".") {
                 if self.tokens.take("?") {
-                    return Err(refused(
+                    return Err(unsupported(
                         self.tokens.here(),
                         "`.?`",
                         "check with `has(…)` first",
@@ -202,7 +197,7 @@ impl Parser {
                 self.tokens.expect("]")?;
                 tree = self.tree(begin, Kind::Operator(Function::Index, vec![tree, index]))?;
             } else if matches!(self.tokens.peek(), Some(Token::Mark("{"))) {
-                return Err(refused(
+                return Err(unsupported(
                     self.tokens.here(),
                     "a message literal",
                     "use a map: `{\"key\": value}`",
@@ -213,7 +208,7 @@ impl Parser {
         }
     }
 
-    /// The name of a member, which may be a reserved word.
+    /// Parses a field name, which may be a reserved word.
     fn name(&mut self) -> Result<Name, Problem> {
         let at = self.tokens.here();
         let text = match self.tokens.peek() {
@@ -263,20 +258,20 @@ impl Parser {
         self.tree(begin, kind)
     }
 
-    /// A name that a value or a function has.
+    /// Parses a variable or a call of a global function.
     fn named(&mut self, begin: usize, word: String, rooted: bool) -> Result<Tree, Problem> {
         let at = self.tokens.here();
         self.tokens.step();
         if self.tokens.take("(") {
             let name = Name { text: word, at };
-            let with = self.list(")")?;
-            return self.tree(begin, Kind::Call(None, name, with));
+            let arguments = self.list(")")?;
+            return self.tree(begin, Kind::Call(None, name, arguments));
         }
         let word = if rooted { format!(".{word}") } else { word };
         self.tree(begin, Kind::Name(word))
     }
 
-    /// Expressions up to `end`, with commas between; lists may have one behind too.
+    /// Parses comma-separated expressions up to `end`. Only a list may have a trailing comma.
     fn list(&mut self, end: &str) -> Result<Vec<Tree>, Problem> {
         let mut items = Vec::new();
         while !self.tokens.take(end) {
@@ -316,7 +311,7 @@ fn constant(word: &str) -> Option<Kind> {
     }
 }
 
-/// The value of a token, or why it has none; nothing where it is no value at all.
+/// Converts a literal token to its value; `None` for other tokens.
 fn literal(token: Token, negative: bool) -> Option<Result<Literal, String>> {
     Some(Ok(match token {
         Token::Text(text) => Literal::String(text),
@@ -324,13 +319,13 @@ fn literal(token: Token, negative: bool) -> Option<Result<Literal, String>> {
         Token::Natural(number) => Literal::Uint(number),
         Token::Real(number) => Literal::Double(if negative { -number } else { number }),
         Token::Whole(number) => {
-            let whole = if negative {
+            let integer = if negative {
                 0_i64.checked_sub_unsigned(number)
             } else {
                 i64::try_from(number).ok()
             };
-            match whole {
-                Some(whole) => Literal::Int(whole),
+            match integer {
+                Some(integer) => Literal::Int(integer),
                 None => {
                     return Some(Err(format!(
                         "`{number}` is out of range for an int (64 bits)"
@@ -351,12 +346,12 @@ fn too_deep(at: Range<usize>) -> Problem {
     .hint("split the expression, or concatenate strings with `\"${a}${b}\"`")
 }
 
-fn refused(at: Range<usize>, what: &str, instead: &str) -> Problem {
+fn unsupported(at: Range<usize>, what: &str, hint: &str) -> Problem {
     Problem::new(
         at,
         format!("{what} is valid CEL but is not supported in reflexes"),
     )
-    .hint(instead)
+    .hint(hint)
 }
 
 #[cfg(test)]
@@ -364,7 +359,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// A tree with every bracket that it means.
+    /// Formats a tree fully parenthesized.
     fn shown(tree: &Tree) -> String {
         let all = |trees: &[Tree]| trees.iter().map(shown).collect::<Vec<_>>().join(" ");
         match &tree.kind {
@@ -375,9 +370,9 @@ mod tests {
             Kind::Null => "null".into(),
             Kind::Name(name) => name.clone(),
             Kind::Member(of, name) => format!("{}.{}", shown(of), name.text),
-            Kind::Call(None, name, with) => format!("{}({})", name.text, all(with)),
-            Kind::Call(Some(of), name, with) => {
-                format!("{}.{}({})", shown(of), name.text, all(with))
+            Kind::Call(None, name, arguments) => format!("{}({})", name.text, all(arguments)),
+            Kind::Call(Some(of), name, arguments) => {
+                format!("{}.{}({})", shown(of), name.text, all(arguments))
             }
             Kind::List(items) => format!("[{}]", all(items)),
             Kind::Map(entries) => {
@@ -388,10 +383,10 @@ mod tests {
                     entries.iter().map(entry).collect::<Vec<_>>().join(" ")
                 )
             }
-            Kind::All(row) => format!("(and {})", all(row)),
-            Kind::Any(row) => format!("(or {})", all(row)),
+            Kind::All(chain) => format!("(and {})", all(chain)),
+            Kind::Any(chain) => format!("(or {})", all(chain)),
             Kind::If(parts) => format!("(if {})", all(parts.as_slice())),
-            Kind::Operator(function, with) => format!("({function:?} {})", all(with)),
+            Kind::Operator(function, arguments) => format!("({function:?} {})", all(arguments)),
         }
     }
 
@@ -424,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_no_rule_says_what_should_stand_there() {
+    fn syntax_errors_say_what_was_expected() {
         for (text, at, message) in [
             (
                 "",
@@ -480,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_may_be_long_and_nesting_may_not() {
+    fn chains_may_be_long_but_nesting_is_limited() {
         let long = vec!["a"; 10_000];
         assert_eq!(parse(&long.join(" && "), 0, false).unwrap().0.depth, 2);
         assert_eq!(parse(&long.join(" || "), 0, false).unwrap().0.depth, 2);
@@ -502,9 +497,15 @@ mod tests {
     }
 
     #[test]
-    fn what_the_language_definition_asks_for_is_taken() {
-        let row = |with: &str| vec!["a"; 33].join(with);
-        for text in [row(" + "), row(" < "), row("."), row(" && "), row("||")] {
+    fn the_depths_that_cel_requires_are_accepted() {
+        let chain = |arguments: &str| vec!["a"; 33].join(arguments);
+        for text in [
+            chain(" + "),
+            chain(" < "),
+            chain("."),
+            chain(" && "),
+            chain("||"),
+        ] {
             assert!(parse(&text, 0, false).is_ok(), "{text}");
         }
         let nested = format!("{}a{}", "(1 + ".repeat(32), ")".repeat(32));

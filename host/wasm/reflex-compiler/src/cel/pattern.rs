@@ -16,26 +16,22 @@ use crate::program::Automaton;
 
 /// Longest pattern, in bytes.
 const PATTERN_BYTES_MAX: usize = 1_000;
-/// Most cells of a table: 64 KiB in the component, which one class of Unicode letters
-/// takes half of.
+/// Maximum cells in a table: 64 KiB in the component. One Unicode letter class takes half of it.
 const CELLS_MAX: usize = 32_768;
-/// Most states before those are merged that lead to the same.
+/// Maximum number of states before minimization.
 const STATES_MAX: usize = 8_192;
-/// What the automaton may take while it is made, in bytes.
+/// Memory limit for building the automaton, in bytes.
 const BUILD_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Steps that making it may take: for each cell up to as many as the expression has states
-/// of its own, of which tens of thousands can be optional.
+/// Work limit for determinization. Each cell can cost one step per NFA state, and an NFA can
+/// have tens of thousands of optional states.
 const STEPS_MAX: usize = 1 << 28;
 
 const TOO_LARGE: &str = "pattern is too complex to compile; make it shorter or more specific";
 
-/// The state that has failed for good, and the one that has matched for good.
-const ENDS: usize = 2;
+/// The two final states: no match (0) and match (1).
+const FINAL_STATES: usize = 2;
 
-/// The table of `pattern`.
-///
-/// # Errors
-/// What is wrong with the pattern, in a few words.
+/// Compiles `pattern` to a minimal DFA table, or returns an error message for its author.
 pub fn automaton(pattern: &str) -> Result<Automaton, String> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(TOO_LARGE.to_owned());
@@ -48,40 +44,40 @@ pub fn automaton(pattern: &str) -> Result<Automaton, String> {
                 .nfa_size_limit(Some(BUILD_BYTES_MAX)),
         )
         .build(&as_rust(pattern)?)
-        .map_err(|error| said(&error, error.size_limit().is_some()))?;
+        .map_err(|error| error_message(&error, error.size_limit().is_some()))?;
     let cells_max = STEPS_MAX / nfa.states().len().max(1);
     let bytes_max = BUILD_BYTES_MAX.min(cells_max * size_of::<StateID>());
     let dfa = dense::Builder::new()
         .configure(
             dense::Config::new()
                 .start_kind(StartKind::Unanchored)
-                // It takes the library half a minute to merge eight thousand states.
+                // The library's minimizer takes 30 s for 8,000 states, so we use our own.
                 .minimize(false)
                 .accelerate(false)
                 .dfa_size_limit(Some(bytes_max))
                 .determinize_size_limit(Some(BUILD_BYTES_MAX)),
         )
         .build_from_nfa(&nfa)
-        .map_err(|error| said(&error, error.is_size_limit_exceeded()))?;
+        .map_err(|error| error_message(&error, error.is_size_limit_exceeded()))?;
     table(pattern, &dfa).ok_or_else(|| TOO_LARGE.to_owned())
 }
 
-/// What an error means to who wrote the pattern.
-fn said(error: &dyn std::error::Error, is_too_large: bool) -> String {
+/// Converts a regex library error to a message for the pattern's author.
+fn error_message(error: &dyn std::error::Error, is_too_large: bool) -> String {
     if is_too_large {
         return TOO_LARGE.to_owned();
     }
-    let said = source(error);
-    let said = said.rsplit("error: ").next().unwrap_or_default();
-    said.trim().to_owned()
+    let error_message = source(error);
+    let error_message = error_message.rsplit("error: ").next().unwrap_or_default();
+    error_message.trim().to_owned()
 }
 
-/// What the innermost cause says.
+/// Returns the message of the root cause.
 fn source(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), source)
 }
 
-/// Writes the automaton down row by row, in the order in which states are reached.
+/// Copies the DFA into a table in breadth-first order, and minimizes it.
 fn table(pattern: &str, dfa: &dense::DFA<Vec<u32>>) -> Option<Automaton> {
     let classes: Vec<u8> = (0..=u8::MAX)
         .map(|byte| dfa.byte_classes().get(byte))
@@ -104,18 +100,18 @@ fn table(pattern: &str, dfa: &dense::DFA<Vec<u32>>) -> Option<Automaton> {
         }
         *numbers.entry(state).or_insert_with(|| {
             states.push(state);
-            states.len() - 1 + ENDS
+            states.len() - 1 + FINAL_STATES
         })
     };
     let first = number(start, &mut states);
     let mut next: Vec<usize> = vec![0; width];
-    next.resize(ENDS * width, 1);
+    next.resize(FINAL_STATES * width, 1);
     let mut done = 0;
     while let Some(state) = states.get(done).copied() {
         for byte in &bytes {
             next.push(number(dfa.next_state(state, *byte), &mut states));
         }
-        // At the end of the text what has not matched has failed.
+        // The last column says whether the state matches at the end of the text.
         next.push(usize::from(dfa.is_match_state(dfa.next_eoi_state(state))));
         done += 1;
         if states.len() > STATES_MAX {
@@ -123,19 +119,19 @@ fn table(pattern: &str, dfa: &dense::DFA<Vec<u32>>) -> Option<Automaton> {
         }
     }
     let merged = merged(&next, width);
-    let place = |state: &usize| u16::try_from(*merged.get(*state)?).ok();
-    let mut kept = Vec::new();
+    let renumber = |state: &usize| u16::try_from(*merged.get(*state)?).ok();
+    let mut minimal = Vec::new();
     for (row, number) in next.chunks_exact(width).zip(&merged) {
-        if kept.len() == number * width {
-            kept.extend(row.iter().map(place).collect::<Option<Vec<u16>>>()?);
+        if minimal.len() == number * width {
+            minimal.extend(row.iter().map(renumber).collect::<Option<Vec<u16>>>()?);
         }
     }
-    (kept.len() <= CELLS_MAX).then_some(Automaton {
+    (minimal.len() <= CELLS_MAX).then_some(Automaton {
         pattern: pattern.to_owned(),
         classes,
         width: u16::try_from(width).ok()?,
-        next: kept,
-        start: place(&first)?,
+        next: minimal,
+        start: renumber(&first)?,
     })
 }
 
@@ -144,7 +140,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// What the compiled rule does with the table.
+    /// Matches like the runtime does.
     fn matches(automaton: &Automaton, text: &str) -> bool {
         let mut state = automaton.start;
         let step = |state: u16, class: u16| {
@@ -226,19 +222,19 @@ mod tests {
     }
 
     #[test]
-    fn states_that_lead_to_the_same_are_one() {
+    fn equivalent_states_are_merged() {
         let states = |pattern| {
             let automaton = automaton(pattern).unwrap();
             automaton.next.len() / usize::from(automaton.width)
         };
         assert_eq!(states("a"), 3);
         assert_eq!(states("^(?:ac|bc|dc)$"), states("^[abd]c$"));
-        // Each of the last letters is remembered, so that this takes a state for each case.
+        // The DFA must remember the last six letters, so it needs a state for each combination.
         assert_eq!(states("a(a|b){6}$"), states("(a|b)*a(a|b){6}$"));
     }
 
     #[test]
-    fn patterns_that_cannot_be_say_why() {
+    fn invalid_patterns_are_explained() {
         for (pattern, message) in [
             ("(a", "unclosed group"),
             ("a**", ""),
@@ -254,19 +250,22 @@ mod tests {
         ] {
             match automaton(pattern) {
                 Ok(_) => assert_eq!(message, "", "{pattern}"),
-                Err(said) => assert_eq!(said, message, "{pattern}"),
+                Err(error_message) => assert_eq!(error_message, message, "{pattern}"),
             }
         }
-        for blown in [
+        for too_complex in [
             "(a|b)*a(a|b){20}",
             r"\pL{200}",
-            // Half of the states before `[^ab]` lead to all of those behind it.
+            // Half of the states before `[^ab]` lead to all of those after it.
             "^(a|b)*a(a|b){12}[^ab](c*){16000}e",
             "((a{100}){100}){100}",
             &"a".repeat(1_001),
         ] {
-            let said = automaton(blown).unwrap_err();
-            assert!(said.contains("too complex to compile"), "{blown}: {said}");
+            let error_message = automaton(too_complex).unwrap_err();
+            assert!(
+                error_message.contains("too complex to compile"),
+                "{too_complex}: {error_message}"
+            );
         }
     }
 

@@ -3,40 +3,38 @@
 
 use std::str::Chars;
 
-/// Classes that have a name within brackets: `[[:digit:]]`. Source: RE2's syntax.
+/// POSIX class names, as in `[[:digit:]]`. Source: RE2's syntax.
 const NAMED: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
     "space", "upper", "word", "xdigit",
 ];
 
-/// The same pattern for that parser, which finds most of what is wrong with it.
-///
-/// # Errors
-/// What RE2 refuses and the parser would take for something else.
+/// Translates an RE2 pattern. The Rust parser reports most errors later; this fails only on
+/// syntax that RE2 rejects and the Rust parser would misread.
 pub fn as_rust(pattern: &str) -> Result<String, String> {
-    let mut written = String::with_capacity(pattern.len());
-    let mut letters = pattern.chars();
-    while let Some(letter) = letters.next() {
-        let next = letters.as_str().chars().next();
+    let mut output = String::with_capacity(pattern.len());
+    let mut input = pattern.chars();
+    while let Some(letter) = input.next() {
+        let next = input.as_str().chars().next();
         match (letter, next) {
             ('\\', Some(edge @ ('b' | 'B'))) => {
-                letters.next();
-                written.push_str(r"(?-u:\");
-                written.extend([edge, ')']);
+                input.next();
+                output.push_str(r"(?-u:\");
+                output.extend([edge, ')']);
             }
             ('\\', _) => {
-                escaped(&mut letters, &mut written);
+                escaped(&mut input, &mut output);
             }
-            ('[', _) => bracketed(&mut letters, &mut written)?,
-            _ => written.push(letter),
+            ('[', _) => bracketed(&mut input, &mut output)?,
+            _ => output.push(letter),
         }
     }
-    Ok(written)
+    Ok(output)
 }
 
-/// Writes what a backslash begins. False where that is a class, and no letter.
-fn escaped(letters: &mut Chars<'_>, written: &mut String) -> bool {
-    let kind = letters.next();
+/// Translates an escape sequence. Returns true for a single character, false for a class.
+fn escaped(input: &mut Chars<'_>, output: &mut String) -> bool {
+    let kind = input.next();
     let class = match kind {
         Some('d') => "[0-9]",
         Some('D') => "[^0-9]",
@@ -44,15 +42,15 @@ fn escaped(letters: &mut Chars<'_>, written: &mut String) -> bool {
         Some('S') => r"[^\t\n\f\r ]",
         Some('w') => "[0-9A-Za-z_]",
         Some('W') => "[^0-9A-Za-z_]",
-        // There the ends of a word.
+        // In Rust's syntax, `\<` and `\>` are word boundaries.
         Some(plain @ ('<' | '>')) => {
-            written.push(plain);
+            output.push(plain);
             return true;
         }
         _ => {
-            written.push('\\');
-            written.extend(kind);
-            let rest = letters.as_str();
+            output.push('\\');
+            output.extend(kind);
+            let rest = input.as_str();
             let more = match kind {
                 Some('p' | 'P' | 'x') if rest.starts_with('{') => {
                     rest.find('}').map_or(0, |end| end + 1)
@@ -61,58 +59,58 @@ fn escaped(letters: &mut Chars<'_>, written: &mut String) -> bool {
                 Some('x') => 2,
                 _ => 0,
             };
-            written.extend(letters.by_ref().take(more));
+            output.extend(input.by_ref().take(more));
             return !matches!(kind, Some('p' | 'P'));
         }
     };
-    written.push_str(class);
+    output.push_str(class);
     false
 }
 
-/// Writes what a bracket begins, up to the one that closes it.
-fn bracketed(letters: &mut Chars<'_>, written: &mut String) -> Result<(), String> {
-    written.push('[');
-    if letters.as_str().starts_with('^') {
-        written.extend(letters.next());
+/// Translates a bracketed class, up to its closing bracket.
+fn bracketed(input: &mut Chars<'_>, output: &mut String) -> Result<(), String> {
+    output.push('[');
+    if input.as_str().starts_with('^') {
+        output.extend(input.next());
     }
-    // First in its brackets a closing one is a letter like any other.
+    // A `]` in first position is a literal.
     loop {
-        let is_letter = member(letters, written)?;
-        let behind = letters.as_str().strip_prefix('-');
-        if is_letter && behind.is_some_and(|behind| !behind.starts_with(']')) {
-            written.extend(letters.next());
-            if !member(letters, written)? {
+        let is_single_char = member(input, output)?;
+        let after = input.as_str().strip_prefix('-');
+        if is_single_char && after.is_some_and(|after| !after.starts_with(']')) {
+            output.extend(input.next());
+            if !member(input, output)? {
                 let message = "a range must end with a character, not a class; write `\\-` for a literal \
                      dash";
                 return Err(message.to_owned());
             }
         }
-        let rest = letters.as_str();
+        let rest = input.as_str();
         if rest.is_empty() || rest.starts_with(']') {
-            written.extend(letters.next());
+            output.extend(input.next());
             return Ok(());
         }
     }
 }
 
-/// Writes one letter or class within brackets. False where it is a class.
-fn member(letters: &mut Chars<'_>, written: &mut String) -> Result<bool, String> {
-    let named = letters.as_str().strip_prefix("[:");
-    if let Some((name, behind)) = named.and_then(|named| named.split_once(":]")) {
+/// Translates one item of a bracketed class. Returns true for a single character, false for a class.
+fn member(input: &mut Chars<'_>, output: &mut String) -> Result<bool, String> {
+    let named = input.as_str().strip_prefix("[:");
+    if let Some((name, after)) = named.and_then(|named| named.split_once(":]")) {
         if !NAMED.contains(&name.strip_prefix('^').unwrap_or(name)) {
             let known = NAMED.join(", ");
             return Err(format!(
                 "unknown character class `[:{name}:]`; expected one of {known}"
             ));
         }
-        written.push_str(&format!("[:{name}:]"));
-        *letters = behind.chars();
+        output.push_str(&format!("[:{name}:]"));
+        *input = after.chars();
         return Ok(false);
     }
-    match letters.next() {
-        Some('\\') => return Ok(escaped(letters, written)),
-        Some(letter @ ('[' | ']' | '&' | '~' | '-')) => written.extend(['\\', letter]),
-        letter => written.extend(letter),
+    match input.next() {
+        Some('\\') => return Ok(escaped(input, output)),
+        Some(letter @ ('[' | ']' | '&' | '~' | '-')) => output.extend(['\\', letter]),
+        letter => output.extend(letter),
     }
     Ok(true)
 }
@@ -130,7 +128,7 @@ mod tests {
             (r"[\pL-\d]", r"[\pL\-[0-9]]"),
             (r"[\x{41}-\x5A]", r"[\x{41}-\x5A]"),
             ("[+--]", r"[+-\-]"),
-            // No name ends here, so that it is a bracket like any other letter.
+            // Without a closing `:]`, the inner `[` is a literal.
             ("[[:a]b]", r"[\[:a]b]"),
             ("[[:^word:]x]", "[[:^word:]x]"),
             ("[:alpha:]", "[:alpha:]"),

@@ -5,18 +5,18 @@ use kgents_engine::reflexes::{Cell, Scalar, Trigger};
 
 use crate::program::{Field, Kind, Record, Type};
 
-/// Where an expression stands.
+/// The names that an expression can use.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'a> {
-    /// What wakes the rule.
+    /// The rule's trigger, which determines its variables.
     pub trigger: &'a Trigger,
-    /// What it remembers.
+    /// The declared memory cells.
     pub memory: &'a [Cell],
-    /// Names that it remembers something under, whose type is a mistake told elsewhere.
-    pub lost: &'a [String],
+    /// Memory cells whose declaration is invalid. That is already reported, so their uses are not.
+    pub invalid_cells: &'a [String],
 }
 
-/// Every name there is, and which rules have it.
+/// All variables, each with a description of the rules that have it.
 const NAMES: [(&str, &str); 6] = [
     ("now", "every rule"),
     ("memory", "rules that declare `memory`"),
@@ -27,7 +27,7 @@ const NAMES: [(&str, &str); 6] = [
 ];
 
 impl Scope<'_> {
-    /// What `name` stands for; `memory` alone stands for nothing.
+    /// Resolves a variable. `memory` by itself is not one.
     pub fn variable(&self, name: &str) -> Option<(Kind, Type)> {
         Some(match (name, self.trigger) {
             ("now", _) => (Kind::Now, Type::Timestamp),
@@ -47,37 +47,38 @@ impl Scope<'_> {
         })
     }
 
-    /// The place of `memory.NAME` and its type.
+    /// Returns the index and type of `memory.NAME`.
     pub fn remembered(&self, name: &str) -> Option<(usize, Type)> {
-        let place = self.memory.iter().position(|cell| cell.name == name)?;
-        let cell = self.memory.get(place)?;
-        Some((place, scalar(cell.of)))
+        let index = self.memory.iter().position(|cell| cell.name == name)?;
+        let cell = self.memory.get(index)?;
+        Some((index, scalar(cell.of)))
     }
 
-    /// Whether it remembers anything, as far as can be told.
+    /// Whether the rule declares any memory, valid or not.
     pub const fn remembers(&self) -> bool {
-        !self.memory.is_empty() || !self.lost.is_empty()
+        !self.memory.is_empty() || !self.invalid_cells.is_empty()
     }
 
     /// The names that can be used here.
     pub fn names(&self) -> Vec<&'static str> {
         let memory = self.remembers();
-        let here = |name: &&str| self.variable(name).is_some() || (*name == "memory" && memory);
+        let is_available =
+            |name: &&str| self.variable(name).is_some() || (*name == "memory" && memory);
         NAMES
             .into_iter()
             .map(|(name, _)| name)
-            .filter(here)
+            .filter(is_available)
             .collect()
     }
 }
 
-/// Which rules have `name`, if any has.
-pub fn who_has(name: &str) -> Option<&'static str> {
+/// Describes the rules that have the variable `name`, if any do.
+pub fn triggers_with(name: &str) -> Option<&'static str> {
     let known = NAMES.into_iter().find(|(known, _)| *known == name);
-    known.map(|(_, who)| who)
+    known.map(|(_, rules)| rules)
 }
 
-/// The type of what a memory holds.
+/// Returns the CEL type of a memory cell.
 pub const fn scalar(of: Scalar) -> Type {
     match of {
         Scalar::Bool => Type::Bool,

@@ -4,9 +4,9 @@
 use super::Problem;
 use super::token::Kind;
 
-/// The string that begins at byte `place`, and its end; none where none begins.
-pub fn read(text: &str, place: usize) -> Option<Result<(Kind, usize), Problem>> {
-    let (mut bytes, mut raw, mut start) = (false, false, place);
+/// Lexes the literal that starts at byte `offset`, if any, and returns it with its end offset.
+pub fn read(text: &str, offset: usize) -> Option<Result<(Kind, usize), Problem>> {
+    let (mut bytes, mut raw, mut start) = (false, false, offset);
     let letter = |at: usize| text.as_bytes().get(at).copied();
     if matches!(letter(start), Some(b'b' | b'B')) {
         (bytes, start) = (true, start + 1);
@@ -24,12 +24,12 @@ pub fn read(text: &str, place: usize) -> Option<Result<(Kind, usize), Problem>> 
         bytes,
         value: Vec::new(),
     };
-    Some(reader.until(quote, raw, place).map(|()| {
+    Some(reader.until(quote, raw, offset).map(|()| {
         let end = reader.next;
         let kind = if bytes {
             Kind::Bytes(reader.value)
         } else {
-            // Only whole characters were put in.
+            // The reader appends only complete characters, so this is lossless.
             Kind::Text(String::from_utf8_lossy(&reader.value).into_owned())
         };
         (kind, end)
@@ -47,8 +47,8 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn until(&mut self, quote: &str, raw: bool, begin: usize) -> Result<(), Problem> {
         let open = || {
-            let what = format!("unterminated string: missing closing `{quote}`");
-            Problem::new(begin..begin + 1, what)
+            let message = format!("unterminated string: missing closing `{quote}`");
+            Problem::new(begin..begin + 1, message)
         };
         loop {
             let rest = self.text.get(self.next..).unwrap_or_default();
@@ -117,7 +117,7 @@ impl Reader<'_> {
         })
     }
 
-    /// `count` digits from byte `from` on; moves past them.
+    /// Consumes `count` digits starting at byte `from`.
     fn code(&mut self, from: usize, count: usize, radix: u32) -> Option<u32> {
         let digits = self.text.get(from..from + count)?;
         if !digits.chars().all(|digit| digit.is_digit(radix)) {
@@ -127,7 +127,7 @@ impl Reader<'_> {
         u32::from_str_radix(digits, radix).ok()
     }
 
-    /// The character that a first half of a pair makes with the second behind it.
+    /// Combines a high surrogate with the low surrogate that follows it, if there is one.
     fn paired(&mut self, first: u32) -> u32 {
         let begin = self.next;
         if (0xD800..0xDC00).contains(&first)

@@ -12,8 +12,8 @@ use super::scope::Scope;
 use super::value::{ExpectedType, value};
 use crate::program::{Expr, Type};
 
-/// Runs `read` where a rule senses, groups, and remembers one thing of each type.
-fn with<T>(read: impl FnOnce(&mut Checker<'_>) -> T) -> (T, Vec<Problem>) {
+/// Runs `read` in the scope of a grouped sense rule with four memory cells.
+fn with_checker<T>(read: impl FnOnce(&mut Checker<'_>) -> T) -> (T, Vec<Problem>) {
     let trigger = Trigger::Sense {
         kind: "WARNING".into(),
         every: Duration::from_millis(100),
@@ -32,16 +32,16 @@ fn with<T>(read: impl FnOnce(&mut Checker<'_>) -> T) -> (T, Vec<Problem>) {
     let scope = Scope {
         trigger: &trigger,
         memory: &memory,
-        lost: &[],
+        invalid_cells: &[],
     };
     let mut next = 0;
     let mut checker = Checker::new(scope, &mut next);
-    let made = read(&mut checker);
-    (made, checker.found)
+    let result = read(&mut checker);
+    (result, checker.found)
 }
 
 fn checked(text: &str) -> Result<Expr, Vec<Problem>> {
-    let (expr, mut found) = with(|checker| match parse(text, 0, false) {
+    let (expr, mut found) = with_checker(|checker| match parse(text, 0, false) {
         Ok((tree, _)) => checker.expr(&tree),
         Err(problem) => {
             checker.found.push(problem);
@@ -130,7 +130,7 @@ fn every_expression_has_one_type() {
 }
 
 #[test]
-fn what_is_wrong_is_told_where_it_stands_and_with_what_would_be_right() {
+fn errors_have_a_position_and_a_hint() {
     for (text, wrong, message, hint) in [
         (
             "sensd.size()",
@@ -309,7 +309,7 @@ fn ten_thousand_terms_are_no_deeper_than_they_must_be() {
 }
 
 #[test]
-fn values_are_text_in_which_cel_may_stand() {
+fn action_values_interpolate_cel() {
     use ExpectedType::{Exactly, Scalar, Text};
     for (text, want, expected) in [
         ("${group}", Exactly(Type::String), "string"),
@@ -323,9 +323,9 @@ fn values_are_text_in_which_cel_may_stand() {
         ("${memory.n}s", Exactly(Type::Duration), "duration"),
         ("", Text, "string"),
     ] {
-        let (made, found) = with(|checker| value(text, &want, checker));
+        let (result, found) = with_checker(|checker| value(text, &want, checker));
         assert_eq!(found, [], "{text}");
-        assert_eq!(made.unwrap().of.to_string(), expected, "{text}");
+        assert_eq!(result.unwrap().of.to_string(), expected, "{text}");
     }
     for (text, want, at, message) in [
         ("${group", Text, 0..2, "`${` has no closing `}`"),
@@ -366,7 +366,7 @@ fn values_are_text_in_which_cel_may_stand() {
             "expected a value of type double, found a string",
         ),
     ] {
-        let (_, found) = with(|checker| value(text, &want, checker));
+        let (_, found) = with_checker(|checker| value(text, &want, checker));
         let found: Vec<_> = found.into_iter().map(|p| (p.at, p.message)).collect();
         assert_eq!(found, [(at, message.to_owned())], "{text}");
     }
@@ -390,6 +390,6 @@ proptest! {
                 }
             }
         }
-        let _ = with(|checker| value(&format!("${{{text}}} $"), &ExpectedType::Text, checker));
+        let _ = with_checker(|checker| value(&format!("${{{text}}} $"), &ExpectedType::Text, checker));
     }
 }

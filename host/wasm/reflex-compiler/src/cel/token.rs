@@ -6,31 +6,31 @@ use std::ops::Range;
 use super::Problem;
 use super::string_literal;
 
-/// A token and the bytes it stands on.
+/// A token and its source range.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Token {
-    /// What it is.
+    /// The kind of token, with its value.
     pub kind: Kind,
-    /// Bytes of the text.
+    /// Its byte range in the source.
     pub at: Range<usize>,
 }
 
-/// What a token is.
+/// The kinds of token.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Kind {
     /// A name or a reserved word.
     Word(String),
-    /// A name in backticks, for members that are no words.
+    /// A name in backticks, for field names that are not identifiers.
     Ticked(String),
-    /// Digits; whether a minus stands before them is the parser's to see.
+    /// An integer without its sign, which the parser handles.
     Whole(u64),
-    /// Digits with a `u` behind them.
+    /// An integer with the suffix `u`.
     Natural(u64),
     /// A number with a point or an exponent.
     Real(f64),
     /// A string.
     Text(String),
-    /// A string with a `b` before it.
+    /// A string with the prefix `b`.
     Bytes(Vec<u8>),
     /// An operator or a bracket, one of [`MARKS`].
     Mark(&'static str),
@@ -42,7 +42,7 @@ const MARKS: [&str; 24] = [
     "(", ")", "[", "]", "{", "}",
 ];
 
-/// What people write out of habit, and what CEL writes.
+/// Hints for characters that are commonly typed by mistake.
 const CHARACTER_HINTS: [(char, &str); 9] = [
     ('=', "use `==` to compare"),
     ('&', "use `&&` for logical and"),
@@ -58,23 +58,20 @@ const CHARACTER_HINTS: [(char, &str); 9] = [
     ),
 ];
 
-/// The tokens of `text` from byte `from` on, to its end or, where `braced`, to the
-/// `}` that no `{` of its own belongs to; and where that was.
-///
-/// # Errors
-/// The first thing that is no token.
+/// Lexes from byte `from` to the end of `text` or, if `braced`, to the first unmatched `}`.
+/// Returns the tokens and that end offset, or the first lexical error.
 pub fn tokens(text: &str, from: usize, braced: bool) -> Result<(Vec<Token>, usize), Problem> {
     let mut found = Vec::new();
-    let (mut place, mut open) = (from, 0_usize);
+    let (mut offset, mut open) = (from, 0_usize);
     loop {
-        place = past_space(text, place)?;
-        let Some(rest) = text.get(place..).filter(|rest| !rest.is_empty()) else {
+        offset = skip_space(text, offset)?;
+        let Some(rest) = text.get(offset..).filter(|rest| !rest.is_empty()) else {
             return Ok((found, text.len()));
         };
         if rest.starts_with('}') && open == 0 && braced {
-            return Ok((found, place));
+            return Ok((found, offset));
         }
-        let (kind, end) = token(text, place, rest)?;
+        let (kind, end) = token(text, offset, rest)?;
         match kind {
             Kind::Mark("{") => open += 1,
             Kind::Mark("}") => open = open.saturating_sub(1),
@@ -82,35 +79,35 @@ pub fn tokens(text: &str, from: usize, braced: bool) -> Result<(Vec<Token>, usiz
         }
         found.push(Token {
             kind,
-            at: place..end,
+            at: offset..end,
         });
-        place = end;
+        offset = end;
     }
 }
 
-/// Past white space and comments. A comment ends with its line: where YAML folded the
-/// lines into one (`>`), it would hide what was written below it.
-fn past_space(text: &str, mut place: usize) -> Result<usize, Problem> {
+/// Skips white space and comments. A comment must end with a line break: after YAML folds lines
+/// (`>`), it would otherwise swallow the following ones.
+fn skip_space(text: &str, mut offset: usize) -> Result<usize, Problem> {
     loop {
-        let rest = text.get(place..).unwrap_or_default();
+        let rest = text.get(offset..).unwrap_or_default();
         let after = rest.trim_start_matches([' ', '\t', '\n', '\r', '\x0c']);
-        place += rest.len() - after.len();
+        offset += rest.len() - after.len();
         if !after.starts_with("//") {
-            return Ok(place);
+            return Ok(offset);
         }
         let Some(length) = after.find('\n') else {
             let message = "a comment that is not ended by a line break would hide the rest of the \
                  expression";
-            return Err(Problem::new(place..place + 2, message)
+            return Err(Problem::new(offset..offset + 2, message)
                 .hint("use a YAML comment (#) above, or write the expression as a `|` block"));
         };
-        place += length;
+        offset += length;
     }
 }
 
-/// The token at `place`, where `rest` begins, and its end.
-fn token(text: &str, place: usize, rest: &str) -> Result<(Kind, usize), Problem> {
-    if let Some(read) = string_literal::read(text, place) {
+/// Lexes the token at the start of `rest`, which is at byte `offset`. Returns it with its end offset.
+fn token(text: &str, offset: usize, rest: &str) -> Result<(Kind, usize), Problem> {
+    if let Some(read) = string_literal::read(text, offset) {
         return read;
     }
     let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
@@ -118,26 +115,26 @@ fn token(text: &str, place: usize, rest: &str) -> Result<(Kind, usize), Problem>
     let first = rest.chars().next().unwrap_or_default();
     let fraction = first == '.' && rest.chars().nth(1).is_some_and(|c| c.is_ascii_digit());
     if first.is_ascii_digit() || fraction {
-        return number(rest, place);
+        return number(rest, offset);
     }
     if length > 0 {
         let word = rest.get(..length).unwrap_or_default();
-        return Ok((Kind::Word(word.to_owned()), place + length));
+        return Ok((Kind::Word(word.to_owned()), offset + length));
     }
     if let Some(name) = ticked(rest) {
-        return Ok((Kind::Ticked(name.to_owned()), place + name.len() + 2));
+        return Ok((Kind::Ticked(name.to_owned()), offset + name.len() + 2));
     }
     if let Some(mark) = MARKS.into_iter().find(|mark| rest.starts_with(mark)) {
-        return Ok((Kind::Mark(mark), place + mark.len()));
+        return Ok((Kind::Mark(mark), offset + mark.len()));
     }
     let problem = Problem::new(
-        place..place + first.len_utf8(),
+        offset..offset + first.len_utf8(),
         format!("unexpected character `{}`", first.escape_debug()),
     );
-    let habit = CHARACTER_HINTS
+    let mistyped = CHARACTER_HINTS
         .into_iter()
-        .find(|(habit, _)| *habit == first);
-    Err(match habit {
+        .find(|(mistyped, _)| *mistyped == first);
+    Err(match mistyped {
         Some((_, hint)) => problem.hint(hint),
         None => problem,
     })
@@ -150,8 +147,8 @@ fn ticked(rest: &str) -> Option<&str> {
     (!name.is_empty() && name.chars().all(fits)).then_some(name)
 }
 
-/// The number that `rest` begins with, which stands at `place`, and its end.
-fn number(rest: &str, place: usize) -> Result<(Kind, usize), Problem> {
+/// Lexes the number at the start of `rest`, which is at byte `offset`. Returns it with its end offset.
+fn number(rest: &str, offset: usize) -> Result<(Kind, usize), Problem> {
     let digits = |from: usize| {
         let tail = rest.get(from..).unwrap_or_default();
         from + tail.len() - tail.trim_start_matches(|c: char| c.is_ascii_digit()).len()
@@ -179,41 +176,44 @@ fn number(rest: &str, place: usize) -> Result<(Kind, usize), Problem> {
             }
         }
     }
-    let natural = !real && begins(end, &['u', 'U']);
-    let written = rest.get(..end).unwrap_or_default();
-    end += usize::from(natural);
+    let is_unsigned = !real && begins(end, &['u', 'U']);
+    let source = rest.get(..end).unwrap_or_default();
+    end += usize::from(is_unsigned);
     let after = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let tail = rest.get(end..).unwrap_or_default();
     let more = tail.find(|c| !after(c)).unwrap_or(tail.len());
     if more > 0 {
-        return Err(no_number(rest.get(..end + more).unwrap_or(rest), place));
+        return Err(invalid_number(
+            rest.get(..end + more).unwrap_or(rest),
+            offset,
+        ));
     }
-    let value = match written.get(2..) {
-        _ if real => match written.parse::<f64>() {
+    let value = match source.get(2..) {
+        _ if real => match source.parse::<f64>() {
             Ok(value) if value.is_finite() => Some(Kind::Real(value)),
             _ => None,
         },
         Some(digits) if hexadecimal => u64::from_str_radix(digits, 16).ok().map(Kind::Whole),
-        _ => written.parse().ok().map(Kind::Whole),
+        _ => source.parse().ok().map(Kind::Whole),
     };
     let value = match value {
-        Some(Kind::Whole(value)) if natural => Some(Kind::Natural(value)),
+        Some(Kind::Whole(value)) if is_unsigned => Some(Kind::Natural(value)),
         value => value,
     };
-    let at = place..place + end;
+    let at = offset..offset + end;
     value
         .map(|value| (value, at.end))
-        .ok_or_else(|| Problem::new(at, format!("number `{written}` is too large")))
+        .ok_or_else(|| Problem::new(at, format!("number `{source}` is too large")))
 }
 
-/// What begins with a digit and is none; a length of time is the usual one.
-fn no_number(written: &str, place: usize) -> Problem {
+/// Reports a malformed number, with a hint if it is a duration such as `60s`.
+fn invalid_number(source: &str, offset: usize) -> Problem {
     let problem = Problem::new(
-        place..place + written.len(),
-        format!("invalid number `{written}`"),
+        offset..offset + source.len(),
+        format!("invalid number `{source}`"),
     );
-    match crate::time::span(written) {
-        Ok(_) => problem.hint(format!("write `duration(\"{written}\")`")),
+    match crate::time::span(source) {
+        Ok(_) => problem.hint(format!("write `duration(\"{source}\")`")),
         Err(_) => problem,
     }
 }
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_says_what_would_be() {
+    fn lexical_errors_have_hints() {
         for (text, message, hint) in [
             ("a = 1", "unexpected character `=`", "use `==` to compare"),
             ("60s", "invalid number `60s`", "write `duration(\"60s\")`"),

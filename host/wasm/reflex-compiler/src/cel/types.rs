@@ -6,8 +6,8 @@ use super::functions;
 use crate::program::{Expr, Function, Kind, Literal, Type};
 use crate::time;
 
-/// Gives empty lists and maps the type that their neighbour has.
-pub fn settle(function: Function, operands: &mut [Expr]) {
+/// Infers the type of an empty list or map from the other operand.
+pub fn infer_empty_operands(function: Function, operands: &mut [Expr]) {
     let [left, right] = operands else {
         return;
     };
@@ -26,7 +26,7 @@ pub fn settle(function: Function, operands: &mut [Expr]) {
     }
 }
 
-/// Whether an expression is of a type, or could be: an empty list is one of anything.
+/// Whether an expression has or can take this type. An empty list fits any list type.
 pub fn fits(expr: &Expr, want: &Type) -> bool {
     match (&expr.kind, want) {
         _ if expr.of == *want => true,
@@ -39,7 +39,7 @@ pub fn fits(expr: &Expr, want: &Type) -> bool {
     }
 }
 
-/// Makes an expression one of this type, if it [`fits`].
+/// Gives an expression this type, if it [`fits`].
 pub fn adopt(expr: &mut Expr, want: &Type) -> bool {
     if expr.of == *want {
         return true;
@@ -67,7 +67,7 @@ pub fn adopt(expr: &mut Expr, want: &Type) -> bool {
     true
 }
 
-/// A value as written, with its type.
+/// Wraps a literal in a typed expression.
 pub const fn of_literal(literal: Literal) -> Expr {
     let of = match literal {
         Literal::Bool(_) => Type::Bool,
@@ -82,8 +82,8 @@ pub const fn of_literal(literal: Literal) -> Expr {
     Expr::new(Kind::Literal(literal), of)
 }
 
-/// What to write so that an expression becomes one of the type that is wanted.
-pub fn instead(expr: &Expr, want: &Type) -> Option<String> {
+/// Suggests how to rewrite an expression so that it has the type `want`.
+pub fn conversion_hint(expr: &Expr, want: &Type) -> Option<String> {
     match (&expr.kind, want) {
         (Kind::Literal(Literal::Int(number)), Type::Double) => Some(format!("write `{number}.0`")),
         (Kind::Literal(Literal::Int(number)), Type::Uint) if *number >= 0 => {
@@ -104,7 +104,7 @@ pub fn instead(expr: &Expr, want: &Type) -> Option<String> {
     }
 }
 
-/// A type with its article.
+/// Formats a type with its indefinite article.
 pub fn a(of: &Type) -> String {
     let article = if *of == Type::Int { "an" } else { "a" };
     match of {
@@ -113,19 +113,13 @@ pub fn a(of: &Type) -> String {
     }
 }
 
-/// A text as a point in time.
-///
-/// # Errors
-/// What is wrong with it.
+/// Parses a timestamp literal.
 pub fn moment(text: &str) -> Result<Literal, String> {
     let read: Moment = text.parse()?;
     Ok(Literal::Timestamp(read.seconds, read.nanoseconds))
 }
 
-/// A text as a length of time.
-///
-/// # Errors
-/// What is wrong with it.
+/// Parses a duration literal.
 pub fn span(text: &str) -> Result<Literal, String> {
     time::span(text).map(|(seconds, nanos)| Literal::Duration(seconds, nanos))
 }

@@ -9,27 +9,26 @@ use super::parse::parse;
 use super::types::{moment, of_literal, span};
 use crate::program::{Expr, Function, Kind, Literal, Type};
 
-/// What a value has to be.
+/// The type that an action's field requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExpectedType {
-    /// Of this type; text as written is read as one.
+    /// Exactly this type. Plain text is parsed as a duration or timestamp if required.
     Exactly(Type),
-    /// Text for people: whatever is no text is written as one.
+    /// A string. Other scalars are converted with `string()`.
     Text,
     /// Anything but lists, maps and records.
     Scalar,
 }
 
-/// A piece of a text.
+/// A segment of an interpolated string.
 #[derive(Clone, Debug, PartialEq)]
 enum Piece {
     Text(String),
     Code(Tree),
 }
 
-/// The expression that a text stands for; without one something is in
-/// [`Checker::found`].
-pub fn value(text: &str, want: &ExpectedType, checker: &mut Checker<'_>) -> Option<Expr> {
+/// Compiles an interpolated string to an expression. On `None`, an error is in [`Checker::found`].
+pub fn value(text: &str, expected: &ExpectedType, checker: &mut Checker<'_>) -> Option<Expr> {
     let mut pieces = match pieces(text) {
         Ok(pieces) => pieces,
         Err(problem) => {
@@ -38,37 +37,37 @@ pub fn value(text: &str, want: &ExpectedType, checker: &mut Checker<'_>) -> Opti
         }
     };
     match pieces.as_slice() {
-        [Piece::Code(tree)] => whole(tree, want, checker),
+        [Piece::Code(tree)] => single_expression(tree, expected, checker),
         [] | [Piece::Text(_)] => {
-            let written = match pieces.pop() {
-                Some(Piece::Text(written)) => written,
+            let plain = match pieces.pop() {
+                Some(Piece::Text(plain)) => plain,
                 _ => String::new(),
             };
-            as_written(text, written, want, checker)
+            plain_text(text, plain, expected, checker)
         }
-        _ => joined(text, &pieces, want, checker),
+        _ => joined(text, &pieces, expected, checker),
     }
 }
 
-/// Whether there is CEL in a text.
+/// Whether a string contains `${…}`.
 pub fn is_code(text: &str) -> bool {
     text.replace("$${", "").contains("${")
 }
 
 fn pieces(text: &str) -> Result<Vec<Piece>, Problem> {
-    let (mut pieces, mut written, mut place) = (Vec::new(), String::new(), 0);
-    while let Some(found) = text.get(place..).and_then(|rest| rest.find("${")) {
-        let begin = place + found;
-        let before = text.get(place..begin).unwrap_or_default();
+    let (mut pieces, mut plain, mut offset) = (Vec::new(), String::new(), 0);
+    while let Some(found) = text.get(offset..).and_then(|rest| rest.find("${")) {
+        let begin = offset + found;
+        let before = text.get(offset..begin).unwrap_or_default();
         if let Some(before) = before.strip_suffix('$') {
-            written.push_str(before);
-            written.push_str("${");
-            place = begin + 2;
+            plain.push_str(before);
+            plain.push_str("${");
+            offset = begin + 2;
             continue;
         }
-        written.push_str(before);
-        if !written.is_empty() {
-            pieces.push(Piece::Text(std::mem::take(&mut written)));
+        plain.push_str(before);
+        if !plain.is_empty() {
+            pieces.push(Piece::Text(std::mem::take(&mut plain)));
         }
         let (tree, end) = parse(text, begin + 2, true)?;
         if end >= text.len() {
@@ -78,38 +77,42 @@ fn pieces(text: &str) -> Result<Vec<Piece>, Problem> {
             );
         }
         pieces.push(Piece::Code(tree));
-        place = end + 1;
+        offset = end + 1;
     }
-    written.push_str(text.get(place..).unwrap_or_default());
-    if !written.is_empty() {
-        pieces.push(Piece::Text(written));
+    plain.push_str(text.get(offset..).unwrap_or_default());
+    if !plain.is_empty() {
+        pieces.push(Piece::Text(plain));
     }
     Ok(pieces)
 }
 
-/// `"${e}"`
-fn whole(tree: &Tree, want: &ExpectedType, checker: &mut Checker<'_>) -> Option<Expr> {
-    if let ExpectedType::Exactly(of) = want {
+/// Checks a string that is a single `${e}`.
+fn single_expression(
+    tree: &Tree,
+    expected: &ExpectedType,
+    checker: &mut Checker<'_>,
+) -> Option<Expr> {
+    if let ExpectedType::Exactly(of) = expected {
         return checker.typed(tree, of);
     }
     let expr = checker.expr(tree)?;
     if !functions::scalar(&expr.of) {
-        checker.found.push(no_text(tree, &expr));
+        checker.found.push(not_convertible(tree, &expr));
         return None;
     }
-    Some(if *want == ExpectedType::Text {
+    Some(if *expected == ExpectedType::Text {
         text_of(expr)
     } else {
         expr
     })
 }
 
-fn no_text(tree: &Tree, expr: &Expr) -> Problem {
+fn not_convertible(tree: &Tree, expr: &Expr) -> Problem {
     let message = format!("cannot convert a {} to a string", expr.of);
     Problem::new(tree.at.clone(), message).hint("use one of its values, or its `size()`")
 }
 
-/// `string(e)`, unless it is one.
+/// Wraps an expression in `string()`, unless it is already a string.
 fn text_of(expr: Expr) -> Expr {
     if expr.of == Type::String {
         return expr;
@@ -117,19 +120,19 @@ fn text_of(expr: Expr) -> Expr {
     Expr::new(Kind::Call(Function::Convert, vec![expr]), Type::String)
 }
 
-/// Text without CEL.
-fn as_written(
+/// Checks a string without interpolation.
+fn plain_text(
     text: &str,
-    written: String,
-    want: &ExpectedType,
+    plain: String,
+    expected: &ExpectedType,
     checker: &mut Checker<'_>,
 ) -> Option<Expr> {
-    let literal = match want {
+    let literal = match expected {
         ExpectedType::Text | ExpectedType::Scalar | ExpectedType::Exactly(Type::String) => {
-            Ok(Literal::String(written))
+            Ok(Literal::String(plain))
         }
-        ExpectedType::Exactly(Type::Duration) => span(&written),
-        ExpectedType::Exactly(Type::Timestamp) => moment(&written),
+        ExpectedType::Exactly(Type::Duration) => span(&plain),
+        ExpectedType::Exactly(Type::Timestamp) => moment(&plain),
         ExpectedType::Exactly(of) => Err(format!(
             "expected a value of type {of}, found a string; for CEL, write \"${{…}}\""
         )),
@@ -143,11 +146,11 @@ fn as_written(
     }
 }
 
-/// Text with CEL in it.
+/// Checks a string that mixes text and `${…}`.
 fn joined(
     text: &str,
     pieces: &[Piece],
-    want: &ExpectedType,
+    expected: &ExpectedType,
     checker: &mut Checker<'_>,
 ) -> Option<Expr> {
     let parts = pieces.iter().map(|piece| match piece {
@@ -156,7 +159,7 @@ fn joined(
             let expr = checker.expr(tree)?;
             let fits = functions::converts(&expr.of, &Type::String);
             if !fits {
-                checker.found.push(no_text(tree, &expr));
+                checker.found.push(not_convertible(tree, &expr));
             }
             fits.then_some(expr)
         }
@@ -164,7 +167,7 @@ fn joined(
     let parts: Vec<Option<Expr>> = parts.collect();
     let parts = parts.into_iter().collect::<Option<_>>()?;
     let joined = Expr::new(Kind::Join(parts), Type::String);
-    match want {
+    match expected {
         ExpectedType::Exactly(of @ (Type::Duration | Type::Timestamp)) => {
             let kind = Kind::Call(Function::Convert, vec![joined]);
             Some(Expr::new(kind, of.clone()))

@@ -6,39 +6,39 @@ use quote::{format_ident, quote};
 use super::expression::Writer;
 use crate::program::{Action, Allowance, Expr, Kind, Level, Literal, Type};
 
-/// What a rule does when its condition holds.
+/// The generated code for a rule's `then`.
 pub(super) struct Actions {
     /// Values of the runtime's `Action`, in order.
     pub(super) actions: Vec<TokenStream>,
-    /// Values of its `Entry`: what is remembered from then on.
+    /// Values of the runtime's `Entry`: the memory updates.
     pub(super) memory: Vec<TokenStream>,
 }
 
 impl Actions {
-    /// Those of the rule.
+    /// Generates code for all actions of the writer's rule.
     pub(super) fn of(writer: &mut Writer<'_>) -> Self {
         let mut all = Self {
             actions: Vec::new(),
             memory: Vec::new(),
         };
         for step in &writer.program.then {
-            let mut at = At {
+            let mut step_writer = StepWriter {
                 writer,
                 place: format!("then[{}]", step.place),
             };
             match &step.action {
-                Action::Remember(cells) => all.memory.extend(at.entries(cells)),
-                action => all.actions.push(at.action(action)),
+                Action::Remember(cells) => all.memory.extend(step_writer.entries(cells)),
+                action => all.actions.push(step_writer.action(action)),
             }
         }
         all
     }
 }
 
-/// What a value must be, beyond its type.
+/// A run-time check on a value, beyond its type.
 #[derive(Clone, Copy)]
 enum Constraint {
-    /// Nothing more.
+    /// No check.
     Any,
     /// Between 0.0 and 1.0.
     Share,
@@ -48,17 +48,17 @@ enum Constraint {
     Positive,
     /// 32 bits.
     FitsU32,
-    /// The name of an agent's state.
+    /// The name of a health status.
     HealthStatus,
 }
 
-/// Writes one step.
-struct At<'w, 'p> {
+/// Generates code for one item of `then`.
+struct StepWriter<'w, 'p> {
     writer: &'w mut Writer<'p>,
     place: String,
 }
 
-impl At<'_, '_> {
+impl StepWriter<'_, '_> {
     fn action(&mut self, action: &Action) -> TokenStream {
         match action {
             Action::Emit { .. } => self.emission(action),
@@ -110,7 +110,7 @@ impl At<'_, '_> {
                 let by = self.value("count.by", by, Constraint::Any);
                 quote!(Action::Count(Count { name: #name, by: #by }))
             }
-            // Not an action for the host: it is part of the answer.
+            // Memory updates are returned separately from actions.
             Action::Remember(_) => quote!(),
         }
     }
@@ -193,7 +193,7 @@ impl At<'_, '_> {
         }
     }
 
-    /// What is remembered, by the name of its cell.
+    /// Generates the memory updates of a `remember` action.
     fn entries(&mut self, cells: &[(usize, Expr)]) -> Vec<TokenStream> {
         let mut entries = Vec::new();
         for (cell, value) in cells {
@@ -222,7 +222,7 @@ impl At<'_, '_> {
         entries
     }
 
-    /// The payload as JSON text, made by one function.
+    /// Generates a function that builds the payload's JSON.
     fn payload(&mut self, members: &[(String, Expr)]) -> TokenStream {
         if members.is_empty() {
             return quote!(Maybe::None);
@@ -242,11 +242,11 @@ impl At<'_, '_> {
         }
     }
 
-    /// A value of an action, and what it must be.
+    /// Generates an action's value, with its run-time check.
     fn value(&mut self, name: &str, value: &Expr, constraint: Constraint) -> TokenStream {
         let place = format!("{}.{name}", self.place);
-        if let Some(fixed) = fixed(value, constraint) {
-            return fixed;
+        if let Some(valid_literal) = valid_literal(value, constraint) {
+            return valid_literal;
         }
         let check = match constraint {
             Constraint::Any => return self.writer.part(&place, value),
@@ -257,17 +257,17 @@ impl At<'_, '_> {
             Constraint::HealthStatus => quote!(status),
         };
         let code = self.writer.part_code(&place, value);
-        let (whole, plain) = (code.whole(), code.value());
+        let (as_outcome, plain) = (code.as_outcome(), code.value());
         if code.can_fail() {
-            quote!(#whole.and_then(#check).at(#place)?)
+            quote!(#as_outcome.and_then(#check).at(#place)?)
         } else {
             quote!(#check(#plain).at(#place)?)
         }
     }
 }
 
-/// A literal that is what it must be, as it stands in an action.
-fn fixed(value: &Expr, constraint: Constraint) -> Option<TokenStream> {
+/// Generates a literal without a run-time check, if it satisfies the constraint.
+fn valid_literal(value: &Expr, constraint: Constraint) -> Option<TokenStream> {
     let Kind::Literal(literal) = &value.kind else {
         return None;
     };

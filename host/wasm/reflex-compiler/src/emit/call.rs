@@ -9,7 +9,7 @@ use super::literal::bare;
 use crate::program::{Expr, Function, Kind, Literal, Type};
 
 impl Writer<'_> {
-    /// A call; what the checker lets through has as many operands as are read here.
+    /// Generates a call. The type checker guarantees the number of operands.
     pub(super) fn call(&mut self, function: Function, operands: &[Expr], of: &Type) -> Code {
         use Function as F;
         match (function, operands) {
@@ -24,45 +24,47 @@ impl Writer<'_> {
                 self.join(&parts)
             }
             (F::Add, [a, b]) if matches!(a.of, Type::Bytes | Type::List(_)) => {
-                self.plain(&quote!(concat), &[a, b], Returns::Allocated)
+                self.runtime_call(&quote!(concat), &[a, b], Returns::Allocated)
             }
             (F::Add | F::Subtract | F::Multiply | F::Divide | F::Modulo, [a, b]) => {
-                self.calculate(function, a, b)
+                self.arithmetic(function, a, b)
             }
             (F::Negate, [a]) if a.of == Type::Double => self.unary(&quote!(-), a),
-            (F::Negate, [a]) => self.plain(&quote!(negate), &[a], Returns::Fallible),
+            (F::Negate, [a]) => self.runtime_call(&quote!(negate), &[a], Returns::Fallible),
             (F::Not, [a]) => self.unary(&quote!(!), a),
-            (F::In, [item, all]) => self.within(item, all),
-            (F::Index, [all, place]) => self.index(all, place),
+            (F::In, [item, collection]) => self.membership(item, collection),
+            (F::Index, [collection, key_or_list]) => self.index(collection, key_or_list),
             (F::Size, [of]) => match self.count(of) {
                 Some(count) => count,
-                None => self.plain(&quote!(size), &[of], Returns::Value),
+                None => self.runtime_call(&quote!(size), &[of], Returns::Value),
             },
             (F::Contains, [text, part]) => {
-                self.plain(&quote!(contains), &[text, part], Returns::Value)
+                self.runtime_call(&quote!(contains), &[text, part], Returns::Value)
             }
             (F::StartsWith, [text, part]) => self.method("starts_with", text, Some(part)),
             (F::EndsWith, [text, part]) => self.method("ends_with", text, Some(part)),
             (F::Convert, [value]) => self.convert(value, of),
             (F::LowerAscii, [text]) => {
-                self.plain(&quote!(lower_ascii), &[text], Returns::Allocated)
+                self.runtime_call(&quote!(lower_ascii), &[text], Returns::Allocated)
             }
             (F::UpperAscii, [text]) => {
-                self.plain(&quote!(upper_ascii), &[text], Returns::Allocated)
+                self.runtime_call(&quote!(upper_ascii), &[text], Returns::Allocated)
             }
-            (F::Hash, [text]) => self.plain(&quote!(hash), &[text], Returns::Value),
-            (F::Trim, [text]) => self.plain(&quote!(trim), &[text], Returns::Value),
+            (F::Hash, [text]) => self.runtime_call(&quote!(hash), &[text], Returns::Value),
+            (F::Trim, [text]) => self.runtime_call(&quote!(trim), &[text], Returns::Value),
             (F::Replace, [text, old, new]) => {
-                self.plain(&quote!(replace), &[text, old, new], Returns::Allocated)
+                self.runtime_call(&quote!(replace), &[text, old, new], Returns::Allocated)
             }
-            (F::Split, [text, by]) => self.plain(&quote!(split), &[text, by], Returns::Allocated),
+            (F::Split, [text, by]) => {
+                self.runtime_call(&quote!(split), &[text, by], Returns::Allocated)
+            }
             (F::JoinWith, [texts]) => {
                 let texts = self.code(texts);
                 let value = texts.value();
                 Code::outcome(quote!(join(ctx.arena, #value, ""))).of(&[&texts])
             }
             (F::JoinWith, [texts, between]) => {
-                self.plain(&quote!(join), &[texts, between], Returns::Allocated)
+                self.runtime_call(&quote!(join), &[texts, between], Returns::Allocated)
             }
             (part, [time, zone @ ..]) => self.part_of_time(part, time, zone.first()),
             // The checker makes no call without operands.
@@ -70,8 +72,13 @@ impl Writer<'_> {
         }
     }
 
-    /// A call of a function of the runtime.
-    fn plain(&mut self, function: &TokenStream, operands: &[&Expr], returns: Returns) -> Code {
+    /// Generates a call of a runtime function.
+    fn runtime_call(
+        &mut self,
+        function: &TokenStream,
+        operands: &[&Expr],
+        returns: Returns,
+    ) -> Code {
         let operands: Vec<_> = operands.iter().map(|operand| self.code(operand)).collect();
         let values = operands.iter().map(Code::value);
         let call = match returns {
@@ -82,15 +89,15 @@ impl Writer<'_> {
         call.of(&operands.iter().collect::<Vec<_>>())
     }
 
-    /// A call of a method that always has a value.
-    fn method(&mut self, name: &str, on: &Expr, with: Option<&Expr>) -> Code {
+    /// Generates a call of an infallible method.
+    fn method(&mut self, name: &str, receiver: &Expr, argument: Option<&Expr>) -> Code {
         let name = format_ident!("{name}");
-        let on = self.code(on);
-        let with = with.map(|with| self.code(with));
-        let (value, arguments) = (on.at(Level::Tight), with.iter().map(Code::value));
-        let call = Code::tight(quote!(#value.#name(#(#arguments),*))).of(&[&on]);
-        match &with {
-            Some(with) => call.of(&[with]),
+        let receiver = self.code(receiver);
+        let argument = argument.map(|argument| self.code(argument));
+        let (value, arguments) = (receiver.at(Level::Tight), argument.iter().map(Code::value));
+        let call = Code::tight(quote!(#value.#name(#(#arguments),*))).of(&[&receiver]);
+        match &argument {
+            Some(argument) => call.of(&[argument]),
             None => call,
         }
     }
@@ -101,8 +108,8 @@ impl Writer<'_> {
         Code::new(quote!(#operator #value), Level::Unary).of(&[&operand])
     }
 
-    /// Two of one type by Rust's operators, which are CEL's. Numbers of two types stand
-    /// on one line: doubles with whole numbers as doubles, whole numbers exactly.
+    /// Generates a comparison. Rust's operators match CEL's for operands of one type. Mixed numbers are
+    /// compared as `f64` if one is a double, otherwise exactly as `i128`.
     fn compare(&mut self, function: Function, a: &Expr, b: &Expr) -> Code {
         let operator = match function {
             Function::Equal => quote!(==),
@@ -115,7 +122,7 @@ impl Writer<'_> {
         let [left, right] = [a, b].map(|side| self.code(side));
         let values = if a.of == b.of || !number(&a.of) || !number(&b.of) {
             let [left_level, right_level] = [Level::Sum, Level::Sum];
-            // The other side says the type, unless it is a literal too.
+            // Omit a literal's type suffix if the other side determines the type.
             let side = |code: &Code, expr: &Expr, other: &Expr, level| match &expr.kind {
                 Kind::Literal(value) if !matches!(other.kind, Kind::Literal(_)) => {
                     bare(value).unwrap_or_else(|| code.at(level))
@@ -127,7 +134,7 @@ impl Writer<'_> {
                 side(&right, b, a, right_level),
             ]
         } else {
-            let line = if a.of == Type::Double || b.of == Type::Double {
+            let common_type = if a.of == Type::Double || b.of == Type::Double {
                 quote!(f64)
             } else {
                 quote!(i128)
@@ -137,7 +144,7 @@ impl Writer<'_> {
                 if side.of == Type::Double {
                     value
                 } else {
-                    quote!((#value as #line))
+                    quote!((#value as #common_type))
                 }
             })
         };
@@ -145,7 +152,7 @@ impl Writer<'_> {
         Code::new(quote!(#first #operator #second), Level::Compare).of(&[&left, &right])
     }
 
-    fn calculate(&mut self, function: Function, a: &Expr, b: &Expr) -> Code {
+    fn arithmetic(&mut self, function: Function, a: &Expr, b: &Expr) -> Code {
         let (name, operator, level) = match function {
             Function::Add => (quote!(add), quote!(+), Level::Sum),
             Function::Subtract => (quote!(subtract), quote!(-), Level::Sum),
@@ -154,10 +161,10 @@ impl Writer<'_> {
             _ => (quote!(remainder), quote!(%), Level::Product),
         };
         if a.of != Type::Double {
-            return self.plain(&name, &[a, b], Returns::Fallible);
+            return self.runtime_call(&name, &[a, b], Returns::Fallible);
         }
         let [a, b] = [a, b].map(|side| self.code(side));
-        // What is right of it must hold together more tightly: `a - (b - c)`.
+        // The right operand needs higher precedence, as in `a - (b - c)`.
         let tighter = if level == Level::Sum {
             Level::Product
         } else {
@@ -167,37 +174,40 @@ impl Writer<'_> {
         Code::new(quote!(#first #operator #second), level).of(&[&a, &b])
     }
 
-    /// `item in all`
-    fn within(&mut self, item: &Expr, all: &Expr) -> Code {
+    /// `item in collection`
+    fn membership(&mut self, item: &Expr, collection: &Expr) -> Code {
         let of = self.code(item);
-        let (code, holds) = match &all.kind {
-            // No list is needed to look into one that is written there.
+        let (code, is_list) = match &collection.kind {
+            // A list literal can be searched as an array, without allocating.
             Kind::List(items) if !items.is_empty() => {
                 let items: Vec<_> = items.iter().map(|item| self.code(item)).collect();
                 let values = items.iter().map(Code::value);
                 let list = Code::tight(quote!([#(#values),*]));
                 (list.of(&items.iter().collect::<Vec<_>>()), true)
             }
-            _ => (self.code(all), matches!(all.of, Type::List(_))),
+            _ => (
+                self.code(collection),
+                matches!(collection.of, Type::List(_)),
+            ),
         };
-        let place = code.at(Level::Tight);
-        if holds {
+        let key_or_list = code.at(Level::Tight);
+        if is_list {
             let item = of.at(Level::Unary);
-            Code::tight(quote!(#place.contains(&#item))).of(&[&of, &code])
+            Code::tight(quote!(#key_or_list.contains(&#item))).of(&[&of, &code])
         } else {
             let item = of.value();
-            Code::tight(quote!(#place.has(#item))).of(&[&of, &code])
+            Code::tight(quote!(#key_or_list.has(#item))).of(&[&of, &code])
         }
     }
 
-    /// `all[place]`
-    fn index(&mut self, all: &Expr, place: &Expr) -> Code {
-        if matches!(all.of, Type::List(_)) {
-            return self.plain(&quote!(index), &[all, place], Returns::Fallible);
+    /// `collection[position]`
+    fn index(&mut self, collection: &Expr, position: &Expr) -> Code {
+        if matches!(collection.of, Type::List(_)) {
+            return self.runtime_call(&quote!(index), &[collection, position], Returns::Fallible);
         }
-        let [all, place] = [all, place].map(|part| self.code(part));
-        let (map, key) = (all.at(Level::Tight), place.value());
-        Code::outcome(quote!(#map.get(#key))).of(&[&all, &place])
+        let [collection, position] = [collection, position].map(|part| self.code(part));
+        let (map, key) = (collection.at(Level::Tight), position.value());
+        Code::outcome(quote!(#map.get(#key))).of(&[&collection, &position])
     }
 
     fn convert(&mut self, value: &Expr, to: &Type) -> Code {
@@ -206,22 +216,24 @@ impl Writer<'_> {
         }
         match (&value.of, to) {
             (_, Type::String) => self.join(&[value]),
-            (_, Type::Bytes) => self.plain(&quote!(bytes), &[value], Returns::Value),
-            (_, Type::Bool) => self.plain(&quote!(boolean), &[value], Returns::Fallible),
-            (_, Type::Int) => self.plain(&quote!(int), &[value], Returns::Fallible),
-            (_, Type::Uint) => self.plain(&quote!(uint), &[value], Returns::Fallible),
+            (_, Type::Bytes) => self.runtime_call(&quote!(bytes), &[value], Returns::Value),
+            (_, Type::Bool) => self.runtime_call(&quote!(boolean), &[value], Returns::Fallible),
+            (_, Type::Int) => self.runtime_call(&quote!(int), &[value], Returns::Fallible),
+            (_, Type::Uint) => self.runtime_call(&quote!(uint), &[value], Returns::Fallible),
             (Type::Int | Type::Uint, Type::Double) => {
                 let code = self.code(value);
                 let number = code.at(Level::Unary);
                 Code::new(quote!(#number as f64), Level::Loose).of(&[&code])
             }
-            (_, Type::Double) => self.plain(&quote!(double), &[value], Returns::Fallible),
-            (_, Type::Duration) => self.plain(&quote!(duration), &[value], Returns::Fallible),
-            _ => self.plain(&quote!(timestamp), &[value], Returns::Fallible),
+            (_, Type::Double) => self.runtime_call(&quote!(double), &[value], Returns::Fallible),
+            (_, Type::Duration) => {
+                self.runtime_call(&quote!(duration), &[value], Returns::Fallible)
+            }
+            _ => self.runtime_call(&quote!(timestamp), &[value], Returns::Fallible),
         }
     }
 
-    /// `time.getHours()` and its like.
+    /// Generates `time.getHours()` and the other time getters.
     fn part_of_time(&mut self, part: Function, time: &Expr, zone: Option<&Expr>) -> Code {
         if time.of == Type::Duration {
             let name = match part {
@@ -273,14 +285,14 @@ impl Writer<'_> {
     }
 }
 
-/// What a function of the runtime gives.
+/// The calling convention of a runtime function.
 #[derive(Clone, Copy)]
 enum Returns {
     /// A value.
     Value,
     /// A value or a fault.
     Fallible,
-    /// The same, in memory of this call, which it takes first.
+    /// A value or a fault, and the function takes the arena as its first argument.
     Allocated,
 }
 
@@ -288,7 +300,7 @@ const fn number(of: &Type) -> bool {
     matches!(of, Type::Int | Type::Uint | Type::Double)
 }
 
-/// The texts of `a + b + …`, however they are bracketed.
+/// Flattens the operands of a string concatenation.
 fn texts<'e>(expr: &'e Expr, into: &mut Vec<&'e Expr>) {
     match &expr.kind {
         Kind::Call(Function::Add, operands) => {

@@ -3,10 +3,10 @@
 use proc_macro2::TokenStream;
 use quote::quote;
 
-/// How tightly an expression holds together: Rust's precedence, loosest first.
+/// Rust's operator precedence, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {
-    /// `if`, and conversions with `as`, which read on into what follows.
+    /// `if` and `as`, which need parentheses in any operand position.
     Loose,
     Or,
     And,
@@ -23,50 +23,50 @@ pub(super) enum Level {
 pub(super) struct Code {
     tokens: TokenStream,
     level: Level,
-    /// It is an `Outcome` of what is meant.
+    /// Whether the expression has the type `Outcome<T>` rather than `T`.
     outcome: bool,
-    /// Somewhere in it is a `?`.
-    leaves: bool,
+    /// Whether the expression contains a `?`.
+    has_try: bool,
 }
 
 impl Code {
-    /// What always has a value.
+    /// Creates an infallible expression.
     pub(super) const fn new(tokens: TokenStream, level: Level) -> Self {
         Self {
             tokens,
             level,
             outcome: false,
-            leaves: false,
+            has_try: false,
         }
     }
 
-    /// A call, a name or a literal that always has a value.
+    /// Creates an infallible call, name or literal.
     pub(super) const fn tight(tokens: TokenStream) -> Self {
         Self::new(tokens, Level::Tight)
     }
 
-    /// A call that gives an `Outcome`.
+    /// Creates a call that returns an `Outcome`.
     pub(super) const fn outcome(tokens: TokenStream) -> Self {
         Self {
             tokens,
             level: Level::Tight,
             outcome: true,
-            leaves: false,
+            has_try: false,
         }
     }
 
-    /// The same, made of these parts: it may have no value if one of them may.
+    /// Marks the expression as fallible if any of `parts` is.
     pub(super) fn of(mut self, parts: &[&Self]) -> Self {
-        self.leaves |= parts.iter().any(|part| part.can_fail());
+        self.has_try |= parts.iter().any(|part| part.can_fail());
         self
     }
 
-    /// Whether it may have no value.
+    /// Whether evaluating it can fault.
     pub(super) const fn can_fail(&self) -> bool {
-        self.outcome || self.leaves
+        self.outcome || self.has_try
     }
 
-    /// The value, with `?` where there may be none.
+    /// Returns the value, with `?` appended if it is an `Outcome`.
     pub(super) fn value(&self) -> TokenStream {
         let tokens = &self.tokens;
         if self.outcome {
@@ -76,7 +76,7 @@ impl Code {
         }
     }
 
-    /// The value, in brackets unless it holds together as tightly as that.
+    /// Returns the value, parenthesized if its precedence is below `level`.
     pub(super) fn at(&self, level: Level) -> TokenStream {
         let value = self.value();
         if self.level < level {
@@ -86,8 +86,8 @@ impl Code {
         }
     }
 
-    /// An `Outcome` of it.
-    pub(super) fn whole(&self) -> TokenStream {
+    /// Returns the expression as an `Outcome`.
+    pub(super) fn as_outcome(&self) -> TokenStream {
         let tokens = &self.tokens;
         if self.outcome {
             tokens.clone()

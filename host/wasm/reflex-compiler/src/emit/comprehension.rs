@@ -15,13 +15,14 @@ impl Writer<'_> {
         let test = over.test.as_ref().map(|test| self.code(test));
         let test = test.unwrap_or_else(|| Code::tight(quote!(true)));
         let each = over.each.as_ref().map(|each| self.code(each));
-        let (all, holds) = (list.value(), test.whole());
-        let (sure, maybe) = match over.of {
+        let (items, predicate) = (list.value(), test.as_outcome());
+        let (infallible, fallible) = match over.of {
             Macro::All => (quote!(every), quote!(try_every)),
             Macro::Exists => (quote!(any), quote!(try_any)),
             Macro::ExistsOne => (quote!(one), quote!(try_one)),
             Macro::Filter => {
-                return Code::outcome(quote!(filter(ctx.arena, #all, |#item| #holds))).of(&[&list]);
+                return Code::outcome(quote!(filter(ctx.arena, #items, |#item| #predicate)))
+                    .of(&[&list]);
             }
             Macro::Map => {
                 let each = each.map_or_else(|| quote!(#item), |each| each.value());
@@ -31,13 +32,14 @@ impl Writer<'_> {
                 } else {
                     quote!(Some(#each))
                 };
-                return Code::outcome(quote!(map(ctx.arena, #all, |#item| Ok(#each)))).of(&[&list]);
+                return Code::outcome(quote!(map(ctx.arena, #items, |#item| Ok(#each))))
+                    .of(&[&list]);
             }
         };
-        asked(&sure, &maybe, &item, &list, &test)
+        test_each(&infallible, &fallible, &item, &list, &test)
     }
 
-    /// `list.filter(x, …).size()`: counted, without making the list.
+    /// Generates `list.filter(x, …).size()` as a count, without building the list.
     pub(super) fn count(&mut self, of: &Expr) -> Option<Code> {
         let Kind::Over(over) = &of.kind else {
             return None;
@@ -48,7 +50,7 @@ impl Writer<'_> {
         self.locals.insert(over.local, over.name.clone());
         let item = self.local(over.local);
         let (list, test) = (self.code(&over.over), self.code(test));
-        Some(asked(
+        Some(test_each(
             &quote!(count),
             &quote!(try_count),
             &item,
@@ -58,14 +60,19 @@ impl Writer<'_> {
     }
 }
 
-/// Asks each member of a list, by the function for conditions that always have a value
-/// or the one for those that may have none.
-fn asked(sure: &TokenStream, maybe: &TokenStream, item: &Ident, list: &Code, test: &Code) -> Code {
-    let all = list.value();
+/// Generates a call that tests each item: `infallible` for an infallible predicate, otherwise `fallible`.
+fn test_each(
+    infallible: &TokenStream,
+    fallible: &TokenStream,
+    item: &Ident,
+    list: &Code,
+    test: &Code,
+) -> Code {
+    let items = list.value();
     if test.can_fail() {
-        let holds = test.whole();
-        return Code::outcome(quote!(#maybe(#all, |#item| #holds))).of(&[list]);
+        let predicate = test.as_outcome();
+        return Code::outcome(quote!(#fallible(#items, |#item| #predicate))).of(&[list]);
     }
-    let holds = test.value();
-    Code::tight(quote!(#sure(#all, |#item| #holds))).of(&[list])
+    let predicate = test.value();
+    Code::tight(quote!(#infallible(#items, |#item| #predicate))).of(&[list])
 }

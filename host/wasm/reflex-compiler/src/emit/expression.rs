@@ -10,7 +10,7 @@ use super::literal::literal;
 use super::{context_type, function, names};
 use crate::program::{Automaton, Expr, Kind, Literal, Program, Type};
 
-/// Writes the expressions of one rule, and remembers the items that they need.
+/// Generates the expressions of one rule, and collects the functions and tables that they need.
 pub(super) struct Writer<'p> {
     pub(super) program: &'p Program,
     items: Vec<TokenStream>,
@@ -29,24 +29,24 @@ impl<'p> Writer<'p> {
         }
     }
 
-    /// Functions and tables that were written so far.
+    /// Returns the generated functions and tables.
     pub(super) fn items(self) -> Vec<TokenStream> {
         self.items
     }
 
-    /// A whole expression of the specification, as `react` uses it: what is short
-    /// stands there, anything else becomes a function that quotes the specification.
+    /// Generates a top-level expression for `react`, with its path attached to faults. A simple one is
+    /// inlined; any other becomes a function whose comment quotes the specification.
     pub(super) fn part(&mut self, place: &str, expr: &Expr) -> TokenStream {
         let code = self.part_code(place, expr);
         if code.can_fail() {
-            let whole = code.whole();
-            quote!(#whole.at(#place)?)
+            let as_outcome = code.as_outcome();
+            quote!(#as_outcome.at(#place)?)
         } else {
             code.value()
         }
     }
 
-    /// A JSON object as a function.
+    /// Generates a function that builds a JSON object, and returns its call.
     pub(super) fn object(&mut self, place: &str, members: &[(String, Expr)]) -> TokenStream {
         let values: Vec<_> = members.iter().map(|(_, value)| self.code(value)).collect();
         let names = members.iter().map(|(name, _)| name);
@@ -69,7 +69,7 @@ impl<'p> Writer<'p> {
         quote!(#name(ctx).at(#place)?)
     }
 
-    /// The same, before it is said where it stands.
+    /// Like [`Self::part`], without attaching the path to faults.
     pub(super) fn part_code(&mut self, place: &str, expr: &Expr) -> Code {
         let code = self.code(expr);
         let short = matches!(expr.kind, Kind::Literal(_) | Kind::Now | Kind::Group)
@@ -88,7 +88,7 @@ impl<'p> Writer<'p> {
         }
     }
 
-    /// An expression as Rust.
+    /// Generates an expression.
     pub(super) fn code(&mut self, expr: &Expr) -> Code {
         match &expr.kind {
             Kind::Literal(value) => literal(value),
@@ -133,11 +133,11 @@ impl<'p> Writer<'p> {
     }
 
     pub(super) fn local(&self, number: u32) -> Ident {
-        // INVARIANT: `over` put the variable's name there before its condition is written.
+        // INVARIANT: `over` registers the variable's name before it generates the body.
         names::local(self.locals.get(&number).map_or("", String::as_str), number)
     }
 
-    /// Name of a thing remembered.
+    /// Returns the name of a memory cell.
     fn cell(&self, place: usize) -> &'p str {
         let cell = self.program.memory.get(place);
         cell.map_or("", |cell| cell.name.as_str())
@@ -152,7 +152,7 @@ impl<'p> Writer<'p> {
             Type::Double => "double",
             Type::Timestamp => "timestamp",
             Type::Duration => "duration",
-            // A memory holds nothing else.
+            // Memory cells have no other type.
             _ => "string",
         };
         let read = format_ident!("{read}");
@@ -210,7 +210,7 @@ impl<'p> Writer<'p> {
     }
 
     fn matches(&mut self, text: &Expr, automaton: &Automaton) -> Code {
-        // Without the `_` before its number that variables have: none is called like it.
+        // No `_` before the number, so that it cannot collide with a comprehension variable.
         let name = format_ident!("PATTERN{}", self.patterns);
         self.patterns += 1;
         let about = names::comment(&automaton.pattern);
@@ -235,7 +235,7 @@ impl<'p> Writer<'p> {
         Code::tight(quote!(matches(#value, &#name))).of(&[&text])
     }
 
-    /// Texts and values behind one another.
+    /// Generates the concatenation of strings and formatted values.
     pub(super) fn join(&mut self, parts: &[&Expr]) -> Code {
         let codes: Vec<_> = parts.iter().map(|part| self.code(part)).collect();
         if let ([part], [code]) = (parts, &codes[..])
@@ -249,7 +249,7 @@ impl<'p> Writer<'p> {
     }
 }
 
-/// Whether it is a literal that Rust keeps for ever, wherever a reference to it stands.
+/// Whether a reference to this literal is promoted to `'static`.
 fn constant(expr: &Expr) -> bool {
     match &expr.kind {
         // Written as calls.

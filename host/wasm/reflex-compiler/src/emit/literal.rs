@@ -6,7 +6,7 @@ use quote::{format_ident, quote};
 use super::code::{Code, Level};
 use crate::program::Literal;
 
-/// A literal that says its type, for functions that take several.
+/// Generates a literal with a type suffix, which generic functions need.
 pub(super) fn literal(value: &Literal) -> Code {
     match value {
         Literal::Bool(value) => Code::tight(quote!(#value)),
@@ -33,7 +33,7 @@ pub(super) fn literal(value: &Literal) -> Code {
     }
 }
 
-/// A literal without its type, for places that leave no doubt.
+/// Generates an integer literal without a type suffix, for places where Rust infers the type.
 pub(super) fn bare(value: &Literal) -> Option<TokenStream> {
     let token = match value {
         Literal::Int(value) if *value >= 0 => Token::i64_unsuffixed(*value),
@@ -48,7 +48,7 @@ pub(super) fn double(value: f64) -> Code {
         let bits = value.to_bits();
         return Code::tight(quote!(f64::from_bits(#bits)));
     }
-    // With an exponent where that is shorter, unlike the token's own form.
+    // `Debug` uses an exponent where that is shorter, unlike the token's own formatting.
     let token: Token = format!("{:?}", value.abs())
         .parse()
         .unwrap_or_else(|_| Token::f64_unsuffixed(value.abs()));
@@ -80,8 +80,8 @@ fn moment(seconds: i64, nanoseconds: u32) -> Code {
     Code::tight(quote!(utc([#year, #month, #day], [#hour, #minute, #second], #rest)))
 }
 
-/// In the longest unit that it is a whole number of. A longer one than can be is the
-/// longest there is: the checker refuses it with its place.
+/// Generates a duration in the largest unit that divides it. Clamps an out-of-range value, which
+/// the checker has already rejected.
 fn span(nanoseconds: i128) -> Code {
     let limits = (i128::from(i64::MIN), i128::from(i64::MAX));
     let all = nanoseconds.clamp(limits.0, limits.1) as i64;

@@ -6,29 +6,29 @@ use super::code::{Code, Level};
 use super::expression::Writer;
 use crate::program::{Expr, Kind};
 
-/// Operands that stand in one row. Rust's tools go through a row from its end, one
-/// within the other, and a rule may have ten thousand of them.
-const ROW: usize = 32;
+/// Maximum operands in one flat chain. syn and rustc recurse once per operand, and a rule may
+/// have ten thousand.
+const CHAIN_MAX: usize = 32;
 
 impl Writer<'_> {
-    /// `a && b && …` or `a || b || …`. Rust's own operators will do as long as only the
-    /// last operand may have no value: what decides is found before it.
+    /// Generates `a && b && …` or `a || b || …`. Rust's operators match CEL's as long as only the last
+    /// operand can fault.
     pub(super) fn logic(&mut self, expr: &Expr, and: bool) -> Code {
         let mut operands = Vec::new();
         flatten(expr, and, &mut operands);
-        // Neighbours that always have a value become one operand, not too long a one.
+        // Merge runs of infallible operands, up to `CHAIN_MAX` at a time.
         let mut merged: Vec<Code> = Vec::new();
-        let mut together = 0;
+        let mut chain_length = 0;
         for operand in operands {
             let code = self.code(operand);
             match merged.last_mut() {
-                Some(last) if !last.can_fail() && together < ROW => {
-                    *last = plain(last, &code, and);
-                    together += 1;
+                Some(last) if !last.can_fail() && chain_length < CHAIN_MAX => {
+                    *last = native_operator(last, &code, and);
+                    chain_length += 1;
                 }
                 _ => {
                     merged.push(code);
-                    together = 1;
+                    chain_length = 1;
                 }
             }
         }
@@ -36,7 +36,7 @@ impl Writer<'_> {
     }
 }
 
-/// The operands of `a && b && …`, however they are bracketed.
+/// Flattens the operands of `a && b && …` or `a || b || …`.
 fn flatten<'e>(expr: &'e Expr, and: bool, into: &mut Vec<&'e Expr>) {
     match &expr.kind {
         Kind::And(a, b) if and => [a, b].into_iter().for_each(|part| flatten(part, and, into)),
@@ -45,8 +45,8 @@ fn flatten<'e>(expr: &'e Expr, and: bool, into: &mut Vec<&'e Expr>) {
     }
 }
 
-/// `a && b` or `a || b` in Rust, where `a` always has a value.
-fn plain(a: &Code, b: &Code, and: bool) -> Code {
+/// Generates Rust's `a && b` or `a || b`. `a` must be infallible.
+fn native_operator(a: &Code, b: &Code, and: bool) -> Code {
     let level = if and { Level::And } else { Level::Or };
     let (first, second) = (a.at(level), b.at(Level::Compare));
     let tokens = if and {
@@ -57,8 +57,7 @@ fn plain(a: &Code, b: &Code, and: bool) -> Code {
     Code::new(tokens, level).of(&[a, b])
 }
 
-/// The same where operands may have no value. Halved, so that a long chain is not
-/// nested as deep as it is long.
+/// Combines fallible operands with the runtime's `and` or `or`, as a balanced tree to limit nesting.
 fn absorbing(operands: &[Code], and: bool) -> Code {
     let (first, second) = match operands {
         [] => return Code::tight(quote!(#and)),
@@ -70,9 +69,9 @@ fn absorbing(operands: &[Code], and: bool) -> Code {
         }
     };
     if !first.can_fail() {
-        return plain(&first, &second, and);
+        return native_operator(&first, &second, and);
     }
-    let (a, b) = (first.whole(), second.whole());
+    let (a, b) = (first.as_outcome(), second.as_outcome());
     let name = if and { quote!(and) } else { quote!(or) };
     Code::outcome(quote!(#name(|| #a, || #b)))
 }

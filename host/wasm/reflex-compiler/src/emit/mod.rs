@@ -25,12 +25,12 @@ use expression::Writer;
 use kgents_engine::reflexes::Trigger;
 use std::thread;
 
-/// For formatting 64 levels without optimisation, four times over; only what is touched
-/// is taken.
+/// Four times the stack that a debug build needs to format 64 nesting levels. Only touched pages
+/// use memory.
 const STACK_BYTES: usize = 16 * 1024 * 1024;
 
-/// The rule as a Rust module: `react` and what it calls, without unsafe code. The
-/// crate `runtime` has all that it names.
+/// Generates the rule's Rust module: `react` and its helpers. It has no unsafe code, and depends
+/// only on the `runtime` crate.
 pub fn module(program: &Program) -> String {
     with_large_stack(&|| {
         let mut writer = Writer::new(program);
@@ -40,22 +40,22 @@ pub fn module(program: &Program) -> String {
     })
 }
 
-/// Runs it on a stack on which the deepest rule can be formatted: each level of brackets
-/// is some kilobytes there, and callers may have a small one.
+/// Runs `write` on a thread with a large stack. Formatting takes kilobytes per nesting level, and
+/// the caller's stack may be small.
 fn with_large_stack(write: &(dyn Fn() -> String + Sync)) -> String {
     thread::scope(|scope| {
-        let roomy = thread::Builder::new().stack_size(STACK_BYTES);
-        match roomy.spawn_scoped(scope, write) {
-            Ok(written) => written
+        let builder = thread::Builder::new().stack_size(STACK_BYTES);
+        match builder.spawn_scoped(scope, write) {
+            Ok(handle) => handle
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-            // The system gives no thread: most rules fit anyway.
+            // No thread is available; most rules fit on the current stack.
             Err(_) => write(),
         }
     })
 }
 
-/// The crate around that module: exports it as `wit/reflex` wants it.
+/// Generates the crate root, which exports the module's `react` for `wit/reflex`.
 pub fn root(program: &Program) -> String {
     let context_type = context_type(&program.trigger);
     print(quote! {
@@ -65,7 +65,7 @@ pub fn root(program: &Program) -> String {
     })
 }
 
-/// What a rule sees, by what wakes it: a type of the runtime.
+/// Returns the runtime's context type for a trigger.
 pub(crate) fn context_type(trigger: &Trigger) -> TokenStream {
     match trigger {
         Trigger::Sense { .. } => quote!(SenseContext),
@@ -87,7 +87,7 @@ fn head(program: &Program) -> TokenStream {
     }
 }
 
-/// The function that the host calls: asks `when`, then makes the actions.
+/// Generates `react`, which evaluates `when` and then builds the actions.
 fn react(writer: &mut Writer<'_>) -> TokenStream {
     let program = writer.program;
     let when = writer.part("when", &program.when);
@@ -125,7 +125,7 @@ fn react(writer: &mut Writer<'_>) -> TokenStream {
     }
 }
 
-/// A function for one expression of the specification.
+/// Generates the function for one expression of the specification.
 fn function(
     place: &str,
     text: &str,
@@ -137,7 +137,7 @@ fn function(
     let of = names::of(of);
     let about = names::comment(text);
     let (of, body) = if code.can_fail() {
-        (quote!(Outcome<#of>), code.whole())
+        (quote!(Outcome<#of>), code.as_outcome())
     } else {
         (of, code.value())
     };
@@ -149,10 +149,10 @@ fn function(
     }
 }
 
-/// Tokens as people format them.
+/// Pretty-prints tokens.
 fn print(tokens: TokenStream) -> String {
-    // INVARIANT: what this module writes is Rust, so there is no error to report; were
-    // there one, the tokens as they are would let rustc say what it is.
+    // INVARIANT: the generated tokens always parse. If they did not, the raw tokens would let rustc
+    // report the error.
     syn::parse2(tokens.clone())
         .map_or_else(|_| tokens.to_string(), |file| prettyplease::unparse(&file))
 }

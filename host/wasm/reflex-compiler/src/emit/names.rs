@@ -5,8 +5,7 @@ use quote::quote;
 
 use crate::program::{Record, Type};
 
-/// The variable of a comprehension: its name as written and its number, so that it can
-/// be neither a keyword nor another's.
+/// Names a comprehension variable. The appended number avoids keywords and collisions.
 pub(super) fn local(name: &str, number: u32) -> Ident {
     let plain = |c: &char| c.is_ascii_alphanumeric() || *c == '_';
     let name: String = name.chars().filter(plain).collect();
@@ -18,20 +17,20 @@ pub(super) fn local(name: &str, number: u32) -> Ident {
     Ident::new(&format!("{first}{name}_{number}"), Span::call_site())
 }
 
-/// The function for a place of the specification: `then[0].limit.agent` becomes
-/// `then_0_limit_agent`. A name in it stays whole: `type_` is another memory than `type`.
+/// Names the function for a specification path: `then[0].limit.agent` becomes
+/// `then_0_limit_agent`. Underscores are kept, since `type_` and `type` are different cells.
 pub(super) fn function(place: &str) -> Ident {
     let parts = place.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
     let name = parts.join("_");
-    // One word may be a keyword, and only `when` is one word.
+    // The only single-word path is `when`, which is not a keyword.
     Ident::new(
         if name.is_empty() { "value" } else { &name },
         Span::call_site(),
     )
 }
 
-/// The type that values of this one have in Rust.
+/// Returns the Rust type for a CEL type.
 pub(super) fn of(of: &Type) -> TokenStream {
     match of {
         Type::Bool => quote!(bool),
@@ -56,8 +55,8 @@ pub(super) fn of(of: &Type) -> TokenStream {
     }
 }
 
-/// A text as lines of a comment. What does not show, or turns the direction of
-/// writing, is written as its number: nobody reads there what is not there.
+/// Splits text into comment lines. Invisible and bidirectional characters are escaped, so that a
+/// comment cannot disguise the code.
 pub(super) fn comment(text: &str) -> impl Iterator<Item = String> {
     text.lines().map(|line| {
         let shown = line.trim_end().chars().flat_map(|c| {

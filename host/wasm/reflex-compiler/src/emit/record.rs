@@ -22,8 +22,7 @@ impl Writer<'_> {
         .of(&[&record])
     }
 
-    /// As `has` is defined for records whose members have defaults: whether it is
-    /// something else than its default.
+    /// Generates `has(record.field)`, which CEL defines as "differs from the default value".
     pub(super) fn has_field(&mut self, of: &Expr, field: Field) -> Code {
         let record = self.record(of);
         let (path, kind) = member(field);
@@ -38,7 +37,7 @@ impl Writer<'_> {
         .of(&[&record])
     }
 
-    /// A record whose member is wanted, without copying the record.
+    /// Generates the record of a field access, without copying it.
     fn record(&mut self, of: &Expr) -> Code {
         match of.kind {
             Kind::Request => Code::tight(quote!(ctx.request)),

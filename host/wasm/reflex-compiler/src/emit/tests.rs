@@ -76,7 +76,7 @@ fn when<'a>(ctx: &SenseContext<'a>) -> Outcome<bool> {
     assert_eq!(rust, expected);
 }
 
-/// All texts that are literals somewhere in these tokens.
+/// Collects all string literals in these tokens.
 fn texts(tokens: TokenStream, found: &mut Vec<String>) {
     for token in tokens {
         match token {
@@ -128,7 +128,7 @@ spec:
 }
 
 #[test]
-fn words_of_rust_are_names_like_any_other() {
+fn rust_keywords_are_valid_names() {
     let rust = module(&program(
         "
 metadata: { name: match }

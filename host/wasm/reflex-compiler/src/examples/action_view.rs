@@ -5,12 +5,12 @@ use std::fmt;
 
 use kgents_engine::reflexes::{Action, Allowance, Entry, Level, Moment, Status, Value, kubernetes};
 
-/// An action, or what matters of one.
+/// An action, or the fields of one that an example asserts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Seen {
-    /// As the specification calls it.
+    /// The action's name in the specification.
     pub action: &'static str,
-    /// Fields with their values; a fact of a payload is `payload.NAME`.
+    /// Field names and values. A payload field is named `payload.NAME`.
     pub fields: Vec<(String, Shown)>,
 }
 
@@ -32,7 +32,7 @@ pub enum Shown {
 }
 
 impl Seen {
-    /// An action of which nothing is known but its name.
+    /// Creates an action without fields.
     pub const fn of(action: &'static str) -> Self {
         Self {
             action,
@@ -40,7 +40,7 @@ impl Seen {
         }
     }
 
-    /// The same with one more field, if it is there.
+    /// Adds a field, if `value` is present.
     #[must_use]
     pub fn with(mut self, name: impl Into<String>, value: Option<impl Into<Shown>>) -> Self {
         let field = value.map(|value| (name.into(), value.into()));
@@ -48,26 +48,25 @@ impl Seen {
         self
     }
 
-    /// Whether `done` is such an action.
-    pub fn is(&self, done: &Self) -> bool {
-        self.action == done.action
-            && self.fields.iter().all(|(name, wanted)| {
-                let field = done.fields.iter().find(|(known, _)| known == name);
-                field.is_some_and(|(_, done)| wanted.is(done))
+    /// Whether `actual` is this action and has all of these fields.
+    pub fn is(&self, actual: &Self) -> bool {
+        self.action == actual.action
+            && self.fields.iter().all(|(name, expected_value)| {
+                let field = actual.fields.iter().find(|(known, _)| known == name);
+                field.is_some_and(|(_, actual)| expected_value.is(actual))
             })
     }
 
-    /// What a rule remembers, as an action.
+    /// Represents a rule's memory as a `remember` action.
     pub fn memory(entries: &[Entry]) -> Self {
-        entries.iter().fold(Self::of("remember"), |seen, entry| {
-            seen.with(&*entry.name, Some(entry.value.clone()))
+        entries.iter().fold(Self::of("remember"), |view, entry| {
+            view.with(&*entry.name, Some(entry.value.clone()))
         })
     }
 }
 
 impl Shown {
-    /// Numbers that a sum of decimals would miss by a bit are the same; whole ones are so
-    /// only to the last digit.
+    /// Compares integers exactly, and other numbers with a relative tolerance of 1e-9.
     fn is(&self, other: &Self) -> bool {
         if let (Self::Whole(a), Self::Whole(b)) = (self, other) {
             return a == b;
@@ -78,7 +77,7 @@ impl Shown {
         }
     }
 
-    /// The double next to a number.
+    /// Returns a number as the nearest double.
     const fn real(&self) -> Option<f64> {
         match self {
             Self::Whole(number) => Some(*number as f64),
@@ -94,24 +93,24 @@ impl From<&Action> for Seen {
             Action::Emit(emission) => {
                 let action = emission.kind.strip_prefix(kubernetes::PREFIX);
                 let mut names = ["event", "annotate", "scale"].into_iter();
-                let (seen, prefix) = match names.find(|name| Some(*name) == action) {
+                let (view, prefix) = match names.find(|name| Some(*name) == action) {
                     Some(name) => (Self::of(name).with("agent", emission.target.as_deref()), ""),
                     None if emission.kind == kubernetes::PROPOSE => (Self::of("propose"), ""),
                     None => {
-                        let seen = Self::of("emit")
+                        let view = Self::of("emit")
                             .with("type", Some(&*emission.kind))
                             .with("target", emission.target.as_deref())
                             .with("intensity", emission.intensity)
                             .with("half_life", emission.half_life.map(Shown::Span))
                             .with("ttl", emission.ttl.map(Shown::Span));
-                        (seen, "payload.")
+                        (view, "payload.")
                     }
                 };
                 let payload = emission.payload.as_deref().unwrap_or_default();
-                let facts: serde_json::Map<String, serde_json::Value> =
+                let fields: serde_json::Map<String, serde_json::Value> =
                     serde_json::from_str(payload).unwrap_or_default();
-                facts.into_iter().fold(seen, |seen, (name, fact)| {
-                    seen.with(format!("{prefix}{name}"), Some(fact))
+                fields.into_iter().fold(view, |view, (name, fact)| {
+                    view.with(format!("{prefix}{name}"), Some(fact))
                 })
             }
             Action::Call(message) => Self::of("call")
@@ -121,13 +120,13 @@ impl From<&Action> for Seen {
             Action::Allow => Self::of("allow"),
             Action::Deny(reason) => Self::of("deny").with("reason", Some(&**reason)),
             Action::Limit(limit) => {
-                let seen = Self::of("limit")
+                let view = Self::of("limit")
                     .with("agent", limit.agent.as_deref())
                     .with("caller", limit.caller.as_deref())
                     .with("for", Some(Shown::Span(limit.lasts)));
                 match &limit.allowance {
-                    Allowance::Factor(factor) => seen.with("factor", Some(*factor)),
-                    Allowance::Rate(rate) => seen
+                    Allowance::Factor(factor) => view.with("factor", Some(*factor)),
+                    Allowance::Rate(rate) => view
                         .with("requests", Some(f64::from(rate.requests)))
                         .with("per", Some(Shown::Span(rate.per)))
                         .with("burst", Some(f64::from(rate.burst))),
@@ -242,12 +241,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_numbers_are_the_same_to_the_last_digit() {
+    fn integers_are_compared_exactly() {
         let real = |number| Shown::from(Value::Real(number));
         let whole = |number| Shown::from(Value::Whole(number));
         let fact =
             |json: &str| Shown::from(serde_json::from_str::<serde_json::Value>(json).unwrap());
-        for (wanted, done, expected) in [
+        for (expected_value, actual, expected) in [
             (whole(1 << 53), whole((1 << 53) + 1), false),
             (whole(1 << 53), Shown::from(Value::Natural(1 << 53)), true),
             (whole(1 << 53), fact("9007199254740993"), false),
@@ -256,7 +255,11 @@ mod tests {
             (real(0.3), real(0.1 + 0.2), true),
             (whole(1), Shown::Truth(true), false),
         ] {
-            assert_eq!(wanted.is(&done), expected, "{wanted} {done}");
+            assert_eq!(
+                expected_value.is(&actual),
+                expected,
+                "{expected_value} {actual}"
+            );
         }
         let most = Shown::from(Value::Natural(u64::MAX));
         assert_eq!(most.to_string(), "18446744073709551615");

@@ -14,52 +14,51 @@ use crate::spec::{self, Expect, Expected, ExpectedRate, Fact};
 use crate::time;
 
 impl Example {
-    /// What is missing of what must come of this example, in a few words; none if
-    /// nothing is.
+    /// Describes how `reaction` differs from `expect`; `None` if the example passes.
     pub fn unmet(&self, reaction: &Reaction) -> Option<String> {
-        let mut done: Vec<Seen> = reaction.actions.iter().map(Seen::from).collect();
+        let mut actual: Vec<Seen> = reaction.actions.iter().map(Seen::from).collect();
         if reaction.fired {
-            // What did not change is still remembered.
+            // Unchanged memory still counts as remembered.
             let memory = reaction.memory.as_ref().unwrap_or(&self.memory);
-            done.push(Seen::memory(memory));
+            actual.push(Seen::memory(memory));
         }
         if self.wanted.is_empty() {
             return reaction
                 .fired
-                .then(|| format!("expected nothing, got {}", listed(&done)));
+                .then(|| format!("expected nothing, got {}", listed(&actual)));
         }
         if !reaction.fired {
             return Some("the rule did not fire: its condition is false".to_owned());
         }
-        let mut left: Vec<&Seen> = done.iter().collect();
+        let mut unmatched: Vec<&Seen> = actual.iter().collect();
         for wanted in &self.wanted {
-            match left.iter().position(|done| wanted.is(done)) {
-                // Two that are wanted are two that are done; memory is one for all.
-                Some(place) if wanted.action != "remember" => drop(left.swap_remove(place)),
+            match unmatched.iter().position(|actual| wanted.is(actual)) {
+                // Each actual action satisfies one expectation, except the memory.
+                Some(place) if wanted.action != "remember" => drop(unmatched.swap_remove(place)),
                 Some(_) => {}
-                None => return Some(self.missing(wanted, &done)),
+                None => return Some(self.missing(wanted, &actual)),
             }
         }
         None
     }
 
-    /// That this is wanted, and not there or not often enough.
-    fn missing(&self, wanted: &Seen, done: &[Seen]) -> String {
+    /// Describes an expected action that is missing or occurs too few times.
+    fn missing(&self, wanted: &Seen, actual: &[Seen]) -> String {
         let count = |all: &[Seen]| all.iter().filter(|one| one.action == wanted.action).count();
-        let (expected, came) = (count(&self.wanted), count(done));
-        let listed = listed(done);
-        if came < expected && done.iter().any(|done| wanted.is(done)) {
+        let (expected, actual_count) = (count(&self.wanted), count(actual));
+        let listed = listed(actual);
+        if actual_count < expected && actual.iter().any(|actual| wanted.is(actual)) {
             let action = wanted.action;
-            return format!("expected {expected} `{action}` actions, got {came}: {listed}");
+            return format!("expected {expected} `{action}` actions, got {actual_count}: {listed}");
         }
         format!("expected {wanted}; got {listed}")
     }
 }
 
-fn listed(done: &[Seen]) -> String {
-    let shown = done
+fn listed(actual: &[Seen]) -> String {
+    let shown = actual
         .iter()
-        .filter(|seen| seen.action != "remember" || !seen.fields.is_empty());
+        .filter(|view| view.action != "remember" || !view.fields.is_empty());
     let shown: Vec<String> = shown.map(ToString::to_string).collect();
     if shown.is_empty() {
         return "no action".to_owned();
@@ -68,7 +67,7 @@ fn listed(done: &[Seen]) -> String {
 }
 
 impl Reader<'_> {
-    /// What an example expects; empty for `nothing`.
+    /// Reads an example's `expect`; empty for `nothing`.
     pub(super) fn expected(
         &mut self,
         example: &Part<'_>,
@@ -86,36 +85,36 @@ impl Reader<'_> {
             if part.entries().len() != 1 {
                 let message =
                     "expected one action per list item; start each action with its own `-`";
-                self.say(Mistake::at(part.node, part.path, message));
+                self.report(Mistake::at(part.node, part.path, message));
                 continue;
             }
             if let Some(facts) = &expected.remember {
                 let memory = self.facts(&part, "remember", facts, scope);
                 wanted.push(Seen::memory(&memory));
             }
-            wanted.extend(seen(expected));
+            wanted.extend(view(expected));
         }
         wanted
     }
 }
 
-/// What matters of an action that must occur; what is remembered is seen to above.
-fn seen(expected: Expected) -> Option<Seen> {
+/// Converts an expected action, other than `remember`, to its comparable form.
+fn view(expected: Expected) -> Option<Seen> {
     let text = |text: &Option<String>| text.as_deref().map(Shown::from);
     if let Some(emit) = expected.emit {
-        let seen = Seen::of("emit")
+        let view = Seen::of("emit")
             .with("type", text(&emit.kind))
             .with("target", text(&emit.target))
             .with("intensity", emit.intensity)
             .with("half_life", span(emit.half_life.as_deref()))
             .with("ttl", span(emit.ttl.as_deref()));
-        return Some(emit.payload.into_iter().fold(seen, |seen, (name, fact)| {
-            seen.with(format!("payload.{name}"), Some(fact))
+        return Some(emit.payload.into_iter().fold(view, |view, (name, fact)| {
+            view.with(format!("payload.{name}"), Some(fact))
         }));
     }
     if let Some(call) = expected.call {
-        let seen = Seen::of("call").with("agent", text(&call.agent));
-        return Some(seen.with("text", text(&call.text)));
+        let view = Seen::of("call").with("agent", text(&call.agent));
+        return Some(view.with("text", text(&call.text)));
     }
     if let Some(route) = expected.route {
         return Some(Seen::of("route").with("agent", text(&route.agent)));
@@ -127,14 +126,14 @@ fn seen(expected: Expected) -> Option<Seen> {
         return Some(Seen::of("deny").with("reason", text(&deny.reason)));
     }
     if let Some(limit) = expected.limit {
-        let seen = Seen::of("limit")
+        let view = Seen::of("limit")
             .with("agent", text(&limit.agent))
             .with("caller", text(&limit.caller))
             .with("factor", limit.factor)
             .with("for", span(limit.lasts.as_deref()));
         return Some(match limit.rate {
-            Some(rate) => with_rate(seen, rate),
-            None => seen,
+            Some(rate) => with_rate(view, rate),
+            None => view,
         });
     }
     if let Some(mark) = expected.mark {
@@ -148,8 +147,8 @@ fn seen(expected: Expected) -> Option<Seen> {
     }
     if let Some(log) = expected.log {
         let level = log.level.map(level);
-        let seen = Seen::of("log").with("text", text(&log.text));
-        return Some(seen.with("level", level));
+        let view = Seen::of("log").with("text", text(&log.text));
+        return Some(view.with("level", level));
     }
     for (action, fields) in [
         ("event", expected.event),
@@ -158,32 +157,32 @@ fn seen(expected: Expected) -> Option<Seen> {
         ("propose", expected.propose),
     ] {
         if let Some(fields) = fields {
-            let with = |seen: Seen, (name, fact): (String, Fact)| seen.with(name, Some(fact));
+            let with = |view: Seen, (name, fact): (String, Fact)| view.with(name, Some(fact));
             return Some(fields.into_iter().fold(Seen::of(action), with));
         }
     }
     let count = expected.count?;
-    let seen = Seen::of("count").with("name", text(&count.name));
-    Some(seen.with("by", count.by.map(|by| Shown::Whole(by.into()))))
+    let view = Seen::of("count").with("name", text(&count.name));
+    Some(view.with("by", count.by.map(|by| Shown::Whole(by.into()))))
 }
 
-/// A length of time that is expected, if one is.
+/// Parses an optional expected duration.
 fn span(text: Option<&str>) -> Option<Shown> {
-    // The schema has looked at it.
+    // Already validated by the schema.
     time::nanos(text?).ok().map(Shown::Span)
 }
 
-/// The same with what matters of a rate.
-fn with_rate(seen: Seen, rate: ExpectedRate) -> Seen {
+/// Adds the expected fields of a rate.
+fn with_rate(view: Seen, rate: ExpectedRate) -> Seen {
     let whole = |number: u64| Shown::Whole(number.into());
     match rate {
         ExpectedRate::Short(text) => {
-            // The schema has looked at it.
+            // Already validated by the schema.
             let rate = formats::rate(&text).ok();
-            seen.with("requests", rate.map(|(requests, _)| whole(requests.into())))
+            view.with("requests", rate.map(|(requests, _)| whole(requests.into())))
                 .with("per", rate.map(|(_, per)| Shown::Span(time::nanos_of(per))))
         }
-        ExpectedRate::Parts(rate) => seen
+        ExpectedRate::Parts(rate) => view
             .with("requests", rate.requests.map(whole))
             .with("per", span(rate.per.as_deref()))
             .with("burst", rate.burst.map(whole)),
@@ -202,7 +201,7 @@ impl From<Fact> for Shown {
     }
 }
 
-/// How loud an expected line of the log is.
+/// Converts a log level to the engine's type.
 const fn level(level: spec::Level) -> Level {
     match level {
         spec::Level::Debug => Level::Debug,

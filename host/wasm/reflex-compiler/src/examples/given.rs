@@ -16,17 +16,17 @@ use crate::rule::part::Part;
 use crate::spec::{self, Fact};
 use crate::time;
 
-/// 2026-01-01T00:00:00Z, a Thursday: any day would do, if it is always the same.
+/// The default time, 2026-01-01T00:00:00Z (a Thursday). It is fixed so that examples are repeatable.
 const NOW: Moment = Moment {
     seconds: 1_767_225_600,
     nanoseconds: 0,
 };
 
-/// Who asks, warns or fails where it does not matter.
-const SOMEBODY: &str = "somebody";
+/// The default name of a caller, source or agent.
+const DEFAULT_NAME: &str = "somebody";
 
 impl Reader<'_> {
-    /// What an example gives; none if something about it is wrong.
+    /// Builds the stimulus from an example's `given`; `None` if it is invalid.
     pub(super) fn given(
         &mut self,
         example: &Part<'_>,
@@ -36,20 +36,20 @@ impl Reader<'_> {
         self.headers(example);
         let now = given.now.as_deref().map_or(NOW, moment);
         let group = given.group.clone();
-        let mut wrong = |name: &str, message: String| {
+        let mut report_field = |name: &str, message: String| {
             let part = example.get("given").unwrap_or_else(|| example.clone());
             let part = part.get(name).unwrap_or(part);
-            self.say(Mistake::at(part.node, part.path, message));
+            self.report(Mistake::at(part.node, part.path, message));
         };
-        let groups = matches!(
+        let is_grouped = matches!(
             scope.trigger,
             Trigger::Sense {
                 group_by: Some(_),
                 ..
             }
         );
-        if groups && group.is_none() {
-            wrong(
+        if is_grouped && group.is_none() {
+            report_field(
                 "group",
                 "`group` is required, because this rule runs once per group".into(),
             );
@@ -60,25 +60,25 @@ impl Reader<'_> {
             Trigger::Health { .. } => (false, false, true),
             Trigger::Schedule(_) => (false, false, false),
         };
-        for (name, there, fits) in [
-            ("group", group.is_some(), groups),
+        for (name, is_given, fits) in [
+            ("group", group.is_some(), is_grouped),
             ("sensed", given.sensed.is_some(), sense),
             ("request", given.request.is_some(), request),
             ("health", given.health.is_some(), health),
         ] {
-            if there && !fits {
-                wrong(name, format!("`{name}` does not match this rule's trigger"));
+            if is_given && !fits {
+                report_field(name, format!("`{name}` does not match this rule's trigger"));
             }
         }
         if health && given.health.is_none() {
-            wrong(
+            report_field(
                 "health",
                 "give the health change, for example `health: { status: failed }`".into(),
             );
         }
         let cause = match scope.trigger {
             Trigger::Sense { kind, group_by, .. } => {
-                let own = PheromoneDefaults {
+                let defaults = PheromoneDefaults {
                     kind,
                     source: group.clone().filter(|_| *group_by == Some(GroupBy::Source)),
                     target: group.clone().filter(|_| *group_by == Some(GroupBy::Target)),
@@ -86,15 +86,15 @@ impl Reader<'_> {
                 };
                 let sensed = given.sensed.unwrap_or_default().into_iter();
                 let mut sensed: Vec<Pheromone> =
-                    sensed.map(|sensed| own.pheromone(sensed)).collect();
+                    sensed.map(|sensed| defaults.pheromone(sensed)).collect();
                 sensed.sort_by(|a, b| b.intensity.total_cmp(&a.intensity));
                 if let Some(group) = &group {
-                    let other = sensed.iter().any(|pheromone| match group_by {
+                    let has_foreign = sensed.iter().any(|pheromone| match group_by {
                         Some(GroupBy::Source) => pheromone.source != *group,
                         _ => pheromone.target.as_ref() != Some(group),
                     });
-                    if other {
-                        wrong(
+                    if has_foreign {
+                        report_field(
                             "sensed",
                             format!("not all of these pheromones belong to group `{group}`"),
                         );
@@ -103,13 +103,13 @@ impl Reader<'_> {
                 Cause::Sense(sensed)
             }
             Trigger::Request { to, from } => {
-                let asked = given.request.unwrap_or_default();
-                let request = request_of(asked, to.as_ref(), from.as_ref());
+                let given_request = given.request.unwrap_or_default();
+                let request = request_of(given_request, to.as_ref(), from.as_ref());
                 for (filter, value) in
                     [(to, &request.target), (from, &Some(request.caller.clone()))]
                 {
                     if filter.is_some() && filter != value {
-                        wrong(
+                        report_field(
                             "request",
                             "this request does not match the rule's trigger".into(),
                         );
@@ -120,16 +120,16 @@ impl Reader<'_> {
             Trigger::Schedule(_) => Cause::Schedule,
             Trigger::Health { agent } => {
                 let changed = given.health?;
-                let whose = changed.agent.or_else(|| agent.clone());
-                let whose = whose.unwrap_or_else(|| SOMEBODY.to_owned());
-                if agent.as_ref().is_some_and(|agent| *agent != whose) {
-                    wrong(
+                let agent_name = changed.agent.or_else(|| agent.clone());
+                let agent_name = agent_name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
+                if agent.as_ref().is_some_and(|agent| *agent != agent_name) {
+                    report_field(
                         "health",
                         "this health change does not match the rule's trigger".into(),
                     );
                 }
                 Cause::Health(Change {
-                    agent: whose,
+                    agent: agent_name,
                     was: status(changed.was),
                     status: status(changed.status),
                     reason: changed.reason,
@@ -139,7 +139,7 @@ impl Reader<'_> {
         Some(Stimulus { now, group, cause })
     }
 
-    /// Refuses headers under names that no request has for a rule.
+    /// Reports header names that rules can never see.
     fn headers(&mut self, example: &Part<'_>) {
         let headers = ["given", "request", "headers"]
             .into_iter()
@@ -148,12 +148,12 @@ impl Reader<'_> {
             if let Err(message) = formats::header(&key.name) {
                 let mut mistake = Mistake::at(part.node, part.path, message);
                 (mistake.line, mistake.column) = (key.line, key.column);
-                self.say(mistake);
+                self.report(mistake);
             }
         }
     }
 
-    /// Values of the memory, by their names; `at` is where they are in the example.
+    /// Reads memory values by name. `at` is their path in the example.
     pub(super) fn facts(
         &mut self,
         example: &Part<'_>,
@@ -166,7 +166,10 @@ impl Reader<'_> {
             .try_fold(example.clone(), |part, name| part.get(name))
             .unwrap_or_else(|| example.clone());
         let mut found = Vec::new();
-        for (name, fact) in facts.iter().filter(|(name, _)| !scope.lost.contains(name)) {
+        for (name, fact) in facts
+            .iter()
+            .filter(|(name, _)| !scope.invalid_cells.contains(name))
+        {
             let part = part.get(name).unwrap_or_else(|| part.clone());
             let cell = scope.memory.iter().find(|cell| cell.name == *name);
             let read = match cell {
@@ -182,19 +185,19 @@ impl Reader<'_> {
                     name: name.clone(),
                     value,
                 }),
-                Err(message) => self.say(Mistake::at(part.node, part.path, message)),
+                Err(message) => self.report(Mistake::at(part.node, part.path, message)),
             }
         }
         found
     }
 }
 
-/// A text that the schema has looked at.
+/// Parses a timestamp that the schema has already validated.
 fn moment(text: &str) -> Moment {
     text.parse().unwrap_or(NOW)
 }
 
-/// What pheromones have that say nothing of it.
+/// Defaults for the omitted fields of a pheromone.
 struct PheromoneDefaults<'a> {
     kind: &'a str,
     source: Option<String>,
@@ -207,7 +210,7 @@ impl PheromoneDefaults<'_> {
         let source = sensed.source.or_else(|| self.source.clone());
         Pheromone {
             kind: self.kind.to_owned(),
-            source: source.unwrap_or_else(|| SOMEBODY.to_owned()),
+            source: source.unwrap_or_else(|| DEFAULT_NAME.to_owned()),
             target: sensed.target.or_else(|| self.target.clone()),
             intensity: sensed.intensity.unwrap_or(1.0),
             emitted_at: sensed.emitted_at.as_deref().map_or(self.now, moment),
@@ -215,19 +218,25 @@ impl PheromoneDefaults<'_> {
     }
 }
 
-fn request_of(asked: spec::GivenRequest, to: Option<&String>, from: Option<&String>) -> Request {
-    let caller = asked.caller.or_else(|| from.cloned());
+fn request_of(
+    given_request: spec::GivenRequest,
+    to: Option<&String>,
+    from: Option<&String>,
+) -> Request {
+    let caller = given_request.caller.or_else(|| from.cloned());
     Request {
-        method: asked.method.unwrap_or_else(|| "SendMessage".to_owned()),
-        caller: caller.unwrap_or_else(|| SOMEBODY.to_owned()),
-        target: asked.target.or_else(|| to.cloned()),
-        skill: asked.skill,
-        text: asked.text,
-        headers: asked.headers.into_iter().collect(),
+        method: given_request
+            .method
+            .unwrap_or_else(|| "SendMessage".to_owned()),
+        caller: caller.unwrap_or_else(|| DEFAULT_NAME.to_owned()),
+        target: given_request.target.or_else(|| to.cloned()),
+        skill: given_request.skill,
+        text: given_request.text,
+        headers: given_request.headers.into_iter().collect(),
     }
 }
 
-/// A state by its name.
+/// Converts a status to the engine's type.
 pub const fn status(status: spec::Status) -> Status {
     match status {
         spec::Status::Unknown => Status::Unknown,
@@ -237,7 +246,7 @@ pub const fn status(status: spec::Status) -> Status {
     }
 }
 
-/// A fact as what a memory holds.
+/// Converts a YAML value to a memory cell's type.
 fn value(fact: &Fact, of: Scalar) -> Result<Value, String> {
     Ok(match (fact, of) {
         (Fact::Truth(truth), Scalar::Bool) => Value::Truth(*truth),

@@ -25,15 +25,15 @@ pub use action_view::{Seen, Shown};
 /// An example, ready to be run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Example {
-    /// What it shows, in a few words.
+    /// The example's title.
     pub name: String,
     /// Line of the file where it begins, 1-based.
     pub line: u64,
-    /// What happens.
+    /// The event that triggers the rule.
     pub stimulus: Stimulus,
-    /// What the rule remembers.
+    /// The rule's memory before the run.
     pub memory: Vec<Entry>,
-    /// The actions that must occur, each once; none: the rule must not act.
+    /// The expected actions, each once; empty if the rule must not fire.
     wanted: Vec<Seen>,
 }
 
@@ -44,8 +44,8 @@ impl Example {
     }
 }
 
-/// Reads a situation as examples give one, for example `{ group: a, sensed: [ {} ] }`;
-/// and what the rule remembers, if the text says so.
+/// Parses a stimulus in the syntax of an example's `given`, such as `{ group: a, sensed: [ {} ] }`.
+/// Also returns the memory, if the text has one.
 ///
 /// # Errors
 /// Every mistake, with its place in `text`.
@@ -75,7 +75,7 @@ pub fn situation(
     let scope = Scope {
         trigger: &program.trigger,
         memory: &program.memory,
-        lost: &[],
+        invalid_cells: &[],
     };
     let read = given.and_then(|given| {
         let remembers = part.get("given")?.get("memory").is_some();
@@ -90,14 +90,14 @@ pub fn situation(
 }
 
 impl Reader<'_> {
-    /// The examples; not all of them if something is wrong with one.
+    /// Reads the examples, skipping invalid ones.
     pub fn examples(&mut self, spec: &Part<'_>, scope: Scope<'_>) -> Vec<Example> {
         let Some(part) = spec.get("examples") else {
             return Vec::new();
         };
         let mut examples = Vec::new();
         for part in part.items() {
-            // Each half by itself: a mistake in one does not hide those in the other.
+            // Read `given` and `expect` separately, so that an error in one does not hide the other's.
             let given: Option<spec::Given> = match part.get("given") {
                 Some(given) => self.typed(&given),
                 None => Some(spec::Given::default()),

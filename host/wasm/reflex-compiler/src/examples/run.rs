@@ -4,18 +4,18 @@ use kgents_engine::reflexes::Reflex;
 
 use super::Example;
 
-/// An example that the rule does not meet.
+/// A failed example.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unmet {
-    /// What it shows.
+    /// The example's title.
     pub name: String,
     /// Line of the file where it begins, 1-based.
     pub line: u64,
-    /// What came instead, in a few words.
+    /// How the result differed.
     pub reason: String,
 }
 
-/// Lets a compiled rule meet its examples; those that it does not meet, in their order.
+/// Runs the examples against a compiled rule, and returns the failures in order.
 pub fn prove(reflex: &Reflex, examples: &[Example]) -> Vec<Unmet> {
     let unmet = examples.iter().filter_map(|example| {
         let reason = match reflex.react(&example.stimulus, &example.memory) {

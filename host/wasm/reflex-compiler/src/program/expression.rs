@@ -55,7 +55,7 @@ pub enum Field {
     RequestMethod,
     /// `caller` of a request: string.
     RequestCaller,
-    /// `target` of a request: string; absent where nobody was named.
+    /// `target` of a request: string; absent if the caller named no agent.
     RequestTarget,
     /// `skill` of a request: string; absent where none was named.
     RequestSkill,
@@ -73,21 +73,20 @@ pub enum Field {
     ChangeReason,
 }
 
-/// An expression with its type. Whatever has no value (a division by zero, a missing
-/// key) is a fault, which `&&`, `||`, `all` and `exists` may absorb as CEL says.
+/// A typed expression. An evaluation error (division by zero, a missing key) is a fault, which
+/// `&&`, `||`, `all` and `exists` may absorb as CEL specifies.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expr {
-    /// What it is.
+    /// The operation and its operands.
     pub kind: Kind,
-    /// What it gives.
+    /// The result type.
     pub of: Type,
-    /// A whole expression as the specification writes it, for whoever reads the Rust;
-    /// empty for its parts.
+    /// The source text of a top-level expression, for comments in generated code; otherwise empty.
     pub text: String,
 }
 
 impl Expr {
-    /// A part of an expression; a whole one is given its `text` afterwards.
+    /// Creates an expression with an empty `text`.
     pub const fn new(kind: Kind, of: Type) -> Self {
         Self {
             kind,
@@ -96,7 +95,7 @@ impl Expr {
         }
     }
 
-    /// The expressions that it is made of, one level down, in the order of the text.
+    /// Returns the direct subexpressions, in source order.
     pub fn parts(&self) -> Vec<&Self> {
         match &self.kind {
             Kind::Literal(_)
@@ -124,7 +123,7 @@ impl Expr {
     }
 }
 
-/// What an expression is.
+/// The kinds of expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Kind {
     /// A value as written.
@@ -141,7 +140,7 @@ pub enum Kind {
     Health,
     /// The variable of a comprehension, by its number, unique in the program.
     Local(u32),
-    /// `memory.NAME`, by its place in [`Program::memory`]; a fault when nothing is there.
+    /// `memory.NAME`, by its index in [`Program::memory`]; a fault if it is not set.
     Memory(usize),
     /// `has(memory.NAME)`.
     HasMemory(usize),
@@ -151,15 +150,15 @@ pub enum Kind {
     HasField(Box<Expr>, Field),
     /// `has(map.key)`.
     HasKey(Box<Expr>, String),
-    /// `a && b`: false if either is, whatever the other.
+    /// `a && b`: false if either operand is, even if the other faults.
     And(Box<Expr>, Box<Expr>),
-    /// `a || b`: true if either is, whatever the other.
+    /// `a || b`: true if either operand is, even if the other faults.
     Or(Box<Expr>, Box<Expr>),
     /// `a ? b : c`; only the chosen one is evaluated.
     If(Box<Expr>, Box<Expr>, Box<Expr>),
     /// `[a, b]`
     List(Vec<Expr>),
-    /// `{k: v}`; a key twice is a fault.
+    /// `{k: v}`; a duplicate key is a fault.
     Map(Vec<(Expr, Expr)>),
     /// A function or operator, by its operands' types.
     Call(Function, Vec<Expr>),
@@ -167,39 +166,39 @@ pub enum Kind {
     Matches(Box<Expr>, Automaton),
     /// A comprehension.
     Over(Box<Comprehension>),
-    /// `"${a} and ${b}"`: texts and values, each as `string()` has it, joined.
+    /// `"${a} and ${b}"`: the concatenation of `string()` of each part.
     Join(Vec<Expr>),
 }
 
-/// `list.filter(x, …)` and its like; over a map's keys as well.
+/// A macro such as `list.filter(x, …)`, over a list or a map's keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Comprehension {
-    /// What of it is wanted.
+    /// Which macro it is.
     pub of: Macro,
     /// A list, or a map, whose keys it goes over.
     pub over: Expr,
     /// The number of its variable.
     pub local: u32,
-    /// The name of its variable as written, for whoever reads the Rust.
+    /// The variable's name in the source, for readable generated code.
     pub name: String,
-    /// The condition; of `map(x, e)` without one: none.
+    /// The predicate; `None` for `map(x, e)`.
     pub test: Option<Expr>,
-    /// What `map` makes of each; none for the others.
+    /// The transform of `map`; `None` for other macros.
     pub each: Option<Expr>,
 }
 
-/// What a comprehension gives.
+/// The comprehension macros.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Macro {
-    /// `all`: bool; false as soon as one is, else a fault if there was one.
+    /// `all`: false if any item fails the predicate, otherwise a fault if one occurred.
     All,
-    /// `exists`: bool; true as soon as one is, else a fault if there was one.
+    /// `exists`: true if any item passes the predicate, otherwise a fault if one occurred.
     Exists,
     /// `exists_one`: bool; a fault if there was one.
     ExistsOne,
-    /// `filter`: the list of those for which it holds.
+    /// `filter`: the items that pass the predicate.
     Filter,
-    /// `map`: the list of what became of each (that passed the condition).
+    /// `map`: the transformed items, after the optional predicate.
     Map,
 }
 
@@ -224,7 +223,7 @@ pub enum Literal {
     Duration(i64, i32),
 }
 
-/// Functions and operators of CEL, whatever the types; the operands tell those.
+/// CEL's functions and operators. The operand types select the overload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Function {
     /// `==`, on two of one type; lists and maps by their members, NaN equals nothing.
@@ -281,8 +280,8 @@ pub enum Function {
     Split,
     /// `list.join()`, `list.join(b)`
     JoinWith,
-    /// `t.getFullYear()`; of this and the following the second operand, if there is
-    /// one, is the zone: a literal int, its offset in seconds, or literal bytes, its table of offsets.
+    /// `t.getFullYear()`. This and the following getters take an optional time zone operand: an int
+    /// literal (offset in seconds) or a bytes literal (table of offsets).
     FullYear,
     /// `t.getMonth()`, 0 to 11
     Month,
@@ -294,28 +293,27 @@ pub enum Function {
     DayOfWeek,
     /// `t.getDayOfYear()`, 0 to 365
     DayOfYear,
-    /// `t.getHours()`; of a duration all of them
+    /// `t.getHours()`; the total for a duration
     Hours,
-    /// `t.getMinutes()`; of a duration all of them
+    /// `t.getMinutes()`; the total for a duration
     Minutes,
-    /// `t.getSeconds()`; of a duration all of them
+    /// `t.getSeconds()`; the total for a duration
     Seconds,
-    /// `t.getMilliseconds()`; of a duration those below a second
+    /// `t.getMilliseconds()`; the fractional second for a duration
     Milliseconds,
 }
 
 /// A regular expression as a table, so that matching takes one step a byte.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Automaton {
-    /// The pattern, for whoever reads the Rust.
+    /// The source pattern, for a comment in generated code.
     pub pattern: String,
     /// Class of each byte, below `width - 1`; the last class is the end of the text.
     pub classes: Vec<u8>,
     /// Classes in one row, the end included.
     pub width: u16,
-    /// Next state by state and class: `next[state * width + class]`. State 0 has
-    /// failed for good, state 1 has matched for good; no other needs looking at.
+    /// The next state: `next[state * width + class]`. States 0 (no match) and 1 (match) are final.
     pub next: Vec<u16>,
-    /// Where it starts.
+    /// The initial state.
     pub start: u16,
 }

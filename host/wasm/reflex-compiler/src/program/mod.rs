@@ -16,28 +16,28 @@ pub struct Program {
     pub name: String,
     /// `spec.description`.
     pub description: String,
-    /// What wakes it.
+    /// `spec.trigger`.
     pub trigger: Trigger,
-    /// What it remembers, in the order of the specification.
+    /// `spec.memory`, in source order.
     pub memory: Vec<Cell>,
     /// `spec.when`, of type [`Type::Bool`]; without one it is always true.
     pub when: Expr,
     /// `spec.then`, in order.
     pub then: Vec<Step>,
-    /// Most that one run can cost, in steps; see `cost`.
+    /// The worst-case cost of one run, in steps; see `cost`.
     pub cost: u64,
 }
 
-/// One action, with where it stands, for faults: `then[2]`.
+/// An action with its position, which faults report as `then[2]`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// Place in `spec.then`.
+    /// The index in `spec.then`.
     pub place: usize,
-    /// What is to be done.
+    /// The action to take.
     pub action: Action,
 }
 
-/// What is to be done; the types are those of the comments.
+/// An action. Each field's comment gives the type of its expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Emits a pheromone.
@@ -62,7 +62,7 @@ pub enum Action {
         /// string
         text: Expr,
     },
-    /// Leads the request to an agent.
+    /// Routes the request to an agent.
     Route {
         /// string
         agent: Expr,
@@ -74,13 +74,13 @@ pub enum Action {
         /// string
         reason: Expr,
     },
-    /// Holds requests back.
+    /// Sets a temporary rate limit.
     Limit {
         /// string
         agent: Option<Expr>,
         /// string
         caller: Option<Expr>,
-        /// How much is let through.
+        /// How much traffic is allowed.
         allowance: Allowance,
         /// duration
         lasts: Expr,
@@ -96,7 +96,7 @@ pub enum Action {
         /// string
         reason: Expr,
     },
-    /// Remembers, by place in [`Program::memory`].
+    /// Updates memory cells, by index in [`Program::memory`].
     Remember(Vec<(usize, Expr)>),
     /// Writes a line into the log.
     Log {
@@ -115,7 +115,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// The expressions that give its values.
+    /// Returns the expressions of all its fields.
     pub fn values(&self) -> Vec<&Expr> {
         match self {
             Self::Emit {
@@ -127,8 +127,11 @@ impl Action {
                 payload,
             } => {
                 let given = [target, intensity, half_life, ttl].into_iter().flatten();
-                let facts = payload.iter().map(|(_, value)| value);
-                std::iter::once(kind).chain(given).chain(facts).collect()
+                let payload_values = payload.iter().map(|(_, value)| value);
+                std::iter::once(kind)
+                    .chain(given)
+                    .chain(payload_values)
+                    .collect()
             }
             Self::Call { agent, text } => vec![agent, text],
             Self::Route { agent } => vec![agent],
@@ -148,8 +151,8 @@ impl Action {
                         burst,
                     } => [requests, per].into_iter().chain(burst).collect(),
                 };
-                let whose = [agent, caller].into_iter().flatten();
-                whose.chain(allowance).chain([lasts]).collect()
+                let scope = [agent, caller].into_iter().flatten();
+                scope.chain(allowance).chain([lasts]).collect()
             }
             Self::Mark {
                 agent,
@@ -164,13 +167,13 @@ impl Action {
     }
 }
 
-/// How much is let through.
+/// How much traffic a limit allows.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "a rule has a handful")]
 pub enum Allowance {
-    /// double, 0.0 to 1.0: this share of what went through lately.
+    /// double, 0.0 to 1.0: this share of recent traffic.
     Factor(Expr),
-    /// So many in a time.
+    /// A fixed rate.
     Rate {
         /// uint
         requests: Expr,
@@ -181,7 +184,7 @@ pub enum Allowance {
     },
 }
 
-/// How loud a line of the log is.
+/// A log level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     /// `debug`

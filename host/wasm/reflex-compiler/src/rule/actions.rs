@@ -13,71 +13,71 @@ use crate::diagnostic::unknown;
 use crate::formats;
 use crate::program::{Action, Allowance, Expr, Kind, Level, Literal, Step, Type};
 
-/// What an agent's health can be.
+/// The health statuses.
 const STATUSES: [&str; 4] = ["unknown", "healthy", "degraded", "failed"];
-/// Longest time that the mesh lets a limit or a mark last, in hours: a week.
-const LASTS_HOURS_MAX: i64 = 7 * 24;
-/// Longest half-life and life of a pheromone, in hours: a hundred years.
-const FADES_HOURS_MAX: i64 = 100 * 365 * 24;
+/// Maximum duration of a limit or a mark, in hours: a week.
+const DURATION_HOURS_MAX: i64 = 7 * 24;
+/// Maximum half-life and TTL of a pheromone, in hours: a hundred years.
+const PHEROMONE_HOURS_MAX: i64 = 100 * 365 * 24;
 
 impl Reader<'_> {
-    /// The actions, in order; without one of them, if something about it is wrong.
+    /// Reads the actions in order, skipping invalid ones.
     pub fn actions(&mut self, spec: &Part<'_>, scope: Scope<'_>) -> Vec<Step> {
         let Some(then) = spec.get("then") else {
             return Vec::new();
         };
-        let reaches = spec.get("io_pattern").and_then(|part| part.node.text());
-        let alone = reaches.is_none_or(|reach| reach == "none");
+        let io_pattern = spec.get("io_pattern").and_then(|part| part.node.text());
+        let has_no_io = io_pattern.is_none_or(|pattern| pattern == "none");
         let mut steps = Vec::new();
         let mut verdict = None;
         for (place, part) in then.items().into_iter().enumerate() {
-            let named = part.entries();
-            let [(key, of)] = named.as_slice() else {
-                if self.sound(&part) {
+            let entries = part.entries();
+            let [(key, of)] = entries.as_slice() else {
+                if self.passed_schema(&part) {
                     let message =
                         "expected one action per list item; start each action with its own `-`";
-                    self.say(Mistake::at(part.node, part.path, message));
+                    self.report(Mistake::at(part.node, part.path, message));
                 }
                 continue;
             };
             let name = key.name.as_str();
-            let mut wrong = |message: String, hint: &str| {
-                self.say(Mistake::at(part.node, &*part.path, message).hint(hint));
+            let mut report_action = |message: String, hint: &str| {
+                self.report(Mistake::at(part.node, &*part.path, message).hint(hint));
             };
-            if alone && matches!(name, "emit" | "call" | "propose") {
+            if has_no_io && matches!(name, "emit" | "call" | "propose") {
                 let message = format!(
                     "`{name}` affects other agents, which this rule's `io_pattern` does not allow"
                 );
-                wrong(message, "set `io_pattern: mesh-only` under `spec`");
+                report_action(message, "set `io_pattern: mesh-only` under `spec`");
             }
-            if reaches != Some("k8s-api") && matches!(name, "event" | "annotate" | "scale") {
+            if io_pattern != Some("k8s-api") && matches!(name, "event" | "annotate" | "scale") {
                 let message = format!(
                     "`{name}` calls the Kubernetes API, which this rule's `io_pattern` does not \
                      allow"
                 );
-                wrong(message, "set `io_pattern: k8s-api` under `spec`");
+                report_action(message, "set `io_pattern: k8s-api` under `spec`");
             }
             if matches!(name, "route" | "allow" | "deny") {
                 if !matches!(scope.trigger, Trigger::Request { .. }) {
                     let message = format!(
                         "`{name}` requires a request, and this rule is not triggered by one"
                     );
-                    wrong(message, "use a `request` trigger, or use `limit`");
+                    report_action(message, "use a `request` trigger, or use `limit`");
                 }
                 if let Some(first) = verdict {
                     let message = format!(
                         "`{first}` already decides the request, so `{name}` cannot follow it"
                     );
-                    wrong(
+                    report_action(
                         message,
                         "use only one of `route`, `allow` and `deny` in a rule",
                     );
                 }
                 verdict = verdict.or(Some(name));
             }
-            // Where the schema found something the rest is still read, for what is wrong there.
+            // Check the action even if the schema rejected part of it, to report its other errors.
             if let Some(action) = self.action(name, of, scope)
-                && self.sound(&part)
+                && self.passed_schema(&part)
             {
                 steps.push(Step { place, action });
             }
@@ -90,10 +90,10 @@ impl Reader<'_> {
             reader: self,
             of,
             scope,
-            whole: true,
+            is_valid: true,
         };
         let action = values.action(name);
-        action.filter(|_| values.whole)
+        action.filter(|_| values.is_valid)
     }
 }
 
@@ -102,8 +102,8 @@ struct Values<'r, 'a> {
     reader: &'r mut Reader<'a>,
     of: &'r Part<'r>,
     scope: Scope<'r>,
-    /// Whether all that was asked for is there.
-    whole: bool,
+    /// Whether all fields read so far are valid.
+    is_valid: bool,
 }
 
 impl Values<'_, '_> {
@@ -113,15 +113,15 @@ impl Values<'_, '_> {
                 let kind = self.checked("type", formats::pheromone);
                 Action::Emit {
                     target: self.name("target"),
-                    intensity: self.may("intensity", &ExpectedType::Exactly(Type::Double)),
-                    half_life: self.span("half_life", FADES_HOURS_MAX),
-                    ttl: self.span("ttl", FADES_HOURS_MAX),
+                    intensity: self.field("intensity", &ExpectedType::Exactly(Type::Double)),
+                    half_life: self.span("half_life", PHEROMONE_HOURS_MAX),
+                    ttl: self.span("ttl", PHEROMONE_HOURS_MAX),
                     payload: self.payload(),
                     kind: kind?,
                 }
             }
             "call" => {
-                let (agent, text) = (self.name("agent"), self.may("text", &ExpectedType::Text));
+                let (agent, text) = (self.name("agent"), self.field("text", &ExpectedType::Text));
                 Action::Call {
                     agent: agent?,
                     text: text?,
@@ -132,11 +132,11 @@ impl Values<'_, '_> {
             },
             "allow" => Action::Allow,
             "deny" => Action::Deny {
-                reason: self.may("reason", &ExpectedType::Text)?,
+                reason: self.field("reason", &ExpectedType::Text)?,
             },
             "limit" => {
                 let (agent, caller) = (self.name("agent"), self.name("caller"));
-                let (allowance, lasts) = (self.allowance(), self.span("for", LASTS_HOURS_MAX));
+                let (allowance, lasts) = (self.allowance(), self.span("for", DURATION_HOURS_MAX));
                 Action::Limit {
                     agent,
                     caller,
@@ -147,8 +147,8 @@ impl Values<'_, '_> {
             "mark" => {
                 let (agent, status) = (self.name("agent"), self.checked("status", status));
                 let (lasts, reason) = (
-                    self.span("for", LASTS_HOURS_MAX),
-                    self.may("reason", &ExpectedType::Text),
+                    self.span("for", DURATION_HOURS_MAX),
+                    self.field("reason", &ExpectedType::Text),
                 );
                 Action::Mark {
                     agent: agent?,
@@ -160,10 +160,10 @@ impl Values<'_, '_> {
             "remember" => Action::Remember(self.remembered()),
             "log" => Action::Log {
                 level: self.level(),
-                text: self.may("text", &ExpectedType::Text)?,
+                text: self.field("text", &ExpectedType::Text)?,
             },
             "count" => {
-                let by = self.may("by", &ExpectedType::Exactly(Type::Uint));
+                let by = self.field("by", &ExpectedType::Exactly(Type::Uint));
                 let name = self.of.get("name")?.node.text()?.to_owned();
                 Action::Count {
                     name,
@@ -190,7 +190,7 @@ impl Values<'_, '_> {
         let agent = (name != "propose").then(|| self.name("agent"));
         let payload = fields
             .iter()
-            .filter_map(|(field, want)| Some(((*field).to_owned(), self.may(field, want)?)))
+            .filter_map(|(field, want)| Some(((*field).to_owned(), self.field(field, want)?)))
             .collect();
         let (kind, target) = match agent {
             Some(agent) => (format!("{}{name}", kubernetes::PREFIX), Some(agent?)),
@@ -206,37 +206,37 @@ impl Values<'_, '_> {
         })
     }
 
-    /// The value called `name`, if it is there.
-    fn may(&mut self, name: &str, want: &ExpectedType) -> Option<Expr> {
+    /// Reads the field `name`, if it is present.
+    fn field(&mut self, name: &str, want: &ExpectedType) -> Option<Expr> {
         let part = self.of.get(name)?;
         self.value(&part, want)
     }
 
     fn value(&mut self, part: &Part<'_>, want: &ExpectedType) -> Option<Expr> {
-        let value = if self.reader.sound(part) {
+        let value = if self.reader.passed_schema(part) {
             self.reader.value(part, want, self.scope)
         } else {
             None
         };
-        self.whole &= value.is_some();
+        self.is_valid &= value.is_some();
         value
     }
 
     fn span(&mut self, name: &str, hours_max: i64) -> Option<Expr> {
         let part = self.of.get(name)?;
-        self.lasting(&part, hours_max)
+        self.bounded_duration(&part, hours_max)
     }
 
-    /// A length of time that something can last, where it is written and not computed.
-    fn lasting(&mut self, part: &Part<'_>, hours_max: i64) -> Option<Expr> {
+    /// Reads a duration, and checks its range if it is a literal.
+    fn bounded_duration(&mut self, part: &Part<'_>, hours_max: i64) -> Option<Expr> {
         let value = self.value(part, &ExpectedType::Exactly(Type::Duration))?;
         if let Kind::Literal(Literal::Duration(seconds, nanos)) = value.kind
             && !((0, 1)..=(hours_max * 3_600, 0)).contains(&(seconds, nanos))
         {
             let message = format!("must be greater than 0 and at most {hours_max}h");
             self.reader
-                .say(Mistake::at(part.node, &*part.path, message));
-            self.whole = false;
+                .report(Mistake::at(part.node, &*part.path, message));
+            self.is_valid = false;
             return None;
         }
         Some(value)
@@ -247,15 +247,16 @@ impl Values<'_, '_> {
         self.checked(name, formats::name)
     }
 
-    /// A text that has a form, where it is written and not computed.
-    fn checked(&mut self, name: &str, form: fn(&str) -> Result<(), String>) -> Option<Expr> {
+    /// Reads a string, and validates it with `validate` if it is a literal.
+    fn checked(&mut self, name: &str, validate: fn(&str) -> Result<(), String>) -> Option<Expr> {
         let part = self.of.get(name)?;
         let value = self.value(&part, &ExpectedType::Exactly(Type::String))?;
         if let Kind::Literal(Literal::String(text)) = &value.kind
-            && let Err(message) = form(text)
+            && let Err(message) = validate(text)
         {
-            self.reader.say(Mistake::at(part.node, part.path, message));
-            self.whole = false;
+            self.reader
+                .report(Mistake::at(part.node, part.path, message));
+            self.is_valid = false;
             return None;
         }
         Some(value)
@@ -275,8 +276,8 @@ impl Values<'_, '_> {
     fn remembered(&mut self) -> Vec<(usize, Expr)> {
         let mut found = Vec::new();
         for (key, part) in self.of.entries() {
-            if self.scope.lost.contains(&key.name) {
-                self.whole = false;
+            if self.scope.invalid_cells.contains(&key.name) {
+                self.is_valid = false;
                 continue;
             }
             let Some((place, of)) = self.scope.remembered(&key.name) else {
@@ -288,8 +289,9 @@ impl Values<'_, '_> {
                 };
                 let mut mistake = Mistake::at(part.node, &*self.of.path, message);
                 (mistake.line, mistake.column) = (key.line, key.column);
-                self.reader.say(mistake.hint("declare it under `memory`"));
-                self.whole = false;
+                self.reader
+                    .report(mistake.hint("declare it under `memory`"));
+                self.is_valid = false;
                 continue;
             };
             let value = self.value(&part, &ExpectedType::Exactly(of));
@@ -306,12 +308,12 @@ impl Values<'_, '_> {
                 Some(Allowance::Factor(factor))
             }
             (None, Some(rate)) => self.rate(&rate),
-            // The one that is wanted may be there, misspelt.
-            (None, None) if !self.reader.sound(self.of) => None,
+            // The missing field may be misspelled, which the schema has already reported.
+            (None, None) if !self.reader.passed_schema(self.of) => None,
             _ => {
                 let message = "a limit needs exactly one of `factor` and `rate`";
                 let mistake = Mistake::at(self.of.node, &*self.of.path, message);
-                self.reader.say(mistake);
+                self.reader.report(mistake);
                 None
             }
         }
@@ -319,7 +321,7 @@ impl Values<'_, '_> {
 
     fn rate(&mut self, rate: &Part<'_>) -> Option<Allowance> {
         if let Some(text) = rate.node.text() {
-            // The schema has looked at it.
+            // Already validated by the schema.
             let (requests, (seconds, nanos)) = formats::rate(text).ok()?;
             return Some(Allowance::Rate {
                 requests: of_literal(Literal::Uint(requests.into())),
@@ -334,7 +336,7 @@ impl Values<'_, '_> {
         let requests = part("requests", Type::Uint);
         let burst = part("burst", Type::Uint);
         let per = rate.get("per");
-        let per = per.and_then(|per| self.lasting(&per, formats::RATE_HOURS_MAX));
+        let per = per.and_then(|per| self.bounded_duration(&per, formats::RATE_HOURS_MAX));
         Some(Allowance::Rate {
             requests: requests?,
             per: per?,
@@ -353,7 +355,7 @@ impl Values<'_, '_> {
     }
 }
 
-/// A state of an agent. All are told: `unhealthy` is spelt like its opposite.
+/// Validates a status. Lists all of them, since the closest match for `unhealthy` is its opposite.
 fn status(text: &str) -> Result<(), String> {
     if STATUSES.contains(&text) {
         return Ok(());
@@ -365,7 +367,7 @@ fn status(text: &str) -> Result<(), String> {
 }
 
 impl Reader<'_> {
-    /// A value of an action: as written, or text with `${…}` in it.
+    /// Reads an action's field: a YAML scalar, or a string with `${…}`.
     fn value(&mut self, part: &Part<'_>, want: &ExpectedType, scope: Scope<'_>) -> Option<Expr> {
         if let Some(text) = part.node.text() {
             let mut value = self.text(
@@ -380,18 +382,18 @@ impl Reader<'_> {
         }
         let literal = literal(part.node, want);
         if literal.is_none() {
-            let wanted = match want {
+            let description = match want {
                 ExpectedType::Exactly(of) => format!("a value of type {of}"),
                 ExpectedType::Text | ExpectedType::Scalar => "text".to_owned(),
             };
-            let message = format!("expected {wanted}, found {}", part.node.kind());
-            self.say(Mistake::at(part.node, &*part.path, message));
+            let message = format!("expected {description}, found {}", part.node.kind());
+            self.report(Mistake::at(part.node, &*part.path, message));
         }
         literal.map(of_literal)
     }
 }
 
-/// What YAML itself read, as one of the type that is wanted.
+/// Converts a YAML scalar other than a string to a literal of the expected type.
 fn literal(node: &Node, want: &ExpectedType) -> Option<Literal> {
     let of = match want {
         ExpectedType::Exactly(of) => Some(of),

@@ -24,58 +24,58 @@ use part::Part;
 pub struct Reader<'a> {
     /// The file's text.
     file: &'a str,
-    /// Everything wrong so far.
+    /// The errors found so far.
     pub mistakes: Vec<Mistake>,
-    /// Where the schema found something; these parts are not read any further.
-    broken: Vec<String>,
+    /// Paths with schema errors, which are not checked further.
+    invalid_paths: Vec<String>,
     /// Numbers the variables of macros.
     next: u32,
 }
 
 impl<'a> Reader<'a> {
-    /// A reader of `file`, in which these mistakes are known.
+    /// Creates a reader of `file` that starts with the schema's errors.
     pub fn new(file: &'a str, mistakes: Vec<Mistake>) -> Self {
-        let broken = mistakes.iter().map(|mistake| mistake.path.clone());
+        let invalid_paths = mistakes.iter().map(|mistake| mistake.path.clone());
         Self {
             file,
-            broken: broken.collect(),
+            invalid_paths: invalid_paths.collect(),
             mistakes,
             next: 0,
         }
     }
 
-    /// One more mistake.
-    pub fn say(&mut self, mistake: Mistake) {
+    /// Records an error.
+    pub fn report(&mut self, mistake: Mistake) {
         self.mistakes.push(mistake);
     }
 
-    /// Whether the schema found nothing in a part.
-    pub fn sound(&self, part: &Part<'_>) -> bool {
-        !self.broken.iter().any(|broken| {
-            let below = broken.strip_prefix(part.path.as_str());
-            let is_whole = part.path.is_empty();
-            below.is_some_and(|below| is_whole || below.is_empty() || below.starts_with(['.', '[']))
+    /// Whether a part and everything below it passed the schema.
+    pub fn passed_schema(&self, part: &Part<'_>) -> bool {
+        !self.invalid_paths.iter().any(|invalid_paths| {
+            let below = invalid_paths.strip_prefix(part.path.as_str());
+            let is_root = part.path.is_empty();
+            below.is_some_and(|below| is_root || below.is_empty() || below.starts_with(['.', '[']))
         })
     }
 
-    /// A part as its type; none where the schema found something in it.
+    /// Deserializes a part; `None` if it has a schema error.
     pub fn typed<T: DeserializeOwned>(&mut self, part: &Part<'_>) -> Option<T> {
-        if !self.sound(part) {
+        if !self.passed_schema(part) {
             return None;
         }
         match serde_json::from_str(&part.node.to_json()) {
             Ok(value) => Some(value),
-            // What the schema might miss still ends as a mistake.
+            // Report anything that the schema missed.
             Err(_) => {
                 let name = part.path.rsplit('.').next().unwrap_or_default();
                 let message = format!("invalid value for `{name}`");
-                self.say(Mistake::at(part.node, &*part.path, message));
+                self.report(Mistake::at(part.node, &*part.path, message));
                 None
             }
         }
     }
 
-    /// What `read` makes of the text of a part; what it finds wrong is shown there.
+    /// Runs `read` with a type checker, and reports its errors at their positions in `part`.
     pub fn text(
         &mut self,
         part: &Part<'_>,
@@ -85,9 +85,9 @@ impl<'a> Reader<'a> {
         let mut checker = Checker::new(scope, &mut self.next);
         let expr = read(&mut checker);
         let found = std::mem::take(&mut checker.found);
-        let whole = found.is_empty();
+        let is_valid = found.is_empty();
         self.problems(part, found);
-        expr.filter(|_| whole)
+        expr.filter(|_| is_valid)
     }
 
     fn problems(&mut self, part: &Part<'_>, found: Vec<Problem>) {
@@ -95,17 +95,17 @@ impl<'a> Reader<'a> {
             .extend(Mistake::of_text(self.file, part.node, &part.path, found));
     }
 
-    /// The condition; true where there is none.
+    /// Reads the condition, which defaults to true.
     pub fn when(&mut self, spec: &Part<'_>, scope: Scope<'_>) -> Option<Expr> {
-        let fixed = |truth| Some(of_literal(Literal::Bool(truth)));
+        let constant = |truth| Some(of_literal(Literal::Bool(truth)));
         let Some(part) = spec.get("when") else {
-            return fixed(true);
+            return constant(true);
         };
-        if !self.sound(&part) {
+        if !self.passed_schema(&part) {
             return None;
         }
         let Some(text) = part.node.text() else {
-            return fixed(part.node.value != kgents_config_yaml::Value::Truth(false));
+            return constant(part.node.value != kgents_config_yaml::Value::Truth(false));
         };
         let read = |checker: &mut Checker<'_>| match parse(text, 0, false) {
             Ok((tree, _)) => checker.typed(&tree, &Type::Bool),
@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
         Some(when)
     }
 
-    /// What is wrong with the grammar of expressions where no type can be known.
+    /// Reports only the syntax errors of `when`, for a rule whose trigger is unknown.
     pub fn grammar(&mut self, spec: &Part<'_>) {
         if let Some(part) = spec.get("when")
             && let Some(text) = part.node.text()

@@ -20,7 +20,7 @@ impl<'a> Part<'a> {
         }
     }
 
-    /// The entry called `name`, if it is there and says anything.
+    /// Returns the entry `name`, unless it is absent or null.
     pub fn get(&self, name: &str) -> Option<Self> {
         let node = self.node.get(name)?;
         let dot = if self.path.is_empty() { "" } else { "." };

@@ -10,28 +10,27 @@ use super::part::Part;
 use crate::diagnostic::Mistake;
 use crate::{formats, spec, time};
 
-/// Shortest and longest time between two looks: what a timer can keep, and what is
-/// rather a schedule.
+/// The range of a sense interval. Timers are not finer, and a longer interval should be a schedule.
 const EVERY_SENSE: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(3_600)];
-/// The same between two runs of a schedule.
+/// The range of a schedule's interval.
 const EVERY_SCHEDULE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(86_400)];
-/// Letters that a slip changes.
-const SLIP: usize = 2;
-/// Most that a rule remembers; more is a database.
+/// Maximum edit distance that counts as a typo.
+const TYPO_EDITS_MAX: usize = 2;
+/// Maximum number of memory cells.
 const MEMORY_MAX: usize = 32;
 
-/// What a broken trigger is meant to be, as far as names in conditions depend on it.
-pub fn meant(part: &Part<'_>) -> Option<Trigger> {
-    let named = part.entries();
-    let [(key, of)] = named.as_slice() else {
+/// Guesses the kind of an invalid trigger, so that the condition's variables can still be checked.
+pub fn guess_trigger(part: &Part<'_>) -> Option<Trigger> {
+    let entries = part.entries();
+    let [(key, of)] = entries.as_slice() else {
         return None;
     };
     let names = ["sense", "request", "schedule", "health"].into_iter();
     let nearest = names.min_by_key(|known| distance(known, &key.name));
-    let nearest = nearest.filter(|known| distance(known, &key.name) <= SLIP)?;
+    let nearest = nearest.filter(|known| distance(known, &key.name) <= TYPO_EDITS_MAX)?;
     Some(match nearest {
         "sense" => {
-            let is_group = |key: &Key| distance(&key.name, "group_by") <= SLIP;
+            let is_group = |key: &Key| distance(&key.name, "group_by") <= TYPO_EDITS_MAX;
             let groups = of.entries().into_iter().any(|(key, _)| is_group(key));
             Trigger::Sense {
                 kind: String::new(),
@@ -49,13 +48,13 @@ pub fn meant(part: &Part<'_>) -> Option<Trigger> {
 }
 
 impl Reader<'_> {
-    /// The trigger; none if it cannot be told from what is there.
+    /// Reads the trigger; `None` if it is invalid.
     pub fn trigger(&mut self, part: &Part<'_>) -> Option<Trigger> {
-        let named = part.entries();
-        let [(key, _)] = named.as_slice() else {
+        let entries = part.entries();
+        let [(key, _)] = entries.as_slice() else {
             let message =
                 "a rule needs exactly one trigger: `sense`, `request`, `schedule` or `health`";
-            self.say(Mistake::at(part.node, &*part.path, message));
+            self.report(Mistake::at(part.node, &*part.path, message));
             return None;
         };
         let of = part.get(&key.name)?;
@@ -92,7 +91,7 @@ impl Reader<'_> {
                 } => Schedule::Cron(cron),
                 _ => {
                     let message = "a schedule needs exactly one of `every` and `cron`";
-                    self.say(Mistake::at(of.node, of.path, message));
+                    self.report(Mistake::at(of.node, of.path, message));
                     return None;
                 }
             }),
@@ -114,35 +113,35 @@ impl Reader<'_> {
         if found.is_none() {
             let at = of.get("every").unwrap_or_else(|| of.clone());
             let message = format!("`{every}` must be between {least:?} and {most:?}");
-            self.say(Mistake::at(at.node, at.path, message));
+            self.report(Mistake::at(at.node, at.path, message));
         }
-        // What else is wrong with the rule can be told without it.
+        // Continue with a valid interval, to report the rule's other errors.
         found.or(Some(least))
     }
 
-    /// What the rule remembers, and the names of what has no type that can be.
+    /// Reads the memory cells. Also returns the names of cells with an invalid type.
     pub fn memory(&mut self, spec: &Part<'_>) -> (Vec<Cell>, Vec<String>) {
-        let (mut cells, mut lost) = (Vec::new(), Vec::new());
+        let (mut cells, mut invalid_cells) = (Vec::new(), Vec::new());
         let Some(part) = spec.get("memory") else {
-            return (cells, lost);
+            return (cells, invalid_cells);
         };
         let entries = part.entries();
         if entries.len() > MEMORY_MAX {
             let message = format!("too many `memory` entries (limit {MEMORY_MAX})");
-            self.say(Mistake::at(part.node, &*part.path, message).too_complex());
+            self.report(Mistake::at(part.node, &*part.path, message).too_complex());
         }
         for (key, entry) in entries {
             if let Err(message) = formats::word(&key.name) {
                 let mut mistake = Mistake::at(entry.node, &*part.path, message);
                 (mistake.line, mistake.column) = (key.line, key.column);
-                self.say(mistake);
+                self.report(mistake);
             }
             let name = key.name.clone();
             match self.typed(&entry) {
                 Some(spec::Memory { of }) => cells.push(Cell { name, of }),
-                None => lost.push(name),
+                None => invalid_cells.push(name),
             }
         }
-        (cells, lost)
+        (cells, invalid_cells)
     }
 }

@@ -6,10 +6,10 @@ use kgents_config_yaml::{Node, Value, distance};
 use super::part::Part;
 use crate::diagnostic::{AN_AGENT, Mistake, NO_MODEL};
 
-/// Reaches that a reflex may have.
-const REACHES: [&str; 3] = ["none", "mesh-only", "k8s-api"];
+/// The valid values of `io_pattern`.
+const IO_PATTERNS: [&str; 3] = ["none", "mesh-only", "k8s-api"];
 
-/// Makes `{}` of what is named and says nothing: `allow:` is `allow: {}`.
+/// Replaces null by `{}` in triggers and actions, so that `allow:` means `allow: {}`.
 pub fn complete(document: &mut Node) {
     let Some(spec) = entry(document, "spec") else {
         return;
@@ -49,10 +49,10 @@ fn items(node: Option<&mut Node>) -> impl Iterator<Item = &mut Node> {
     .iter_mut()
 }
 
-/// What the specification says that it needs, and no reflex has.
+/// Reports declared requirements that no reflex can meet.
 pub fn needs(spec: &Part<'_>) -> Vec<Mistake> {
     let mut found = Vec::new();
-    let mut say = |part: Part<'_>, message: &str| {
+    let mut report = |part: Part<'_>, message: &str| {
         found.push(
             Mistake::at(part.node, part.path, message)
                 .too_complex()
@@ -62,12 +62,12 @@ pub fn needs(spec: &Part<'_>) -> Vec<Mistake> {
     if let Some(part) = spec.get("requires_llm")
         && part.node.value == Value::Truth(true)
     {
-        say(part, NO_MODEL);
+        report(part, NO_MODEL);
     }
     if let Some(part) = spec.get("requires_python_libs")
         && matches!(&part.node.value, Value::List(items) if !items.is_empty())
     {
-        say(
+        report(
             part,
             "a reflex cannot use Python: it compiles to WebAssembly with no imports",
         );
@@ -75,22 +75,20 @@ pub fn needs(spec: &Part<'_>) -> Vec<Mistake> {
     found
 }
 
-/// A mistake against the schema, said better where it is a wish that no reflex can
-/// fulfil.
-pub fn said(mistake: kgents_config_yaml::Mistake) -> Mistake {
+/// Rewords a schema error that comes from asking for an unsupported feature.
+pub fn reword(mistake: kgents_config_yaml::Mistake) -> Mistake {
     let mistake = Mistake::from(mistake);
-    let written = mistake.message.split('`').nth(1).unwrap_or_default();
-    if mistake.path.starts_with("spec.then[") && written == "propose" {
+    let value = mistake.message.split('`').nth(1).unwrap_or_default();
+    if mistake.path.starts_with("spec.then[") && value == "propose" {
         return Mistake {
             message: "`propose` is not supported: this mesh has no proposals".to_owned(),
             hint: Some("`emit` an INTENT that describes the change instead".to_owned()),
             ..mistake
         };
     }
-    let slip = REACHES.iter().any(|known| distance(known, written) <= 2);
-    if mistake.path == "spec.io_pattern" && !written.is_empty() && !slip {
-        let message =
-            format!("a reflex cannot access `{written}`: it has no network or file access");
+    let is_typo = IO_PATTERNS.iter().any(|known| distance(known, value) <= 2);
+    if mistake.path == "spec.io_pattern" && !value.is_empty() && !is_typo {
+        let message = format!("a reflex cannot access `{value}`: it has no network or file access");
         return Mistake { message, ..mistake }.too_complex().hint(AN_AGENT);
     }
     mistake

@@ -16,7 +16,7 @@ use crate::cel::scope::Scope;
 use crate::emit;
 use crate::program::{Action, Expr, Kind, Literal, Program, Step, Type};
 
-/// The cell that a rule remembers its value in.
+/// The memory cell that receives the expression's value.
 const RESULT: &str = "result";
 
 /// Expressions that become one component.
@@ -29,7 +29,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// For expressions that see what this trigger gives, and these cells.
+    /// Starts a batch of expressions in the scope of this trigger and memory.
     pub fn new(trigger: Trigger, memory: Vec<Cell>) -> Self {
         Self {
             trigger,
@@ -40,13 +40,12 @@ impl Batch {
         }
     }
 
-    /// Takes an expression, by its text; its number and its type. Else what the checker
-    /// has against it.
+    /// Adds an expression, and returns its number and type, or the checker's first error.
     pub fn add(&mut self, text: &str) -> Result<(u32, Type), String> {
         let scope = Scope {
             trigger: &self.trigger,
             memory: &self.memory,
-            lost: &[],
+            invalid_cells: &[],
         };
         let mut next = 0;
         let mut checker = Checker::new(scope, &mut next);
@@ -86,7 +85,7 @@ impl Batch {
         let number = self.count;
         self.count += 1;
         let rule = emit::module(&program);
-        // Here every value is wanted, also what no rule may remember.
+        // Shadow the runtime's check, so that NaN and infinity can be returned too.
         let finite = "fn finite(number: f64) -> Outcome<f64> { Ok(number) }";
         writeln!(self.rules, "mod case_{number} {{\n{rule}\n{finite}}}").unwrap();
         writeln!(self.choice, "{number} => case_{number}::react(ctx),").unwrap();
@@ -134,7 +133,7 @@ impl Batch {
     }
 }
 
-/// Expressions that can be asked for their values.
+/// A compiled batch.
 pub struct Compiled(Reflex);
 
 impl Compiled {
@@ -154,7 +153,7 @@ impl Compiled {
     }
 }
 
-/// What memory holds a value of this type.
+/// Returns the memory cell type for a CEL type.
 fn scalar(of: &Type) -> Option<Scalar> {
     Some(match of {
         Type::Bool => Scalar::Bool,
@@ -168,7 +167,7 @@ fn scalar(of: &Type) -> Option<Scalar> {
     })
 }
 
-/// Where tests may keep things: beside what cargo built.
+/// Returns a scratch folder in cargo's target directory.
 pub fn folder() -> PathBuf {
     let tests = std::env::current_exe().unwrap();
     let target = tests.ancestors().nth(3).unwrap_or(Path::new("."));

@@ -13,7 +13,7 @@ use super::vectors::{run, scheduled};
 /// The other implementation.
 const PACKAGE: &str = "@bufbuild/cel@0.6.2";
 
-/// What a rule remembers: one cell of each type.
+/// The rule's memory: one cell of each type.
 const CELLS: [(&str, Scalar); 7] = [
     ("b", Scalar::Bool),
     ("i", Scalar::Int),
@@ -24,7 +24,7 @@ const CELLS: [(&str, Scalar); 7] = [
     ("t", Scalar::Timestamp),
 ];
 
-/// What `peer.mjs` prints.
+/// The output of `peer.mjs`.
 #[derive(Deserialize)]
 struct Peer {
     conditions: Vec<Condition>,
@@ -34,11 +34,11 @@ struct Peer {
 #[derive(Deserialize)]
 struct Condition {
     text: String,
-    /// For each memory; none where it has no value.
+    /// The result for each memory; `None` for an evaluation error.
     values: Vec<Option<bool>>,
 }
 
-/// What the other side writes as JSON.
+/// Decodes a memory entry from the peer's JSON.
 fn entry((name, value): &(String, serde_json::Value)) -> Entry {
     let number = || value.as_str().unwrap();
     let pair = || (value[0].as_i64().unwrap(), value[1].as_i64().unwrap());

@@ -16,12 +16,12 @@ use crate::check;
 
 const CONDITIONS: usize = 300;
 const STIMULI: usize = 300;
-/// Waits for a minute, and not for a time to come.
-const FORGIVES: &str =
+/// A one-minute cooldown that ignores a timestamp in the future.
+const COOLDOWN: &str =
     "(!has(memory.last) || now - memory.last >= duration(\"60s\") || now < memory.last)";
 
-/// Of one pheromone `p`; some have no value.
-fn about_one() -> impl Strategy<Value = String> {
+/// Generates predicates on a pheromone `p`, some of which can fault.
+fn predicate() -> impl Strategy<Value = String> {
     let intensity = || prop::sample::select(vec!["0.0", "0.3", "0.5", "0.9"]);
     let compares = prop::sample::select(vec![">", ">=", "==", "<", "<=", "!="]);
     let plain = prop_oneof![
@@ -40,11 +40,11 @@ fn about_one() -> impl Strategy<Value = String> {
     })
 }
 
-/// Of all that is sensed.
+/// Generates conditions on `sensed`.
 fn condition() -> impl Strategy<Value = String> {
     let list = || {
-        let once = about_one().prop_map(|test| format!("sensed.filter(p, {test})"));
-        let twice = (about_one(), about_one())
+        let once = predicate().prop_map(|test| format!("sensed.filter(p, {test})"));
+        let twice = (predicate(), predicate())
             .prop_map(|(a, b)| format!("sensed.filter(p, {a}).filter(p, {b})"));
         prop_oneof![1 => Just("sensed".to_owned()), 3 => once, 1 => twice]
     };
@@ -52,9 +52,9 @@ fn condition() -> impl Strategy<Value = String> {
     let plain = prop_oneof![
         3 => (list(), compares(), 0..4_u8).prop_map(|(l, is, n)| format!("{l}.size() {is} {n}")),
         1 => (list(), compares(), 0..4_u8).prop_map(|(l, is, n)| format!("{n} {is} size({l})")),
-        2 => (list(), about_one()).prop_map(|(l, test)| format!("{l}.exists(p, {test})")),
-        1 => (list(), about_one()).prop_map(|(l, test)| format!("{l}.exists_one(p, {test})")),
-        1 => (list(), about_one()).prop_map(|(l, test)| format!("{l}.all(p, {test})")),
+        2 => (list(), predicate()).prop_map(|(l, test)| format!("{l}.exists(p, {test})")),
+        1 => (list(), predicate()).prop_map(|(l, test)| format!("{l}.exists_one(p, {test})")),
+        1 => (list(), predicate()).prop_map(|(l, test)| format!("{l}.all(p, {test})")),
         1 => Just("sensed[0].intensity > 0.5".to_owned()),
         1 => Just("memory.n == 1".to_owned()),
         1 => Just("false".to_owned()),
@@ -64,7 +64,7 @@ fn condition() -> impl Strategy<Value = String> {
         1 => compares().prop_map(|is| format!("now {is} memory.last")),
         1 => compares().prop_map(|is| format!("memory.last {is} now")),
         2 => Just("(!has(memory.last) || now - memory.last >= duration(\"60s\"))".to_owned()),
-        2 => Just(FORGIVES.to_owned()),
+        2 => Just(COOLDOWN.to_owned()),
     ];
     plain.prop_recursive(3, 8, 3, |part| {
         prop_oneof![
@@ -77,7 +77,7 @@ fn condition() -> impl Strategy<Value = String> {
     })
 }
 
-/// What is in the air, strongest first, and what is remembered.
+/// Generates sensed pheromones, strongest first, and a memory.
 fn situation() -> impl Strategy<Value = (Vec<Pheromone>, Vec<Entry>)> {
     let intensity = prop::sample::select(vec![0.01, 0.3, 0.5, 0.500_000_1, 0.9, 1.0]);
     let target = prop::sample::select(vec![None, Some("a"), Some("b")]);
@@ -89,7 +89,7 @@ fn situation() -> impl Strategy<Value = (Vec<Pheromone>, Vec<Entry>)> {
         intensity,
         emitted_at: scheduled().now,
     });
-    // Before the epoch, at which the rules run; the earliest is no duration away.
+    // The rules run at the epoch. The distance to the first value overflows a duration.
     let last = prop::sample::select(vec![-62_135_596_800, -61, -60, -59, -1, 0, 60]);
     let remembered = (prop::option::of(0..3_i64), prop::option::of(last));
     let remembered = remembered.prop_map(|(n, last)| {
@@ -125,7 +125,7 @@ fn manifest(condition: &str) -> Manifest {
 }
 
 #[test]
-fn a_condition_is_false_where_less_is_in_the_air_than_it_needs_and_while_it_pauses() {
+fn a_condition_is_false_below_its_minimum_and_during_its_pause() {
     let mut runner = TestRunner::deterministic();
     let trigger = Trigger::Sense {
         kind: "WARNING".into(),
@@ -147,7 +147,7 @@ fn a_condition_is_false_where_less_is_in_the_air_than_it_needs_and_while_it_paus
         conditions.push((number, manifest(&text), text));
     }
     let compiled = batch.build();
-    let (mut spared, mut paused) = (0, 0);
+    let (mut skipped, mut paused) = (0, 0);
     for _ in 0..STIMULI {
         let (sensed, remembered) = situation().new_tree(&mut runner).unwrap().current();
         for (number, manifest, text) in &conditions {
@@ -155,7 +155,7 @@ fn a_condition_is_false_where_less_is_in_the_air_than_it_needs_and_while_it_paus
                 cause: Cause::Sense(sensed.clone()),
                 ..scheduled()
             };
-            // That is how a batch is told which of its rules is meant.
+            // The nanoseconds select the rule in the batch.
             stimulus.now.nanoseconds = *number;
             let Manifest { least, pause, .. } = manifest;
             let pauses = pause.as_ref();
@@ -163,7 +163,7 @@ fn a_condition_is_false_where_less_is_in_the_air_than_it_needs_and_while_it_paus
             if least.is_in(&sensed) && !pauses {
                 continue;
             }
-            spared += u32::from(!least.is_in(&sensed));
+            skipped += u32::from(!least.is_in(&sensed));
             paused += u32::from(pauses);
             let value = compiled.value(*number, stimulus, &remembered);
             let is_false = matches!(value, Ok(Value::Truth(false)));
@@ -173,16 +173,16 @@ fn a_condition_is_false_where_less_is_in_the_air_than_it_needs_and_while_it_paus
             );
         }
     }
-    // Else nothing was tried.
+    // Make sure that the test exercised both analyses.
     let tried = (CONDITIONS * STIMULI) as u32;
     assert!(
-        spared > tried / 20 && paused > tried / 100,
-        "{spared} {paused}"
+        skipped > tried / 20 && paused > tried / 100,
+        "{skipped} {paused}"
     );
 }
 
 #[test]
-fn a_pause_is_read_off_a_condition() {
+fn a_pause_is_derived_from_a_condition() {
     let minute = || {
         Some(Pause {
             since: "last".into(),
@@ -199,7 +199,7 @@ fn a_pause_is_read_off_a_condition() {
             minute(),
         ),
         ("now - memory.last > duration(\"60s\")".into(), minute()),
-        (format!("{strong} && {FORGIVES}"), minute()),
+        (format!("{strong} && {COOLDOWN}"), minute()),
         (
             "memory.last > now || (now - memory.last > duration(\"1m\") || !has(memory.last))"
                 .into(),
@@ -223,7 +223,7 @@ fn a_pause_is_read_off_a_condition() {
 }
 
 #[test]
-fn what_a_condition_needs_is_read_off_it() {
+fn a_pheromone_minimum_is_derived_from_a_condition() {
     let strong = "sensed.filter(p, p.intensity > 0.5)";
     for (condition, count, intensity) in [
         (format!("{strong}.size() >= 3 && memory.n > 1"), 3, 0.5),

@@ -15,8 +15,8 @@ use super::batch::{Batch, folder};
 /// The package and its version.
 const PACKAGE: &str = "@bufbuild/cel-spec@0.6.2";
 
-/// Vectors of each section that the checker accepts, at least. Section by section, so
-/// that the subset of CEL that reflexes have cannot shrink unseen.
+/// The minimum number of vectors per section that the checker must accept, so that the supported
+/// subset of CEL cannot shrink unnoticed.
 const ACCEPTED: &[(&str, usize)] = &[
     ("basic", 34),
     ("comparisons", 141),
@@ -33,21 +33,21 @@ const ACCEPTED: &[(&str, usize)] = &[
     ("timestamps", 58),
 ];
 
-/// One vector, as far as it is read.
+/// The fields of a conformance vector that this test uses.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Vector {
     section: String,
     name: String,
     expr: String,
-    /// True where there is neither a value nor an error.
+    /// The expected value. Without a value or an error, `true` is expected.
     value: Option<serde_json::Value>,
     fails: bool,
     /// Needs variables from outside, or is about types alone.
     bound: bool,
 }
 
-/// Flattens the package's tree to what is read here.
+/// A script that flattens the package's test tree to a list of vectors.
 const FLATTEN: &str = r"
 import { tests } from './package/dist/esm/testdata/conformance.js';
 const all = [];
@@ -62,10 +62,10 @@ walk(tests, []);
 process.stdout.write(JSON.stringify(all));
 ";
 
-/// All vectors; none where there is no npm, or it reaches no registry.
+/// Loads all vectors. Fails if npm or its registry is unavailable.
 fn vectors() -> Result<Vec<Vector>, String> {
-    let kept = folder().join("cel-spec-0.6.2-vectors.json");
-    if !kept.is_file() {
+    let cached = folder().join("cel-spec-0.6.2-vectors.json");
+    if !cached.is_file() {
         fs::create_dir_all(folder()).unwrap();
         let work = tempfile::tempdir_in(folder()).unwrap();
         fs::write(work.path().join("flatten.mjs"), FLATTEN).unwrap();
@@ -74,9 +74,9 @@ fn vectors() -> Result<Vec<Vector>, String> {
         let json = run(work.path(), "node", &["flatten.mjs"])?;
         let whole = work.path().join("all.json");
         fs::write(&whole, json).unwrap();
-        fs::rename(whole, &kept).unwrap();
+        fs::rename(whole, &cached).unwrap();
     }
-    Ok(serde_json::from_slice(&fs::read(kept).unwrap()).unwrap())
+    Ok(serde_json::from_slice(&fs::read(cached).unwrap()).unwrap())
 }
 
 pub(super) fn run(folder: &Path, program: &str, arguments: &[&str]) -> Result<Vec<u8>, String> {
@@ -96,7 +96,7 @@ pub(super) fn run(folder: &Path, program: &str, arguments: &[&str]) -> Result<Ve
     }
 }
 
-/// A value of a vector as CEL writes it; `None` for what reflexes do not have.
+/// Formats a vector's value as CEL; `None` for types that reflexes lack.
 fn literal(value: &serde_json::Value) -> Option<String> {
     let (kind, value) = value.as_object()?.iter().next()?;
     let all = |name: &str| {
@@ -148,13 +148,13 @@ fn literal(value: &serde_json::Value) -> Option<String> {
     })
 }
 
-/// What the checker is asked about a vector: what is true, or what fails.
-fn asked(vector: &Vector) -> Option<String> {
+/// Builds the expression that must be true, or must fail, for a vector to pass.
+fn assertion(vector: &Vector) -> Option<String> {
     if vector.bound {
         return None;
     }
     match &vector.value {
-        // Compared in CEL, so that lists and maps can be, which no memory holds.
+        // Compare in CEL, since memory cannot return lists and maps.
         Some(value) if !vector.fails => {
             let value = literal(value)?;
             Some(format!("({}) == {value}", vector.expr))
@@ -176,7 +176,7 @@ fn what_the_checker_accepts_means_what_the_specification_says() {
     let mut batch = Batch::new(Trigger::Schedule(every), Vec::new());
     let mut accepted = Vec::new();
     for vector in &vectors {
-        let Some(text) = asked(vector) else {
+        let Some(text) = assertion(vector) else {
             continue;
         };
         match batch.add(&text) {
@@ -213,7 +213,7 @@ fn what_the_checker_accepts_means_what_the_specification_says() {
     }
 }
 
-/// The time has come, and nothing else happened.
+/// Returns a schedule stimulus at the epoch.
 pub(super) fn scheduled() -> Stimulus {
     Stimulus {
         now: Moment {

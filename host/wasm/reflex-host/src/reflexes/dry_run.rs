@@ -43,7 +43,7 @@ impl DryRun {
         if let Some(entries) = reaction.memory.take() {
             if let Err(invalid) = self.memory.check(&entries) {
                 return Ok(Err(Fault {
-                    index: "then".to_owned(),
+                    place: "then".to_owned(),
                     reason: invalid.to_string(),
                 }));
             }

@@ -390,7 +390,7 @@ mod tests {
 
     fn origin(place: usize) -> Origin {
         Origin {
-            reflex: "r".windows(),
+            reflex: "r".into(),
             place,
         }
     }
@@ -543,7 +543,7 @@ mod tests {
         }
         assert_eq!(set(LIMITS_MAX, SECOND), Err(Full));
         let other = Origin {
-            reflex: "other".windows(),
+            reflex: "other".into(),
             place: 0,
         };
         let everyone = Scope::default();

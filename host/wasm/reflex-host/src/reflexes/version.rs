@@ -75,7 +75,7 @@ impl Version {
 
     /// Whether the rule declares `deny`.
     pub fn may_deny(&self) -> bool {
-        self.manifest().is_allowed.contains(&Deed::Deny)
+        self.manifest().may.contains(&Deed::Deny)
     }
 
     /// Returns the version to roll back to, while this one is on probation.
