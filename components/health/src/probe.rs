@@ -24,7 +24,7 @@ pub struct Probe {
     pub outcome: Outcome,
 }
 
-/// When is what what. Every limit counts as at least 1: a limit of 0 would
+/// Health thresholds. Every limit counts as at least 1: a limit of 0 would
 /// call everything slow, failed or stale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {

@@ -2,10 +2,10 @@
 
 use crate::signal::{DREAM, Draft, KINDS, Pheromone, Problem};
 
-/// A draft that says nothing is as strong as can be.
+/// The default intensity.
 pub const INTENSITY: f64 = 1.0;
 
-/// Ten minutes: what v3.1 of the mesh gave a signal that said nothing.
+/// The default half-life, as in v3.1 of the mesh.
 pub const HALF_LIFE_MINUTES: f64 = 10.0;
 
 /// A century: longer is a mistake of units, and stays far from overflow.

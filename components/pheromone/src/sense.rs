@@ -29,7 +29,7 @@ pub fn sense(pheromones: &[Pheromone], filter: &Filter, now_ms: u64) -> Vec<Sens
     sensed
 }
 
-/// Of the kind and for the ears the listener asks for?
+/// Whether a pheromone matches the filter's kind and target.
 fn is_meant(pheromone: &Pheromone, filter: &Filter) -> bool {
     let kind = filter
         .kind

@@ -13,7 +13,7 @@ pub(crate) enum SchemaMismatch {
     /// No such action, or a group of actions.
     #[error("there is no action `{0}` in the schema")]
     Action(String),
-    /// Which of the two values holds?
+    /// An attribute has two values.
     #[error("attribute `{name}` of {owner} is given twice")]
     Twice { owner: String, name: String },
     /// Cedar refuses an attribute, a group, the context or the combination.
@@ -46,7 +46,7 @@ pub(crate) struct Party {
 }
 
 impl Party {
-    /// The one who asks.
+    /// Creates the principal of a query.
     pub fn subject(vocabulary: &Vocabulary, subject: &Subject) -> Self {
         Self {
             uid: vocabulary.uid(subject.kind, &subject.id),
@@ -55,7 +55,7 @@ impl Party {
         }
     }
 
-    /// What is asked about.
+    /// Creates the resource of a query.
     pub fn resource(vocabulary: &Vocabulary, query: &Query) -> Self {
         Self {
             uid: vocabulary.uid(query.resource_kind, &query.resource_id),
@@ -64,8 +64,7 @@ impl Party {
         }
     }
 
-    /// One who asks about itself: all that either side knows of it. To say the
-    /// same twice is no contradiction.
+    /// Merges both sides when the principal is also the resource. Identical attributes collapse.
     pub fn merge(&self, other: Self) -> Self {
         let mut merged = other;
         merged.groups.extend(self.groups.iter().cloned());

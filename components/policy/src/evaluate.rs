@@ -107,7 +107,7 @@ fn enter(
     added.map_err(|error| SchemaMismatch::cedar(&error))
 }
 
-/// What the classes of policies say, as it comes in.
+/// Accumulates the results of the matching policy classes.
 #[derive(Default)]
 struct PartialVerdict {
     /// The first forbid by id that matched.

@@ -237,8 +237,7 @@ fn validate(
     };
     let validator = Validator::new(vocabulary.schema.clone());
     let found = validator.validate(&set, ValidationMode::Strict);
-    // What follows from something worse is no news: one finding a policy, from
-    // the errors down to the vaguest warning.
+    // Report one kind of finding per policy: errors first, then the most specific warning.
     let mut blamed = HashSet::new();
     for error in found.validation_errors() {
         blamed.insert(error.policy_id());

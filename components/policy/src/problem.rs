@@ -45,7 +45,7 @@ pub struct Problem {
     pub line: Option<u32>,
     /// What is wrong.
     pub message: String,
-    /// How to mend it, if that is known.
+    /// A suggested fix, if one is known.
     pub hint: Option<String>,
 }
 

@@ -41,7 +41,7 @@ pub struct Attribute {
     pub value: Value,
 }
 
-/// Who asks.
+/// The principal of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
     /// User, agent, gateway or reflex; anything else fits no action.

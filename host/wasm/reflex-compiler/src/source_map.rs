@@ -37,7 +37,7 @@ impl SourceMap {
         for (at, letter) in letters.by_ref() {
             match places.next() {
                 Some((same, place)) if same == letter => known.push((at, place)),
-                // An alias, a tag, or what else stands for a text without being it.
+                // The source differs from the text, as for an alias or a tag.
                 _ => {
                     known.clear();
                     break;

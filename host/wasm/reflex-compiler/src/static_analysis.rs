@@ -9,13 +9,13 @@ use kgents_engine::reflexes::{Least, Pause};
 
 use crate::program::{Comprehension, Expr, Field, Function, Kind, Literal, Macro, Program};
 
-/// The least that has to be in the air for a rule that senses to do anything.
+/// Returns the minimum of active pheromones without which a sense rule cannot fire.
 pub fn least(program: &Program) -> Least {
     condition(&program.when)
 }
 
-/// For how long after a time that it remembers a rule does nothing, where its condition
-/// says so: `!has(memory.last) || now - memory.last >= duration("60s")`, with or without
+/// Returns the rule's cooldown after a remembered time, if its condition has the form
+/// `!has(memory.last) || now - memory.last >= duration("60s")`, with or without
 /// `|| now < memory.last`.
 pub fn pause(program: &Program) -> Option<Pause> {
     let (place, lasts) = waits(&program.when)?;
@@ -23,8 +23,8 @@ pub fn pause(program: &Program) -> Option<Pause> {
     Some(Pause { since, lasts })
 }
 
-/// The place of a timestamp in the memory, and the nanoseconds: the condition is false
-/// while that is there, not to come, and less than so long ago.
+/// Returns the index of a timestamp cell and a cooldown in nanoseconds. The condition is false
+/// while the cell is set, not in the future, and younger than the cooldown.
 fn waits(of: &Expr) -> Option<(usize, i64)> {
     match &of.kind {
         Kind::And(left, right) => waits(left).or_else(|| waits(right)),
@@ -102,7 +102,7 @@ fn words(of: &Expr) -> bool {
     }
 }
 
-/// What there is if a condition is not false.
+/// Returns the minimum that holds whenever the condition is not false.
 fn condition(of: &Expr) -> Least {
     match &of.kind {
         Kind::Literal(Literal::Bool(false)) => Least::NEVER,
@@ -124,13 +124,13 @@ fn condition(of: &Expr) -> Least {
     }
 }
 
-/// Both hold; of two that cannot be told as one, the one that asks for more of them.
+/// Combines two minimums that both hold, by keeping the stricter.
 fn both(a: Least, b: Least) -> Least {
     let more = |one: &Least| (one.count, one.intensity);
     if more(&a) >= more(&b) { a } else { b }
 }
 
-/// One of them holds, nobody knows which.
+/// Combines two minimums of which at least one holds.
 fn either(a: Least, b: Least) -> Least {
     Least {
         count: a.count.min(b.count),
@@ -142,12 +142,12 @@ fn either(a: Least, b: Least) -> Least {
 struct Selection {
     /// Each is at least so strong.
     intensity: f64,
-    /// Where choosing them can fail: then there is one at least so strong.
+    /// If selecting can fault: a fault implies one pheromone of at least this intensity.
     fault: Option<f64>,
 }
 
 impl Selection {
-    /// What there is if so many were chosen, or choosing them failed.
+    /// Returns the minimum implied by selecting `count` pheromones, or by a fault.
     fn of(&self, count: u32) -> Least {
         match self.fault {
             Some(fault) if count > 0 => Least {
@@ -229,7 +229,7 @@ fn size(of: &Expr) -> Option<Selection> {
     }
 }
 
-/// What there is if a size compares so with a number.
+/// Returns the minimum implied by comparing a list's size with a number.
 fn counts(list: Selection, function: Function, number: &Expr) -> Least {
     let Kind::Literal(Literal::Int(number)) = number.kind else {
         return Least::NOTHING;
@@ -255,7 +255,7 @@ const fn turned(function: Function) -> Function {
     }
 }
 
-/// Whether an expression may have no value. True where that is not plain to see.
+/// Whether an expression can fault. Conservatively true when unsure.
 fn can_fault(of: &Expr) -> bool {
     let itself = match &of.kind {
         Kind::Literal(_)

@@ -327,7 +327,7 @@ impl Checker<'_> {
         let given: Vec<String> = types.iter().map(a).collect();
         let message = format!(
             "`{}` takes {}; found {}",
-            functions::source(function),
+            functions::written(function),
             functions::takes(function),
             given.join(" and ")
         );

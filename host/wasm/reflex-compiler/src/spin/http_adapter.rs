@@ -29,7 +29,7 @@ pub(super) fn of(faces: &[u8], reflexes: usize) -> Option<Vec<u8>> {
         .then(|| [before, module, after].concat())
 }
 
-/// What a length stands before, and what comes after that.
+/// Splits a length-prefixed piece from the bytes that follow it.
 fn piece(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
     let length = u32::from_le_bytes(*length);

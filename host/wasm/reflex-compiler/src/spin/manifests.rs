@@ -9,8 +9,8 @@ use super::{FACE, component_file};
 /// What a reflex exports, and the adapter imports under other names.
 const EXPORT: &str = "kgents:reflex/react@0.1.0";
 
-/// `spin.toml`. What the reflexes say of themselves stands in the order of the adapter's imports:
-/// that is how it knows who is behind which, and what it tells who asks.
+/// Writes `spin.toml`. The reflexes' manifests are in the order of the adapter's imports, which is
+/// how the adapter maps names to imports.
 pub(super) fn manifest(name: &str, reflexes: &[Manifest]) -> String {
     let mut dependencies = String::new();
     for (number, reflex) in (1..).zip(reflexes) {
@@ -56,8 +56,8 @@ timeout = "5s"
     )
 }
 
-/// What a reflex says of itself, as JSON that may stand in a literal text of TOML: nothing in
-/// it ends one. Both characters only occur within texts of the JSON.
+/// Serializes a manifest as JSON that is safe in a TOML literal string. Both escaped characters
+/// occur only inside JSON strings.
 fn listed(reflex: &Manifest) -> String {
     // Every field has a JSON form.
     let json = serde_json::to_string(reflex).unwrap_or_default();
