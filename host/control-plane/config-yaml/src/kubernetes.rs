@@ -19,7 +19,7 @@ const SERVER_FIELDS: [&str; 11] = [
     "uid",
 ];
 
-/// The resources of a file, or for each one why it cannot be parsed.
+/// Parses the resources of a file, with one result for each.
 pub fn resources(text: &str) -> Vec<Result<Node, Mistake>> {
     let documents = match documents(text) {
         Ok(documents) => documents,
@@ -47,7 +47,7 @@ fn items(node: Node) -> Vec<Node> {
 }
 
 /// Removes `status`, the server's fields of `metadata`, and the empty `labels:` or
-/// `annotations:` that templates leave. Other documents than resources are left alone.
+/// `annotations:` that templates leave. Documents that are not resources are unchanged.
 pub fn strip_server_fields(node: &mut Node) {
     let is_resource = node.get("apiVersion").is_some();
     let (true, Value::Map(entries)) = (is_resource, &mut node.value) else {

@@ -4,14 +4,14 @@ use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
 use serde_saphyr::Spanned;
 
-/// Bytes of text that aliases may add to what a file has: each `*name` repeats all of its
-/// `&name`, so that a small file could become a large document.
+/// The maximum bytes of text that aliases may add to a file. Each `*name` repeats all of its
+/// `&name`, so a small file could otherwise expand into a huge document.
 const REPEATED_BYTES_MAX: usize = 1024 * 1024;
 
-/// A value and where it stands.
+/// A value and its position in the file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
-    /// What stands there.
+    /// The parsed value.
     pub value: Value,
     /// 1-based; 0 when the parser does not know.
     pub line: u64,
@@ -19,18 +19,18 @@ pub struct Node {
     pub column: u64,
 }
 
-/// Any YAML value that JSON has too.
+/// A YAML value that JSON can also represent.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// Nothing, or `null`.
+    /// An empty value, or `null`.
     Null,
     /// `true` or `false`.
     Truth(bool),
-    /// A number without a fraction, below zero.
+    /// A negative integer.
     Negative(i64),
-    /// A number without a fraction.
+    /// A non-negative integer.
     Whole(u64),
-    /// A number with a fraction.
+    /// A floating-point number.
     Real(f64),
     /// Text.
     Text(String),
@@ -40,7 +40,7 @@ pub enum Value {
     Map(Vec<(Key, Node)>),
 }
 
-/// The key of an entry and where it stands.
+/// A mapping key and its position in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Key {
     /// As written.
@@ -51,24 +51,23 @@ pub struct Key {
     pub column: u64,
 }
 
-/// A mistake in a file, with what to do about it.
+/// An error in a configuration file, with its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mistake {
     /// 1-based; 0 when it concerns the whole file.
     pub line: u64,
     /// In characters, 1-based; 0 when it concerns the whole line.
     pub column: u64,
-    /// Where in the document, dotted, for example `upstreams.allow[1]`; empty
-    /// for the whole file.
+    /// The dotted path of the field, such as `upstreams.allow[1]`; empty for the whole file.
     pub path: String,
-    /// What is wrong, and what would be right.
+    /// The problem, and how to fix it.
     pub message: String,
 }
 
 impl Node {
     pub(crate) fn parse_document(text: &str) -> Result<Self, Mistake> {
-        // Snippets are for terminals that show the file; ours names the line. A tag means
-        // nothing here, and where it was left out `!a && b` would be `b`.
+        // Errors give the line number instead of a snippet. Tags are rejected, because ignoring
+        // them would turn `!a && b` into `b`.
         let options = serde_saphyr::options! {
             with_snippet: false,
             reject_unsupported_tags: true,
@@ -82,12 +81,12 @@ impl Node {
                 line: error.location().map_or(0, |location| location.line()),
                 column: error.location().map_or(0, |location| location.column()),
                 path: String::new(),
-                message: plain(&error.to_string()),
+                message: friendly_message(&error.to_string()),
             }),
         }
     }
 
-    /// The entry called `name`, if this is a mapping that has it.
+    /// Returns the value of the key `name`, if this node is a mapping.
     pub fn get(&self, name: &str) -> Option<&Self> {
         match &self.value {
             Value::Map(entries) => entries
@@ -98,7 +97,7 @@ impl Node {
         }
     }
 
-    /// The text, if it is text.
+    /// Returns the string, if this node is one.
     pub fn text(&self) -> Option<&str> {
         match &self.value {
             Value::Text(text) => Some(text),
@@ -106,7 +105,7 @@ impl Node {
         }
     }
 
-    /// What it is, in words for a mistake.
+    /// Names the value's type for error messages.
     pub const fn kind(&self) -> &'static str {
         match self.value {
             Value::Null => "nothing",
@@ -119,17 +118,16 @@ impl Node {
         }
     }
 
-    /// The same as JSON text, keys in the order of the file.
+    /// Serializes the node as JSON, with keys in file order.
     pub fn to_json(&self) -> String {
         // Every value here has a JSON form: the parser refuses NaN and infinity.
         serde_json::to_string(self).unwrap_or_else(|_| "null".to_owned())
     }
 }
 
-/// Where the parser speaks to programmers: what its message has in it, and what is said
-/// instead. The first that fits.
+/// Substrings of parser messages, each with a user-friendly replacement. The first match wins.
 const PARSER_MESSAGES: &[(&str, &str)] = &[
-    ("unsupported tag", A_TAG),
+    ("unsupported tag", TAG_UNSUPPORTED),
     ("budget breached", TOO_LARGE),
     ("exceeded", TOO_LARGE),
     ("exceeds", TOO_LARGE),
@@ -178,7 +176,7 @@ const PARSER_MESSAGES: &[(&str, &str)] = &[
         "anchor",
         "`&` and `*` start YAML anchors and aliases; put a string that starts with one in quotes",
     ),
-    (" tag", A_TAG),
+    (" tag", TAG_UNSUPPORTED),
     (
         "directive",
         "`%` starts a YAML directive; put a string that starts with it in quotes",
@@ -191,22 +189,24 @@ const PARSER_MESSAGES: &[(&str, &str)] = &[
     ("null into string", "a key is missing"),
 ];
 const TOO_LARGE: &str = "the file is too large or nested too deeply";
-const A_TAG: &str = "`!` starts a YAML tag, and tags are not supported; put a string that starts with it in \
+const TAG_UNSUPPORTED: &str = "`!` starts a YAML tag, and tags are not supported; put a string that starts with it in \
      quotes";
 
-/// What a parser's message says, for whoever wrote the file; its position the mistake
-/// carries.
-fn plain(message: &str) -> String {
+/// Rewrites a parser message for users. Drops the position, which [`Mistake`] holds separately.
+fn friendly_message(message: &str) -> String {
     let line = message.lines().next().unwrap_or_default();
     if let Some((_, key)) = line.split_once("duplicate mapping key: ") {
         let key = key.split(", set DuplicateKeyPolicy").next();
         return format!("duplicate key `{}`", key.unwrap_or_default());
     }
     let end = line.find(" at line ").unwrap_or(line.len());
-    let said = line.get(..end).unwrap_or(line);
-    match PARSER_MESSAGES.iter().find(|(part, _)| said.contains(part)) {
-        Some((_, plain)) => (*plain).to_owned(),
-        None => said.trim_end_matches([':', ' ']).to_owned(),
+    let summary = line.get(..end).unwrap_or(line);
+    match PARSER_MESSAGES
+        .iter()
+        .find(|(part, _)| summary.contains(part))
+    {
+        Some((_, friendly_message)) => (*friendly_message).to_owned(),
+        None => summary.trim_end_matches([':', ' ']).to_owned(),
     }
 }
 
@@ -321,7 +321,7 @@ impl Serialize for Node {
 }
 
 impl Mistake {
-    /// A mistake that concerns a whole file.
+    /// Creates an error that has no position in the file.
     pub fn whole(path: impl Into<String>, message: impl Into<String>) -> Self {
         Self {
             line: 0,
@@ -331,7 +331,7 @@ impl Mistake {
         }
     }
 
-    /// A mistake at a node.
+    /// Creates an error at the position of `node`.
     pub fn at(node: &Node, path: impl Into<String>, message: impl Into<String>) -> Self {
         Self {
             line: node.line,
@@ -360,7 +360,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn every_node_knows_its_line_and_every_key_its_order() {
+    fn nodes_keep_their_lines_and_key_order() {
         let node = Node::parse("b: 1\na:\n  - x\n  - -2\n").unwrap();
         assert_eq!(node.to_json(), r#"{"b":1,"a":["x",-2]}"#);
         let Some(Node {
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_without_measure_is_a_mistake_in_plain_words() {
+    fn an_oversized_document_gives_a_readable_error() {
         let mistake = Node::parse(&"- a\n".repeat(300_000)).unwrap_err();
         assert_eq!(
             mistake.message,
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_do_not_make_a_large_document_of_a_small_file() {
+    fn alias_expansion_is_limited() {
         let text = "x".repeat(100_000);
         let repeated = |times| format!("a: &a {text}\nb: [{}]\n", vec!["*a"; times].join(", "));
         assert!(Node::parse(&repeated(9)).is_ok());
@@ -402,18 +402,18 @@ mod tests {
             mistake.message,
             "the file is too large or nested too deeply"
         );
-        // What is written out is the caller's to bound.
+        // Literal text is not limited here; the caller limits the file size.
         assert!(Node::parse(&format!("a: {}\n", text.repeat(20))).is_ok());
     }
 
     #[test]
-    fn a_key_twice_is_a_mistake() {
+    fn a_duplicate_key_is_an_error() {
         let mistake = Node::parse("a: 1\na: 2\n").unwrap_err();
         assert_eq!(mistake.line, 2, "{mistake}");
     }
 
     #[test]
-    fn what_is_no_yaml_is_told_in_plain_words() {
+    fn syntax_errors_avoid_parser_jargon() {
         for (text, expected) in [
             ("a: 1\na: 2\n", "duplicate key `a`"),
             ("a: [1, 2\n", ""),
@@ -429,7 +429,7 @@ mod tests {
             ("a:\n\t- b\n", ""),
             ("a: 1\n---\nb: 2\n", ""),
             ("a: .nan\n", ""),
-            // Left out, these would turn a condition into half of it.
+            // Ignoring these tags would drop half of the condition.
             ("a: !b && c\n", "`!` starts a YAML tag"),
             ("a: !b(c)\n", "`!` starts a YAML tag"),
         ] {
@@ -444,14 +444,14 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_json_does_not_have_is_a_mistake() {
+    fn non_finite_numbers_are_rejected() {
         for number in [".nan", ".inf", "-.inf"] {
             assert!(Node::parse(&format!("a: {number}\n")).is_err());
         }
     }
 
     #[test]
-    fn json_is_read_as_it_is() {
+    fn json_round_trips() {
         let text = r#"{"name":"x","n":1.5,"deep":{"z":[true,null],"a":""}}"#;
         assert_eq!(Node::parse(text).unwrap().to_json(), text);
     }

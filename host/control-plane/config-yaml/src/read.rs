@@ -7,8 +7,7 @@ use serde_json::Value as Json;
 use crate::node::{Mistake, Node, Value};
 use crate::shape::{self, Formats};
 
-/// The JSON Schema that `T` publishes, without references, so that it can be
-/// read from the top.
+/// Returns the JSON Schema of `T`, with all references inlined.
 pub fn schema_of<T: JsonSchema>() -> Json {
     let settings = schemars::generate::SchemaSettings::draft2020_12()
         .with(|settings| settings.inline_subschemas = true);
@@ -18,10 +17,8 @@ pub fn schema_of<T: JsonSchema>() -> Json {
         .to_value()
 }
 
-/// Reads a document as a `T`. An empty document is an empty mapping.
-///
-/// # Errors
-/// Every mistake, in the order of the file.
+/// Parses a document as a `T`, or returns all errors in file order. An empty document counts as
+/// an empty mapping.
 pub fn parse<T>(text: &str, formats: Formats) -> Result<T, Vec<Mistake>>
 where
     T: JsonSchema + DeserializeOwned,
@@ -29,10 +26,7 @@ where
     parse_node(Node::parse(text).map_err(|mistake| vec![mistake])?, formats)
 }
 
-/// As [`parse`], from a document already read.
-///
-/// # Errors
-/// Every mistake, in the order of the file.
+/// Like [`parse`], for a document that is already a tree.
 pub fn parse_node<T>(mut node: Node, formats: Formats) -> Result<T, Vec<Mistake>>
 where
     T: JsonSchema + DeserializeOwned,
@@ -44,8 +38,8 @@ where
     if !mistakes.is_empty() {
         return Err(mistakes);
     }
-    // The check covers all that the type refuses; what it might miss still
-    // ends as a mistake rather than as a wrong value.
+    // The schema should catch everything that the type rejects. Anything it misses is still
+    // reported, without a position.
     serde_json::from_str(&node.to_json())
         .map_err(|error| vec![Mistake::whole("", error.to_string())])
 }

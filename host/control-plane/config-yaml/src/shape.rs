@@ -1,7 +1,7 @@
 //! Validates a document against the JSON Schema of its Rust type, and reports all errors with
 //! their lines.
 //!
-//! It knows the part of JSON Schema that our types give rise to: `type`,
+//! Supports the subset of JSON Schema that our types generate: `type`,
 //! `properties`, `required`, `additionalProperties`, `propertyNames`, `items`, `enum`,
 //! `const`, `anyOf`, `oneOf`, `minimum`, `maximum`, `exclusiveMinimum`, `minItems`,
 //! `minLength`, `maxLength`, and our own `format`s.
@@ -10,71 +10,72 @@ use serde_json::Value as Json;
 
 use crate::node::{Key, Mistake, Node, Value};
 
-/// Judges a text by the name of its `format`; what is wrong, in a few words. Names
-/// that it does not know are fine with it.
+/// Validates a string against a named `format`, and returns a short message if it is invalid.
+/// Unknown formats must be accepted.
 pub type Formats = fn(format: &str, text: &str) -> Result<(), String>;
 
-/// Every mistake of `node` under `schema`, in the order of the file.
+/// Validates `node` against `schema` and returns all errors in file order.
 pub fn check(node: &Node, schema: &Json, formats: Formats) -> Vec<Mistake> {
-    let mut found = Vec::new();
-    visit(node, schema, "", formats, &mut found);
-    found.sort_by_key(|mistake| (mistake.line, mistake.column));
-    found
+    let mut errors = Vec::new();
+    visit(node, schema, "", formats, &mut errors);
+    errors.sort_by_key(|mistake| (mistake.line, mistake.column));
+    errors
 }
 
-fn visit(node: &Node, schema: &Json, path: &str, formats: Formats, found: &mut Vec<Mistake>) {
+fn visit(node: &Node, schema: &Json, path: &str, formats: Formats, errors: &mut Vec<Mistake>) {
     if let Some(branches) = list(schema, "anyOf").or_else(|| list(schema, "oneOf")) {
-        return branch(node, branches, path, formats, found);
+        return visit_branches(node, branches, path, formats, errors);
     }
-    let mut say = |message: String| found.push(Mistake::at(node, path, message));
+    let mut report = |message: String| errors.push(Mistake::at(node, path, message));
     if let Some(types) = types(schema)
-        && !types.iter().any(|kind| is(node, kind))
+        && !types.iter().any(|kind| has_type(node, kind))
     {
-        return say(wrong_type(node, &types));
+        return report(wrong_type(node, &types));
     }
     let allowed = choices(schema);
     if !allowed.is_empty() && !allowed.iter().any(|choice| node.text() == Some(choice)) {
-        // A format says more of a word than that it is not there.
+        // Prefer the format's message, which is more specific than "not one of".
         let text = node.text();
-        let better = text.and_then(|text| text_mistake(text, schema, formats));
-        let given = text.unwrap_or(node.kind());
-        return say(
-            better.unwrap_or_else(|| format!("`{given}` is not one of {}", listed(&allowed)))
+        let format_error = text.and_then(|text| text_mistake(text, schema, formats));
+        let actual = text.unwrap_or(node.kind());
+        return report(
+            format_error
+                .unwrap_or_else(|| format!("`{actual}` is not one of {}", quote_all(&allowed))),
         );
     }
     match &node.value {
         Value::Text(text) => {
             if let Some(message) = text_mistake(text, schema, formats) {
-                say(message);
+                report(message);
             }
         }
         Value::Whole(_) | Value::Negative(_) | Value::Real(_) => {
             if let Some(message) = number_mistake(node, schema) {
-                say(message);
+                report(message);
             }
         }
         Value::List(items) => {
             if items.is_empty() && schema.get("minItems").and_then(Json::as_u64) > Some(0) {
-                say("must have at least one entry".to_owned());
+                report("must have at least one entry".to_owned());
             }
             if let Some(item_schema) = schema.get("items") {
                 for (index, item) in items.iter().enumerate() {
                     let path = format!("{path}[{index}]");
-                    visit(item, item_schema, &path, formats, found);
+                    visit(item, item_schema, &path, formats, errors);
                 }
             }
         }
-        Value::Map(_) => visit_map(node, schema, path, formats, found),
+        Value::Map(_) => visit_map(node, schema, path, formats, errors),
         Value::Null | Value::Truth(_) => {}
     }
 }
 
-fn visit_map(node: &Node, schema: &Json, path: &str, formats: Formats, found: &mut Vec<Mistake>) {
+fn visit_map(node: &Node, schema: &Json, path: &str, formats: Formats, errors: &mut Vec<Mistake>) {
     let Value::Map(entries) = &node.value else {
         return;
     };
     let properties = schema.get("properties").and_then(Json::as_object);
-    let others = schema.get("additionalProperties");
+    let additional = schema.get("additionalProperties");
     let names = schema.get("propertyNames");
     let at = |key: &Key, message: String| Mistake {
         line: key.line,
@@ -83,17 +84,17 @@ fn visit_map(node: &Node, schema: &Json, path: &str, formats: Formats, found: &m
         message,
     };
     for (key, child) in entries {
-        let misnamed = names.and_then(|names| text_mistake(&key.name, names, formats));
-        found.extend(misnamed.map(|message| at(key, message)));
-        let below = join(path, &key.name);
+        let name_error = names.and_then(|names| text_mistake(&key.name, names, formats));
+        errors.extend(name_error.map(|message| at(key, message)));
+        let child_path = join(path, &key.name);
         let known = properties.and_then(|known| known.get(&key.name));
-        match (known, others) {
-            (Some(child_schema), _) => visit(child, child_schema, &below, formats, found),
+        match (known, additional) {
+            (Some(child_schema), _) => visit(child, child_schema, &child_path, formats, errors),
             (None, Some(Json::Bool(false))) => {
                 let known = properties.into_iter().flat_map(|map| map.keys());
-                found.push(at(key, unknown(&key.name, known)));
+                errors.push(at(key, unknown_key(&key.name, known)));
             }
-            (None, Some(child_schema)) => visit(child, child_schema, &below, formats, found),
+            (None, Some(child_schema)) => visit(child, child_schema, &child_path, formats, errors),
             (None, None) => {}
         }
     }
@@ -103,15 +104,20 @@ fn visit_map(node: &Node, schema: &Json, path: &str, formats: Formats, found: &m
         .filter_map(Json::as_str)
     {
         if node.get(name).is_none() {
-            found.push(Mistake::at(node, path, format!("`{name}` is missing")));
+            errors.push(Mistake::at(node, path, format!("`{name}` is missing")));
         }
     }
 }
 
-/// Takes the first branch that fits. When none does: a word is held against the
-/// closed words; anything else gets the mistakes of the branch that has fewest
-/// among those of its own type.
-fn branch(node: &Node, branches: &[Json], path: &str, formats: Formats, found: &mut Vec<Mistake>) {
+/// Validates `anyOf` or `oneOf`. If no branch matches, a string is reported against the allowed
+/// constants. Other values get the errors of the closest branch of the same type.
+fn visit_branches(
+    node: &Node,
+    branches: &[Json],
+    path: &str,
+    formats: Formats,
+    errors: &mut Vec<Mistake>,
+) {
     let mut closest: Option<Vec<Mistake>> = None;
     for schema in branches {
         let mut mistakes = Vec::new();
@@ -119,7 +125,8 @@ fn branch(node: &Node, branches: &[Json], path: &str, formats: Formats, found: &
         if mistakes.is_empty() {
             return;
         }
-        let fits_type = types(schema).is_none_or(|types| types.iter().any(|kind| is(node, kind)));
+        let fits_type =
+            types(schema).is_none_or(|types| types.iter().any(|kind| has_type(node, kind)));
         let fewer = closest
             .as_ref()
             .is_none_or(|known| mistakes.len() < known.len());
@@ -128,23 +135,23 @@ fn branch(node: &Node, branches: &[Json], path: &str, formats: Formats, found: &
         }
     }
     let words: Vec<&str> = branches.iter().flat_map(choices).collect();
-    let only_words = branches.iter().all(|schema| !choices(schema).is_empty());
+    let only_constants = branches.iter().all(|schema| !choices(schema).is_empty());
     match closest {
-        Some(mistakes) if node.text().is_none() || words.is_empty() => found.extend(mistakes),
-        _ if !words.is_empty() && (only_words || node.text().is_some()) => {
-            let given = node.text().unwrap_or(node.kind());
-            let message = format!("`{given}` is not one of {}", listed(&words));
-            found.push(Mistake::at(node, path, message));
+        Some(mistakes) if node.text().is_none() || words.is_empty() => errors.extend(mistakes),
+        _ if !words.is_empty() && (only_constants || node.text().is_some()) => {
+            let actual = node.text().unwrap_or(node.kind());
+            let message = format!("`{actual}` is not one of {}", quote_all(&words));
+            errors.push(Mistake::at(node, path, message));
         }
         _ => {
-            let wanted: Vec<&str> = branches.iter().filter_map(types).flatten().collect();
-            let message = wrong_type(node, &wanted);
-            found.push(Mistake::at(node, path, message));
+            let expected: Vec<&str> = branches.iter().filter_map(types).flatten().collect();
+            let message = wrong_type(node, &expected);
+            errors.push(Mistake::at(node, path, message));
         }
     }
 }
 
-/// The types that a schema takes, or all its branches together; none if it takes any.
+/// Returns the types that a schema or its branches accept; `None` if it accepts any type.
 fn types(schema: &Json) -> Option<Vec<&str>> {
     match schema.get("type") {
         Some(Json::String(one)) => Some(vec![one]),
@@ -157,7 +164,7 @@ fn types(schema: &Json) -> Option<Vec<&str>> {
     }
 }
 
-fn is(node: &Node, kind: &str) -> bool {
+fn has_type(node: &Node, kind: &str) -> bool {
     matches!(
         (&node.value, kind),
         (Value::Null, "null")
@@ -171,12 +178,12 @@ fn is(node: &Node, kind: &str) -> bool {
 }
 
 fn wrong_type(node: &Node, types: &[&str]) -> String {
-    let wanted = types
+    let expected = types
         .iter()
         .find(|kind| **kind != "null")
         .copied()
         .unwrap_or("null");
-    let wanted = match wanted {
+    let expected = match expected {
         "string" => "text",
         "integer" => "a whole number",
         "number" => "a number",
@@ -185,14 +192,14 @@ fn wrong_type(node: &Node, types: &[&str]) -> String {
         "object" => "a mapping",
         _ => "nothing",
     };
-    let tip = if wanted == "text"
+    let tip = if expected == "text"
         && !matches!(node.value, Value::List(_) | Value::Map(_) | Value::Null)
     {
         "; put it in quotes"
     } else {
         ""
     };
-    format!("must be {wanted}, not {}{tip}", node.kind())
+    format!("must be {expected}, not {}{tip}", node.kind())
 }
 
 fn choices(schema: &Json) -> Vec<&str> {
@@ -210,17 +217,17 @@ fn text_mistake(text: &str, schema: &Json, formats: Formats) -> Option<String> {
     if length < schema.get("minLength").and_then(Json::as_u64).unwrap_or(0) {
         return Some("must not be empty".to_owned());
     }
-    if let Some(most) = schema.get("maxLength").and_then(Json::as_u64)
-        && length > most
+    if let Some(max) = schema.get("maxLength").and_then(Json::as_u64)
+        && length > max
     {
-        return Some(format!("is too long ({length} characters, limit {most})"));
+        return Some(format!("is too long ({length} characters, limit {max})"));
     }
     let format = schema.get("format").and_then(Json::as_str)?;
     formats(format, text).err()
 }
 
 fn number_mistake(node: &Node, schema: &Json) -> Option<String> {
-    let given = match node.value {
+    let actual = match node.value {
         Value::Whole(number) => number as f64,
         Value::Negative(number) => number as f64,
         Value::Real(number) => number,
@@ -232,29 +239,30 @@ fn number_mistake(node: &Node, schema: &Json) -> Option<String> {
         bound("exclusiveMinimum"),
         bound("maximum"),
     ) {
-        (Some(least), _, _) if given < least => {
-            Some(format!("is {given}, must be at least {least}"))
-        }
-        (_, Some(least), _) if given <= least => Some(format!("is {given}, must be above {least}")),
-        (_, _, Some(most)) if given > most => Some(format!("is {given}, must be at most {most}")),
+        (Some(min), _, _) if actual < min => Some(format!("is {actual}, must be at least {min}")),
+        (_, Some(min), _) if actual <= min => Some(format!("is {actual}, must be above {min}")),
+        (_, _, Some(max)) if actual > max => Some(format!("is {actual}, must be at most {max}")),
         _ => None,
     }
 }
 
-fn unknown<'a>(name: &str, known: impl Iterator<Item = &'a String>) -> String {
+fn unknown_key<'a>(name: &str, known: impl Iterator<Item = &'a String>) -> String {
     let known: Vec<&str> = known.map(String::as_str).collect();
-    let near = known
+    let nearest = known
         .iter()
         .min_by_key(|candidate| distance(name, candidate));
-    match near {
-        Some(near) if distance(name, near) <= 2 => {
-            format!("unknown key `{name}`; did you mean `{near}`?")
+    match nearest {
+        Some(nearest) if distance(name, nearest) <= 2 => {
+            format!("unknown key `{name}`; did you mean `{nearest}`?")
         }
-        _ => format!("unknown key `{name}`; expected one of {}", listed(&known)),
+        _ => format!(
+            "unknown key `{name}`; expected one of {}",
+            quote_all(&known)
+        ),
     }
 }
 
-fn listed(words: &[&str]) -> String {
+fn quote_all(words: &[&str]) -> String {
     words
         .iter()
         .map(|word| format!("`{word}`"))
@@ -274,8 +282,8 @@ fn list<'a>(schema: &'a Json, name: &str) -> Option<&'a [Json]> {
     schema.get(name).and_then(Json::as_array).map(Vec::as_slice)
 }
 
-/// Edits between two words: insertions, deletions, replacements. Source:
-/// Wagner and Fischer, 1974, with one row kept.
+/// Returns the Levenshtein distance of two strings. Source: Wagner and Fischer, 1974, keeping
+/// only one row.
 pub fn distance(left: &str, right: &str) -> usize {
     let right: Vec<char> = right.chars().collect();
     let mut row: Vec<usize> = (0..=right.len()).collect();
@@ -301,7 +309,7 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::json;
 
-    /// The one format here.
+    /// A test format that rejects numbers.
     fn no_number(_: &str, text: &str) -> Result<(), String> {
         match text.parse::<f64>() {
             Ok(_) => Err(format!("`{text}` is a number")),
@@ -318,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn all_mistakes_come_together_in_the_order_of_the_file() {
+    fn all_errors_are_reported_in_file_order() {
         let schema = json!({
             "type": "object",
             "additionalProperties": false,
@@ -353,19 +361,19 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_cannot_be_a_name_is_told_at_its_place_beside_what_it_has() {
+    fn an_invalid_key_and_its_invalid_value_are_both_reported() {
         let schema = json!({
             "type": "object",
             "propertyNames": {"format": "no-number"},
             "additionalProperties": {"type": "string"},
         });
         let node = Node::parse("a: x\nb: z\ninf: 4\n").unwrap();
-        let found = check(&node, &schema, no_number).into_iter();
-        let found: Vec<_> = found
+        let errors = check(&node, &schema, no_number).into_iter();
+        let errors: Vec<_> = errors
             .map(|mistake| (mistake.line, mistake.column, mistake.message))
             .collect();
         assert_eq!(
-            found,
+            errors,
             [
                 (3, 1, "`inf` is a number".to_owned()),
                 (

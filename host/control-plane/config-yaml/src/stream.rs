@@ -16,10 +16,8 @@ pub struct Document<'a> {
 }
 
 impl Node {
-    /// Reads one YAML (or JSON, which YAML contains) document.
-    ///
-    /// # Errors
-    /// The one mistake at which the parser had to stop, or a second document that is not empty.
+    /// Parses one YAML or JSON document. Fails at the first syntax error, or if there is a
+    /// second non-empty document.
     pub fn parse(text: &str) -> Result<Self, Mistake> {
         match documents(text)?.as_slice() {
             [] => Self::parse_document(""),
@@ -36,10 +34,7 @@ impl Node {
 }
 
 impl Document<'_> {
-    /// Parses it. Line numbers count from the start of the file.
-    ///
-    /// # Errors
-    /// The syntax error at which the parser stopped.
+    /// Parses the document. Line numbers count from the start of the file.
     pub fn parse(&self) -> Result<Node, Mistake> {
         let offset = self.lines_before as u64;
         match Node::parse_document(self.text) {
@@ -54,16 +49,14 @@ impl Document<'_> {
         }
     }
 
-    /// Its text after blank lines that keep the file's line numbers.
+    /// Returns the text, prefixed with blank lines so that line numbers match the file.
     pub fn padded(&self) -> String {
         "\n".repeat(self.lines_before) + self.text
     }
 }
 
-/// The documents of a file, without those that hold only comments.
-///
-/// # Errors
-/// When there are more than [`DOCUMENTS_MAX`].
+/// Splits a file into documents, skipping those with only comments. Fails if there are more
+/// than [`DOCUMENTS_MAX`].
 pub fn documents(text: &str) -> Result<Vec<Document<'_>>, Mistake> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut documents = Vec::new();
@@ -117,7 +110,7 @@ fn shift(node: &mut Node, offset: u64) {
     }
 }
 
-/// Line 0 means unknown, and stays so.
+/// Adds `offset` to a line number, except to 0, which means unknown.
 fn shift_line(line: &mut u64, offset: u64) {
     if *line > 0 {
         *line += offset;

@@ -60,27 +60,27 @@ pub struct TriedAgents {
     pub cards: Vec<String>,
 }
 
-/// What is there was given, be it `null`.
+/// Distinguishes an explicit `null`, which becomes `Some(None)`, from an omitted key.
 fn given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<Label>>, D::Error> {
     Option::deserialize(deserializer).map(Some)
 }
 
-/// A candidate with the files that it names.
+/// A candidate with the contents of the files that it refers to.
 #[derive(Clone, Debug, Default)]
 pub struct Read {
-    /// As it was written.
+    /// The parsed `candidate.yaml`.
     pub candidate: Candidate,
-    /// The policies to try, if there are any to try.
+    /// The replacement policies, if any.
     pub policies: Option<Vec<PolicyFile>>,
-    /// Agents that are new or say something else.
+    /// New or changed agents, by name.
     pub cards: Vec<(String, Card)>,
     /// The router component to try.
     pub router: Option<Vec<u8>>,
 }
 
 impl Read {
-    /// Every name that no agent has: of the mesh, whose `agents` these are, or for the
-    /// fallback of the cards that are tried. `file` is the candidate's.
+    /// Returns an error in `file` for each unknown agent name. Removed agents must be among the
+    /// mesh's `agents`; the fallback may also be one of the candidate's cards.
     pub fn strangers<'a>(
         &'a self,
         file: &Path,
@@ -89,14 +89,14 @@ impl Read {
         let mut known: BTreeSet<&str> = agents.collect();
         let mut mistakes = Vec::new();
         let without = &self.candidate.agents.without;
-        for (place, name) in without.iter().enumerate() {
+        for (index, name) in without.iter().enumerate() {
             if !known.contains(name.get()) {
-                let path = format!("agents.without[{place}]");
+                let path = format!("agents.without[{index}]");
                 mistakes.push(Mistake::whole(path, unknown_agent(name.get(), &known)));
             }
         }
         known.extend(self.cards.iter().map(|(name, _)| name.as_str()));
-        known.retain(|name| without.iter().all(|gone| gone.get() != *name));
+        known.retain(|name| without.iter().all(|removed| removed.get() != *name));
         if let Some(Some(fallback)) = &self.candidate.fallback {
             let name = fallback.get();
             if without.contains(fallback) {
@@ -118,10 +118,7 @@ fn unknown_agent(name: &str, known: &BTreeSet<&str>) -> String {
     }
 }
 
-/// Reads a candidate and everything that it names.
-///
-/// # Errors
-/// Every mistake in every file.
+/// Reads a candidate and the files that it refers to, or returns the errors of all files.
 pub fn read(file: &Path) -> Result<Read, Vec<FileError>> {
     let dir = file.parent().unwrap_or(Path::new(""));
     let name = Path::new(file.file_name().unwrap_or_default());
@@ -166,15 +163,15 @@ fn read_policies(dir: &Path, folder: &str) -> Result<Vec<PolicyFile>, Vec<FileEr
     })
 }
 
-/// The agent of a card, by the name that it has in a mesh.
+/// Parses a card and derives its agent's name in the mesh.
 fn card(text: &str) -> Result<(String, Card), Vec<Mistake>> {
-    let wrong = |message: String| vec![Mistake::whole("", message)];
+    let invalid = |message: String| vec![Mistake::whole("", message)];
     let json = card_json(text)?;
-    let raw = Payload::parse(json.into()).map_err(|error| wrong(error.to_string()))?;
-    let card = Card::parse(raw).map_err(|failure| wrong(failure.message))?;
+    let raw = Payload::parse(json.into()).map_err(|error| invalid(error.to_string()))?;
+    let card = Card::parse(raw).map_err(|failure| invalid(failure.message))?;
     let name = card.label();
     let name = name.ok_or_else(|| {
-        wrong("the card's name cannot be converted to an RFC 1123 label".to_owned())
+        invalid("the card's name cannot be converted to an RFC 1123 label".to_owned())
     })?;
     Ok((name, card))
 }
@@ -195,12 +192,12 @@ mod tests {
     }
 
     fn read_in(dir: &tempfile::TempDir) -> Result<Read, Vec<String>> {
-        let told = |found: Vec<FileError>| found.iter().map(ToString::to_string).collect();
-        read(&dir.path().join("candidate.yaml")).map_err(told)
+        let messages = |found: Vec<FileError>| found.iter().map(ToString::to_string).collect();
+        read(&dir.path().join("candidate.yaml")).map_err(messages)
     }
 
     #[test]
-    fn everything_that_can_be_tried_is_read_with_its_files() {
+    fn a_candidate_is_read_with_its_files() {
         let dir = folder(&[
             (
                 "candidate.yaml",
@@ -223,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn no_fallback_is_something_else_than_the_one_of_before() {
+    fn a_null_fallback_differs_from_an_omitted_one() {
         for (yaml, fallback) in [
             ("", None),
             ("fallback: null\n", Some(None)),
@@ -241,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_nobody_has_are_told_with_the_nearest() {
+    fn unknown_agents_are_reported_with_the_closest_name() {
         let check = |yaml: &str, expected: &[&str]| {
             let dir = folder(&[
                 ("candidate.yaml", yaml),
@@ -249,9 +246,9 @@ mod tests {
             ]);
             let read = read_in(&dir).unwrap();
             let agents = ["echo", "planner"].into_iter();
-            let told = read.strangers(&dir.path().join("candidate.yaml"), agents);
-            let told: Vec<String> = told.iter().map(ToString::to_string).collect();
-            assert_eq!(told, expected, "{yaml}");
+            let messages = read.strangers(&dir.path().join("candidate.yaml"), agents);
+            let messages: Vec<String> = messages.iter().map(ToString::to_string).collect();
+            assert_eq!(messages, expected, "{yaml}");
         };
         check("agents: {without: [planner]}\nfallback: echo\n", &[]);
         check("agents: {cards: [new.json]}\nfallback: helpdesk\n", &[]);
@@ -269,14 +266,14 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_is_told_at_once() {
+    fn all_errors_are_reported_together() {
         let dir = folder(&[(
             "candidate.yaml",
             "threshold: {accept: 0.9}\nthresholds: {accept: 2}\nagents: {without: [No Name]}\n",
         )]);
-        let told = read_in(&dir).unwrap_err();
+        let messages = read_in(&dir).unwrap_err();
         assert_eq!(
-            told,
+            messages,
             [
                 "candidate.yaml: line 1: unknown key `threshold`; did you mean `thresholds`?",
                 "candidate.yaml: line 2: thresholds.accept: is 2, must be at most 1",
@@ -290,7 +287,7 @@ mod tests {
             ),
             ("a.yaml", "kind: AgentCard\n"),
         ]);
-        let told = read_in(&dir).unwrap_err();
+        let messages = read_in(&dir).unwrap_err();
         for file in [
             "gone: is not a folder",
             "gone.wasm: cannot",
@@ -298,8 +295,8 @@ mod tests {
             "b.json: cannot",
         ] {
             assert!(
-                told.iter().any(|one| one.starts_with(file)),
-                "{file} in {told:?}"
+                messages.iter().any(|one| one.starts_with(file)),
+                "{file} in {messages:?}"
             );
         }
     }

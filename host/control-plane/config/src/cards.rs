@@ -8,10 +8,7 @@ use serde_json::value::RawValue;
 use crate::read::{parse_node, resources};
 use crate::resources::AgentCard;
 
-/// As [`cards_json`], for a text that must hold one card.
-///
-/// # Errors
-/// Its mistakes, or that it holds none or several.
+/// Like [`cards_json`], but fails unless the text holds exactly one card.
 pub fn card_json(text: &str) -> Result<String, Vec<Mistake>> {
     match <[String; 1]>::try_from(cards_json(text, None)?) {
         Ok([only]) => Ok(only),
@@ -27,8 +24,7 @@ pub fn card_json(text: &str) -> Result<String, Vec<Mistake>> {
 /// mesh validates them, except against its egress rules.
 ///
 /// # Errors
-/// Every mistake against the schema, in the order of the file; else the first
-/// that the codecs find in each card.
+/// All schema errors in file order, or else the first codec error of each card.
 pub fn cards_json(text: &str, endpoint: Option<&str>) -> Result<Vec<String>, Vec<Mistake>> {
     resources(text, "AgentCard", |node| {
         let at = Mistake::at(&node, "", "");
@@ -47,7 +43,7 @@ pub fn cards_json(text: &str, endpoint: Option<&str>) -> Result<Vec<String>, Vec
             return Err(invalid(fix.to_owned()));
         }
         let is_resource = node.get("apiVersion").or(node.get("kind")).is_some();
-        // An A2A card in JSON stays as it was written, for whoever asks for the original.
+        // Keep a JSON A2A card byte for byte, since clients can request the original.
         let json = match serde_json::from_str::<&RawValue>(text) {
             Ok(written) if !is_resource => written.get().to_owned(),
             _ => node.to_json(),
@@ -67,7 +63,7 @@ pub fn cards_json(text: &str, endpoint: Option<&str>) -> Result<Vec<String>, Vec
     })
 }
 
-/// A raw A2A card with a member that nobody here knows.
+/// Returns a raw A2A card with an unknown vendor field.
 #[cfg(test)]
 pub fn raw_card(name: &str) -> String {
     format!(
@@ -148,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_the_codecs_can_tell_is_told_in_their_words() {
+    fn codec_errors_are_passed_through() {
         let refused = |yaml: &str, word: &str| {
             let mistakes = card_json(yaml).unwrap_err();
             assert!(mistakes[0].message.contains(word), "{mistakes:?}");
@@ -161,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_raw_card_passes_with_everything_it_has() {
+    fn a_raw_card_is_preserved_exactly() {
         let raw = raw_card("x");
         assert!(raw.contains("vendorField"));
         assert_eq!(card_json(&raw).unwrap(), raw);

@@ -10,7 +10,7 @@ use kgents_config_yaml::Mistake;
 const DOCUMENTATION: &str = include_str!("../../../../docs/mesh-folder.md");
 const MCP: &str = include_str!("../../../../docs/mcp.md");
 
-/// The YAML blocks that begin like this.
+/// Returns the documentation's YAML blocks that start with `beginning`.
 fn blocks(beginning: &str) -> Vec<&'static str> {
     let parts = [DOCUMENTATION, MCP].map(|text| text.split("```yaml\n").skip(1));
     let parts = parts.into_iter().flatten();
@@ -45,7 +45,7 @@ fn the_documented_files_are_read() {
     }
 }
 
-/// A duration, however it is written.
+/// Parses a duration, so that different spellings can be compared.
 fn span(text: &str) -> Option<std::time::Duration> {
     humantime::parse_duration(text).ok()
 }
@@ -66,8 +66,9 @@ fn every_key_of_mesh_yaml_is_documented_with_its_default() {
             let line = DOCUMENTATION.lines().find(|line| line.starts_with(&row));
             let line = line.unwrap_or_else(|| panic!("`{key}` is not documented"));
             if let Some(text) = value.as_str().filter(|text| !text.contains(' ')) {
-                let told = line.split('`').nth(3).unwrap_or_default();
-                let same = told == text || span(told).is_some_and(|told| span(text) == Some(told));
+                let documented = line.split('`').nth(3).unwrap_or_default();
+                let same = documented == text
+                    || span(documented).is_some_and(|documented| span(text) == Some(documented));
                 assert!(same, "{key} is {text}: {line}");
             }
         }

@@ -7,10 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::values::{HttpUrl, Span};
 
-/// What a person waits for a search before it feels slow, less what the rest takes.
+/// About the delay at which a search feels slow, minus the time for the rest of routing.
 const ENCODER_TIMEOUT: Duration = Duration::from_millis(800);
-/// Texts of cards in one request: what common servers take, and a second's work for a
-/// small one.
+/// Card texts per request. Common servers accept this many, and a small one needs about a second.
 const ENCODER_BATCH: u32 = 64;
 
 /// An embeddings endpoint: `POST {url}/embeddings`.

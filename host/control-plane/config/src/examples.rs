@@ -7,20 +7,14 @@ use std::collections::HashMap;
 use crate::read::parse_node;
 use crate::resources::{Example, RoutingExamples};
 
-/// Reads a file with one resource.
-///
-/// # Errors
-/// Every mistake, in the order of the file.
+/// Parses a file with one resource, or returns all errors in file order.
 pub fn taught(file: &str, text: &str) -> Result<ExampleFile, Vec<Mistake>> {
     let mut node = Node::parse(text).map_err(|mistake| vec![mistake])?;
     kgents_config_yaml::kubernetes::strip_server_fields(&mut node);
     taught_by(file, node)
 }
 
-/// Reads one resource; `file` is the name of its file in the mesh folder.
-///
-/// # Errors
-/// Every mistake, in the order of the file.
+/// Validates one resource from `file` in the mesh folder, or returns all errors in file order.
 pub fn taught_by(file: &str, node: Node) -> Result<ExampleFile, Vec<Mistake>> {
     let lines = node.clone();
     let read = parse_node::<RoutingExamples>(node)?;
@@ -39,8 +33,8 @@ pub fn taught_by(file: &str, node: Node) -> Result<ExampleFile, Vec<Mistake>> {
     })
 }
 
-/// What a schema cannot say: that there is an example at all, and that none is a
-/// counter-example as well.
+/// Checks the rules that the schema cannot express: the lists are not both empty, and no text
+/// is in both.
 fn mistakes(node: &Node) -> Vec<Mistake> {
     let Some(spec) = node.get("spec") else {
         return Vec::new();
@@ -60,16 +54,20 @@ fn mistakes(node: &Node) -> Vec<Mistake> {
             )
         })
         .collect();
-    let both = |(place, (text, node)): (usize, &(&str, &Node))| {
+    let overlap_error = |(index, (text, node)): (usize, &(&str, &Node))| {
         let first = first.get(&kgents_learning::learning::operator_examples::as_learnt(
             text,
         ))?;
         let message =
             format!("is also listed as an example on line {first}; remove one of the two");
-        let path = format!("spec.counterExamples[{place}]");
+        let path = format!("spec.counterExamples[{index}]");
         Some(Mistake::at(node, path, message))
     };
-    counter.iter().enumerate().filter_map(both).collect()
+    counter
+        .iter()
+        .enumerate()
+        .filter_map(overlap_error)
+        .collect()
 }
 
 fn items<'a>(spec: &'a Node, name: &str) -> Vec<(&'a str, &'a Node)> {
@@ -92,7 +90,7 @@ mod tests {
         \x20 examples:\n    - take me to Lisbon\n    - how do I get to Rome?\n\
         \x20 counterExamples:\n    - what did my last trip cost?\n";
 
-    fn told(yaml: &str) -> Vec<String> {
+    fn error_messages(yaml: &str) -> Vec<String> {
         let mistakes = taught("routing/a.yaml", yaml).unwrap_err();
         mistakes.iter().map(ToString::to_string).collect()
     }
@@ -148,16 +146,16 @@ mod tests {
                 "line 2: kind: `Examples` is not one of `RoutingExamples`",
             ),
         ] {
-            assert_eq!(told(&GOOD.replace(from, to))[0], expected);
+            assert_eq!(error_messages(&GOOD.replace(from, to))[0], expected);
         }
         let long = GOOD.replace("take me to Lisbon", &"word ".repeat(500));
         assert_eq!(
-            told(&long)[0],
+            error_messages(&long)[0],
             "line 8: spec.examples[0]: is too long (2499 bytes, limit 2048)"
         );
         let empty = "apiVersion: routing.kgents.io/v1\nkind: RoutingExamples\n\
                      metadata: {name: a}\nspec:\n  agent: a\n";
-        assert!(told(empty)[0].contains("has neither `examples` nor `counterExamples`"));
+        assert!(error_messages(empty)[0].contains("has neither `examples` nor `counterExamples`"));
     }
 
     proptest! {

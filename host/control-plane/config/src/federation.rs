@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::values::{Address, Label, Span};
 
-/// After the ports of sidecars.
+/// The next port after those of sidecars.
 const PORT: u16 = 8425;
-/// Ten rounds of gossip, so that a few lost ones change nothing.
+/// Ten gossip rounds, so that a few lost rounds do not matter.
 const STALE_AFTER: Duration = Duration::from_secs(10);
-/// Longer than an outage that somebody is working on.
+/// Longer than a typical outage takes to fix.
 const EXPIRE_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// The connection to other clusters. Each needs its own `cluster` and `trust_domain`.

@@ -8,8 +8,7 @@ use kgents_config_yaml::Mistake;
 
 use crate::walk::{files_below, has_extension};
 
-/// Largest file that is read, in bytes: more than the policy decider takes, or
-/// than a card may have where it is fetched.
+/// The maximum file size. It exceeds the limits of the policy decider and of fetched cards.
 pub(super) const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// A mistake and the file it is in.
@@ -17,7 +16,7 @@ pub(super) const FILE_BYTES_MAX: u64 = 1024 * 1024;
 pub struct FileError {
     /// Relative to the mesh folder.
     pub file: PathBuf,
-    /// What is wrong where.
+    /// The error and its position.
     pub mistake: Mistake,
 }
 
@@ -27,8 +26,8 @@ impl std::fmt::Display for FileError {
     }
 }
 
-/// Reads each file of a subfolder with one of these endings, by name. Hidden
-/// files are an editor's business.
+/// Calls `read` on each file in a subfolder that has one of the extensions, in path order.
+/// Hidden files are skipped.
 pub(super) fn each<T>(
     dir: &Path,
     subfolder: &str,
@@ -51,7 +50,7 @@ pub(super) fn each<T>(
     }
 }
 
-/// The files at any depth of a subfolder with one of these endings, by path.
+/// Lists the files with one of the extensions at any depth of a subfolder, sorted by path.
 pub(super) fn files(
     dir: &Path,
     subfolder: &str,
@@ -71,16 +70,14 @@ pub(super) fn files(
     Ok(read.map(|file| in_subfolder(file)).collect())
 }
 
-/// What a regular file of a size that is read holds.
-///
-/// # Errors
-/// Why it is not read: one mistake, which goes on after the file's name.
+/// Reads a regular file of at most 1 MiB. On failure, returns one error whose message is
+/// worded to follow the file name.
 pub fn bytes_of(dir: &Path, file: &Path) -> Result<Vec<u8>, Vec<FileError>> {
     let path = dir.join(file);
     let unreadable = |error| unreadable(file, &error);
-    // A pipe would be waited for, and a device read, without end.
+    // Reading a pipe or a device might never end.
     if !path.metadata().map_err(unreadable)?.is_file() {
-        return Err(whole(file, "is not a regular file".to_owned()));
+        return Err(file_error(file, "is not a regular file".to_owned()));
     }
     let mut bytes = Vec::new();
     let opened = File::open(&path).map_err(unreadable)?;
@@ -90,15 +87,12 @@ pub fn bytes_of(dir: &Path, file: &Path) -> Result<Vec<u8>, Vec<FileError>> {
         .map_err(unreadable)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
         let message = format!("is larger than the limit of {FILE_BYTES_MAX} bytes");
-        return Err(whole(file, message));
+        return Err(file_error(file, message));
     }
     Ok(bytes)
 }
 
-/// The text of a file that a user wrote; see [`kgents_config_yaml::decode`].
-///
-/// # Errors
-/// Why it cannot be read or decoded.
+/// Reads and decodes a text file; see [`kgents_config_yaml::decode`].
 pub fn text_of(dir: &Path, file: &Path) -> Result<String, Vec<FileError>> {
     let bytes = bytes_of(dir, file)?;
     let text = kgents_config_yaml::decode(&bytes).map_err(|mistake| placed(file, vec![mistake]))?;
@@ -106,11 +100,11 @@ pub fn text_of(dir: &Path, file: &Path) -> Result<String, Vec<FileError>> {
 }
 
 fn unreadable(file: &Path, error: &std::io::Error) -> Vec<FileError> {
-    whole(file, format!("cannot be read: {error}"))
+    file_error(file, format!("cannot be read: {error}"))
 }
 
-/// A mistake that concerns a whole file.
-fn whole(file: &Path, message: String) -> Vec<FileError> {
+/// Creates an error that has no position in the file.
+fn file_error(file: &Path, message: String) -> Vec<FileError> {
     placed(file, vec![Mistake::whole("", message)])
 }
 

@@ -25,7 +25,7 @@ use kgents_learning::learning::ExampleFile;
 pub use pheromones::read_pheromones;
 pub use policies::{read_policies, readable_policies};
 
-/// One policy file; its text is judged by the policy decider.
+/// One policy file. The policy decider validates its text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyFile {
     /// Path below policies/, for example `team/deny.cedar`.
@@ -34,12 +34,12 @@ pub struct PolicyFile {
     pub text: String,
 }
 
-/// A file of a reflex; judged where it is compiled.
+/// A reflex file. It is validated when it is compiled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleFile {
     /// Relative to the mesh folder; `FILE#2` for the second reflex of a file.
     pub path: PathBuf,
-    /// Whether it is compiled already (`.wasm`), and no specification.
+    /// Whether it is a compiled component (`.wasm`) instead of a YAML specification.
     pub is_component: bool,
     /// Its bytes, or why they cannot be read.
     pub read: Result<Vec<u8>, String>,
@@ -48,7 +48,7 @@ pub struct RuleFile {
 /// A card to register at start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Card {
-    /// To be fetched.
+    /// The URL to fetch the card from.
     Url(String),
     /// Read from a file of the mesh folder.
     File {
@@ -59,7 +59,7 @@ pub enum Card {
     },
 }
 
-/// What a mesh folder holds.
+/// The parsed contents of a mesh folder.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Content {
     /// mesh.yaml
@@ -68,9 +68,9 @@ pub struct Content {
     pub policies: Vec<PolicyFile>,
     /// By file name.
     pub budgets: Vec<Budget>,
-    /// Files by name, then what mesh.yaml lists.
+    /// The files in `agents/` by name, then the cards that mesh.yaml lists.
     pub cards: Vec<Card>,
-    /// By file name.
+    /// Routing examples, by file name.
     pub taught: Vec<ExampleFile>,
 }
 
@@ -80,13 +80,13 @@ pub enum Problems {
     /// The folder has no mesh.yaml.
     #[error("`{}` is not a mesh folder: it has no mesh.yaml", .0.display())]
     NotAMeshFolder(PathBuf),
-    /// Files that cannot be read, or say what they must not; at least one.
+    /// One or more files are unreadable or invalid.
     #[error("{}", listed(.0))]
     Mistakes(Vec<FileError>),
 }
 
 impl Problems {
-    /// Stable name of the failure.
+    /// Returns the stable error code.
     pub const fn code(&self) -> &'static str {
         match self {
             Self::NotAMeshFolder(_) => "NOT_A_MESH_FOLDER",
@@ -94,7 +94,7 @@ impl Problems {
         }
     }
 
-    /// What to do about it.
+    /// Suggests a fix.
     pub fn hint(&self) -> String {
         match self {
             Self::NotAMeshFolder(dir) => format!("create one with `kgents init {}`", dir.display()),
@@ -117,10 +117,7 @@ fn listed(mistakes: &[FileError]) -> String {
     }
 }
 
-/// Reads a whole folder.
-///
-/// # Errors
-/// Every mistake in every file.
+/// Reads a mesh folder, or returns the errors of all its files.
 pub fn read(dir: &Path) -> Result<Content, Problems> {
     let mut mistakes = Vec::new();
     let mesh = keep(read_mesh(dir), &mut mistakes);
@@ -141,10 +138,8 @@ pub fn read(dir: &Path) -> Result<Content, Problems> {
     Err(Problems::Mistakes(mistakes))
 }
 
-/// What `kgents init` would write for `operator`, without a folder.
-///
-/// # Errors
-/// None in a released build: a test reads the templates with this parser.
+/// Returns the contents that `kgents init` would write for `operator`. Fails only if a template
+/// is invalid, which a test rules out.
 pub fn built_in(operator: &str) -> Result<Content, Problems> {
     let file = |name: &str| PathBuf::from(name);
     let in_file = |name: &str, found: Vec<Mistake>| Problems::Mistakes(placed(&file(name), found));
@@ -169,20 +164,14 @@ pub fn built_in(operator: &str) -> Result<Content, Problems> {
     })
 }
 
-/// Reads mesh.yaml.
-///
-/// # Errors
-/// Every mistake in it.
+/// Reads mesh.yaml, or returns all its errors.
 pub fn read_mesh(dir: &Path) -> Result<MeshFile, Vec<FileError>> {
     let file = mesh_file(dir).unwrap_or_else(|| MESH_FILE.into());
     parse(&text_of(dir, &file)?).map_err(|found| placed(&file, found))
 }
 
-/// Reads reflexes/*.yaml and *.wasm. One that cannot be read is no hindrance to the
-/// others.
-///
-/// # Errors
-/// Why nobody can tell which there are.
+/// Reads reflexes/*.yaml and *.wasm. An unreadable file does not affect the others; the call
+/// fails only if the folder cannot be listed.
 pub fn read_rules(dir: &Path) -> Result<Vec<RuleFile>, String> {
     let files = files(dir, REFLEXES, endings(REFLEXES)).map_err(|mistakes| listed(&mistakes))?;
     let read = |path: PathBuf| RuleFile {
@@ -220,10 +209,7 @@ impl RuleFile {
     }
 }
 
-/// Reads routing/*.yaml.
-///
-/// # Errors
-/// Every mistake in every file.
+/// Reads the routing examples in routing/*.yaml, or returns the errors of all files.
 pub fn read_taught(dir: &Path) -> Result<Vec<ExampleFile>, Vec<FileError>> {
     let files = each(dir, ROUTING, endings(ROUTING), |file, text| {
         let file = file.display().to_string();
@@ -232,10 +218,7 @@ pub fn read_taught(dir: &Path) -> Result<Vec<ExampleFile>, Vec<FileError>> {
     files.map(|examples| examples.concat())
 }
 
-/// Reads agents/* and the files and servers that mesh.yaml lists.
-///
-/// # Errors
-/// Every mistake in every file.
+/// Reads agents/* and the cards and MCP servers that mesh.yaml lists, or returns all errors.
 pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileError>> {
     let card = |path: &Path, text: String| {
         let card = |json| Card::File {
@@ -311,7 +294,7 @@ mod tests {
                           spec: {account: a, tokens: 5}\n";
 
     #[test]
-    fn mistakes_of_all_files_come_together() {
+    fn errors_of_all_files_are_reported_together() {
         let dir = folder(&[
             ("mesh.yaml", "listen: x\n"),
             ("budgets/a.yaml", BUDGET),
@@ -391,7 +374,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn pipes_and_devices_are_named_and_not_read() {
+    fn pipes_and_devices_are_reported_and_not_read() {
         let dir = folder(&[
             ("mesh.yaml", ""),
             ("policies/folder.cedar/a.cedar", ""),
@@ -411,9 +394,9 @@ mod tests {
         let Problems::Mistakes(mistakes) = &problems else {
             panic!("{problems}")
         };
-        let told: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+        let messages: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
         assert_eq!(
-            told,
+            messages,
             [
                 "policies/pipe.cedar: is not a regular file",
                 "budgets/z.yaml: is not a regular file",
@@ -423,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_reflexes_that_cannot_be_read_is_not_one_without_any() {
+    fn an_unreadable_reflex_folder_is_an_error_and_a_missing_one_is_empty() {
         let dir = folder(&[("reflexes", "")]);
         assert!(read_rules(dir.path()).is_err());
         assert_eq!(read_rules(&dir.path().join("absent")), Ok(Vec::new()));

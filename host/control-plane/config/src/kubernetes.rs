@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::resources::{Window, micros};
 use crate::values::Label;
 
-/// As much as the chart gives the mesh's own account.
+/// The same as the Helm chart's default for the account `mesh`.
 const SHARE_TOKENS: u64 = 1_000_000;
 
 /// The mesh's place in a Kubernetes cluster.
@@ -52,7 +52,7 @@ pub struct Share {
 }
 
 impl Kubernetes {
-    /// The shares as the ledger takes them.
+    /// Converts the shares to the ledger's type.
     pub fn shares_for_ledger(&self) -> kgents_budget::Shares {
         let convert = |share: &Share| kgents_budget::Share {
             tokens: share.tokens,

@@ -4,15 +4,15 @@ use std::path::{Path, PathBuf};
 
 /// The file that makes a folder a mesh folder.
 pub const MESH_FILE: &str = "mesh.yaml";
-/// Where policies lie.
+/// The folder of Cedar policies.
 pub const POLICIES: &str = "policies";
-/// Where budgets lie.
+/// The folder of Budget resources.
 pub const BUDGETS: &str = "budgets";
-/// Where cards lie.
+/// The folder of agent cards.
 pub const AGENTS: &str = "agents";
-/// Where examples lie that operators teach.
+/// The folder of RoutingExamples resources.
 pub const ROUTING: &str = "routing";
-/// Where reflexes lie: specifications, and compiled ones.
+/// The folder of reflexes, as specifications or compiled components.
 pub const REFLEXES: &str = "reflexes";
 /// The folder of Pheromone resources.
 pub const PHEROMONES: &str = "pheromones";
@@ -43,12 +43,12 @@ pub fn mesh_file(dir: &Path) -> Option<PathBuf> {
         .ok()?
         .flatten()
         .map(|entry| entry.file_name());
-    let is_it =
+    let is_match =
         |name: &PathBuf| name.to_str().is_some_and(is_mesh_file) && dir.join(name).is_file();
-    names.map(PathBuf::from).filter(is_it).min()
+    names.map(PathBuf::from).filter(is_match).min()
 }
 
-/// How the files end that are read in a subfolder; none of one that is not read.
+/// Returns the file extensions that the mesh reads in a subfolder; empty for other folders.
 pub fn endings(subfolder: &str) -> &'static [&'static str] {
     match subfolder {
         POLICIES => &["cedar", "yaml", "yml"],

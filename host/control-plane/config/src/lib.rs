@@ -42,40 +42,40 @@ pub use mesh_file::MeshFile;
 pub use paths::Environment;
 pub use resources::Budget;
 
-/// Everything a mesh starts with. Made by [`Config::load`], which has checked
-/// all of it but the policies, which only the policy decider can judge.
+/// The startup configuration of a mesh. [`Config::load`] validates everything except the
+/// policies, which need the policy decider.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Where state is kept; absolute; perhaps not there yet.
+    /// The absolute path of the data folder, which may not exist yet.
     pub data_dir: PathBuf,
     /// The mesh folder, absolute; none means the built-in defaults.
     pub mesh_dir: Option<PathBuf>,
-    /// Where the packed model would lie; none without a home folder.
+    /// The expected path of the packed model; `None` without a home folder.
     pub model_path: Option<PathBuf>,
-    /// How a user calls this program for this mesh, from any shell.
+    /// The command prefix that reaches this mesh from any shell.
     pub invocation: String,
-    /// `-v` given so many times.
+    /// The number of `-v` flags.
     pub verbosity: u8,
-    /// `mesh.yaml`, with `--listen` and `--admin` already put in.
+    /// `mesh.yaml`, with the `--listen` and `--admin` overrides applied.
     pub mesh: MeshFile,
     /// `policies/*.cedar`, by file name.
     pub policies: Vec<PolicyFile>,
     /// `budgets/*.yaml`, by file name; accounts are unique.
     pub budgets: Vec<Budget>,
-    /// `agents/*.yaml` and `*.json`, and what mesh.yaml lists, files read.
+    /// The cards in `agents/` and those that mesh.yaml lists.
     pub cards: Vec<Card>,
     /// `routing/*.yaml`, by file name.
     pub taught: Vec<kgents_learning::learning::ExampleFile>,
 }
 
-/// What the command line says about a mesh that is to start.
+/// The command-line options for starting a mesh.
 #[derive(Clone, Debug, Default)]
 pub struct Start {
     /// The data folder, absolute.
     pub data_dir: PathBuf,
     /// `MESH_DIR`, if it was given.
     pub mesh_dir: Option<PathBuf>,
-    /// `-v` given so many times.
+    /// The number of `-v` flags.
     pub verbosity: u8,
 }
 
@@ -84,7 +84,7 @@ impl Config {
     /// mesh.yaml, else the defaults that `kgents init` writes.
     ///
     /// # Errors
-    /// Every mistake in every file of the folder.
+    /// The errors of all files in the folder.
     pub fn load(environment: &Environment, start: Start) -> Result<Self, Problems> {
         let mesh_dir = mesh_dir(&environment.current_dir, start.mesh_dir)?;
         let content = match &mesh_dir {
@@ -106,18 +106,16 @@ impl Config {
     }
 }
 
-/// The folder that `up` and `check` mean.
-///
-/// # Errors
-/// When one was given that is not a mesh folder.
+/// Resolves the mesh folder for `up` and `check`: `given`, or else the current folder if it has
+/// a mesh.yaml. Fails if `given` is not a mesh folder.
 pub fn mesh_dir(current: &Path, given: Option<PathBuf>) -> Result<Option<PathBuf>, Problems> {
     let Some(given) = given else {
         return Ok(folder::mesh_file(current).map(|_| current.to_owned()));
     };
     let dir = current.join(&given);
     if folder::mesh_file(&dir).is_some() {
-        // `/a/./b` and `/a/b` are one folder; the watcher and run.json see one name.
-        // Symbolic links stay in it, since git-sync points one at each new revision.
+        // Normalize `/a/./b` to `/a/b`, so that the watcher and run.json use the same path.
+        // Symbolic links are kept, since git-sync points one at each new revision.
         if dir
             .components()
             .any(|part| part == std::path::Component::ParentDir)
@@ -142,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_init_writes_is_read_without_a_mistake_and_is_the_defaults() {
+    fn the_init_templates_are_valid_and_equal_the_defaults() {
         let dir = tempfile::tempdir().unwrap();
         let files = templates::write(dir.path(), "ada", false).unwrap();
         assert_eq!(files.len(), 6);
@@ -179,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_was_named_has_to_be_one() {
+    fn an_explicit_folder_must_be_a_mesh_folder() {
         let empty = tempfile::tempdir().unwrap();
         let start = Start {
             mesh_dir: Some(empty.path().to_owned()),

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::read::parse_node;
 use crate::servers::Server;
 
-/// Where the servers are: Claude and Cursor, VS Code's mcp.json, and its settings.json.
+/// JSON pointers to the server list: Claude and Cursor, VS Code's mcp.json, its settings.json.
 const LISTS: [&str; 4] = ["/mcpServers", "/servers", "/mcp/servers", "/mcp.servers"];
 /// The keys of an entry that the mesh uses.
 const KEYS: [&str; 8] = [
@@ -25,7 +25,7 @@ const KEYS: [&str; 8] = [
 
 /// One server of the settings.
 pub struct Entry {
-    /// Its name there.
+    /// The server's name in the settings.
     pub name: String,
     /// The server, `None` if it is disabled, or why it cannot be imported.
     pub server: Result<Option<Server>, String>,
@@ -33,7 +33,7 @@ pub struct Entry {
     pub notes: Vec<String>,
 }
 
-/// The servers in `text`, which is the content of `file`; `None` if it is not such settings.
+/// Parses the servers in `text`, the content of `file`; `None` if it is not a settings file.
 pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, String>> {
     let settings =
         match jsonc_parser::parse_to_serde_value(text, &jsonc_parser::ParseOptions::default()) {
@@ -58,9 +58,9 @@ pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, String>> {
         .iter()
         .any(|name| folder.ends_with(name));
     let workspace = folder.parent().filter(|_| is_hidden).unwrap_or(folder);
-    let entry = |(name, written): (&String, &Value)| {
+    let entry = |(name, raw): (&String, &Value)| {
         let mut notes = Vec::new();
-        let server = server(written.clone(), workspace, &mut notes);
+        let server = server(raw.clone(), workspace, &mut notes);
         Entry {
             name: name.clone(),
             server,
@@ -71,12 +71,12 @@ pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, String>> {
 }
 
 fn server(
-    mut written: Value,
+    mut raw: Value,
     workspace: &Path,
     notes: &mut Vec<String>,
 ) -> Result<Option<Server>, String> {
-    substitute(&mut written, workspace)?;
-    let Value::Object(mut entry) = written else {
+    substitute(&mut raw, workspace)?;
+    let Value::Object(mut entry) = raw else {
         return Err("the entry is not an object".to_owned());
     };
     if entry.remove("disabled") == Some(json!(true))
@@ -136,7 +136,7 @@ fn server(
     })
 }
 
-/// Replaces the editors' own variables in every text, and writes numbers as text.
+/// Expands editor variables such as `${workspaceFolder}`, and converts numbers to strings.
 fn substitute(value: &mut Value, workspace: &Path) -> Result<(), String> {
     match value {
         Value::Array(items) => items
@@ -165,7 +165,8 @@ fn substitute(value: &mut Value, workspace: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Expands variables where the mesh does not: it does so only in `env` and `headers`.
+/// Expands environment variables at import time. At run time the mesh expands them only in
+/// `env` and `headers`.
 fn expand_now(entry: &mut Map<String, Value>) -> Result<(), String> {
     for (key, value) in entry {
         let texts = match (key.as_str(), value) {

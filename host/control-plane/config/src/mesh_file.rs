@@ -19,35 +19,35 @@ use crate::values::{
     Address, CardSource, HttpUrl, KeySource, Label, Range, RedisAddress, Span, TrustDomain,
 };
 
-/// Name until somebody chooses one; `.local` is never a public name (RFC 6762).
+/// A safe default: `.local` is never a public name (RFC 6762).
 const TRUST_DOMAIN: &str = "mesh.local";
-/// The cluster's name until there are two.
+/// The cluster name of a mesh without federation.
 const CLUSTER: &str = "local";
-/// Beside, and not on, the ports that agents usually take (8000, 8080, 9999).
+/// Avoids the ports that agents usually use (8000, 8080, 9999).
 const LISTEN_PORT: u16 = 8420;
-/// Next to the port of callers.
+/// The port after `LISTEN_PORT`.
 const ADMIN_PORT: u16 = 8421;
-/// Agents think: a minute is what HTTP clients of language models wait.
+/// Agents can be slow, and HTTP clients of language models usually wait a minute.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(60);
-/// A connection that takes longer than a lost packet and its retries is dead.
+/// Long enough for a lost packet to be retransmitted.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A searched agent is accepted when four in five such decisions are right.
+/// Accept a search result if four in five results with its confidence are correct.
 const ACCEPT: f64 = 0.8;
-/// Above this a local agent wins over a slightly better one elsewhere.
+/// Above this confidence, a local agent beats a slightly better one in another cluster.
 const PREFER_LOCAL: f64 = 0.85;
 /// A call to another cluster is slower, so its agent must be clearly better.
 const LOCALITY_PENALTY: f64 = 0.9;
-/// Often enough to notice within half a minute (three failures make failed).
+/// Detects a failed agent, which takes three failed probes, within half a minute.
 const HEALTH_EVERY: Duration = Duration::from_secs(10);
-/// Slower than this is degraded, so waiting longer would tell nothing more.
+/// A slower agent counts as degraded anyway, so waiting longer gains nothing.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Some tens of megabytes at most, and more questions than people repeat in a day.
+/// Tens of megabytes at most, and more than the distinct queries that repeat in a day.
 const DECISIONS: u32 = 16_384;
-/// Traffic has a week's rhythm.
+/// Traffic follows a weekly pattern.
 const HISTORY_DAYS: u32 = 7;
-/// Some hundred thousand different questions, and any number of their repetitions.
+/// Enough for a few hundred thousand distinct queries and their repeats.
 const HISTORY_BYTES: u64 = 256 * 1024 * 1024;
-/// 4 MiB: a long document as text; pictures travel by URL.
+/// Enough for a long text document; images are passed by URL.
 const BODY_BYTES: u64 = 4 * 1024 * 1024;
 /// A long answer with a full context, and a tenth of the budget that `init` writes.
 const CLAIM_TOKENS: u64 = 100_000;
@@ -237,7 +237,7 @@ pub enum Shipped {
 }
 
 impl Shipped {
-    /// All of them.
+    /// All built-in reflexes.
     pub const ALL: [Self; 4] = [
         Self::SenseAndWarn,
         Self::RouteByRule,
@@ -245,7 +245,7 @@ impl Shipped {
         Self::CheckHealth,
     ];
 
-    /// Its name as a reflex.
+    /// Returns the reflex's name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::SenseAndWarn => "sense-and-warn",
@@ -327,8 +327,8 @@ impl Default for MeshFile {
 impl Default for Upstreams {
     fn default() -> Self {
         Self {
-            // What `init` writes: agents on this machine work at once, a
-            // company's network only when its operator says so.
+            // As in the `init` template: local agents work by default, and private networks
+            // must be allowed explicitly.
             allow: vec![Range::loopback()],
             timeout: Span::of(UPSTREAM_TIMEOUT),
             connect_timeout: Span::of(CONNECT_TIMEOUT),
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_in_decisions_name_the_field_and_repeat_no_password() {
+    fn errors_in_decisions_name_the_field_and_omit_the_password() {
         assert_eq!(
             mistakes("decisions:\n  entires: 5\n  entries: -1\n  shared: http://:secret@host\n"),
             [
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encoder_needs_no_more_than_where_it_is_and_its_model() {
+    fn an_encoder_needs_only_a_url_and_a_model() {
         let yaml = "encoder: {url: https://e.example/v1, model: m}\n";
         let encoder = parse::<MeshFile>(yaml).unwrap().encoder.unwrap();
         assert_eq!(encoder.timeout.get(), Duration::from_millis(800));
@@ -503,10 +503,10 @@ mod tests {
                 "line 7: encoder.dimensions: is 20000, must be at most 16384",
             ]
         );
-        let told = mistakes("encoder: {url: http://e.example}\n");
-        assert_eq!(told, ["line 1: encoder: `model` is missing"]);
-        let told = mistakes("encoder: http://e.example\n");
-        assert_eq!(told, ["line 1: encoder: must be a mapping, not text"]);
+        let messages = mistakes("encoder: {url: http://e.example}\n");
+        assert_eq!(messages, ["line 1: encoder: `model` is missing"]);
+        let messages = mistakes("encoder: http://e.example\n");
+        assert_eq!(messages, ["line 1: encoder: must be a mapping, not text"]);
     }
 
     #[test]

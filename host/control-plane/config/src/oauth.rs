@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::values::{HttpUrl, KeySource};
 
-/// The claim that is unique and that nobody chooses for themselves. Source: RFC 9068 §2.2.
+/// The default claim for user names: it is unique, and users cannot choose it.
+/// Source: RFC 9068 §2.2.
 const SUBJECT: &str = "sub";
-/// Keeps its users apart from those of the mesh's own tokens.
+/// Separates OAuth users from users with a token that the mesh issued.
 const PREFIX: &str = "oauth.";
 
 /// An OAuth 2.1 authorization server whose access tokens (JWTs) are accepted in addition to the

@@ -3,47 +3,47 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-/// Name of the data folder where nobody chose one.
+/// The name of the default data folder.
 const DATA_NAME: &str = "default";
-/// Where state lies in a data folder.
+/// The name of the state database in the data folder.
 pub const STATE_FILE: &str = "state.redb";
-/// Folders of a data folder that nobody else may look into: keys, the trail, compiled
-/// reflexes, which are run as they are, and how questions were decided.
+/// The subfolders of the data folder that only the owner may access: keys, the audit trail,
+/// compiled reflexes (which are run without validation), and the routing history.
 pub const PRIVATE_DIRS: [&str; 5] = ["identity", "audit", "reflexes", "history", "history/keys"];
-/// Name of an operator whose login cannot be found out or written in SPIFFE.
+/// The operator's name if the login is unknown or unusable in a SPIFFE ID.
 const LOGIN_UNKNOWN: &str = "operator";
-/// Longest login that is kept: what a SPIFFE path segment may have here.
+/// Logins are truncated to this length, the mesh's limit for a SPIFFE path segment.
 const LOGIN_CHARS: usize = 128;
 
-/// What the environment says.
+/// The values that the mesh reads from the process environment.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
-    /// `KGENTS_DATA`: the data folder, where the command line names none.
+    /// `KGENTS_DATA`: the data folder, unless the command line gives one.
     pub chosen_data: Option<PathBuf>,
-    /// `XDG_DATA_HOME` or what the platform has in its place.
+    /// `XDG_DATA_HOME`, or the platform's equivalent.
     pub data_home: Option<PathBuf>,
     /// `XDG_CACHE_HOME`.
     pub cache_home: Option<OsString>,
     /// `HOME`.
     pub home: Option<OsString>,
-    /// `USER`, else `LOGNAME`, else what `id -un` says.
+    /// `USER`, else `LOGNAME`, else the output of `id -un`.
     pub login: Option<String>,
     /// `HF_ENDPOINT`: a mirror of the Hugging Face hub, which the language model comes from.
     pub model_hub: Option<String>,
     /// `HF_TOKEN` as an `Authorization` value, marked sensitive so that it is never printed.
     pub model_hub_token: Option<http::HeaderValue>,
-    /// Whether `NO_COLOR` is set to something. Source: no-color.org.
+    /// Whether `NO_COLOR` is set and not empty. Source: no-color.org.
     pub no_color: bool,
-    /// Where the command was started.
+    /// The working directory.
     pub current_dir: PathBuf,
     /// Folders of `PATH`, in order.
     pub search_path: Vec<PathBuf>,
-    /// This program's own file.
+    /// The path of the running executable.
     pub program: Option<PathBuf>,
 }
 
 impl Environment {
-    /// Reads it from the process.
+    /// Reads the environment of this process.
     pub fn read() -> Self {
         let text = |name| {
             std::env::var(name)
@@ -76,51 +76,46 @@ impl Environment {
         }
     }
 
-    /// The data folder: as given, else as the environment chose, else the user's
-    /// own. Always absolute.
-    ///
-    /// # Errors
-    /// A sentence, when none is given and there is no home folder.
+    /// Returns the absolute data folder: `given`, else `KGENTS_DATA`, else the user's default.
+    /// Fails if the default is needed and there is no home folder.
     pub fn data_dir(&self, given: Option<&Path>) -> Result<PathBuf, String> {
         match given.or(self.chosen_data.as_deref()) {
             Some(dir) => Ok(self.current_dir.join(dir)),
             None => self
-                .own_data_dir()
+                .default_data_dir()
                 .ok_or_else(|| "cannot find a home folder for the data".to_owned()),
         }
     }
 
-    /// The user's own data folder.
-    fn own_data_dir(&self) -> Option<PathBuf> {
+    fn default_data_dir(&self) -> Option<PathBuf> {
         let home = self.data_home.as_ref()?;
         Some(home.join("kgents").join(DATA_NAME))
     }
 
-    /// The beginning of a command line that reaches the mesh of this data
-    /// folder from any shell: what is printed can be pasted as it stands.
+    /// Returns a command prefix that reaches this data folder's mesh when pasted into any shell.
     pub fn invocation(&self, data_dir: &Path) -> String {
         let name = format!("kgents{}", std::env::consts::EXE_SUFFIX);
         let found = self.search_path.iter().map(|dir| dir.join(&name));
         let first = found.into_iter().find(|path| path.is_file());
         let same = |path: &Path| path.canonicalize().ok() == self.program_file();
-        let mut words = match (&first, &self.program) {
+        let mut command = match (&first, &self.program) {
             (Some(path), _) if same(path) => "kgents".to_owned(),
             (_, Some(program)) => quoted(program),
             (_, None) => "kgents".to_owned(),
         };
-        // Another shell does not have to know what the environment chose here.
-        if self.own_data_dir().as_deref() != Some(data_dir) {
-            words.push_str(" --data ");
-            words.push_str(&quoted(data_dir));
+        // Another shell may not have `KGENTS_DATA` set.
+        if self.default_data_dir().as_deref() != Some(data_dir) {
+            command.push_str(" --data ");
+            command.push_str(&quoted(data_dir));
         }
-        words
+        command
     }
 
     fn program_file(&self) -> Option<PathBuf> {
         self.program.as_deref()?.canonicalize().ok()
     }
 
-    /// The local operator's name, fit for a SPIFFE path: 1 to 128 of letters,
+    /// Returns the local operator's name as a SPIFFE path segment: 1 to 128 letters,
     /// digits, `.`, `_` and `-`.
     pub fn operator(&self) -> String {
         self.login
@@ -128,16 +123,13 @@ impl Environment {
             .map_or_else(|| LOGIN_UNKNOWN.to_owned(), sanitised)
     }
 
-    /// Where the packed model lies, whatever the data folder.
+    /// Returns the path of the packed model, which all data folders share.
     pub fn model_path(&self) -> Option<PathBuf> {
         kgents_encoder::default_path(self.cache_home.as_deref(), self.home.as_deref())
     }
 }
 
-/// Makes the data folder, for its owner alone, where it is not there yet.
-///
-/// # Errors
-/// What the operating system says.
+/// Creates the data folder with owner-only access, unless it exists.
 pub fn make_data_dir(dir: &Path) -> std::io::Result<()> {
     if dir.is_dir() {
         return Ok(());
@@ -146,47 +138,47 @@ pub fn make_data_dir(dir: &Path) -> std::io::Result<()> {
         std::fs::create_dir_all(parent)?;
     }
     let mut builder = std::fs::DirBuilder::new();
-    // Another command may make it at the same moment; both are then content.
+    // With `recursive`, it is not an error if another command creates it concurrently.
     builder.recursive(true);
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.create(dir)
 }
 
-/// Makes what a mesh keeps in its data folder its owner's alone, new or old,
-/// whoever may look into the folder itself.
+/// Restricts the private files and subfolders of the data folder to their owner, regardless of
+/// the data folder's own permissions.
 ///
 /// # Errors
-/// What the operating system says; the rest is then as it was. History alone may be in
-/// the way: a mesh does without, and who opens it tells.
+/// Stops at the first I/O error. Errors for the history are ignored: the mesh can run without
+/// it, and opening it reports them.
 #[cfg(unix)]
 pub fn close_to_others(data_dir: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     for name in PRIVATE_DIRS {
         let dir = data_dir.join(name);
         let mut builder = std::fs::DirBuilder::new();
-        let made = builder.recursive(true).mode(0o700).create(&dir);
-        let closed = made.and_then(|()| close(&dir, 0o700));
+        let created = builder.recursive(true).mode(0o700).create(&dir);
+        let result = created.and_then(|()| restrict(&dir, 0o700));
         if !name.starts_with("history") {
-            closed?;
+            result?;
         }
     }
     // With `fsGroup`, the kubelet makes a volume's files group-readable at every mount.
     for key in data_dir.join("identity").read_dir()? {
         let key = key?;
         if key.file_type()?.is_file() {
-            close(&key.path(), 0o600)?;
+            restrict(&key.path(), 0o600)?;
         }
     }
-    match close(&data_dir.join(STATE_FILE), 0o600) {
-        // Who opens it makes it, closed to others.
+    match restrict(&data_dir.join(STATE_FILE), 0o600) {
+        // The store creates the file later, with owner-only access.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        closed => closed,
+        result => result,
     }
 }
 
 #[cfg(unix)]
-fn close(path: &Path, mode: u32) -> std::io::Result<()> {
+fn restrict(path: &Path, mode: u32) -> std::io::Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     let mut permissions = path.metadata()?.permissions();
     if permissions.mode() & 0o077 == 0 {
@@ -196,16 +188,13 @@ fn close(path: &Path, mode: u32) -> std::io::Result<()> {
     std::fs::set_permissions(path, permissions)
 }
 
-/// Where modes do not exist, access lists are the administrator's business.
-///
-/// # Errors
-/// None.
+/// Does nothing: without Unix modes, the administrator manages access lists.
 #[cfg(not(unix))]
 pub fn close_to_others(_data_dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// A path as one word of a POSIX shell.
+/// Quotes a path for a POSIX shell.
 fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@%".contains(c);
@@ -222,10 +211,10 @@ fn login_from_id() -> Option<String> {
     (output.status.success() && !name.is_empty()).then_some(name)
 }
 
-/// A login with everything that SPIFFE does not take replaced by `-`. Source:
+/// Replaces the characters of a login that SPIFFE does not allow with `-`. Source:
 /// SPIFFE ID specification, section 2.2.
 fn sanitised(login: &str) -> String {
-    // `DOMAIN\ada` is ada.
+    // Strip a Windows domain, as in `DOMAIN\ada`.
     let name = login.rsplit('\\').next().unwrap_or(login);
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let clean: String = name
@@ -260,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn data_lies_where_it_was_said_or_at_home() {
+    fn the_data_folder_defaults_to_the_home_folder() {
         let environment = Environment {
             data_home: Some("/home/ada/.local/share".into()),
             current_dir: "/here".into(),
@@ -279,21 +268,21 @@ mod tests {
     }
 
     #[test]
-    fn the_data_folder_is_the_given_one_before_the_chosen_one_before_the_users_own() {
-        let own = Environment {
+    fn the_flag_overrides_the_variable_which_overrides_the_default() {
+        let base = Environment {
             data_home: Some("/home/ada/share".into()),
             current_dir: "/here".into(),
             ..Environment::default()
         };
         let chosen = Environment {
             chosen_data: Some("chosen".into()),
-            ..own.clone()
+            ..base.clone()
         };
         let check = |environment: &Environment, given: Option<&str>, expected: &str| {
             let found = environment.data_dir(given.map(Path::new)).unwrap();
             assert_eq!(found, Path::new(expected));
         };
-        check(&own, None, "/home/ada/share/kgents/default");
+        check(&base, None, "/home/ada/share/kgents/default");
         check(&chosen, None, "/here/chosen");
         check(&chosen, Some("/given"), "/given");
         let printed = chosen.invocation(Path::new("/here/chosen"));
@@ -320,21 +309,24 @@ mod tests {
             installed.invocation(Path::new("/tmp/it's")),
             r"kgents --data '/tmp/it'\''s'"
         );
-        let elsewhere = Environment {
+        let not_on_path = Environment {
             search_path: Vec::new(),
             ..installed
         };
-        assert_eq!(elsewhere.invocation(default), program.display().to_string());
+        assert_eq!(
+            not_on_path.invocation(default),
+            program.display().to_string()
+        );
     }
 
     #[cfg(unix)]
     #[test]
-    fn what_lies_in_an_open_data_folder_is_closed_to_others() {
+    fn private_files_in_an_open_data_folder_become_owner_only() {
         use std::os::unix::fs::PermissionsExt as _;
         let dir = tempfile::tempdir().unwrap();
         let mode = |name: &str| {
-            let facts = dir.path().join(name).metadata().unwrap();
-            facts.permissions().mode() & 0o777
+            let metadata = dir.path().join(name).metadata().unwrap();
+            metadata.permissions().mode() & 0o777
         };
         let set = |name: &str, mode| {
             let permissions = std::fs::Permissions::from_mode(mode);
@@ -342,7 +334,7 @@ mod tests {
         };
         set("", 0o755);
         close_to_others(dir.path()).unwrap();
-        // An empty one would be taken for a damaged one.
+        // An empty state file would be treated as corrupt.
         assert!(!dir.path().join(STATE_FILE).exists());
         drop(kgents_store::store::Store::open(&dir.path().join(STATE_FILE)).unwrap());
         for _new_then_old in 0..2 {
@@ -360,7 +352,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_login_becomes_one_that_spiffe_takes(login in "\\PC{0,300}") {
+        fn every_sanitised_login_is_valid_in_spiffe(login in "\\PC{0,300}") {
             let name = sanitised(&login);
             prop_assert!((1..=LOGIN_CHARS).contains(&name.len()));
             prop_assert!(name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)));

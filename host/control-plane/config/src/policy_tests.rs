@@ -84,10 +84,7 @@ pub fn cases(text: &str) -> Vec<Case> {
     parse::<TestFile>(text).map_or_else(|_| Vec::new(), |file| file.tests)
 }
 
-/// All cases of a mesh folder, each with its file.
-///
-/// # Errors
-/// Every mistake in every file.
+/// Reads all test cases of a mesh folder, each with its file, or returns all errors.
 pub fn read(dir: &Path) -> Result<Vec<(PathBuf, Case)>, Vec<FileError>> {
     let cases = each(
         dir,

@@ -7,26 +7,19 @@ use serde::de::DeserializeOwned;
 use crate::layout::KINDS;
 use crate::values::check_format;
 
-/// Reads a document as a `T`. An empty document is an empty mapping.
-///
-/// # Errors
-/// Every mistake, in the order of the file.
+/// Parses a document as a `T`, or returns all errors in file order. An empty document counts as
+/// an empty mapping.
 pub fn parse<T: JsonSchema + DeserializeOwned>(text: &str) -> Result<T, Vec<Mistake>> {
     kgents_config_yaml::parse(text, check_format)
 }
 
-/// As [`parse`], from a document already read.
-///
-/// # Errors
-/// Every mistake, in the order of the file.
+/// Like [`parse`], for a document that is already a tree.
 pub fn parse_node<T: JsonSchema + DeserializeOwned>(node: Node) -> Result<T, Vec<Mistake>> {
     kgents_config_yaml::parse_node(node, check_format)
 }
 
-/// Reads every resource of a file with `read`; each must be of this `kind`.
-///
-/// # Errors
-/// Every mistake of every resource, in the order of the file.
+/// Calls `read` on each resource of a file, or returns all errors in file order. Every resource
+/// must be of this `kind`.
 pub fn resources<T>(
     text: &str,
     kind: &str,
@@ -48,19 +41,19 @@ pub fn resources<T>(
 }
 
 /// Reports a resource of another kind once, instead of once for each of its fields.
-fn check_kind(node: &Node, wanted: &str) -> Result<(), Mistake> {
+fn check_kind(node: &Node, expected: &str) -> Result<(), Mistake> {
     let Some(kind) = node.get("kind") else {
         return Ok(());
     };
-    let given = kind.text().unwrap_or(wanted);
-    if kgents_config_yaml::distance(given, wanted) <= 2 {
+    let actual = kind.text().unwrap_or(expected);
+    if kgents_config_yaml::distance(actual, expected) <= 2 {
         return Ok(());
     }
-    let fix = match KINDS.iter().find(|(known, _)| *known == given) {
+    let fix = match KINDS.iter().find(|(known, _)| *known == actual) {
         Some((_, folder)) => format!("move it to {folder}/"),
         None => "move it to a file outside the mesh folder".to_owned(),
     };
-    let message = format!("expected `{wanted}`, found `{given}`; {fix}");
+    let message = format!("expected `{expected}`, found `{actual}`; {fix}");
     Err(Mistake::at(kind, "kind", message))
 }
 

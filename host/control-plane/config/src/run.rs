@@ -5,19 +5,19 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// Its name in the data folder.
+/// The name of the run file in the data folder.
 pub const RUN_FILE: &str = "run.json";
 /// Name of the lock in the data folder.
 pub const LOCK_FILE: &str = "lock";
 
-/// A running mesh. Fields may be added, none changes.
+/// The contents of `run.json`. Fields may be added, but not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
     /// Where callers connect, for example `http://127.0.0.1:8420`.
     pub listen: String,
     /// Where `/metrics` is.
     pub admin: String,
-    /// The process.
+    /// The process id.
     pub pid: u32,
     /// The mesh folder, absolute; none when it runs on the built-in defaults.
     #[serde(default)]
@@ -28,29 +28,26 @@ pub struct Run {
     pub cluster: String,
     /// The version of kgents that runs.
     pub version: String,
-    /// Whether only gateways are served there: no command can speak with it.
+    /// Whether the process serves only gateways, so that CLI commands cannot use it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub gateway_only: bool,
 }
 
-/// What is known about the mesh of a data folder.
+/// The state of a data folder's mesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// One runs.
+    /// A mesh is running.
     Running(Run),
-    /// None runs.
+    /// No mesh is running.
     Stopped,
-    /// None runs, but the last one left its `run.json`: it was killed.
+    /// No mesh is running, but a killed one left its `run.json`.
     Stale(Run),
-    /// `run.json` cannot be read as one; the text says why.
+    /// `run.json` is unreadable or invalid, for this reason.
     Unreadable(String),
 }
 
 impl Run {
-    /// Writes it into the data folder, whole or not at all.
-    ///
-    /// # Errors
-    /// What the operating system says.
+    /// Writes `run.json` to the data folder atomically.
     pub fn write(&self, data_dir: &Path) -> std::io::Result<()> {
         let json = serde_json::to_vec_pretty(self)?;
         kgents_atomic_file::write(
@@ -61,8 +58,8 @@ impl Run {
     }
 }
 
-/// Looks whether a mesh runs on a data folder. The lock decides, so a recycled
-/// process id cannot deceive.
+/// Checks whether a mesh is running on a data folder. Uses the lock, because process ids can
+/// be reused.
 pub fn find(data_dir: &Path) -> Found {
     let text = match std::fs::read_to_string(data_dir.join(RUN_FILE)) {
         Ok(text) => text,
@@ -81,8 +78,8 @@ pub fn is_locked(data_dir: &Path) -> bool {
     let Ok(file) = File::open(data_dir.join(LOCK_FILE)) else {
         return false;
     };
-    // Taken only to see whether it can be, and let go as the file closes. Shared,
-    // so that two commands that look at once do not take each other for a mesh.
+    // The lock is released when the file closes. It is shared, so that two commands that check
+    // concurrently do not mistake each other for a mesh.
     matches!(
         file.try_lock_shared(),
         Err(std::fs::TryLockError::WouldBlock)
@@ -121,14 +118,14 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_run_file_says_so() {
+    fn an_invalid_run_file_is_unreadable() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(RUN_FILE), "{").unwrap();
         assert!(matches!(find(dir.path()), Found::Unreadable(_)));
     }
 
     #[test]
-    fn fields_of_a_later_version_do_no_harm() {
+    fn unknown_fields_are_ignored() {
         let text = r#"{"listen":"a","admin":"b","pid":1,"mesh_dir":null,"trust_domain":"t","cluster":"c","version":"9","new":1}"#;
         assert_eq!(serde_json::from_str::<Run>(text).unwrap().version, "9");
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use kgents_types::resources::{AgentCard, CredentialList, Credentials, EnvValue, Program};
 
-/// The files of the credentials that a card names; the card is JSON text.
+/// Returns the credential files that a JSON card refers to.
 pub fn files(json: &str) -> Vec<PathBuf> {
     let Ok(mut card) = serde_json::from_str::<AgentCard>(json) else {
         return Vec::new();
@@ -14,8 +14,8 @@ pub fn files(json: &str) -> Vec<PathBuf> {
     files.map(|file| PathBuf::from(&*file)).collect()
 }
 
-/// The card with whole paths, which it may name relative to the mesh folder `dir`: the mesh can
-/// have been started anywhere. A2A cards name no paths, and stay as they are written.
+/// Resolves a card's relative paths against the mesh folder `dir`, since the mesh may have been
+/// started in any folder. Plain A2A cards have no paths and are returned unchanged.
 pub fn placed(json: String, dir: &Path) -> String {
     let card = serde_json::from_str::<AgentCard>(&json).ok();
     let has_paths =
@@ -23,25 +23,25 @@ pub fn placed(json: String, dir: &Path) -> String {
     let Some(mut card) = card.filter(has_paths) else {
         return json;
     };
-    let place = |path: &mut String| *path = dir.join(&*path).to_string_lossy().into_owned();
-    credential_files(card.spec.credentials.as_mut()).for_each(place);
+    let resolve = |path: &mut String| *path = dir.join(&*path).to_string_lossy().into_owned();
+    credential_files(card.spec.credentials.as_mut()).for_each(resolve);
     if let Some(program) = &mut card.spec.program {
         for value in program.env.values_mut() {
             if let EnvValue::File { file } = value {
-                place(file);
+                resolve(file);
             }
         }
-        if program.cwd.is_some() || !names_a_path_here(program) {
-            place(program.cwd.get_or_insert_default());
+        if program.cwd.is_some() || !has_relative_path(program) {
+            resolve(program.cwd.get_or_insert_default());
         }
     }
     serde_json::to_string(&card).unwrap_or(json)
 }
 
-/// Whether a command names something relative to the folder that the mesh was started in. Such a
-/// program runs there: in the mesh folder it would not find its script, or `.` would give it the
-/// mesh's policies.
-fn names_a_path_here(program: &Program) -> bool {
+/// Whether a command refers to a path relative to the mesh's working directory. Such a program
+/// must run there: in the mesh folder it would not find its script, or `.` would expose the
+/// mesh's policies to it.
+fn has_relative_path(program: &Program) -> bool {
     let values = program
         .command
         .iter()
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn place(mut spec: Value) -> (String, Value) {
+    fn resolve(mut spec: Value) -> (String, Value) {
         spec["description"] = json!("");
         let card = json!({"apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": {"name": "a"}, "spec": spec});
         let json = placed(card.to_string(), Path::new("/mesh"));
@@ -82,7 +82,7 @@ mod tests {
     fn every_file_of_a_secret_is_relative_to_the_mesh_folder() {
         let client = json!({"tokenUrl": "http://a/", "clientId": "c", "secretFile": "c"});
         let all = json!([{"bearerFile": "a"}, {"header": {"name": "x", "file": "/b"}}, {"clientCredentials": client}, "svid"]);
-        let (json, _) = place(json!({"credentials": all}));
+        let (json, _) = resolve(json!({"credentials": all}));
         assert_eq!(
             files(&json),
             ["/mesh/a", "/b", "/mesh/c"].map(PathBuf::from)
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_program_runs_in_the_mesh_folder_unless_it_names_a_path_here() {
-        let cwd = |program: Value| place(json!({"program": program})).1["program"]["cwd"].take();
+        let cwd = |program: Value| resolve(json!({"program": program})).1["program"]["cwd"].take();
         assert_eq!(cwd(json!({"command": ["node", "absent.js"]})), "/mesh/");
         assert_eq!(
             cwd(json!({"command": ["node", "."], "cwd": "files"})),

@@ -58,18 +58,12 @@ impl Default for Command {
     }
 }
 
-/// The card of a server, as JSON text.
-///
-/// # Errors
-/// The mistake, where it has not one place.
+/// Like [`resource`], but returns JSON text.
 pub fn card(name: &Label, server: &Server) -> Result<String, Mistake> {
     Ok(serde_json::to_string(&resource(name, server)?).unwrap_or_default())
 }
 
-/// The card of a server.
-///
-/// # Errors
-/// The mistake, where it has not one place.
+/// Builds the AgentCard of an MCP server. Fails unless exactly one of `url` and `command` is set.
 pub fn resource(name: &Label, server: &Server) -> Result<AgentCard, Mistake> {
     let command = match &server.command {
         Command::List(command) => command.as_slice(),
@@ -122,7 +116,7 @@ pub fn resource(name: &Label, server: &Server) -> Result<AgentCard, Mistake> {
     })
 }
 
-/// `credentials` and `headers` together.
+/// Merges `credentials` and `headers` into one list.
 fn credentials(server: &Server) -> Option<CredentialList> {
     if server.headers.is_empty() {
         return server.credentials.clone();

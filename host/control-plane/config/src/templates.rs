@@ -21,22 +21,22 @@ const CARD_COMMENT: &str =
 /// The folder cannot be written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file is there already.
+    /// A file already exists.
     #[error("`{}` already exists", .0.display())]
     Exists(PathBuf),
-    /// The operating system said no.
+    /// An I/O operation failed.
     #[error("cannot write `{}`", path.display())]
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
 }
 
 /// Name and text of the policy that lets the local operator do everything.
-/// `operator` has only characters that SPIFFE takes, so it needs no escaping.
+/// `operator` is a valid SPIFFE path segment, so it needs no escaping.
 pub fn operator_policy(operator: &str) -> (&'static str, String) {
     (
         "operator.cedar",
@@ -63,25 +63,23 @@ pub fn allow_policy(agent: &str) -> (String, String) {
     )
 }
 
-/// Id of that policy.
+/// Returns the id of the policy from [`allow_policy`].
 pub fn allow_policy_id(agent: &str) -> String {
     format!("allow-{agent}")
 }
 
-/// Writes a card like [`put`], for its owner alone: arguments, URLs and variables may hold secrets.
-///
-/// # Errors
-/// When the disk says no.
+/// Writes a card like [`put`], with owner-only access: its arguments, URLs and variables may
+/// hold secrets.
 pub fn put_card(path: &Path, card: &AgentCard) -> Result<(), Error> {
     let yaml = serde_saphyr::to_string(card).unwrap_or_default();
     put_with_mode(path, &format!("{CARD_COMMENT}{yaml}"), 0o600)
 }
 
-/// Writes a mesh folder and tells which files, relative to it.
+/// Writes a new mesh folder and returns the relative paths of its files.
 ///
 /// # Errors
-/// When one of the files is there already and `force` is not set (then nothing
-/// is written), or the disk says no.
+/// An I/O error, or `Exists` if one of the files exists and `force` is not set. In that case
+/// nothing is written.
 pub fn write(dir: &Path, operator: &str, force: bool) -> Result<Vec<PathBuf>, Error> {
     let (policy, policy_text) = operator_policy(operator);
     let (reflexes, reflexes_text) = reflexes_policy();
@@ -111,18 +109,12 @@ pub fn write(dir: &Path, operator: &str, force: bool) -> Result<Vec<PathBuf>, Er
     Ok(files.into_iter().map(|(file, _)| file).collect())
 }
 
-/// Writes one file whole or not at all, so that a watcher never reads half.
-///
-/// # Errors
-/// When the disk says no.
+/// Writes a file atomically, so that a watcher never reads a partial one.
 pub fn put(path: &Path, text: &str) -> Result<(), Error> {
     put_with_mode(path, text, 0o666)
 }
 
-/// The same for a new file with these Unix permissions.
-///
-/// # Errors
-/// When the disk says no.
+/// Like [`put`], with these Unix permissions.
 pub fn put_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
     kgents_atomic_file::write(path, text.as_bytes(), mode).map_err(|source| Error::Io {
         path: path.to_owned(),
@@ -135,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_overwritten_unless_it_is_asked_for() {
+    fn nothing_is_overwritten_without_force() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("policies")).unwrap();
         let mine = dir.path().join("policies/operator.cedar");
@@ -149,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_card_that_the_readme_shows_is_one() {
+    fn the_card_in_the_readme_is_valid() {
         let yaml = AGENTS_README
             .split("```yaml\n")
             .nth(1)
@@ -190,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn no_template_keeps_a_hole() {
+    fn all_placeholders_are_replaced() {
         for text in [operator_policy("ada").1, allow_policy("planner").1] {
             assert!(
                 !text.contains("{operator}") && !text.contains("{agent}"),

@@ -18,7 +18,7 @@ pub use crate::resources::{Example, Label};
 #[schemars(with = "String", extend("format" = "kgents-duration", "examples" = ["10s", "2m 30s"]))]
 pub struct Span(Duration);
 
-/// Longest duration a file may ask for: longer is a slip of the unit.
+/// The longest allowed duration. A longer one probably has the wrong unit.
 const SPAN_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// An age like `400d` or `7years`.
@@ -92,7 +92,7 @@ impl Span {
         self.0
     }
 
-    /// A default from this program's own constants.
+    /// Wraps a built-in default without validating it.
     pub const fn of(duration: Duration) -> Self {
         Self(duration)
     }
@@ -102,9 +102,9 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let right = "write a duration like `10s` or `2m 30s`";
+        let hint = "write a duration like `10s` or `2m 30s`";
         let duration = humantime::parse_duration(text)
-            .map_err(|_| format!("`{text}` is not a duration; {right}"))?;
+            .map_err(|_| format!("`{text}` is not a duration; {hint}"))?;
         if duration.is_zero() || duration > SPAN_MAX {
             return Err(format!(
                 "`{text}` must be greater than 0 and at most `1day`"
@@ -138,7 +138,7 @@ impl Address {
         self.0
     }
 
-    /// A default from this program's own constants.
+    /// Wraps a built-in default.
     pub const fn of(address: SocketAddr) -> Self {
         Self(address)
     }
@@ -157,7 +157,7 @@ impl FromStr for Address {
 }
 
 impl Range {
-    /// This machine.
+    /// Returns the loopback range.
     pub fn loopback() -> Self {
         Self {
             text: "loopback".to_owned(),
@@ -165,7 +165,7 @@ impl Range {
         }
     }
 
-    /// The dialler's rule.
+    /// Returns the range as an egress rule.
     pub const fn rule(&self) -> Rule {
         self.rule
     }
@@ -183,7 +183,7 @@ impl FromStr for Range {
 }
 
 impl TrustDomain {
-    /// A default from this program's own constants, which a test checks.
+    /// Wraps a built-in default without validating it; a test does that.
     pub fn of(text: &'static str) -> Self {
         Self(text.to_owned())
     }
@@ -220,12 +220,13 @@ impl FromStr for HttpUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("`{text}` is not a URL; write one like `https://mesh.example.com`");
-        let uri: http::Uri = text.parse().map_err(|_| wrong())?;
+        let invalid =
+            || format!("`{text}` is not a URL; write one like `https://mesh.example.com`");
+        let uri: http::Uri = text.parse().map_err(|_| invalid())?;
         if !matches!(uri.scheme_str(), Some("http" | "https")) {
-            return Err(wrong());
+            return Err(invalid());
         }
-        let authority = uri.authority().ok_or_else(wrong)?;
+        let authority = uri.authority().ok_or_else(invalid)?;
         if authority.as_str().contains('@') {
             return Err("a URL must not contain a password; put it under `credentials`".to_owned());
         }
@@ -256,7 +257,7 @@ impl TryFrom<String> for RedisAddress {
     }
 }
 
-// Not by `written_as_text`, which shows what it writes.
+// `written_as_text` is not used here, because its `Display` would print the password.
 impl From<RedisAddress> for String {
     fn from(value: RedisAddress) -> Self {
         value.0.secret().to_owned()
@@ -317,10 +318,7 @@ written_as_text! {
     };
 }
 
-/// Checks a text against one of the formats above, for the schema's check.
-///
-/// # Errors
-/// What is wrong with it, with what would be right.
+/// Validates a string against a `kgents-*` schema format. Unknown formats are accepted.
 pub fn check_format(format: &str, text: &str) -> Result<(), String> {
     match format {
         "kgents-duration" => text.parse::<Span>().map(drop),
@@ -344,7 +342,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn each_format_takes_what_is_right_and_refuses_what_is_wrong() {
+    fn each_format_accepts_valid_and_rejects_invalid_strings() {
         let cases = [
             ("kgents-duration", "10s", true),
             ("kgents-duration", "0s", false),
@@ -381,8 +379,12 @@ mod tests {
             ("kgents-redis", "http://a.example", false),
             ("kgents-redis", "redis://a.example/first", false),
         ];
-        for (format, text, right) in cases {
-            assert_eq!(check_format(format, text).is_ok(), right, "{format} {text}");
+        for (format, text, is_valid) in cases {
+            assert_eq!(
+                check_format(format, text).is_ok(),
+                is_valid,
+                "{format} {text}"
+            );
         }
     }
 

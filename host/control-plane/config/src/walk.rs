@@ -33,7 +33,7 @@ pub fn files_below(
                 pending.push(relative);
             }
         }
-        // Of two links to one folder, the same one is taken each time.
+        // Sort, so that the choice between two links to one folder is deterministic.
         pending.sort_by(|a, b| b.cmp(a));
     }
     files.sort();

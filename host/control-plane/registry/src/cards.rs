@@ -20,34 +20,34 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where the mesh publishes the keys with which it signs.
+/// The path at which the mesh publishes its card signing keys.
 pub const KEYS_PATH: &str = "/.well-known/jwks.json";
-/// Served cards whose signatures are remembered, of about a kilobyte each.
-const SIGNED: usize = 4_096;
-/// How often others' keys are fetched again, and ours looked at.
-const EVERY: Duration = Duration::from_secs(60 * 60);
-/// How soon those are tried again that could not be fetched.
-const RETRY: Duration = Duration::from_secs(60);
+/// The number of cached signatures of served cards, about a kilobyte each.
+const SIGNATURE_CACHE_ENTRIES: usize = 4_096;
+/// How often signers' keys are fetched again and the mesh's key is checked for rotation.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// The delay before retrying after a failed key fetch.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What the operator says about signed cards.
+/// The configuration of card signing and verification.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// Whose signatures count.
+    /// The trusted signers.
     pub signers: Vec<Signer>,
-    /// Addresses below which a card may say that its keys are.
+    /// URL prefixes under which a card's `jku` may point to its keys.
     pub issuers: Vec<String>,
-    /// Whether cards from elsewhere are refused that nobody of those signed.
+    /// Whether submitted and fetched cards must have a trusted signature.
     pub required: bool,
-    /// Whether the cards that are served have nothing for clients of A2A 0.3.
+    /// Whether served cards omit the fields for A2A 0.3 clients.
     pub omit_legacy: bool,
-    /// How callers reach this mesh, `http://host:port`: cards are signed for these only.
+    /// The mesh's base URLs, `http://host:port`. Cards are signed only for these.
     pub addresses: Vec<String>,
 }
 
-/// Whom to trust, and what we sign.
+/// Verifies incoming cards and signs served cards.
 pub struct Cards {
     trust: Arc<Trust>,
-    dial: Arc<dyn Upstream>,
+    upstream: Arc<dyn Upstream>,
     required: bool,
     omit_legacy: bool,
     addresses: Vec<String>,
@@ -56,42 +56,39 @@ pub struct Cards {
 }
 
 impl Cards {
-    /// Opens the keys in `dir`, making one (mode 0600) on first use.
-    ///
-    /// # Errors
-    /// When one cannot be read, made, or is no key.
+    /// Loads the signing keys in `dir`, and creates one (mode 0600) on first use. Fails if a key
+    /// is unreadable or invalid, or cannot be created.
     pub fn open(
         dir: &Path,
         settings: &Settings,
         trust: Arc<Trust>,
-        dial: Arc<dyn Upstream>,
+        upstream: Arc<dyn Upstream>,
         now_ms: u64,
     ) -> Result<Self, Error> {
         Ok(Self {
             trust,
-            dial,
+            upstream,
             required: settings.required,
             omit_legacy: settings.omit_legacy,
             addresses: settings.addresses.clone(),
             keys: Keyring::open(dir, "cards", now_ms)?,
-            signed: quick_cache::sync::Cache::new(SIGNED),
+            signed: quick_cache::sync::Cache::new(SIGNATURE_CACHE_ENTRIES),
         })
     }
 
-    /// The public halves of the mesh's keys, as a JWKS.
+    /// Returns the mesh's public keys as a JWKS.
     pub fn key_set(&self) -> Payload {
         self.keys.published()
     }
 
-    /// A card as callers get it: with the mesh's signature, where `base_url` is an address
-    /// of the mesh. Signed once, as long as it stays the same. `standing` is that of the card
-    /// that it was made from.
-    pub fn served(&self, mut card: Payload, standing: &SignatureStatus, base_url: &str) -> Payload {
+    /// Prepares a card for serving, and signs it if `base_url` is an address of the mesh.
+    /// Signatures are cached by content. `status` is the signature status of the source card.
+    pub fn served(&self, mut card: Payload, status: &SignatureStatus, base_url: &str) -> Payload {
         if self.omit_legacy {
             card = kgents_a2a::without_legacy(&card);
         }
         let base_url = base_url.trim_end_matches('/');
-        if !self.addresses.iter().any(|own| own == base_url) {
+        if !self.addresses.iter().any(|address| address == base_url) {
             return card;
         }
         let key = self.keys.signing();
@@ -107,13 +104,15 @@ impl Cards {
         };
         let signed = self.signed.get_or_insert_with(&digest, signing);
         let text = std::str::from_utf8(card.as_bytes()).unwrap_or_default();
-        // Anybody may have added what the agent's signature leaves out. The first of ours, in the
-        // SDKs' form, leaves it out too.
-        let is_loose = matches!(standing, SignatureStatus::Verified(verified)
+        // Fields that the agent's signature does not cover could be forged. If any are served,
+        // attach only our first signature, which is in the SDKs' form and omits them too.
+        let has_unsigned_fields = matches!(status, SignatureStatus::Verified(verified)
             if verified.not_covered.len() >= NAMED_MAX
                 || verified.not_covered.iter().any(|path| is_passed_on(path)));
         let signed = signed.and_then(|all| match all.first() {
-            Some(first) if is_loose => with_signatures(text, std::slice::from_ref(first)),
+            Some(first) if has_unsigned_fields => {
+                with_signatures(text, std::slice::from_ref(first))
+            }
             _ => with_signatures(text, &all),
         });
         match signed.map(|signed| Payload::parse(Bytes::from(signed))) {
@@ -123,11 +122,11 @@ impl Cards {
         }
     }
 
-    /// Whether a card from elsewhere may be registered. Fetches the keys first that its
-    /// signatures need, from where the operator says or allows.
+    /// Checks whether a submitted or fetched card may be registered. First fetches any missing
+    /// keys from trusted signers and issuers.
     ///
     /// # Errors
-    /// `Refused` where signatures are required and none of this card counts.
+    /// `Refused` if signatures are required and the card has no trusted one.
     pub async fn admit(&self, card: &Card) -> Result<(), Failure> {
         self.fetch(self.trust.wanted(card.raw().as_bytes())).await;
         if !self.required {
@@ -149,12 +148,12 @@ impl Cards {
             .hint(hint))
     }
 
-    /// What the signatures of a card say, by the keys that are known now.
+    /// Verifies a card's signatures with the currently known keys.
     pub fn standing(&self, card: &Payload) -> SignatureStatus {
         self.trust.judge(card.as_bytes())
     }
 
-    /// Keeps others' keys fresh and changes ours in time, for as long as the mesh runs.
+    /// Runs forever: refreshes the signers' keys, verifies cards again, and rotates the mesh's key.
     pub async fn tend(
         &self,
         registry: &Arc<Registry>,
@@ -162,14 +161,14 @@ impl Cards {
     ) {
         loop {
             let (trust, directory) = (Arc::clone(&self.trust), registry.directory());
-            let looking = move || {
+            let list_key_sets = move || {
                 let cards = directory.agents().map(|agent| &agent.card);
-                trust.everything(cards.map(|card| card.raw().as_bytes().as_ref()))
+                trust.all_key_sets(cards.map(|card| card.raw().as_bytes().as_ref()))
             };
-            let wanted = tokio::task::spawn_blocking(looking).await;
+            let wanted = tokio::task::spawn_blocking(list_key_sets).await;
             let is_complete = self.fetch(wanted.unwrap_or_default()).await;
-            let judging = Arc::clone(registry);
-            match tokio::task::spawn_blocking(move || judging.judge_again()).await {
+            let registry = Arc::clone(registry);
+            match tokio::task::spawn_blocking(move || registry.judge_again()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(failure)) => tracing::error!(failure.message, "signed cards"),
                 Err(error) => tracing::error!(%error, "signed cards"),
@@ -180,16 +179,21 @@ impl Cards {
                     "failed to rotate the card signing key; keeping the current one"
                 );
             }
-            tokio::time::sleep(if is_complete { EVERY } else { RETRY }).await;
+            tokio::time::sleep(if is_complete {
+                REFRESH_INTERVAL
+            } else {
+                RETRY_INTERVAL
+            })
+            .await;
         }
     }
 
-    /// Fetches key sets; false when one did not come. What was there of it stays a while.
+    /// Fetches key sets and returns false if any fetch failed. Earlier keys stay valid for a day.
     async fn fetch(&self, wanted: Vec<Wanted>) -> bool {
         let mut is_complete = true;
         for wanted in wanted {
             let (signer, url) = (&*wanted.signer, wanted.url.as_str());
-            let fetched = self.dial.fetch_card(url).await;
+            let fetched = self.upstream.fetch_card(url).await;
             let read = fetched.map_err(|failure| failure.message).and_then(|body| {
                 let keys = kgents_card_signing::KeySet::read(body.as_bytes());
                 keys.map_err(|error| error.to_string())
@@ -204,7 +208,7 @@ impl Cards {
     }
 }
 
-/// None of our own cards comes to this; an agent's can, by names that have two meanings.
+/// Falls back to the unsigned card. This happens only for an agent's card with duplicate keys.
 fn unsigned(card: Payload, error: &dyn std::error::Error) -> Payload {
     tracing::warn!(%error, "serving a card without the mesh's signature");
     card

@@ -16,18 +16,18 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Probes remembered for each agent.
-const REMEMBERED: usize = 16;
-/// Agents probed at the same time.
-const AT_ONCE: usize = 32;
-/// Slower than this is degraded. Source: the earlier system.
+/// The number of probe results kept per agent.
+const PROBES_KEPT: usize = 16;
+/// The maximum number of concurrent probes.
+const CONCURRENT_PROBES: usize = 32;
+/// An agent that responds more slowly than this is degraded.
 const SLOW_MS: u32 = 5_000;
-/// So many failures in a row are a failed agent.
+/// The number of consecutive failed probes after which an agent is failed.
 const FAILURES: u32 = 3;
-/// Probes older than this many intervals say nothing.
+/// Probe results older than this many intervals are ignored.
 const STALE_INTERVALS: u32 = 6;
 
-/// What the mesh knows of the agents' health.
+/// Probes agents and tracks their health.
 pub struct Health {
     decider: kgents_engine::Health,
     probe: Arc<dyn Probe>,
@@ -40,7 +40,7 @@ pub struct Health {
     changes: AtomicU64,
 }
 
-/// Hears of each change; may not block, nor ask the prober.
+/// A callback for health changes. It must not block or call back into [`Health`].
 pub type Listener = Box<dyn Fn(Change) + Send + Sync>;
 
 /// An agent's health changed.
@@ -52,22 +52,22 @@ pub struct Change {
     pub was: Status,
     /// Its state now.
     pub status: Status,
-    /// One sentence for a person.
+    /// A one-sentence explanation.
     pub reason: String,
-    /// The reflexes that led to it; none where probes did.
+    /// The chain of reflexes that caused the change; empty if probes caused it.
     pub reflexes: Lineage,
 }
 
-/// A state that holds for a while, whatever the probes say.
+/// A temporary health override, which takes precedence over probe results.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Mark {
     /// The state.
     pub status: Status,
-    /// One sentence for a person.
+    /// A one-sentence explanation.
     pub reason: String,
-    /// When [`Health::end_marks`] ends it, by a clock that nobody sets.
+    /// The expiry time on the monotonic clock; see [`Health::end_marks`].
     pub until: Duration,
-    /// The reflexes that led to it; the last one set it.
+    /// The chain of reflexes that led to the mark; the last one set it.
     pub reflexes: Lineage,
     /// Whether a tenant's reflex set it. Such a mark does not replace the operator's.
     pub is_from_tenant: bool,
@@ -75,16 +75,16 @@ pub struct Mark {
 
 #[derive(Default)]
 struct AgentHealth {
-    /// Of the card that was probed; another one starts anew.
+    /// The revision of the probed card. A new revision resets the probe results.
     revision: u64,
     probes: VecDeque<Judged>,
-    /// What the probes mean, and the decider's sentence on it.
+    /// The decider's status and explanation for the probe results.
     verdict: Option<(Status, String)>,
     mark: Option<Mark>,
 }
 
 impl Health {
-    /// Probes all agents of the registry, each once in `every`.
+    /// Creates a prober for the registry's agents, with the probe interval `every`.
     pub fn new(
         decider: kgents_engine::Health,
         probe: Arc<dyn Probe>,
@@ -105,13 +105,12 @@ impl Health {
         }
     }
 
-    /// Has `listener` hear of every change from now on; there is one.
+    /// Sets the listener for health changes. Only the first call has an effect.
     pub fn on_change(&self, listener: Listener) {
-        // A second one would be a mistake of ours, and the first stays.
         let _ = self.listener.set(listener);
     }
 
-    /// How often the health of an agent has changed.
+    /// Returns the total number of health changes.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }
@@ -121,10 +120,10 @@ impl Health {
         self.every
     }
 
-    /// Why an agent's health is what it is: the decider's last sentence, or the mark's.
+    /// Explains an agent's health, with the reason of its mark or of the decider's last verdict.
     pub fn reason(&self, agent: &Agent) -> String {
         let known = self.known.lock();
-        // What is known of the name may be of the card before.
+        // The stored state may belong to the agent's previous card.
         let state = known.get(&agent.name).map(|known| known.state(agent));
         let state = state.filter(|(status, _)| *status == agent.status());
         state
@@ -132,21 +131,21 @@ impl Health {
             .1
     }
 
-    /// Sets an agent's health for a while, if `may_still` says so of who marks it: what was
-    /// lifted stays so.
-    pub fn mark(&self, agent: &Agent, mark: Mark, may_still: impl FnOnce() -> bool) {
+    /// Overrides an agent's health temporarily. `is_allowed` is checked under the lock, so that a
+    /// reflex whose marks were just lifted cannot set one again.
+    pub fn mark(&self, agent: &Agent, mark: Mark, is_allowed: impl FnOnce() -> bool) {
         let lineage = mark.reflexes.clone();
         let mut known = self.known.lock();
-        if !may_still() {
+        if !is_allowed() {
             return;
         }
-        let one = known.entry(agent.name.clone()).or_default();
+        let health = known.entry(agent.name.clone()).or_default();
         let is_operators = |known: &Mark| !known.is_from_tenant && known.status != Status::Unknown;
-        if mark.is_from_tenant && one.mark.as_ref().is_some_and(is_operators) {
+        if mark.is_from_tenant && health.mark.as_ref().is_some_and(is_operators) {
             return;
         }
-        one.mark = Some(mark);
-        let change = self.settle(agent, one, lineage);
+        health.mark = Some(mark);
+        let change = self.update_status(agent, health, lineage);
         drop(known);
         if self.notify(change) {
             self.marked.notify_one();
@@ -156,37 +155,37 @@ impl Health {
     /// Sets the health of an agent of another cluster, which is not probed from here.
     pub fn report(&self, agent: &Agent, status: Status, reason: String) {
         let mut known = self.known.lock();
-        let one = known.entry(agent.name.clone()).or_default();
-        one.verdict = Some((status, reason));
-        let change = self.settle(agent, one, Lineage::default());
+        let health = known.entry(agent.name.clone()).or_default();
+        health.verdict = Some((status, reason));
+        let change = self.update_status(agent, health, Lineage::default());
         drop(known);
         if self.notify(change) {
             self.marked.notify_one();
         }
     }
 
-    /// Ends the marks whose time is over.
+    /// Removes expired marks.
     pub fn end_marks(&self, now: Duration) {
         self.unmark(|mark| mark.until <= now);
     }
 
-    /// Ends the marks that this reflex has set.
+    /// Removes the marks that this reflex set.
     pub fn lift(&self, reflex: &str) {
         self.unmark(|mark| mark.reflexes.last() == Some(reflex));
     }
 
-    fn unmark(&self, is_over: impl Fn(&Mark) -> bool) {
-        let mut over = Vec::new();
+    fn unmark(&self, should_remove: impl Fn(&Mark) -> bool) {
+        let mut unmarked = Vec::new();
         for (name, known) in self.known.lock().iter_mut() {
-            if known.mark.take_if(|mark| is_over(mark)).is_some() {
-                over.push(name.clone());
+            if known.mark.take_if(|mark| should_remove(mark)).is_some() {
+                unmarked.push(name.clone());
             }
         }
         let directory = self.registry.directory();
-        for agent in over.iter().filter_map(|name| directory.agent(name)) {
+        for agent in unmarked.iter().filter_map(|name| directory.agent(name)) {
             let mut known = self.known.lock();
-            let one = known.entry(agent.name.clone()).or_default();
-            let change = self.settle(agent, one, Lineage::default());
+            let health = known.entry(agent.name.clone()).or_default();
+            let change = self.update_status(agent, health, Lineage::default());
             drop(known);
             if self.notify(change) {
                 self.marked.notify_one();
@@ -199,7 +198,7 @@ impl Health {
         self.marked.notified().await;
     }
 
-    /// Whether anything answers at an agent's endpoint now. Its health does not change by this.
+    /// Probes an agent's endpoint once, without changing its health.
     pub async fn is_reachable(&self, agent: &Agent) -> bool {
         let outcome = self.probe.probe(agent).await;
         matches!(outcome, Outcome::Answered(_) | Outcome::Status(_))
@@ -219,15 +218,15 @@ impl Health {
         futures_util::stream::iter(agents)
             .map(|agent| async move {
                 let outcome = self.probe.probe(&agent).await;
-                self.note(&agent, outcome)
+                self.record_probe(&agent, outcome)
             })
-            .buffer_unordered(AT_ONCE)
+            .buffer_unordered(CONCURRENT_PROBES)
             .fold(false, |changed, this| async move { changed || this })
             .await
     }
 
-    fn note(&self, agent: &Agent, outcome: Outcome) -> bool {
-        // Something else may answer, or nothing, where it was before.
+    fn record_probe(&self, agent: &Agent, outcome: Outcome) -> bool {
+        // The server may have been replaced or stopped, so its card may be outdated.
         if !matches!(outcome, Outcome::Answered(_)) {
             agent.renewal.doubt();
         }
@@ -235,7 +234,7 @@ impl Health {
         let mut all = self.known.lock();
         let known = all.entry(agent.name.clone()).or_default();
         if known.revision != agent.revision {
-            // A mark is of the agent, whatever its card says.
+            // A mark applies to the agent, so it survives a card change.
             *known = AgentHealth {
                 revision: agent.revision,
                 mark: known.mark.take(),
@@ -246,7 +245,7 @@ impl Health {
             at_ms: now,
             outcome,
         });
-        while known.probes.len() > REMEMBERED {
+        while known.probes.len() > PROBES_KEPT {
             known.probes.pop_front();
         }
         let stale = (self.every * STALE_INTERVALS).as_millis();
@@ -272,13 +271,18 @@ impl Health {
             Verdict::Failed => Status::Failed,
         };
         known.verdict = Some((status, verdict.reason));
-        let change = self.settle(agent, known, Lineage::default());
+        let change = self.update_status(agent, known, Lineage::default());
         drop(all);
         self.notify(change)
     }
 
-    /// Brings an agent's state to what is known; tells what that changed.
-    fn settle(&self, agent: &Agent, known: &AgentHealth, reflexes: Lineage) -> Option<Change> {
+    /// Updates the agent's status from its mark or verdict, and returns the change, if any.
+    fn update_status(
+        &self,
+        agent: &Agent,
+        known: &AgentHealth,
+        reflexes: Lineage,
+    ) -> Option<Change> {
         let (status, reason) = known.state(agent);
         let was = agent.status();
         agent.set_status(status).then(|| Change {
@@ -309,7 +313,7 @@ impl Health {
 }
 
 impl AgentHealth {
-    /// The agent's state, and why.
+    /// Returns the agent's status and the reason for it.
     fn state(&self, agent: &Agent) -> (Status, String) {
         if let Some(mark) = &self.mark {
             return (mark.status, mark.reason.clone());

@@ -13,7 +13,7 @@ pub struct EncoderFailure {
     pub code: &'static str,
 }
 
-/// What is counted of the encoder; the registry has it before the rest is there.
+/// The encoder's metrics. They are created with the agent registry and registered later.
 #[derive(Clone, Debug, Default)]
 pub struct EncoderMetrics {
     failures: Family<EncoderFailure, Counter>,
@@ -21,7 +21,7 @@ pub struct EncoderMetrics {
 }
 
 impl EncoderMetrics {
-    /// Registers them.
+    /// Adds the metrics to a Prometheus registry.
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "kgents_encoder_failures",
@@ -45,7 +45,7 @@ impl EncoderMetrics {
         self.failures.get_or_create(&EncoderFailure { code }).get()
     }
 
-    /// Tells how many agents wait for vectors now.
+    /// Sets the number of agents that are waiting for embeddings.
     pub fn count_waiting(&self, count: usize) {
         self.waiting.set(i64::try_from(count).unwrap_or(i64::MAX));
     }

@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long keys count that cannot be fetched again.
-const KEPT: Duration = Duration::from_secs(24 * 60 * 60);
-/// How soon a key set is fetched again because a card names a key that is not in it.
-const AGAIN: Duration = Duration::from_secs(60);
-/// Key sets of issuers that are remembered; who registers cards makes their names up.
+/// How long fetched keys stay valid if they cannot be refreshed.
+const KEY_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+/// The minimum interval between fetches of a key set that cards with unknown keys trigger.
+const REFETCH_INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum number of cached key sets. Cards choose their URLs, so they need a limit.
 const SETS_MAX: usize = 1_024;
 
-/// Somebody whose signatures count.
+/// A trusted signer of cards.
 #[derive(Clone, Debug)]
 pub struct Signer {
-    /// What policies call them.
+    /// The signer's name in policies.
     pub name: String,
     /// Their public keys.
     pub keys: SignerKeys,
@@ -27,46 +27,46 @@ pub struct Signer {
 /// Where a signer's keys are.
 #[derive(Clone, Debug)]
 pub enum SignerKeys {
-    /// Here.
+    /// Keys that were loaded from the configuration.
     Known(KeySet),
-    /// At this URL, as a JWKS.
+    /// The URL of a JWKS.
     At(String),
 }
 
 /// A key set to be fetched.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Wanted {
-    /// Whose it is.
+    /// The signer or issuer that the keys belong to.
     pub signer: Arc<str>,
-    /// Where it is.
+    /// The URL of the JWKS.
     pub url: String,
 }
 
-/// What came of fetching one.
+/// The last keys fetched from a URL, and the time of the last attempt.
 struct FetchedKeys {
     keys: Option<(KeySet, Instant)>,
-    tried: Instant,
+    last_attempt: Instant,
 }
 
-/// Whom the operator trusts, with the keys that are known of them. By default nobody.
+/// The trusted signers and their known keys. The default trusts no signer.
 #[derive(Default)]
 pub struct Trust {
-    /// Signers whose keys are published somewhere.
+    /// Signers whose keys are fetched from a URL.
     published: Vec<Wanted>,
     issuers: Vec<Arc<str>>,
-    given: Vec<Trusted>,
+    configured: Vec<Trusted>,
     fetched: Mutex<BTreeMap<Wanted, FetchedKeys>>,
     known: ArcSwap<Vec<Trusted>>,
 }
 
 impl Trust {
-    /// Trusts these signers, and keys that lie below the addresses of these issuers.
+    /// Trusts these signers, and the key sets under these issuers' URL prefixes.
     pub fn new(signers: &[Signer], issuers: &[String]) -> Self {
-        let (mut given, mut published) = (Vec::new(), Vec::new());
+        let (mut configured, mut published) = (Vec::new(), Vec::new());
         for Signer { name, keys } in signers {
             let signer: Arc<str> = name.as_str().into();
             match keys {
-                SignerKeys::Known(keys) => given.push(Trusted {
+                SignerKeys::Known(keys) => configured.push(Trusted {
                     signer,
                     key_set: None,
                     keys: keys.clone(),
@@ -80,13 +80,13 @@ impl Trust {
         Self {
             published,
             issuers: issuers.iter().map(|url| url.as_str().into()).collect(),
-            known: ArcSwap::from_pointee(given.clone()),
-            given,
+            known: ArcSwap::from_pointee(configured.clone()),
+            configured,
             fetched: Mutex::default(),
         }
     }
 
-    /// What signatures say of a card, as it came, by the keys that are known now.
+    /// Verifies the signatures of an unmodified card with the currently known keys.
     pub fn judge(&self, card: &[u8]) -> SignatureStatus {
         if !may_be_signed(card) {
             return SignatureStatus::Unsigned;
@@ -101,7 +101,7 @@ impl Trust {
         }
     }
 
-    /// The key sets that are missing to judge this card.
+    /// Returns the key sets that must be fetched to verify this card.
     pub fn wanted(&self, card: &[u8]) -> Vec<Wanted> {
         let SignatureStatus::Unverified {
             code: "unknown-key" | "broken",
@@ -112,24 +112,28 @@ impl Trust {
         };
         let fetched = self.fetched.lock();
         let is_due = |wanted: &Wanted| {
-            let tried = fetched.get(wanted).map(|fetched| fetched.tried);
-            tried.is_none_or(|tried| tried.elapsed() > AGAIN)
+            let last_attempt = fetched.get(wanted).map(|fetched| fetched.last_attempt);
+            last_attempt.is_none_or(|last_attempt| last_attempt.elapsed() > REFETCH_INTERVAL)
         };
-        let wanted = self.published.iter().cloned().chain(self.named(card));
+        let wanted = self
+            .published
+            .iter()
+            .cloned()
+            .chain(self.referenced_by(card));
         wanted.filter(is_due).collect()
     }
 
-    /// All key sets that the signers publish, and that these cards name.
-    pub(crate) fn everything<'a>(&self, cards: impl Iterator<Item = &'a [u8]>) -> Vec<Wanted> {
+    /// Returns all key sets that signers publish or these cards refer to.
+    pub(crate) fn all_key_sets<'a>(&self, cards: impl Iterator<Item = &'a [u8]>) -> Vec<Wanted> {
         let mut wanted = self.published.clone();
-        wanted.extend(cards.flat_map(|card| self.named(card)));
+        wanted.extend(cards.flat_map(|card| self.referenced_by(card)));
         wanted.sort_unstable();
         wanted.dedup();
         wanted
     }
 
-    /// The key sets that a card names, below an issuer's address.
-    fn named(&self, card: &[u8]) -> Vec<Wanted> {
+    /// Returns the key sets that a card refers to under a trusted issuer's prefix.
+    fn referenced_by(&self, card: &[u8]) -> Vec<Wanted> {
         if self.issuers.is_empty() || !may_be_signed(card) {
             return Vec::new();
         }
@@ -148,25 +152,25 @@ impl Trust {
         urls.filter_map(wanted).collect()
     }
 
-    /// Notes the keys that were fetched, or that they were not.
+    /// Records the result of a fetch; `keys` is `None` if it failed.
     pub fn learn(&self, wanted: Wanted, keys: Option<KeySet>) {
         let mut fetched = self.fetched.lock();
-        // Also of sets that no card names any more, and of those that never were.
-        fetched.retain(|_, FetchedKeys { keys, tried }| {
-            keys.take_if(|(_, at)| at.elapsed() > KEPT);
-            keys.is_some() || tried.elapsed() <= AGAIN
+        // Evict expired keys and old failed attempts, including those that no card refers to.
+        fetched.retain(|_, FetchedKeys { keys, last_attempt }| {
+            keys.take_if(|(_, at)| at.elapsed() > KEY_TTL);
+            keys.is_some() || last_attempt.elapsed() <= REFETCH_INTERVAL
         });
         if fetched.len() >= SETS_MAX && !fetched.contains_key(&wanted) {
             return;
         }
         let now = Instant::now();
-        let place = fetched.entry(wanted).or_insert(FetchedKeys {
+        let entry = fetched.entry(wanted).or_insert(FetchedKeys {
             keys: None,
-            tried: now,
+            last_attempt: now,
         });
-        place.tried = now;
+        entry.last_attempt = now;
         if let Some(keys) = keys {
-            place.keys = Some((keys, now));
+            entry.keys = Some((keys, now));
         }
         let by_url = fetched
             .iter()
@@ -174,27 +178,27 @@ impl Trust {
                 let (keys, _) = fetched.keys.as_ref()?;
                 Some(Trusted {
                     signer: Arc::clone(signer),
-                    // An issuer has many sets: each vouches for the cards that name it.
+                    // An issuer's key set is valid only for the cards that refer to its URL.
                     key_set: self.issuers.contains(signer).then(|| url.clone()),
                     keys: keys.clone(),
                 })
             });
-        let known = self.given.iter().cloned().chain(by_url).collect();
+        let known = self.configured.iter().cloned().chain(by_url).collect();
         self.known.store(Arc::new(known));
     }
 }
 
-/// Most cards have no signature, and are not read once more for that.
+/// A cheap check that avoids parsing unsigned cards, which are the majority.
 fn may_be_signed(card: &[u8]) -> bool {
     let text = std::str::from_utf8(card);
     text.is_ok_and(|text| text.contains("\"signatures\""))
 }
 
-/// Whether a URL is an issuer's, or below it. A path that climbs is below nothing.
+/// Whether a URL equals or is under an issuer's prefix. Possible path traversal is rejected.
 fn is_below(issuer: &str, url: &str) -> bool {
     let rest = url.strip_prefix(issuer.trim_end_matches('/'));
-    let climbs = |rest: &str| rest.contains("..") || rest.contains(['%', '\\', '?', '#', '@']);
-    rest.is_some_and(|rest| (rest.is_empty() || rest.starts_with('/')) && !climbs(rest))
+    let may_escape = |rest: &str| rest.contains("..") || rest.contains(['%', '\\', '?', '#', '@']);
+    rest.is_some_and(|rest| (rest.is_empty() || rest.starts_with('/')) && !may_escape(rest))
 }
 
 #[cfg(test)]

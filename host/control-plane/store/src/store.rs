@@ -27,7 +27,7 @@ use vectors::Vectors;
 const CARDS: TableDefinition<&str, &[u8]> = TableDefinition::new("cards/1");
 /// Key: caller, NUL, task, NUL, agent.
 const TASKS: TableDefinition<&str, &[u8]> = TableDefinition::new("tasks/1");
-/// Key: task, NUL, agent; the caller that it is of in `TASKS`.
+/// Key: task, NUL, agent. Value: the caller that owns the task in `TASKS`.
 const CALLERS: TableDefinition<&str, &str> = TableDefinition::new("callers/1");
 /// Key: caller, NUL, task, NUL, agent.
 const PUSH: TableDefinition<&str, &[u8]> = TableDefinition::new("push/1");
@@ -44,24 +44,24 @@ const VECTORS_CLEAN: &str = "vectors-clean";
 const LEDGER: &str = "ledger";
 const REVISION: &str = "revision";
 
-/// Keys and what is stored under them.
+/// The keys and values of a table.
 pub type Rows = Vec<(String, Vec<u8>)>;
 
-/// The ledger as of a position of the log.
+/// A checkpoint: the ledger at a position of the audit log.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct LedgerAt {
-    /// Number of log records that are contained; replay starts here.
+    /// The number of log records that the checkpoint covers; replay starts here.
     pub position: u64,
     /// The accounts.
     pub ledger: Ledger,
-    /// Reservations of interactions under way at that position, by event.
+    /// Reservations of calls in flight at that position, by event id.
     pub open: std::collections::BTreeMap<String, kgents_exchange::ports::Reservation>,
     /// The lease and audit position of each sidecar, by its id.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub sidecars: std::collections::BTreeMap<String, SidecarAccount>,
 }
 
-/// What the journal keeps for one sidecar.
+/// The journal's state for one sidecar.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SidecarAccount {
     /// How many records of its log are in the trail.
@@ -72,7 +72,7 @@ pub struct SidecarAccount {
 
 /// The state on disk.
 pub struct Store {
-    /// Shared for as long as a transaction lasts. Only a scrub, which replaces it, is exclusive.
+    /// Transactions hold the read lock. A scrub takes the write lock to replace the file.
     db: RwLock<Database>,
     path: PathBuf,
     vectors: Vectors,
@@ -82,7 +82,7 @@ impl Store {
     /// Opens or creates the file. A file left by a killed process is repaired.
     ///
     /// # Errors
-    /// When it cannot be opened, is damaged, or another process has it.
+    /// If the file cannot be opened, is corrupt, or is in use by another process.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let is_new = !path.try_exists()?;
         let db = file::open(path, |db| {
@@ -96,7 +96,7 @@ impl Store {
             Ok(())
         })?;
         let vectors = Vectors::beside(path);
-        vectors.take_over(&db)?;
+        vectors.migrate_from(&db)?;
         if is_new && !vectors.has_file() {
             scrub::mark_vectors_clean(&db)?;
         }
@@ -107,10 +107,7 @@ impl Store {
         })
     }
 
-    /// All cards by name, and the registry's revision.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Reads the registry's revision and all cards by name.
     pub fn cards(&self) -> Result<(u64, Rows), Error> {
         let db = self.db.read();
         let read = db.begin_read()?;
@@ -126,10 +123,7 @@ impl Store {
         Ok((revision, cards))
     }
 
-    /// Writes (`Some`) or removes (`None`) cards durably under a new revision.
-    ///
-    /// # Errors
-    /// When the store fails; nothing is changed then.
+    /// Writes (`Some`) or removes (`None`) cards under a new revision, in one durable commit.
     pub fn change_cards(
         &self,
         revision: u64,
@@ -153,33 +147,27 @@ impl Store {
         Ok(())
     }
 
-    /// All feedback on routing, by id.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Reads all routing feedback, by id.
     pub fn feedback(&self) -> Result<Rows, Error> {
         let db = self.db.read();
         let read = db.begin_read()?;
         let mut rows = Vec::new();
         for row in read.open_table(FEEDBACK)?.iter()? {
-            let (id, given) = row?;
-            rows.push((id.value().to_owned(), given.value().to_vec()));
+            let (id, feedback) = row?;
+            rows.push((id.value().to_owned(), feedback.value().to_vec()));
         }
         Ok(rows)
     }
 
-    /// Writes (`Some`) or removes (`None`) feedback durably, in one commit.
-    ///
-    /// # Errors
-    /// When the store fails; nothing is changed then.
+    /// Writes (`Some`) or removes (`None`) feedback, in one durable commit.
     pub fn change_feedback(&self, changes: &[(&str, Option<&[u8]>)]) -> Result<(), Error> {
         let db = self.db.read();
         let write = db.begin_write()?;
         {
             let mut table = write.open_table(FEEDBACK)?;
-            for (id, given) in changes {
-                match given {
-                    Some(given) => drop(table.insert(id, given)?),
+            for (id, feedback) in changes {
+                match feedback {
+                    Some(feedback) => drop(table.insert(id, feedback)?),
                     None => {
                         table.remove(id)?;
                         write.open_table(META)?.remove(VECTORS_CLEAN)?;
@@ -191,32 +179,26 @@ impl Store {
         Ok(())
     }
 
-    /// Who is notified of which tasks, by caller, task and agent.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Reads all push notification configs, by caller, task and agent.
     pub fn push(&self) -> Result<Rows, Error> {
         let db = self.db.read();
         let read = db.begin_read()?;
         let mut rows = Vec::new();
         for row in read.open_table(PUSH)?.iter()? {
-            let (key, watched) = row?;
-            rows.push((key.value().to_owned(), watched.value().to_vec()));
+            let (key, configs) = row?;
+            rows.push((key.value().to_owned(), configs.value().to_vec()));
         }
         Ok(rows)
     }
 
-    /// Writes (`Some`) or removes (`None`) durably who is notified of a task.
-    ///
-    /// # Errors
-    /// When the store fails; nothing is changed then.
-    pub fn change_push(&self, key: &str, watched: Option<&[u8]>) -> Result<(), Error> {
+    /// Durably writes (`Some`) or removes (`None`) the push notification configs of a task.
+    pub fn change_push(&self, key: &str, configs: Option<&[u8]>) -> Result<(), Error> {
         let db = self.db.read();
         let write = db.begin_write()?;
         {
             let mut table = write.open_table(PUSH)?;
-            match watched {
-                Some(watched) => drop(table.insert(key, watched)?),
+            match configs {
+                Some(configs) => drop(table.insert(key, configs)?),
                 None => drop(table.remove(key)?),
             }
         }
@@ -224,10 +206,7 @@ impl Store {
         Ok(())
     }
 
-    /// What reflexes remember, of all keys that begin so.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Reads the reflex state whose keys start with `prefix`.
     pub fn reflex_memory(&self, prefix: &str) -> Result<Rows, Error> {
         let db = self.db.read();
         let read = db.begin_read()?;
@@ -242,10 +221,7 @@ impl Store {
         Ok(rows)
     }
 
-    /// Writes (`Some`) or removes (`None`) what reflexes remember, in one commit.
-    ///
-    /// # Errors
-    /// When the store fails; nothing is changed then.
+    /// Writes (`Some`) or removes (`None`) reflex state, in one commit.
     pub fn change_reflex_memory(
         &self,
         changes: &HashMap<String, Option<Vec<u8>>>,
@@ -265,10 +241,7 @@ impl Store {
         Ok(())
     }
 
-    /// The ledger as it was last brought here.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Reads the last ledger checkpoint.
     pub fn ledger(&self) -> Result<LedgerAt, Error> {
         let db = self.db.read();
         let read = db.begin_read()?;
@@ -278,11 +251,8 @@ impl Store {
         }
     }
 
-    /// Brings the ledger and new task owners here, in one commit. Gives those whose tasks
-    /// are another caller's by that.
-    ///
-    /// # Errors
-    /// When the store fails; nothing is changed then.
+    /// Writes a ledger checkpoint and new task owners, in one commit. Returns the previous owners
+    /// that the new ones displaced.
     pub fn bring_up(
         &self,
         ledger: &LedgerAt,
@@ -298,10 +268,7 @@ impl Store {
         Ok(displaced)
     }
 
-    /// All pheromones, oldest first.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Reads all pheromones, oldest first.
     pub fn pheromones(&self) -> Result<Vec<(u64, Vec<u8>)>, Error> {
         let db = self.db.read();
         let read = db.begin_read()?;
@@ -313,17 +280,14 @@ impl Store {
         Ok(rows)
     }
 
-    /// Writes a pheromone and removes those that are gone, in one commit.
-    ///
-    /// # Errors
-    /// When the store fails; nothing is changed then.
-    pub fn put_pheromone(&self, number: u64, row: &[u8], gone: &[u64]) -> Result<(), Error> {
+    /// Writes a pheromone and deletes those in `removed`, in one commit.
+    pub fn put_pheromone(&self, number: u64, row: &[u8], removed: &[u64]) -> Result<(), Error> {
         let db = self.db.read();
         let write = db.begin_write()?;
         {
             let mut table = write.open_table(PHEROMONES)?;
             table.insert(number, row)?;
-            for old in gone {
+            for old in removed {
                 table.remove(old)?;
             }
         }

@@ -9,29 +9,28 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// How many owners that are in the store already are kept at hand.
-const AT_HAND: usize = 16_384;
+/// The capacity of the cache of stored owners.
+const CACHE_ENTRIES: usize = 16_384;
 
-/// Task owners, in memory and beyond. What is fresh grows until the store takes
-/// it: the interactions of a few seconds, or of as long as the store fails.
+/// Task owners: pending ones in memory, and a cache in front of the store. The pending set grows
+/// until the next checkpoint, which takes a few seconds unless the store is failing.
 ///
-/// INVARIANT: `at_hand` changes only under the lock of `fresh`, and what is put
-/// there was read from the store after it was last emptied of that key.
+/// A task id is always looked up together with its caller, so other callers' tasks are invisible.
 ///
-/// A task id is only ever looked up
-/// together with the caller who asks: another caller's task does not exist.
+/// INVARIANT: `cache` changes only under the lock of `fresh`, and a value is cached only if it
+/// was read from the store after the last invalidation of its key.
 pub struct Tasks {
     fresh: Mutex<Unflushed>,
-    at_hand: quick_cache::sync::Cache<Key, Arc<Vec<TaskOwner>>>,
+    cache: quick_cache::sync::Cache<Key, Arc<Vec<TaskOwner>>>,
     store: Arc<dyn TaskStore>,
 }
 
-/// What is not in the store yet.
+/// Owners that are not in the store yet.
 #[derive(Default)]
 struct Unflushed {
-    /// By the task's id; none displaces another.
+    /// By task id. Displaced owners are removed on insertion.
     owners: HashMap<String, Vec<TaskOwner>>,
-    /// Grows each time owners reach the store.
+    /// Incremented at each checkpoint.
     stored: u64,
 }
 
@@ -45,23 +44,22 @@ impl Unflushed {
 type Key = (String, String);
 
 impl Tasks {
-    /// Owners on top of a store.
+    /// Creates an empty cache in front of `store`.
     pub fn new(store: Arc<dyn TaskStore>) -> Self {
         Self {
             fresh: Mutex::new(Unflushed::default()),
-            at_hand: quick_cache::sync::Cache::new(AT_HAND),
+            cache: quick_cache::sync::Cache::new(CACHE_ENTRIES),
             store,
         }
     }
 
-    /// Remembers an owner, in place of whose that task was before. True when it was not
-    /// known before.
+    /// Records an owner, replacing the task's previous owner. Returns true if it is new.
     pub fn remember(&self, owner: &TaskOwner) -> bool {
         let key = (owner.caller.clone(), owner.task.clone());
         let mut fresh = self.fresh.lock();
         let known = fresh.of(&owner.task);
         let is_stored = || {
-            let stored = self.at_hand.get(&key);
+            let stored = self.cache.get(&key);
             stored.is_some_and(|owners| owners.contains(owner))
                 && !known.iter().any(|later| later.displaces(owner))
         };
@@ -74,43 +72,37 @@ impl Tasks {
         true
     }
 
-    /// Agents on which `caller` owns a task of this id.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
+    /// Returns the agents on which `caller` owns a task with this id.
     pub fn agents(&self, caller: &str, task: &str) -> Result<Vec<String>, crate::store::Error> {
         let key = (caller.to_owned(), task.to_owned());
         let (latest, before) = {
             let fresh = self.fresh.lock();
             (fresh.of(task).to_vec(), fresh.stored)
         };
-        let stored = match self.at_hand.get(&key) {
+        let stored = match self.cache.get(&key) {
             Some(owners) => owners,
             None => {
                 let owners = Arc::new(self.store.owners(caller, task)?);
                 let fresh = self.fresh.lock();
                 if !owners.is_empty() && fresh.stored == before {
-                    self.at_hand.insert(key, Arc::clone(&owners));
+                    self.cache.insert(key, Arc::clone(&owners));
                 }
                 owners
             }
         };
-        let stands = |owner: &&TaskOwner| {
+        let is_current = |owner: &&TaskOwner| {
             owner.caller == caller && !latest.iter().any(|later| later.displaces(owner))
         };
-        let owners = stored.iter().chain(&latest).filter(stands);
+        let owners = stored.iter().chain(&latest).filter(is_current);
         let mut agents: Vec<String> = owners.map(|owner| owner.agent.clone()).collect();
         agents.sort_unstable();
         agents.dedup();
         Ok(agents)
     }
 
-    /// All tasks of `caller`, by their agents. Takes as long as there are tasks.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
+    /// Returns all tasks of `caller`, by agent. Takes time linear in the number of tasks.
     pub fn owned(&self, caller: &str) -> Result<Owned, crate::store::Error> {
-        // Memory first: what goes from there to the store meanwhile is found twice, not never.
+        // Read memory first, so that a concurrent checkpoint yields duplicates instead of gaps.
         let latest = self.fresh.lock().owners.clone();
         let stored = self.store.owned(caller)?;
         let is_displaced = |owner: &&TaskOwner| {
@@ -133,7 +125,7 @@ impl Tasks {
         Ok(owned)
     }
 
-    /// A copy of what is not in the store yet.
+    /// Returns a copy of the owners that are not in the store yet.
     pub fn fresh(&self) -> Vec<TaskOwner> {
         self.fresh
             .lock()
@@ -144,21 +136,21 @@ impl Tasks {
             .collect()
     }
 
-    /// Forgets owners that have reached the store, and those that they have `displaced` there.
+    /// Drops checkpointed `owners` from memory, and evicts them and the `displaced` from the cache.
     pub fn stored(&self, owners: &[TaskOwner], displaced: &[TaskOwner]) {
         let mut fresh = self.fresh.lock();
         fresh.stored = fresh.stored.wrapping_add(1);
         for owner in owners {
-            if let Some(left) = fresh.owners.get_mut(&owner.task) {
-                left.retain(|other| other != owner);
-                if left.is_empty() {
+            if let Some(remaining) = fresh.owners.get_mut(&owner.task) {
+                remaining.retain(|other| other != owner);
+                if remaining.is_empty() {
                     fresh.owners.remove(&owner.task);
                 }
             }
         }
-        // What was looked up before is not true any more.
+        // Invalidate cached lookups.
         for owner in owners.iter().chain(displaced) {
-            self.at_hand
+            self.cache
                 .remove(&(owner.caller.clone(), owner.task.clone()));
         }
     }
@@ -233,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_reached_the_store_is_found_there() {
+    fn checkpointed_owners_are_read_from_the_store() {
         let store = Arc::new(Stored::default());
         let tasks = Tasks::new(store.clone());
         tasks.remember(&owner("a", "t1", "ada"));
@@ -249,9 +241,9 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_an_agent_gives_again_is_the_later_callers_alone() {
+    fn a_reused_task_id_belongs_only_to_the_latest_caller() {
         use crate::store::{LedgerAt, Store};
-        // Whether the store has each owner by the time that the next comes, or is asked.
+        // Whether each of the three owners is checkpointed before the next lookup.
         for is_stored in [
             [false; 3],
             [true; 3],

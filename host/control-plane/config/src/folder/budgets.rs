@@ -11,10 +11,7 @@ use crate::layout::{BUDGETS, endings};
 use crate::read::{parse_node, resources};
 use crate::resources::{Budget, Label};
 
-/// Reads budgets/*.yaml.
-///
-/// # Errors
-/// Every mistake in every file; two budgets for one account are one.
+/// Reads budgets/*.yaml, or returns the errors of all files. An account may have only one budget.
 pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileError>> {
     let mut accounts: BTreeMap<String, PathBuf> = BTreeMap::new();
     let mut read = |file: &Path, node| {

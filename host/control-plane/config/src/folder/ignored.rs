@@ -19,7 +19,7 @@ const HEAD_BYTES: u64 = 4096;
 /// Extensions of the files that the mesh reads.
 const EXTENSIONS: [&str; 5] = ["cedar", "yaml", "yml", "json", "wasm"];
 
-/// One message for each such file: its path, and how to have it read.
+/// Returns a warning for each such file, with its path and a fix.
 pub fn files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
     let enter = |folder: &Path| {
         let is_near = folder.iter().count() <= DEPTH_MAX
@@ -34,7 +34,7 @@ pub fn files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
     });
     let main = folder::mesh_file(dir).map(|file| dir.join(file));
     let read: Vec<PathBuf> = listed.chain(main).collect();
-    // A folder that the mesh reads and cannot list is reported where it is read.
+    // Ignore listing errors: the code that loads a folder reports them.
     let all = files_below(dir, enter).unwrap_or_default();
     let unread = all.iter().filter(|file| {
         let is_other_yaml = || {
@@ -57,7 +57,7 @@ fn top_folder(path: &Path) -> &str {
     first.and_then(|name| name.to_str()).unwrap_or_default()
 }
 
-/// How to have an unread file read; `None` if it does not look meant for the mesh.
+/// Suggests how to make the mesh read a file; `None` if the file looks unrelated to the mesh.
 fn fix(file: &Path, head: impl FnOnce() -> String) -> Option<String> {
     let name = file.file_name()?.to_string_lossy().to_lowercase();
     let is_backup = name.ends_with(['~', '#']) || has_extension(file, &["new", "swp"]);
@@ -93,7 +93,7 @@ fn fix(file: &Path, head: impl FnOnce() -> String) -> Option<String> {
     ))
 }
 
-/// The folder for a file that starts like this.
+/// Guesses the right folder for a file from its first bytes.
 fn folder_by_content(head: &str) -> Option<&'static str> {
     let compact = head.replace([' ', '"', '\''], "");
     let has = |text: &str| compact.contains(text);

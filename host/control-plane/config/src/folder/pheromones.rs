@@ -11,21 +11,22 @@ use crate::layout::{PHEROMONES, endings};
 use crate::read::{parse_node, resources};
 use crate::resources::Pheromone;
 
-/// Reads the Pheromone resources. One without `emittedAt` decays from its file's last change.
-///
-/// # Errors
-/// Every mistake in every file.
+/// Reads the Pheromone resources, or returns the errors of all files. A pheromone without
+/// `emittedAt` decays from its file's modification time.
 pub fn read_pheromones(dir: &Path) -> Result<Vec<Declared>, Vec<FileError>> {
     let files = each(dir, PHEROMONES, endings(PHEROMONES), |file, text| {
         if !text.contains("kgents.io/") {
             return Ok(Vec::new());
         }
-        let changed = dir.join(file).metadata().and_then(|facts| facts.modified());
-        let changed = changed.map_err(|error| vec![Mistake::whole("", error.to_string())])?;
-        let since = changed.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let changed_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
+        let modified = dir
+            .join(file)
+            .metadata()
+            .and_then(|metadata| metadata.modified());
+        let modified = modified.map_err(|error| vec![Mistake::whole("", error.to_string())])?;
+        let since = modified.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let modified_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
         resources(&text, "Pheromone", |node| {
-            let declared = parse_node::<Pheromone>(node)?.declared(changed_ms);
+            let declared = parse_node::<Pheromone>(node)?.declared(modified_ms);
             declared.map_err(|message| vec![Mistake::whole("", message)])
         })
     });

@@ -11,22 +11,20 @@ use crate::read::{parse_node, resources};
 use crate::resources::Policy;
 use crate::walk::has_extension;
 
-/// Reads all policies; none is no mistake, and denies everything.
-///
-/// # Errors
-/// Every file that cannot be read, and every mistake in a Policy resource.
+/// Reads all policies, or returns the errors of all files. Having no policies is valid, and
+/// denies everything.
 pub fn read_policies(dir: &Path) -> Result<Vec<PolicyFile>, Vec<FileError>> {
     each(dir, POLICIES, endings(POLICIES), policies_in).map(|all| all.concat())
 }
 
-/// The policies that can be read, whatever is wrong with the others.
+/// Reads the policies, skipping files that are unreadable or invalid.
 pub fn readable_policies(dir: &Path) -> Vec<PolicyFile> {
     let files = files(dir, POLICIES, endings(POLICIES)).unwrap_or_default();
     let read = |file: &PathBuf| policies_in(file, text_of(dir, file).ok()?).ok();
     files.iter().filter_map(read).flatten().collect()
 }
 
-/// Whether a file in policies/ that has this text is read.
+/// Whether a file in policies/ is a Cedar file or contains a Policy resource.
 pub(super) fn is_read(file: &Path, text: &str) -> bool {
     let compact = text.replace([' ', '"', '\''], "");
     has_extension(file, &["cedar"])

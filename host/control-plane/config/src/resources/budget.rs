@@ -87,7 +87,7 @@ impl Budget {
     /// Checks the values that the schema cannot.
     ///
     /// # Errors
-    /// The field, and what is wrong with it.
+    /// The path of the invalid field, and a message.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         match &self.spec.time_zone {
             Some(zone) if !kgents_budget::is_time_zone(zone) => Err((
@@ -102,7 +102,7 @@ impl Budget {
         }
     }
 
-    /// The budget as the ledger takes it.
+    /// Converts the budget to the ledger's type.
     pub fn for_ledger(&self) -> kgents_budget::Budget {
         kgents_budget::Budget {
             account: self.spec.account.get().to_owned(),
@@ -135,7 +135,7 @@ impl Window {
     }
 }
 
-/// An amount of money in millionths.
+/// Converts an amount of money to millionths.
 pub(crate) fn micros(cost: f64) -> u64 {
     (cost * 1e6).round() as u64
 }

@@ -18,7 +18,7 @@ pub struct Label(String);
 pub struct Example(String);
 
 impl Label {
-    /// A default from this program's own constants, which a test checks.
+    /// Wraps a built-in default without validating it; a test does that.
     pub fn of(text: &'static str) -> Self {
         Self(text.to_owned())
     }
@@ -41,11 +41,11 @@ impl FromStr for Label {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-        let fits = (1..=63).contains(&text.len())
+        let is_valid = (1..=63).contains(&text.len())
             && text.chars().all(allowed)
             && !text.starts_with('-')
             && !text.ends_with('-');
-        if fits {
+        if is_valid {
             return Ok(Self(text.to_owned()));
         }
         Err(format!(
@@ -59,10 +59,10 @@ impl FromStr for Example {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        const MOST: usize = kgents_learning::learning::feedback::TEXT_BYTES_MAX;
-        if text.len() > MOST {
+        const BYTES_MAX: usize = kgents_learning::learning::feedback::TEXT_BYTES_MAX;
+        if text.len() > BYTES_MAX {
             let bytes = text.len();
-            return Err(format!("is too long ({bytes} bytes, limit {MOST})"));
+            return Err(format!("is too long ({bytes} bytes, limit {BYTES_MAX})"));
         }
         if kgents_learning::learning::operator_examples::as_learnt(text).is_empty() {
             return Err("contains no words; write a request as a caller would".to_owned());
@@ -71,7 +71,7 @@ impl FromStr for Example {
     }
 }
 
-/// Gives a text value its two serde directions.
+/// Implements `TryFrom<String>`, `Into<String>` and `Display` for validated string types.
 macro_rules! written_as_text {
     ($($name:ident => $show:expr;)*) => {$(
         impl TryFrom<String> for $name {

@@ -3,7 +3,7 @@
 //! found by lexical search only.
 
 use super::Registry;
-use super::embed::{AT_ONCE, PATIENCE};
+use super::embed::{BACKGROUND_TIMEOUT, LOCAL_BATCH};
 use kgents_directory::Embeddings;
 use kgents_directory::{Agent, all_texts};
 use kgents_search::AgentKey;
@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Agents whose texts are looked at for one batch.
-const AGENTS_AT_ONCE: usize = 64;
-/// How long to wait after the first failure; each further one doubles it.
-const WAIT_FIRST: Duration = Duration::from_secs(1);
-/// How long to wait at most: nobody starts an endpoint anew and waits for longer.
-const WAIT_MOST: Duration = Duration::from_secs(60);
+/// The maximum number of agents whose texts are considered for one batch.
+const AGENTS_PER_BATCH: usize = 64;
+/// The initial backoff, which doubles with each failure.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+/// The maximum backoff, so that a restarted endpoint is used again within a minute.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// How often texts that the encoder refused are tried again.
 const RETRY_REFUSED: Duration = Duration::from_secs(600);
@@ -28,32 +28,32 @@ const RETRY_REFUSED: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(super) struct Backlog {
     queue: Mutex<Queue>,
-    news: Notify,
+    wakeup: Notify,
 }
 
 #[derive(Default)]
 struct Queue {
     agents: BTreeSet<AgentKey>,
-    /// The agent whose texts failed last. It is that one's turn again once the others
-    /// had theirs, so that one text nobody takes holds no others up.
+    /// The agent whose texts failed last. The next batch starts after it, so that one bad text
+    /// does not block the other agents.
     last: Option<AgentKey>,
-    /// Texts in the next batch; none: as many as the encoder takes.
+    /// The size of the next batch; `None` for the encoder's maximum.
     size: Option<usize>,
 }
 
-/// How far a step has come.
+/// The result of one backfill step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Every agent has its vectors.
     Done,
-    /// Some have been made; there may be more.
+    /// The step made progress, and more work may remain.
     More,
     /// The encoder failed: wait before the next step.
     Failed,
 }
 
 impl Backlog {
-    /// Notes the outcome of a change: who of those changed still waits.
+    /// Removes the `changed` agents from the queue, then adds those still `waiting` for vectors.
     pub fn changed<'a>(&self, changed: impl Iterator<Item = &'a str>, waiting: Vec<AgentKey>) {
         let mut queue = self.queue.lock();
         for name in changed {
@@ -64,23 +64,28 @@ impl Backlog {
         }
         queue.agents.extend(waiting);
         drop(queue);
-        self.news.notify_one();
+        self.wakeup.notify_one();
     }
 
     fn len(&self) -> usize {
         self.queue.lock().agents.len()
     }
 
-    /// Some of them, beginning after the one that failed last.
-    fn some(&self) -> Vec<AgentKey> {
+    /// Returns the next agents to process, starting after the one that failed last.
+    fn next_agents(&self) -> Vec<AgentKey> {
         let queue = self.queue.lock();
         let Some(last) = &queue.last else {
-            return queue.agents.iter().take(AGENTS_AT_ONCE).cloned().collect();
+            return queue
+                .agents
+                .iter()
+                .take(AGENTS_PER_BATCH)
+                .cloned()
+                .collect();
         };
         let after = (Bound::Excluded(last.clone()), Bound::Unbounded);
         let until = (Bound::Unbounded, Bound::Included(last.clone()));
         let all = queue.agents.range(after).chain(queue.agents.range(until));
-        all.take(AGENTS_AT_ONCE).cloned().collect()
+        all.take(AGENTS_PER_BATCH).cloned().collect()
     }
 }
 
@@ -106,11 +111,10 @@ impl Registry {
         self.waiting.changed(std::iter::empty(), agents.collect());
     }
 
-    /// Has vectors made that are missing, for as long as the mesh runs. May be
-    /// dropped at any moment.
+    /// Runs forever, computing missing embeddings. Cancel safe.
     pub async fn catch_up(self: &Arc<Self>) {
         loop {
-            if tokio::time::timeout(RETRY_REFUSED, self.waiting.news.notified())
+            if tokio::time::timeout(RETRY_REFUSED, self.waiting.wakeup.notified())
                 .await
                 .is_err()
             {
@@ -126,16 +130,16 @@ impl Registry {
                 "embedding agent cards in the background; these agents are found by lexical \
                  search only until then"
             );
-            let mut wait = WAIT_FIRST;
+            let mut wait = BACKOFF_MIN;
             loop {
                 let registry = Arc::clone(self);
                 let step = tokio::task::spawn_blocking(move || registry.step()).await;
                 match step.unwrap_or(Step::Failed) {
                     Step::Done => break,
-                    Step::More => wait = WAIT_FIRST,
+                    Step::More => wait = BACKOFF_MIN,
                     Step::Failed => {
                         tokio::time::sleep(wait).await;
-                        wait = (wait * 2).min(WAIT_MOST);
+                        wait = (wait * 2).min(BACKOFF_MAX);
                     }
                 }
             }
@@ -143,20 +147,20 @@ impl Registry {
         }
     }
 
-    /// One step: a batch of texts, and the agents that have all vectors by then.
-    /// Blocks while the encoder is at it.
+    /// Embeds one batch of texts, and reindexes the agents that then have all their vectors.
+    /// Blocks on the encoder.
     pub fn step(&self) -> Step {
-        let names = self.waiting.some();
+        let names = self.waiting.next_agents();
         if names.is_empty() {
             return Step::Done;
         }
-        if self.embedder.has_name(PATIENCE).is_err() {
+        if self.embedder.ensure_name(BACKGROUND_TIMEOUT).is_err() {
             return Step::Failed;
         }
         let directory = self.directory();
         let agents = names.iter().filter_map(|name| directory.agent(name));
         let agents: Vec<Arc<Agent>> = agents.cloned().collect();
-        let is_well = self.embed_batch(&agents);
+        let succeeded = self.embed_batch(&agents);
         let texts = |agent: &Agent| all_texts(&agent.card).collect::<Vec<_>>();
         let is_ready = |agent: &&Arc<Agent>| self.embedder.cached(&texts(agent)).is_some();
         let ready: Vec<&str> = agents
@@ -164,69 +168,74 @@ impl Registry {
             .filter(is_ready)
             .map(|agent| agent.name.as_str())
             .collect();
-        if self.rebuild_agents(&ready, |agent, _| Arc::clone(agent)) && is_well {
+        if self.rebuild_agents(&ready, |agent, _| Arc::clone(agent)) && succeeded {
             Step::More
         } else {
             Step::Failed
         }
     }
 
-    /// Makes one batch of what these agents miss. False when it did not work.
+    /// Embeds one batch of these agents' missing texts. Returns false to request a backoff.
     fn embed_batch(&self, agents: &[Arc<Agent>]) -> bool {
-        let most = self.embedder.remote();
-        let most = most.map_or(AT_ONCE, |remote| remote.batch);
-        let size = self.waiting.queue.lock().size.unwrap_or(most).min(most);
+        let batch_max = self.embedder.remote();
+        let batch_max = batch_max.map_or(LOCAL_BATCH, |remote| remote.batch);
+        let size = self
+            .waiting
+            .queue
+            .lock()
+            .size
+            .unwrap_or(batch_max)
+            .min(batch_max);
         let mut batch: Vec<String> = Vec::new();
-        let mut whose: Option<&Arc<Agent>> = None;
+        let mut first_agent: Option<&Arc<Agent>> = None;
         for agent in agents {
             let texts: Vec<String> = all_texts(&agent.card).collect();
             let unknown = self.embedder.unknown(&texts);
             if !unknown.is_empty() {
-                whose.get_or_insert(agent);
+                first_agent.get_or_insert(agent);
             }
             batch.extend(unknown.into_iter().map(str::to_owned));
             if batch.len() >= size {
                 break;
             }
         }
-        // Cards have texts in common.
+        // Different cards may share texts.
         let mut seen = HashSet::new();
         batch.retain(|text| seen.insert(text.clone()));
         batch.truncate(size.max(1));
-        let (Some(whose), Some(first)) = (whose, batch.first()) else {
+        let (Some(first_agent), Some(first)) = (first_agent, batch.first()) else {
             return true;
         };
         let texts: Vec<&str> = batch.iter().map(String::as_str).collect();
-        let made = self.embedder.make(&texts, PATIENCE);
+        let result = self.embedder.make(&texts, BACKGROUND_TIMEOUT);
         let mut queue = self.waiting.queue.lock();
-        let Err(error) = made else {
-            queue.size = Some(size.saturating_mul(2).min(most));
+        let Err(error) = result else {
+            queue.size = Some(size.saturating_mul(2).min(batch_max));
             return true;
         };
         let is_refused = matches!(error, super::EncodeError::Input(_));
-        if batch.len() > 1 && error.may_be_size() {
+        if batch.len() > 1 && error.may_be_batch_size() {
             queue.size = Some(batch.len() / 2);
-            // The others are not to wait for it, nor it for the others.
+            // Retry with half the batch. A rejected text needs no backoff.
             return is_refused;
         }
-        queue.last = Some(whose.name.as_str().into());
+        queue.last = Some(first_agent.name.as_str().into());
         drop(queue);
         let is_refused = is_refused && self.embedder.accepts_test_text();
         if is_refused {
             tracing::warn!(
-                agent = whose.name,
+                agent = first_agent.name,
                 "the encoder rejected a text of the agent's card; using lexical search only for \
                  it"
             );
-            self.embedder.give_up(first);
+            self.embedder.mark_refused(first);
         }
         is_refused
     }
 
-    /// Derives the directory again for agents whose vectors are there by now, or whose
-    /// signatures say something else, under a new revision, since questions are answered
-    /// otherwise from here on. `agent` gives each as it is to be. False when the store
-    /// failed; all is as before then.
+    /// Reindexes agents whose vectors or signature status changed. This can change routing, so
+    /// it publishes a new revision. `agent` builds each replacement. Returns false, and changes
+    /// nothing, if the index or the store fails.
     pub(super) fn rebuild_agents(
         &self,
         names: &[&str],
@@ -238,7 +247,7 @@ impl Registry {
         let _one_at_a_time = self.changing.lock();
         let old = self.directory();
         let revision = old.revision + 1;
-        // As they are now: one may have been replaced or taken out meanwhile.
+        // Look the agents up again: they may have been replaced or removed in the meantime.
         let agents: Vec<Arc<Agent>> = names
             .iter()
             .filter_map(|name| old.agent(name))

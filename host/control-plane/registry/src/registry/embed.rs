@@ -12,37 +12,36 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Texts of cards that this process embeds in one go, which takes a core less than a
-/// second. Nobody waits for more than these.
-pub(super) const AT_ONCE: usize = 64;
-/// How long one request to an endpoint may take that nobody waits for: many texts on
-/// a small processor.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+/// The batch size of the local encoder, which takes one core less than a second. Registration
+/// never waits for more texts than this.
+pub(super) const LOCAL_BATCH: usize = 64;
+/// The timeout of a background request to an endpoint, enough for a full batch on a slow CPU.
+pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a question is told before an endpoint's first answer.
+/// The degradation reason before an endpoint's first response.
 const NOT_YET: &str = "the encoder has not responded yet";
-/// What it is told where the last answer was a failure.
+/// The degradation reason after a failed request.
 const DOWN: &str = "the encoder is failing";
 
-/// The encoder, if there is one, and where its work is kept.
+/// The optional encoder and its embedding cache.
 #[derive(Clone)]
 pub struct Embedder {
     encoder: Option<Arc<dyn Encode>>,
     store: Arc<Store>,
-    /// Held for one text of a card: however many are registered at once, they
-    /// take turns on one core and leave the others to questions.
-    turn: Arc<Mutex<()>>,
+    /// Held while one card text is embedded locally, so that registrations use at most one core
+    /// and leave the others to queries.
+    cpu_lock: Arc<Mutex<()>>,
     state: Arc<State>,
 }
 
-/// How it goes with the encoder.
+/// The encoder's failure state.
 #[derive(Default)]
 struct State {
-    /// Whether its last answer was a failure, which is said once.
+    /// Whether the last request failed. Only changes are logged.
     is_down: AtomicBool,
     /// Texts that it refused, by digest; they stay without a vector until they are tried again.
     refused: Mutex<HashSet<Digest>>,
-    /// Whether a kept vector was damaged, which is said once.
+    /// Whether a corrupt cached vector was found. Only the first is logged.
     is_damaged: AtomicBool,
     metrics: EncoderMetrics,
 }
@@ -50,29 +49,28 @@ struct State {
 type Digest = [u8; 32];
 
 impl Embedder {
-    /// Without an encoder nothing is embedded, and words alone decide.
+    /// Creates an embedder. Without an encoder, routing uses lexical search only.
     pub fn new(encoder: Option<Arc<dyn Encode>>, store: Arc<Store>) -> Self {
         Self {
             encoder,
             store,
-            turn: Arc::default(),
+            cpu_lock: Arc::default(),
             state: Arc::default(),
         }
     }
 
-    /// Name of the encoder; `None` when words alone decide, which they do as well
-    /// as long as an endpoint has never answered.
+    /// Returns the encoder's name; `None` if there is none, or an endpoint has not responded yet.
     pub fn name(&self) -> Option<&str> {
         self.encoder.as_ref()?.name()
     }
 
-    /// Whether there is an encoder, be it that it has not answered yet.
+    /// Whether an encoder is configured, even if it has not responded yet.
     pub fn is_there(&self) -> bool {
         self.encoder.is_some()
     }
 
-    /// Why it gives no vectors as far as is known, as [`QueryEmbedding::degraded`] says it; none where
-    /// there is no encoder.
+    /// Returns why the encoder is unavailable, as in [`QueryEmbedding::degraded`]; `None` if it
+    /// works or is not configured.
     pub fn failure(&self) -> Option<&'static str> {
         if self.encoder.as_ref()?.name().is_none() {
             return Some(NOT_YET);
@@ -80,14 +78,14 @@ impl Embedder {
         self.state.is_down.load(Ordering::Relaxed).then_some(DOWN)
     }
 
-    /// What is counted of the encoder.
+    /// Returns the encoder's metrics.
     pub fn metrics(&self) -> &EncoderMetrics {
         &self.state.metrics
     }
 
-    /// The vector of a question; takes milliseconds of a core, or waits for an
-    /// endpoint as long as is configured. One that has never answered is not asked:
-    /// no card has vectors of it, and the background asks until it does.
+    /// Embeds a query. Takes milliseconds of CPU, or blocks up to the endpoint's timeout. An
+    /// endpoint that has never responded is skipped: no card has its vectors yet, and the
+    /// backfill keeps trying it.
     pub fn question(&self, text: &str) -> QueryEmbedding {
         let Some(encoder) = &self.encoder else {
             return QueryEmbedding::default();
@@ -110,44 +108,38 @@ impl Embedder {
         }
     }
 
-    /// Vectors of texts, from the store where they are known: as many as there are
-    /// texts, or none where there is no encoder or it fails; a text that an endpoint
-    /// refuses has none either. One that is not known takes milliseconds of a core,
-    /// or a request to the endpoint together with others: for who is in no hurry.
+    /// Returns one vector per text, omitting texts that an endpoint rejects; empty if the encoder
+    /// is missing or fails. Blocks while uncached texts are embedded, so keep it off the request
+    /// path.
     pub fn embed(&self, texts: &[String]) -> Vec<Quantized> {
         self.prepare(texts, Duration::MAX);
         self.cached(texts).unwrap_or_default()
     }
 
-    /// Whether an encoder is there that still has to be asked for some of these texts.
+    /// Whether any of these texts still needs to be embedded.
     pub fn lacks(&self, texts: &[String]) -> bool {
         !self.unknown(texts).is_empty()
     }
 
-    /// Makes vectors of texts known, unless the encoder is remote and fails or needs
-    /// more than `limit` for all together.
+    /// Embeds and caches texts. Stops early if a remote encoder fails or exceeds `limit` in total.
     pub(super) fn prepare(&self, texts: &[String], limit: Duration) {
-        let begun = Instant::now();
-        if self.has_name(limit.min(PATIENCE)).is_err() {
+        let started = Instant::now();
+        if self.ensure_name(limit.min(BACKGROUND_TIMEOUT)).is_err() {
             return;
         }
         let remote = self.remote();
-        let size = remote.map_or(AT_ONCE, |remote| remote.batch.max(1));
+        let size = remote.map_or(LOCAL_BATCH, |remote| remote.batch.max(1));
         for texts in self.unknown(texts).chunks(size) {
-            let left = limit.saturating_sub(begun.elapsed());
-            let is_late = remote.is_some() && left.is_zero();
-            if is_late || self.make(texts, left.min(PATIENCE)).is_err() {
+            let remaining = limit.saturating_sub(started.elapsed());
+            let is_late = remote.is_some() && remaining.is_zero();
+            if is_late || self.make(texts, remaining.min(BACKGROUND_TIMEOUT)).is_err() {
                 return;
             }
         }
     }
 
-    /// Sees to it that the encoder's name is known, which takes an answer of an
-    /// endpoint that has not given one yet.
-    ///
-    /// # Errors
-    /// When it does not answer.
-    pub(super) fn has_name(&self, limit: Duration) -> Result<(), EncodeError> {
+    /// Ensures that the encoder's name is known, by sending a test request if necessary.
+    pub(super) fn ensure_name(&self, limit: Duration) -> Result<(), EncodeError> {
         match &self.encoder {
             Some(encoder) if encoder.name().is_none() => self
                 .record_outcome(encoder.encode_within(&["name"], limit))
@@ -156,12 +148,12 @@ impl Embedder {
         }
     }
 
-    /// How the encoder is to be treated, if it is remote.
+    /// Returns the encoder's limits, if it is remote.
     pub(super) fn remote(&self) -> Option<Remote> {
         self.encoder.as_ref()?.remote()
     }
 
-    /// Those texts, each once, whose vectors are neither known nor refused.
+    /// Returns the distinct texts that are neither cached nor rejected.
     pub(super) fn unknown<'a>(&self, texts: &'a [String]) -> Vec<&'a str> {
         let Some(name) = self.name() else {
             return Vec::new();
@@ -170,17 +162,14 @@ impl Embedder {
         let is_unknown = |text: &&String| {
             let digest = digest(name, text);
             seen.insert(digest)
-                && self.known(&digest).is_none()
+                && self.cached_vector(&digest).is_none()
                 && !self.state.refused.lock().contains(&digest)
         };
         let unknown = texts.iter().filter(is_unknown);
         unknown.map(String::as_str).collect()
     }
 
-    /// Makes and keeps the vectors of these texts; a remote encoder gets so long.
-    ///
-    /// # Errors
-    /// When the encoder fails.
+    /// Embeds and caches one batch. `limit` is the timeout for a remote encoder.
     pub(super) fn make(&self, texts: &[&str], limit: Duration) -> Result<(), EncodeError> {
         let Some(encoder) = self.encoder.as_deref() else {
             return Ok(());
@@ -192,21 +181,21 @@ impl Embedder {
         }
         let vectors = self.record_outcome(encoder.encode_within(texts, limit))?;
         let vectors: Vec<Quantized> = vectors.iter().map(Embedding::quantised).collect();
-        self.keep(texts, &vectors);
+        self.cache_vectors(texts, &vectors);
         Ok(())
     }
 
-    /// Whether the encoder takes a harmless text. If not, it refuses the key or the settings.
+    /// Whether the encoder accepts a trivial text. If not, the key or the settings are wrong.
     pub(super) fn accepts_test_text(&self) -> bool {
         let encoder = self.encoder.as_ref();
-        let takes =
-            encoder.is_some_and(|encoder| encoder.encode_within(&["name"], PATIENCE).is_ok());
-        if !takes && !self.state.is_down.swap(true, Ordering::Relaxed) {
+        let accepts = encoder
+            .is_some_and(|encoder| encoder.encode_within(&["name"], BACKGROUND_TIMEOUT).is_ok());
+        if !accepts && !self.state.is_down.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "the encoder rejects every text; check `key_file`, `model` and `dimensions`"
             );
         }
-        takes
+        accepts
     }
 
     /// Whether the encoder has refused one of these texts.
@@ -215,37 +204,37 @@ impl Embedder {
         !refused.is_empty() && texts.any(|text| refused.contains(&digest(name, &text)))
     }
 
-    /// Has the refused texts asked for again.
+    /// Allows rejected texts to be sent again.
     pub(super) fn forget_refusals(&self) {
         self.state.refused.lock().clear();
     }
 
-    /// Notes that a text is not asked for until [`Embedder::forget_refusals`].
-    pub(super) fn give_up(&self, text: &str) {
+    /// Skips a rejected text until [`Embedder::forget_refusals`].
+    pub(super) fn mark_refused(&self, text: &str) {
         if let Some(name) = self.name() {
             self.state.refused.lock().insert(digest(name, text));
         }
     }
 
-    /// Makes and keeps the vector of one text of a card, in turn with others: the registry
-    /// and the trainer go through the same texts, and one of them may have made it.
+    /// Embeds and caches one card text locally. Checks the cache again under the lock, because
+    /// the registry and the trainer embed the same texts.
     fn compute(&self, encoder: &dyn Encode, text: &str) -> Result<(), EncodeError> {
-        let turn = self.turn.lock();
-        let known = self.known(&digest(self.name().unwrap_or_default(), text));
-        let made = match known {
+        let cpu_lock = self.cpu_lock.lock();
+        let cached_vector = self.cached_vector(&digest(self.name().unwrap_or_default(), text));
+        let result = match cached_vector {
             Some(_) => Ok(()),
             None => encoder.encode(&[text]).and_then(|vectors| {
                 let vector = vectors.first().ok_or(EncodeError::Answer("no vector"))?;
-                self.keep(&[text], &[vector.quantised()]);
+                self.cache_vectors(&[text], &[vector.quantised()]);
                 Ok(())
             }),
         };
-        MutexGuard::unlock_fair(turn);
-        made
+        MutexGuard::unlock_fair(cpu_lock);
+        result
     }
 
-    /// What is kept, unless it is damaged: then it is made anew from the text.
-    fn known(&self, digest: &Digest) -> Option<Quantized> {
+    /// Reads a vector from the cache. A corrupt one counts as a miss, so it is recomputed.
+    fn cached_vector(&self, digest: &Digest) -> Option<Quantized> {
         let bytes = self.store.vector(digest).ok().flatten()?;
         let vector = Quantized::from_bytes(&bytes);
         if let Err(error) = &vector
@@ -259,7 +248,7 @@ impl Embedder {
         vector.ok()
     }
 
-    fn keep(&self, texts: &[&str], vectors: &[Quantized]) {
+    fn cache_vectors(&self, texts: &[&str], vectors: &[Quantized]) {
         let name = self.name().unwrap_or_default();
         let rows: Vec<_> = texts
             .iter()
@@ -269,8 +258,7 @@ impl Embedder {
         self.store.put_vectors(&rows);
     }
 
-    /// Counts a failure, and says once that the encoder fails and once that it
-    /// works again.
+    /// Counts failures, and logs when the encoder starts failing or recovers.
     fn record_outcome<T>(&self, outcome: Result<T, EncodeError>) -> Result<T, EncodeError> {
         match &outcome {
             Ok(_) => {
@@ -280,7 +268,7 @@ impl Embedder {
             }
             Err(error) => {
                 self.state.metrics.failed(error.code());
-                // A text that is refused says nothing of the encoder.
+                // A rejected text does not mean that the encoder is down.
                 let is_down = !matches!(error, EncodeError::Input(_));
                 if is_down && !self.state.is_down.swap(true, Ordering::Relaxed) {
                     tracing::warn!(
@@ -295,7 +283,7 @@ impl Embedder {
     }
 }
 
-/// Digest of a text under the encoder of this name.
+/// Computes the cache key of a text for the named encoder.
 fn digest(name: &str, text: &str) -> Digest {
     let mut context = ring::digest::Context::new(&ring::digest::SHA256);
     context.update(name.as_bytes());
@@ -307,8 +295,7 @@ fn digest(name: &str, text: &str) -> Digest {
 }
 
 impl Embeddings for Embedder {
-    /// Vectors that are made already, without those of texts that an endpoint refuses.
-    /// `None` when one is missing.
+    /// Returns the cached vectors, omitting rejected texts; `None` if any other text is missing.
     fn cached(&self, texts: &[String]) -> Option<Vec<Quantized>> {
         if self.encoder.is_none() || texts.is_empty() {
             return Some(Vec::new());
@@ -317,7 +304,7 @@ impl Embeddings for Embedder {
         let mut vectors = Vec::with_capacity(texts.len());
         for text in texts {
             let digest = digest(name, text);
-            if let Some(vector) = self.known(&digest) {
+            if let Some(vector) = self.cached_vector(&digest) {
                 vectors.push(vector);
             } else if !self.state.refused.lock().contains(&digest) {
                 return None;

@@ -4,23 +4,17 @@ use kgents_encoder::{Embedding, Encoder, Whitening};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Turns texts into vectors. Blocks: call it where that may take its time.
+/// Converts texts to vectors. Calls block, so keep them off async threads.
 pub trait Encode: Send + Sync {
-    /// Name of the encoder. Vectors of different names are never compared, so
-    /// whatever is kept is kept under it. It stays the same once it is there;
-    /// `None` until then, where only an answer can tell what the vectors are like.
+    /// Returns the encoder's name, which is part of every cache key: vectors of different
+    /// encoders are not comparable. It is `None` until a remote encoder's dimensions are known,
+    /// and never changes afterwards.
     fn name(&self) -> Option<&str>;
 
-    /// The vectors of `texts`, in their order: as many as there are texts.
-    ///
-    /// # Errors
-    /// Why there are none; never of an encoder that computes in this process.
+    /// Returns one vector per text, in order. Only a remote encoder can fail.
     fn encode(&self, texts: &[&str]) -> Result<Vec<Embedding>, EncodeError>;
 
-    /// The vector of a question, with token vectors if the encoder has them.
-    ///
-    /// # Errors
-    /// As [`Encode::encode`].
+    /// Embeds a query, with token vectors if the encoder has them.
     fn encode_question(&self, text: &str) -> Result<Vec<Embedding>, EncodeError> {
         self.encode(&[text])
     }
@@ -30,17 +24,12 @@ pub trait Encode: Send + Sync {
         None
     }
 
-    /// How to treat an encoder that is asked elsewhere and may not answer;
-    /// `None` for one that computes in this process.
+    /// Returns the limits of a remote encoder; `None` for an in-process one.
     fn remote(&self) -> Option<Remote> {
         None
     }
 
-    /// The same as [`Encode::encode`], given up after `limit` where the encoder is
-    /// remote.
-    ///
-    /// # Errors
-    /// As [`Encode::encode`].
+    /// Like [`Encode::encode`], with a timeout for a remote encoder.
     fn encode_within(
         &self,
         texts: &[&str],
@@ -50,32 +39,31 @@ pub trait Encode: Send + Sync {
     }
 }
 
-/// How to treat an encoder that is asked elsewhere.
+/// The limits of a remote encoder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Remote {
-    /// How long somebody who waits for it waits at most.
+    /// The timeout when a caller is waiting for the result.
     pub timeout: Duration,
     /// Texts in one request, at most; at least 1.
     pub batch: usize,
 }
 
-/// Why there are no vectors.
+/// An embedding request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    /// It failed several times in a row and is left alone for a while.
+    /// The circuit breaker is open.
     #[error("the encoder failed several times in a row; requests are paused for a few seconds")]
     Resting,
-    /// Nobody took the connection, or it broke.
+    /// The connection could not be established, or was lost.
     #[error("the encoder cannot be reached: {0}")]
     Unreachable(String),
-    /// It took too long.
+    /// The request timed out.
     #[error("the encoder timed out after {}", humantime::format_duration(*.0))]
     TimedOut(Duration),
-    /// It answered, but with a status that is no success and says nothing of the
-    /// texts.
+    /// The endpoint returned an error status that is unrelated to the input.
     #[error("the encoder returned status {0}")]
     Status(u16),
-    /// It asked to be left alone for so long, by `Retry-After`.
+    /// The endpoint sent `Retry-After` with this delay.
     #[error("the encoder asked to retry after {}", humantime::format_duration(*.0))]
     Throttled(Duration),
     /// It refused the request: for its texts or, with some providers, for the key or `dimensions`.
@@ -84,30 +72,30 @@ pub enum EncodeError {
          `key_file`, `model` and `dimensions`"
     )]
     Input(u16),
-    /// What it answered is not what was asked for.
+    /// The response is malformed or does not match the request.
     #[error("the encoder returned {0}")]
     Answer(&'static str),
-    /// Its answer is larger than what is read.
+    /// The response exceeds the size limit.
     #[error("the encoder returned more than {0} bytes")]
     TooLarge(usize),
-    /// Its vectors have another length than before, or than was asked for.
+    /// The vectors' dimensions differ from the configuration or from earlier responses.
     #[error(
         "the encoder's vectors have {got} dimensions instead of {expected}; if its model \
          changed, restart the mesh"
     )]
     Dimensions {
-        /// What its earlier vectors had, or what is configured.
+        /// The configured or previously seen dimensions.
         expected: usize,
-        /// What this one has.
+        /// The dimensions in this response.
         got: usize,
     },
-    /// The file with its key cannot be used. Never says what is in it.
+    /// The key file is unusable. The message never includes its content.
     #[error("the encoder's key: {0}")]
     Key(String),
 }
 
 impl EncodeError {
-    /// Stable name of the failure.
+    /// Returns the stable error code.
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Resting => "encoder-resting",
@@ -122,8 +110,7 @@ impl EncodeError {
         }
     }
 
-    /// What whoever asked a question is told: that it was decided with less, and
-    /// why. Names no address.
+    /// Returns the degradation reason that is shown to callers. It contains no address.
     pub const fn note(&self) -> &'static str {
         match self {
             Self::Resting => "the encoder is failing; requests are paused for a few seconds",
@@ -138,8 +125,8 @@ impl EncodeError {
         }
     }
 
-    /// Whether fewer texts at once may fare better.
-    pub(super) const fn may_be_size(&self) -> bool {
+    /// Whether a smaller batch might succeed.
+    pub(super) const fn may_be_batch_size(&self) -> bool {
         matches!(
             self,
             Self::Input(_) | Self::TooLarge(_) | Self::TimedOut(_) | Self::Status(_)

@@ -16,7 +16,7 @@ pub use endpoint::{Endpoint, EndpointError, EndpointSettings};
 
 use crate::trust::Trust;
 use arc_swap::ArcSwap;
-use embed::AT_ONCE;
+use embed::LOCAL_BATCH;
 use kgents_a2a::card::Card;
 use kgents_directory::{Agent, BUILTIN_AGENTS, Directory, Origin, all_texts, unknown};
 use kgents_store::store;
@@ -44,11 +44,11 @@ pub struct Entry {
     pub name: String,
     /// The parsed card.
     pub card: Card,
-    /// Where it came from: a URL, `api`, or `file:` and a file in the mesh folder.
+    /// The card's source: a URL, `api`, or `file:` and a path in the mesh folder.
     pub source: String,
 }
 
-/// The registry.
+/// The registered agents: their stored cards and the current directory.
 pub struct Registry {
     store: Arc<Store>,
     directory: ArcSwap<Directory>,
@@ -57,44 +57,37 @@ pub struct Registry {
     trust: Arc<Trust>,
     changing: Mutex<()>,
     waiting: backfill::Backlog,
-    /// Told after each change.
+    /// Called after each change.
     listeners: Mutex<Vec<Listener>>,
     /// URLs of cards that mesh.yaml lists.
     listed: Mutex<Vec<String>>,
 }
 
-/// Hears that the directory has changed; may not block, nor change the registry.
+/// A callback for directory changes. It must not block or change the registry.
 pub type Listener = Box<dyn Fn() + Send + Sync>;
 
 impl Registry {
-    /// Opens the registry on its store, trusting nobody's signatures. `own` are the
-    /// mesh's own agents. A stored card that no longer parses is left out with a
-    /// warning, and stays stored.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Loads the registry from the store, with no trusted signers. `builtin` holds the built-in
+    /// agents. A stored card that no longer parses is skipped with a warning, but not deleted.
     pub fn open(
         store: Arc<Store>,
         embedder: Embedder,
         cluster: &str,
-        own: Vec<(String, Card)>,
+        builtin: Vec<(String, Card)>,
     ) -> Result<Self, store::Error> {
-        Self::trusting(Arc::default(), store, embedder, cluster, own)
+        Self::trusting(Arc::default(), store, embedder, cluster, builtin)
     }
 
-    /// The same, where the signatures of some count.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Like [`Registry::open`], with trusted signers.
     pub fn trusting(
         trust: Arc<Trust>,
         store: Arc<Store>,
         embedder: Embedder,
         cluster: &str,
-        own: Vec<(String, Card)>,
+        builtin: Vec<(String, Card)>,
     ) -> Result<Self, store::Error> {
         let cluster: Arc<str> = cluster.into();
-        let own = own
+        let builtin = builtin
             .into_iter()
             .map(|(name, card)| {
                 let origin = verify_signatures::with_signature_status(&trust, Origin::Own, &card);
@@ -103,7 +96,7 @@ impl Registry {
             .collect::<Vec<_>>();
         let (revision, rows) = store.cards()?;
         // Earlier versions let cards take the names of the newer built-in agents.
-        let mut agents: Vec<Arc<Agent>> = own
+        let mut agents: Vec<Arc<Agent>> = builtin
             .into_iter()
             .filter(|agent| !rows.iter().any(|(name, _)| *name == agent.name))
             .collect();
@@ -120,10 +113,10 @@ impl Registry {
                 Err(problem) => tracing::warn!(agent = name, problem, "skipping a stored card"),
             }
         }
-        // What an endpoint has made before is found by its name. Without an answer, and
-        // for what it has not made yet, nobody waits: see `catch_up`.
+        // Cached vectors are keyed by the encoder's name, so fetch the name now. Startup does
+        // not wait for missing vectors; `catch_up` computes them.
         if let Some(remote) = embedder.remote() {
-            let _ = embedder.has_name(remote.timeout);
+            let _ = embedder.ensure_name(remote.timeout);
         } else {
             prepare(agents.iter().map(|agent| &agent.card), &embedder);
         }
@@ -144,13 +137,12 @@ impl Registry {
         })
     }
 
-    /// Has `listener` called after each change of the directory, on the thread
-    /// that made it.
+    /// Adds a listener, which runs after each directory change on the thread that made it.
     pub fn on_change(&self, listener: Listener) {
         self.listeners.lock().push(listener);
     }
 
-    /// Notes the URLs that mesh.yaml lists: their cards are fetched at each start.
+    /// Records the card URLs that mesh.yaml lists, which are fetched at each start.
     pub fn set_listed(&self, urls: Vec<String>) {
         *self.listed.lock() = urls;
     }
@@ -162,25 +154,24 @@ impl Registry {
         }
     }
 
-    /// The directory as it is now.
+    /// Returns a snapshot of the current directory.
     pub fn directory(&self) -> Arc<Directory> {
         self.directory.load_full()
     }
 
-    /// What turns questions into vectors.
+    /// Returns the embedder, for embedding queries.
     pub fn embedder(&self) -> &Embedder {
         &self.embedder
     }
 
-    /// Adds or replaces agents; durable when it returns. Blocks while a few texts
-    /// are embedded, so call it off the async threads; for a remote encoder as long
-    /// as its timeout. What is missing then comes later. Returns the revision
-    /// and, per entry, whether it is new.
+    /// Adds or replaces agents durably. Returns the new revision, and whether each entry is new.
+    ///
+    /// Blocks while a few texts are embedded, or up to a remote encoder's timeout, so keep it off
+    /// async threads. Missing embeddings are computed in the background.
     ///
     /// # Errors
-    /// `Refused` for a name that is the mesh's own and for a card that is too
-    /// large for the index, `Unavailable` when the store fails; nothing is
-    /// changed then.
+    /// `Refused` for a built-in agent's name or a card that is too large for the index, and
+    /// `Unavailable` if the store fails. Nothing changes on error.
     pub fn put(&self, entries: Vec<Entry>) -> Result<(u64, Vec<bool>), Failure> {
         for entry in &entries {
             if BUILTIN_AGENTS.contains(&entry.name.as_str()) {
@@ -191,17 +182,14 @@ impl Registry {
                 .hint("register it under another name: --name NAME"));
             }
         }
-        // Before the lock, as a card may have texts for many seconds: nobody
-        // else who registers waits for them. Whoever is done last has the name.
+        // Embedding can take seconds, so do it before locking to let other registrations
+        // proceed. If two use the same name, the last to finish wins.
         prepare(entries.iter().map(|entry| &entry.card), &self.embedder);
         self.store_all(entries, &self.changing.lock())
     }
 
-    /// Gives an agent the card that it has now; blocks like [`Registry::put`]. False for one
-    /// that was removed or changed since it was looked at: that stays as it is.
-    ///
-    /// # Errors
-    /// As [`Registry::put`].
+    /// Replaces an agent's card; blocks and fails like [`Registry::put`]. Returns false, and
+    /// changes nothing, if the agent was removed or changed since `agent` was read.
     pub fn renew(&self, agent: &Agent, card: Card) -> Result<bool, Failure> {
         let Origin::Registered { source } = agent.origin.clone() else {
             return Ok(false);
@@ -263,16 +251,16 @@ impl Registry {
         Ok((revision, created))
     }
 
-    /// Takes an agent out; durable when it returns. Returns the revision.
+    /// Removes an agent durably and returns the new revision.
     ///
     /// # Errors
-    /// `UnknownAgent`, `Refused` for the mesh's own and for one that the mesh folder would
-    /// bring back, `Unavailable` when the store fails.
+    /// `UnknownAgent`; `Refused` for a built-in agent or one that the mesh folder would register
+    /// again; `Unavailable` if the store fails.
     pub fn remove(&self, name: &str) -> Result<u64, Failure> {
         let directory = self.directory();
         let agent = directory.agent(name);
         self.check_unfiled(name)?;
-        if let Some(url) = agent.and_then(|agent| self.listed_as(agent)) {
+        if let Some(url) = agent.and_then(|agent| self.listed_url(agent)) {
             let message = format!("mesh.yaml lists `{url}`, so `{name}` would be registered again");
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("delete that line from `agents` in mesh.yaml, then remove the agent"));
@@ -280,11 +268,10 @@ impl Registry {
         self.withdraw(name)
     }
 
-    /// Whether callers may replace or remove the agent of this name, if there is one.
+    /// Checks that API callers may replace or remove the named agent.
     ///
     /// # Errors
-    /// `Refused` for one that a file of the mesh folder or a Kubernetes resource defines, and
-    /// for one of another cluster.
+    /// `Refused` if a file, a Kubernetes resource or another cluster defines the agent.
     pub fn check_unfiled(&self, name: &str) -> Result<(), Failure> {
         let directory = self.directory();
         if let Some(agent) = directory.agent(name).filter(|agent| agent.is_remote()) {
@@ -309,10 +296,7 @@ impl Registry {
             .hint("edit or delete it there; restart the mesh after changing mesh.yaml"))
     }
 
-    /// Takes an agent out whose file is gone.
-    ///
-    /// # Errors
-    /// As [`Registry::remove`], wherever the agent comes from.
+    /// Like [`Registry::remove`], but regardless of the agent's source, for when its file is gone.
     pub fn withdraw(&self, name: &str) -> Result<u64, Failure> {
         if self
             .directory()
@@ -322,7 +306,7 @@ impl Registry {
             let message = format!("`{name}` is a built-in agent and cannot be removed");
             return Err(Failure::new(FailureKind::Refused, message));
         }
-        let _one_at_a_time = self.changing.lock();
+        let _guard = self.changing.lock();
         let old = self.directory();
         if old.agent(name).is_none() {
             return Err(unknown(name));
@@ -340,9 +324,9 @@ impl Registry {
         Ok(revision)
     }
 
-    /// The URL in mesh.yaml that an agent's card came from. Under another name than the
-    /// card's own somebody else registered it.
-    fn listed_as(&self, agent: &Agent) -> Option<String> {
+    /// Returns the URL in mesh.yaml that an agent's card came from. An agent whose name differs
+    /// from its card's was registered separately, so it does not count.
+    fn listed_url(&self, agent: &Agent) -> Option<String> {
         let Origin::Registered { source } = &agent.origin else {
             return None;
         };
@@ -351,15 +335,14 @@ impl Registry {
     }
 }
 
-/// Embeds the texts of these cards, so that building a directory finds them known. Takes
-/// as long as a remote encoder may take, or less than a second of a core: where there are
-/// more texts to embed in this process than that, all of them are left to
-/// [`Registry::catch_up`].
+/// Fills the embedding cache for these cards before a directory is built. Blocks up to a remote
+/// encoder's timeout, or for less than a second locally. If the local encoder would need more
+/// than one batch, all texts are left to [`Registry::catch_up`].
 fn prepare<'a>(cards: impl Iterator<Item = &'a Card>, embedder: &Embedder) {
     let texts: Vec<String> = cards.flat_map(all_texts).collect();
     match embedder.remote() {
         Some(remote) => embedder.prepare(&texts, remote.timeout),
-        None if embedder.unknown(&texts).len() > AT_ONCE => {}
+        None if embedder.unknown(&texts).len() > LOCAL_BATCH => {}
         None => embedder.prepare(&texts, Duration::MAX),
     }
 }
@@ -374,7 +357,7 @@ fn unavailable(error: store::Error) -> Failure {
         .hint("check the disk of the data folder: kgents check")
 }
 
-/// The answer for a card that is too large for the index.
+/// Converts an index size error to a refusal that names the card's field.
 fn too_large(error: kgents_search::Error) -> Failure {
     use kgents_search::Error;
     let field = match &error {
@@ -384,7 +367,7 @@ fn too_large(error: kgents_search::Error) -> Failure {
     Failure::new(FailureKind::Refused, format!("`{field}`: {error}"))
 }
 
-/// A stored card is too large for the index. It was not when it was stored.
+/// Reports a stored card that fitted the index when it was stored, but no longer does.
 fn unreadable(error: kgents_search::Error) -> store::Error {
     store::Error::Unreadable {
         key: "cards/1".to_owned(),
@@ -407,10 +390,10 @@ mod tests {
     use kgents_search::words::normalise;
     use std::sync::mpsc;
 
-    /// An encoder of this process that does as it is told.
-    struct ByHand<F>(F);
+    /// A local encoder backed by a closure.
+    struct FnEncoder<F>(F);
 
-    impl<F: Fn(&str) -> Embedding + Send + Sync> Encode for ByHand<F> {
+    impl<F: Fn(&str) -> Embedding + Send + Sync> Encode for FnEncoder<F> {
         fn name(&self) -> Option<&str> {
             Some("by-hand")
         }
@@ -435,46 +418,46 @@ mod tests {
         }
     }
 
-    /// A registry whose encoder says when it is at a text that begins with
-    /// `slow`, and goes on when it is told to.
+    /// Opens a registry whose encoder pauses on texts that start with `slow`. The receiver signals
+    /// the pause, and the sender resumes the encoder.
     fn registry(dir: &tempfile::TempDir) -> (Arc<Registry>, mpsc::Receiver<()>, mpsc::Sender<()>) {
         let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
-        let (at_it, begun) = mpsc::channel();
-        let (go_on, told) = mpsc::channel();
-        let told = Mutex::new(told);
+        let (pause_sender, paused) = mpsc::channel();
+        let (resume, resume_receiver) = mpsc::channel();
+        let resume_receiver = Mutex::new(resume_receiver);
         let encode = move |text: &str| {
             if text.starts_with("slow") {
-                at_it.send(()).unwrap();
-                told.lock().recv().unwrap();
+                pause_sender.send(()).unwrap();
+                resume_receiver.lock().recv().unwrap();
             }
             Embedding::normalised(&[1.0; kgents_encoder::DIMENSIONS]).unwrap()
         };
-        let embedder = Embedder::new(Some(Arc::new(ByHand(encode))), Arc::clone(&store));
+        let embedder = Embedder::new(Some(Arc::new(FnEncoder(encode))), Arc::clone(&store));
         let registry = Registry::open(store, embedder, "local", Vec::new()).unwrap();
-        (Arc::new(registry), begun, go_on)
+        (Arc::new(registry), paused, resume)
     }
 
     #[test]
-    fn a_card_that_takes_long_to_embed_holds_no_other_change_up() {
+    fn a_slow_embedding_does_not_block_other_changes() {
         let dir = tempfile::tempdir().unwrap();
-        let (registry, begun, go_on) = registry(&dir);
+        let (registry, paused, resume) = registry(&dir);
         registry.put(vec![entry("quick", "quick")]).unwrap();
         let busy = Arc::clone(&registry);
         let slow = std::thread::spawn(move || busy.put(vec![entry("slow", "slow")]));
-        begun.recv().unwrap();
+        paused.recv().unwrap();
         assert_eq!(
             registry.put(vec![entry("quick", "quick")]).unwrap(),
             (2, vec![false])
         );
         assert_eq!(registry.remove("quick").unwrap(), 3);
-        go_on.send(()).unwrap();
+        resume.send(()).unwrap();
         assert_eq!(slow.join().unwrap().unwrap(), (4, vec![true]));
         let directory = registry.directory();
         assert!(directory.agent("quick").is_none() && directory.agent("slow").is_some());
     }
 
     #[test]
-    fn what_a_file_would_bring_back_goes_with_its_file_alone() {
+    fn an_agent_from_a_file_can_be_withdrawn_but_not_removed() {
         let dir = tempfile::tempdir().unwrap();
         let (registry, ..) = registry(&dir);
         let mut filed = entry("zed", "zed");
@@ -487,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn what_mesh_yaml_lists_by_its_url_stays_until_it_is_taken_out_there() {
+    fn an_agent_cannot_be_removed_while_mesh_yaml_lists_its_url() {
         let dir = tempfile::tempdir().unwrap();
         let (registry, ..) = registry(&dir);
         let url = "http://zed.example/card";
@@ -509,15 +492,15 @@ mod tests {
     }
 
     #[test]
-    fn of_two_cards_under_one_name_the_last_to_be_done_stays_and_is_stored() {
+    fn the_last_of_two_concurrent_registrations_wins() {
         let dir = tempfile::tempdir().unwrap();
-        let (registry, begun, go_on) = registry(&dir);
+        let (registry, paused, resume) = registry(&dir);
         registry.put(vec![entry("a", "first")]).unwrap();
         let busy = Arc::clone(&registry);
         let slow = std::thread::spawn(move || busy.put(vec![entry("a", "slow")]));
-        begun.recv().unwrap();
+        paused.recv().unwrap();
         registry.put(vec![entry("a", "first")]).unwrap();
-        go_on.send(()).unwrap();
+        resume.send(()).unwrap();
         assert_eq!(slow.join().unwrap().unwrap(), (3, vec![false]));
         let directory = registry.directory();
         let agent = directory.agent("a").unwrap();
@@ -538,8 +521,8 @@ mod tests {
             |count: usize| (0..count).map(|n| entry(&format!("a{n}"), &format!("does {n}")));
         first.put(cards(3).collect()).unwrap();
         assert_eq!(first.waiting(), 0);
-        first.put(cards(AT_ONCE + 9).collect()).unwrap();
-        assert_eq!(first.waiting(), AT_ONCE + 6);
+        first.put(cards(LOCAL_BATCH + 9).collect()).unwrap();
+        assert_eq!(first.waiting(), LOCAL_BATCH + 6);
         assert_eq!((first.step(), first.waiting()), (Step::More, 6));
         assert_eq!((first.step(), first.waiting()), (Step::More, 0));
         assert_eq!(first.step(), Step::Done);
@@ -548,11 +531,11 @@ mod tests {
         assert_eq!(again.waiting(), 0);
         drop(again);
         std::fs::remove_file(dir.path().join("vectors.redb")).unwrap();
-        let (anew, ..) = registry(&dir);
-        assert_eq!(anew.waiting(), AT_ONCE + 9);
+        let (without_cache, ..) = registry(&dir);
+        assert_eq!(without_cache.waiting(), LOCAL_BATCH + 9);
     }
 
-    /// Whom the directory names and finds for some texts.
+    /// Returns the results of some exact lookups, a search and a listing.
     fn answers(directory: &Directory) -> Vec<Vec<(String, Option<Via>)>> {
         let name = |agent: &Arc<Agent>| agent.name.clone();
         let exact = |text| {
@@ -569,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_was_changed_answers_like_one_that_is_opened() {
+    fn an_incrementally_updated_directory_equals_a_rebuilt_one() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
         let embedder = Embedder::new(None, Arc::clone(&store));
@@ -595,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_of_signs_alone_names_nobody() {
+    fn a_name_of_only_symbols_never_matches() {
         let dir = tempfile::tempdir().unwrap();
         let (registry, ..) = registry(&dir);
         let mut bot = entry("bot", "says hello");
@@ -610,7 +593,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_no_sentence_and_no_example_on_another_card() {
+    fn a_sentence_or_another_cards_example_does_not_match_as_a_name() {
         let dir = tempfile::tempdir().unwrap();
         let (registry, ..) = registry(&dir);
         let mut cook = entry("cook", "cooks");
@@ -649,7 +632,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_fails_takes_nobodys_place_among_the_candidates() {
+    fn a_failed_agent_does_not_displace_other_candidates() {
         let dir = tempfile::tempdir().unwrap();
         let (registry, ..) = registry(&dir);
         let alike = ["a", "b", "c"].map(|name| entry(name, "books flights"));
@@ -679,15 +662,15 @@ mod tests {
     #[test]
     fn an_agent_that_is_removed_while_its_new_card_is_embedded_stays_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let (registry, begun, go_on) = registry(&dir);
+        let (registry, paused, resume) = registry(&dir);
         registry.put(vec![entry("a", "first")]).unwrap();
         let known = || Arc::clone(registry.directory().agent("a").unwrap());
         assert!(registry.renew(&known(), entry("a", "second").card).unwrap());
         let (busy, agent) = (Arc::clone(&registry), known());
         let slow = std::thread::spawn(move || busy.renew(&agent, entry("a", "slow").card));
-        begun.recv().unwrap();
+        paused.recv().unwrap();
         registry.remove("a").unwrap();
-        go_on.send(()).unwrap();
+        resume.send(()).unwrap();
         assert!(!slow.join().unwrap().unwrap());
         assert!(registry.directory().agent("a").is_none());
     }

@@ -9,7 +9,7 @@ use kgents_directory::SignatureStatus;
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 
-/// Where an agent comes from, with what the signatures of its card say.
+/// Pairs an agent's origin with the signature status of its card.
 pub(super) fn with_signature_status(
     trust: &Trust,
     origin: Origin,
@@ -23,11 +23,11 @@ pub(super) fn with_signature_status(
 }
 
 impl Registry {
-    /// Judges the signatures of all cards by the keys that are known now. Blocks, a tenth
-    /// of a millisecond for each signed card.
+    /// Verifies all cards again with the currently known keys. Blocks for about 0.1 ms per signed
+    /// card.
     ///
     /// # Errors
-    /// `Unavailable` when the store fails; all is as before then.
+    /// `Unavailable` if the store fails; nothing changes.
     pub fn judge_again(&self) -> Result<(), Failure> {
         let with_signature_status =
             |agent: &Agent| with_signature_status(&self.trust, agent.origin.clone(), &agent.card);
@@ -37,7 +37,7 @@ impl Registry {
             .filter(|agent| !agent.is_remote() && with_signature_status(agent).1 != agent.standing)
             .map(|agent| agent.name.as_str())
             .collect();
-        let again = |old: &Arc<Agent>, revision| {
+        let rebuild = |old: &Arc<Agent>, revision| {
             let (name, card) = (old.name.clone(), old.card.clone());
             let agent = Agent::new(
                 name,
@@ -49,7 +49,7 @@ impl Registry {
             agent.set_status(old.status());
             Arc::new(agent)
         };
-        if self.rebuild_agents(&changed, again) {
+        if self.rebuild_agents(&changed, rebuild) {
             return Ok(());
         }
         let message = "failed to store the updated signature status of cards";

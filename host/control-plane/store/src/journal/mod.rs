@@ -42,22 +42,22 @@ pub enum Error {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] store::Error),
-    /// What rides on a record is unreadable.
+    /// The effects stored in a record cannot be parsed.
     #[error("record {position} of the audit log has an unreadable payload")]
     Carried {
         /// Number of the record.
         position: u64,
-        /// Why.
+        /// The parse error.
         #[source]
         source: serde_json::Error,
     },
-    /// The work was cut off because the process ends.
+    /// Shutdown interrupted the operation.
     #[error("the mesh is shutting down")]
     Stopping,
 }
 
 impl Error {
-    /// Stable name of the failure.
+    /// Returns the stable error code.
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Log(_) => "journal-log",
@@ -68,7 +68,7 @@ impl Error {
     }
 }
 
-/// Audit log, ledger and task owners as one.
+/// Keeps the audit log, the ledger and the task owners consistent.
 pub struct Journal {
     log: Log,
     store: Arc<Store>,
@@ -76,36 +76,32 @@ pub struct Journal {
     state: Mutex<JournalState>,
     tasks: Arc<Tasks>,
     /// Number of records that the store contains.
-    brought: AtomicU64,
+    checkpointed: AtomicU64,
 }
 
-/// A change of the ledger that was made and appended together with its outcome.
-/// It is to be kept with [`Journal::keep`].
+/// A ledger change whose record is appended but not yet durable. Pass it to [`Journal::keep`].
 #[derive(Debug)]
 #[must_use = "the record may still be lost"]
 pub struct Changed {
     /// The account after the change.
     pub account: Option<Account>,
-    done: Entry,
+    applied: Entry,
     at_ms: u64,
-    place: LogPosition,
+    log_position: LogPosition,
 }
 
 /// Why the ledger was not changed.
 #[derive(Debug)]
 pub enum Unchanged {
-    /// It is not covered.
+    /// The ledger refused the change, for example for lack of budget.
     Refused(ledger::Error),
-    /// The log cannot take the record.
+    /// The record could not be appended to the log.
     Lost(Failure),
 }
 
 impl Journal {
-    /// Brings ledger and owners up from the store and the log. Reservations
-    /// whose interaction never ended, because the process died, count as spent.
-    ///
-    /// # Errors
-    /// When the log or the store cannot be read.
+    /// Restores the ledger and task owners from the checkpoint, then replays the log.
+    /// Reservations that a crash left open count as spent.
     pub fn open(
         log: Log,
         store: Arc<Store>,
@@ -114,13 +110,13 @@ impl Journal {
         shares: Option<Shares>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
-        let at = store.ledger()?;
+        let checkpoint = store.ledger()?;
         let now_ms = clock.now_ms();
-        // A trail that was moved aside is begun anew: what the one before led to stays, and
-        // this one counts from where it is.
-        let position = at.position.min(log.records());
-        if position < at.position {
-            let (known, records) = (at.position, log.records());
+        // If the log was replaced, it may be shorter than the checkpoint. Keep the checkpoint's
+        // state and continue from the end of the new log.
+        let position = checkpoint.position.min(log.records());
+        if position < checkpoint.position {
+            let (known, records) = (checkpoint.position, log.records());
             tracing::warn!(
                 known,
                 records,
@@ -129,20 +125,20 @@ impl Journal {
             );
         }
         let mut state = JournalState {
-            ledger: at.ledger.with_shares(shares),
-            open: at.open,
-            sidecars: at.sidecars,
+            ledger: checkpoint.ledger.with_shares(shares),
+            open: checkpoint.open,
+            sidecars: checkpoint.sidecars,
             last: None,
         };
         state.ledger.configure(budgets, now_ms);
         for record in log.replay(LogPosition::at(position)) {
-            let (place, record) = record?;
-            state.replay(place.index(), &record, &tasks)?;
-            state.last = Some(place);
+            let (log_position, record) = record?;
+            state.replay(log_position.index(), &record, &tasks)?;
+            state.last = Some(log_position);
         }
         let is_interrupted = !state.open.is_empty();
         state.interrupt(now_ms);
-        // Accounts that the replay passed through and that nothing is left of.
+        // Remove obsolete accounts that the replay recreated.
         state.ledger.configure(budgets, now_ms);
         // No record says when interrupted calls were charged, so another start would charge them
         // again, in the window that is current then.
@@ -157,7 +153,7 @@ impl Journal {
             clock,
             state: Mutex::new(state),
             tasks,
-            brought: AtomicU64::new(position),
+            checkpointed: AtomicU64::new(position),
         })
     }
 
@@ -168,10 +164,10 @@ impl Journal {
 
     /// The number of records that a restart does not need to replay.
     pub fn checkpointed(&self) -> u64 {
-        self.brought.load(Ordering::Relaxed)
+        self.checkpointed.load(Ordering::Relaxed)
     }
 
-    /// Applies the budgets anew, when their files or resources changed. The shares of `namespaces`
+    /// Reapplies the budgets after their files or resources changed. The shares of `namespaces`
     /// are opened, so that they show before their first use.
     pub fn configure(&self, budgets: &[Budget], namespaces: &[&str]) {
         let (now_ms, ledger) = (self.clock.now_ms(), &mut self.state.lock().ledger);
@@ -182,32 +178,28 @@ impl Journal {
     }
 
     /// An empty reservation on the account that pays for a caller.
-    pub fn payer(&self, who: &Principal) -> Reservation {
+    pub fn payer(&self, principal: &Principal) -> Reservation {
         let now_ms = self.clock.now_ms();
-        self.state.lock().ledger.quote(who, now_ms)
+        self.state.lock().ledger.quote(principal, now_ms)
     }
 
-    /// Changes the ledger for one of the mesh's own agents, and appends the
-    /// outcome that carries the change: both or neither.
-    ///
-    /// # Errors
-    /// When it is not covered, or the log cannot take the record.
-    pub fn change(&self, asked: Entry, event: AgentAuditEvent) -> Result<Changed, Unchanged> {
+    /// Changes the ledger for a built-in agent and appends the outcome record, atomically.
+    pub fn change(&self, entry: Entry, event: AgentAuditEvent) -> Result<Changed, Unchanged> {
         let at_ms = self.clock.now_ms();
-        let name = match &asked {
+        let name = match &entry {
             Entry::Allocate { account, .. }
             | Entry::Spend { account, .. }
             | Entry::Charge { account, .. } => account.clone(),
             Entry::Reserve(reserved) | Entry::Settle { reserved, .. } => reserved.account.clone(),
         };
         let mut state = self.state.lock();
-        let done = state
+        let applied = state
             .ledger
-            .apply(asked, at_ms)
+            .apply(entry, at_ms)
             .map_err(Unchanged::Refused)?;
         let carried = RecordEffects {
             at_ms,
-            ledger: vec![done.clone()],
+            ledger: vec![applied.clone()],
             ..RecordEffects::default()
         };
         let record = Record::Outcome(Outcome {
@@ -215,35 +207,35 @@ impl Journal {
             carried: carried.raw(),
         });
         match state.append(&self.log, &record) {
-            Ok(place) => Ok(Changed {
+            Ok(log_position) => Ok(Changed {
                 account: state.ledger.account(&name, at_ms),
-                done,
+                applied,
                 at_ms,
-                place,
+                log_position,
             }),
             Err(failure) => {
-                state.ledger.undo(&done, at_ms);
+                state.ledger.undo(&applied, at_ms);
                 Err(Unchanged::Lost(failure))
             }
         }
     }
 
-    /// Waits until a change cannot be lost any more, and takes it back if it
-    /// is. What is begun is finished, also when nobody waits for it any more.
+    /// Waits until a change is durable, and undoes it if its record is lost. Runs to completion
+    /// even if the caller drops the future.
     ///
     /// # Errors
     /// `Unavailable` when the record was lost.
     pub async fn keep(self: &Arc<Self>, changed: Changed) -> Result<(), Failure> {
         let journal = Arc::clone(self);
-        let keeping = tokio::spawn(async move {
-            let kept = journal.durable(changed.place).await;
-            if kept.is_err() {
+        let task = tokio::spawn(async move {
+            let result = journal.durable(changed.log_position).await;
+            if result.is_err() {
                 let mut state = journal.state.lock();
-                state.ledger.undo(&changed.done, changed.at_ms);
+                state.ledger.undo(&changed.applied, changed.at_ms);
             }
-            kept
+            result
         });
-        keeping.await.unwrap_or_else(|error| {
+        task.await.unwrap_or_else(|error| {
             tracing::error!(%error, "a ledger update was interrupted");
             Err(Failure::new(
                 FailureKind::Unavailable,
@@ -252,36 +244,37 @@ impl Journal {
         })
     }
 
-    /// Brings what has changed into the store; called in the background and at
-    /// the end. Returns how many records that were.
+    /// Writes a checkpoint to the store, and returns how many new records it covers. Called in
+    /// the background and at shutdown.
     ///
     /// # Errors
-    /// When the log or store fails; it is tried again next time, and what is
-    /// new is kept in memory until then.
+    /// If the log or the store fails. The changes stay in memory for the next attempt.
     pub async fn bring_up(&self) -> Result<u64, Error> {
-        let brought = self.brought.load(Ordering::Relaxed);
-        let (at, last) = {
+        let checkpointed = self.checkpointed.load(Ordering::Relaxed);
+        let (checkpoint, last) = {
             let state = self.state.lock();
-            let Some(last) = state.last.filter(|last| last.index() >= brought) else {
+            let Some(last) = state.last.filter(|last| last.index() >= checkpointed) else {
                 return Ok(0);
             };
-            (state.snapshot(brought), last)
+            (state.snapshot(checkpointed), last)
         };
         let owners = self.tasks.fresh();
-        // The store must never know more than the log.
+        // The checkpoint must never be ahead of the durable log.
         if let Err(error) = self.log.durable(last).await {
-            // That record is lost; the next to be appended is the newest then.
+            // The record is lost, so stop treating it as the newest.
             self.state.lock().last.take_if(|newest| *newest == last);
             return Err(error.into());
         }
-        let (store, position) = (Arc::clone(&self.store), at.position);
+        let (store, position) = (Arc::clone(&self.store), checkpoint.position);
         let writing = tokio::task::spawn_blocking(move || {
-            store.bring_up(&at, &owners).map(|gone| (owners, gone))
+            store
+                .bring_up(&checkpoint, &owners)
+                .map(|displaced| (owners, displaced))
         });
         let (owners, displaced) = writing.await.map_err(|_| Error::Stopping)??;
         self.tasks.stored(&owners, &displaced);
-        self.brought.store(position, Ordering::Relaxed);
-        Ok(position.saturating_sub(brought))
+        self.checkpointed.store(position, Ordering::Relaxed);
+        Ok(position.saturating_sub(checkpointed))
     }
 }
 
@@ -298,28 +291,28 @@ impl Audit for Journal {
         let at_ms = self.clock.now_ms();
         let event = intent.event.clone();
         let mut state = self.state.lock();
-        let done = state
+        let applied = state
             .ledger
             .apply(Entry::Reserve(reservation.clone()), at_ms)
             .map_err(|error| exhausted(&error, &state.ledger, at_ms))?;
         let carried = RecordEffects {
             at_ms,
-            ledger: vec![done],
+            ledger: vec![applied],
             ..RecordEffects::default()
         };
         intent.carried = carried.raw();
         match state.append(&self.log, &Record::Intent(intent)) {
-            Ok(place) => {
+            Ok(log_position) => {
                 state.open.insert(event, reservation);
-                Ok(place)
+                Ok(log_position)
             }
             Err(failure) => {
-                // Nothing was done, so nothing is used.
-                let back = Entry::Settle {
+                // The call will not happen, so release the reservation.
+                let release = Entry::Settle {
                     reserved: reservation,
                     used: 0,
                 };
-                state.ledger.replay(&back, at_ms);
+                state.ledger.replay(&release, at_ms);
                 Err(failure)
             }
         }
@@ -334,8 +327,8 @@ impl Audit for Journal {
             conversations,
         } = effects;
         let mut state = self.state.lock();
-        // What is done stays done also when the log cannot take the record: the
-        // tokens are used, the task is there. The intent tells of it.
+        // Apply the effects even if the append fails: the tokens are spent and the task exists.
+        // The intent record still shows that the call happened.
         let cost = event
             .spec
             .processing
@@ -357,8 +350,13 @@ impl Audit for Journal {
         state.append(&self.log, &Record::Outcome(Outcome { event, carried }))
     }
 
-    fn durable(&self, place: LogPosition) -> BoxFuture<'_, Result<(), Failure>> {
-        Box::pin(async move { self.log.durable(place).await.map_err(|e| unavailable(&e)) })
+    fn durable(&self, log_position: LogPosition) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async move {
+            self.log
+                .durable(log_position)
+                .await
+                .map_err(|e| unavailable(&e))
+        })
     }
 
     fn is_failing(&self) -> bool {
@@ -371,10 +369,10 @@ impl Audit for Journal {
 }
 
 impl ports::Budget for Journal {
-    fn quote(&self, who: &Principal, agent: &Agent) -> Reservation {
+    fn quote(&self, principal: &Principal, agent: &Agent) -> Reservation {
         Reservation {
             tokens: agent.reserve_tokens(),
-            ..self.payer(who)
+            ..self.payer(principal)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Brings the leases and the audit records of sidecars into the journal.
+//! Records the budget leases and shipped audit records of sidecars in the journal.
 
 use super::Journal;
 use super::state::{JournalState, RecordEffects, SidecarChange};
@@ -13,7 +13,7 @@ use kgents_types::Failure;
 
 /// One record from a sidecar's log.
 pub struct Shipped {
-    /// How many records of that log are in the trail with this one.
+    /// The number of the sidecar's records up to and including this one.
     pub next: u64,
     /// The record.
     pub record: Record,
@@ -22,7 +22,7 @@ pub struct Shipped {
 }
 
 impl Journal {
-    /// What is kept for a sidecar.
+    /// Returns a sidecar's lease and audit position.
     pub fn sidecar(&self, id: &str) -> Option<SidecarAccount> {
         self.state.lock().sidecars.get(id).cloned()
     }
@@ -33,22 +33,22 @@ impl Journal {
         sidecars.retain(|id, account| account.grant.held() > 0 || keep(id));
     }
 
-    /// Renews the lease of a sidecar, durably. `event` makes the record of a change.
-    /// The future must run to its end.
+    /// Renews a sidecar's lease durably. `event` builds the audit event if the ledger changes.
+    /// Not cancel safe.
     ///
     /// # Errors
     /// `Unavailable` when the log fails; the lease then counts as spent.
     pub async fn renew_lease(
         &self,
         id: &str,
-        asked: (&Principal, Report),
+        request: (&Principal, Report),
         limits: LeaseLimits,
         event: impl FnOnce(&Renewal) -> AgentAuditEvent,
     ) -> Result<Answer, Failure> {
         let (answer, appended) = {
             let (now_ms, state) = (self.clock.now_ms(), &mut *self.state.lock());
             let grant = &mut state.sidecars.entry(id.to_owned()).or_default().grant;
-            let (answer, renewal) = grant.renew(&mut state.ledger, asked, limits, now_ms);
+            let (answer, renewal) = grant.renew(&mut state.ledger, request, limits, now_ms);
             let appended = match renewal.entries.is_empty() {
                 // A repeated report must not be answered before the first is durable.
                 true => Ok(state.last),
@@ -58,16 +58,16 @@ impl Journal {
             };
             (answer, appended)
         };
-        let kept = self.all_durable(appended).await;
-        if kept.is_err() {
+        let result = self.wait_durable(appended).await;
+        if result.is_err() {
             let (now_ms, state) = (self.clock.now_ms(), &mut *self.state.lock());
             let account = state.sidecars.entry(id.to_owned()).or_default();
             account.grant.forfeit(&mut state.ledger, now_ms);
         }
-        kept.map(|()| answer)
+        result.map(|()| answer)
     }
 
-    /// Counts a sidecar's lease as spent. `event` gets its account as it was.
+    /// Counts a sidecar's lease as spent. `event` receives the account before the change.
     ///
     /// # Errors
     /// `Unavailable` when the log cannot take the record.
@@ -83,9 +83,9 @@ impl Journal {
         self.append_lease(state, id, event, entry.into_iter().collect())
     }
 
-    /// Appends the records of a sidecar that are not in the trail yet, durably. They follow its
-    /// first `from` records. Returns how many of its records are in the trail, which is less
-    /// than `from` if some are missing. The future must run to its end.
+    /// Durably appends a sidecar's records, which start at index `from` of its log, and skips
+    /// duplicates. Returns how many of its records the trail has; less than `from` means that
+    /// there is a gap. Not cancel safe.
     ///
     /// # Errors
     /// `Unavailable` when the log fails. The sidecar then ships all of them again.
@@ -104,13 +104,13 @@ impl Journal {
                 appended = self.append_shipped(state, id, shipped).map(Some);
             }
         }
-        let kept = self.all_durable(appended).await;
+        let result = self.wait_durable(appended).await;
         let sidecars = &mut self.state.lock().sidecars;
         let account = sidecars.entry(id.to_owned()).or_default();
-        if kept.is_err() {
+        if result.is_err() {
             account.shipped = before;
         }
-        kept.map(|()| account.shipped)
+        result.map(|()| account.shipped)
     }
 
     fn append_shipped(
@@ -167,7 +167,10 @@ impl Journal {
         state.append(&self.log, &Record::Outcome(Outcome { event, carried }))
     }
 
-    async fn all_durable(&self, last: Result<Option<LogPosition>, Failure>) -> Result<(), Failure> {
+    async fn wait_durable(
+        &self,
+        last: Result<Option<LogPosition>, Failure>,
+    ) -> Result<(), Failure> {
         match last? {
             Some(last) => self.durable(last).await,
             None => Ok(()),

@@ -15,23 +15,23 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// What is applied but perhaps not yet in the store.
+/// The applied state, which may be ahead of the last checkpoint.
 #[derive(Default)]
 pub(super) struct JournalState {
     pub ledger: Ledger,
-    /// Reservations of interactions under way, by event.
+    /// Reservations of calls in flight, by event id.
     pub open: BTreeMap<String, Reservation>,
     pub sidecars: BTreeMap<String, SidecarAccount>,
     /// The newest record; none while nothing was appended.
     pub last: Option<LogPosition>,
 }
 
-/// What rides on a record: everything needed to do it again.
+/// The effects stored in an audit record, with everything needed to replay them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct RecordEffects {
-    /// When it was done, in milliseconds since the epoch: budgets have windows.
+    /// Milliseconds since the epoch; selects the budget window.
     pub at_ms: u64,
-    /// What was done to the ledger, in order.
+    /// The applied ledger entries, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ledger: Vec<Entry>,
     /// A task that began.
@@ -75,7 +75,7 @@ impl JournalState {
         }
     }
 
-    /// Settles what is set aside for an interaction, if anything is, on its tokens and cost.
+    /// Settles a call's reservation, if it has one, with the tokens used and the cost.
     pub fn settle(&mut self, event: &str, (used, micros): (u64, u64), at_ms: u64) -> Vec<Entry> {
         let Some(reserved) = self.open.remove(event) else {
             return Vec::new();
@@ -91,7 +91,7 @@ impl JournalState {
             .collect()
     }
 
-    /// Counts what is still set aside as spent: whoever set it aside is gone.
+    /// Charges all open reservations as spent, because a restart interrupted their calls.
     pub fn interrupt(&mut self, now_ms: u64) {
         for (event, reservation) in std::mem::take(&mut self.open) {
             let tokens = reservation.tokens;
@@ -116,7 +116,7 @@ impl JournalState {
     }
 
     pub fn replay(&mut self, position: u64, record: &Record, tasks: &Tasks) -> Result<(), Error> {
-        let (event, carried, began) = match record {
+        let (event, carried, is_intent) = match record {
             Record::Intent(intent) => (&intent.event, &intent.carried, true),
             Record::Outcome(outcome) => (&outcome.event.metadata.name, &outcome.carried, false),
         };
@@ -125,9 +125,11 @@ impl JournalState {
             Some(carried) => serde_json::from_str(carried.get())
                 .map_err(|source| Error::Carried { position, source })?,
         };
-        // A sidecar names its own events, so they end none of ours.
-        let ends = !began && carried.sidecar.is_none();
-        let reserved = ends.then(|| self.open.remove(event)).flatten();
+        // Sidecars choose their event ids, so their records must not close local reservations.
+        let closes_reservation = !is_intent && carried.sidecar.is_none();
+        let reserved = closes_reservation
+            .then(|| self.open.remove(event))
+            .flatten();
         if let Some(change) = carried.sidecar {
             let account = self.sidecars.entry(change.id).or_default();
             account.shipped = change.shipped.unwrap_or(account.shipped);
@@ -149,8 +151,8 @@ impl JournalState {
                     reserved: mut settled,
                     used,
                 } => {
-                    // The intent may be lost while its outcome is not: what was
-                    // never set aside here is not given back here.
+                    // The intent may have been lost while the outcome survived. Release only the
+                    // amount that was actually reserved.
                     (settled.tokens, settled.cost_micros) = reserved
                         .as_ref()
                         .map_or((0, 0), |reserved| (reserved.tokens, reserved.cost_micros));

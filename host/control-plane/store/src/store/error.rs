@@ -5,10 +5,10 @@ use std::path::PathBuf;
 /// The store failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The database did.
+    /// A database operation failed.
     #[error("the state store failed")]
     Database(#[source] Box<redb::Error>),
-    /// The file is not as it was written.
+    /// The file is corrupt.
     #[error("`{}` is damaged: {why}", .path.display())]
     Damaged {
         /// The file.
@@ -19,16 +19,16 @@ pub enum Error {
     /// The stored data is corrupt.
     #[error("the state store has an unreadable value under `{key}`")]
     Unreadable {
-        /// Where.
+        /// The key of the value.
         key: String,
-        /// Why.
+        /// The parse error.
         #[source]
         source: serde_json::Error,
     },
 }
 
 impl Error {
-    /// Stable name of the failure.
+    /// Returns the stable error code.
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Database(_) => "store-failed",
@@ -37,7 +37,7 @@ impl Error {
         }
     }
 
-    /// Whether it is open elsewhere, and nothing is wrong with it.
+    /// Whether the store failed only because the file is already open.
     pub fn is_in_use(&self) -> bool {
         match self {
             Self::Database(error) => matches!(**error, redb::Error::DatabaseAlreadyOpen),
@@ -45,7 +45,7 @@ impl Error {
         }
     }
 
-    /// How to go on without a damaged file, and what that costs; none of other failures.
+    /// Returns recovery instructions for a corrupt file; `None` for other errors.
     pub fn mend(&self) -> Option<String> {
         let Self::Damaged { path, .. } = self else {
             return None;

@@ -9,12 +9,11 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::panic::catch_unwind;
 use std::path::Path;
 
-/// Pages that are kept in memory, in bytes. The library's own default is 1 GiB,
-/// which grows with every task there ever was; what is asked for often is kept
-/// in memory by those who ask.
+/// The size of the page cache. redb's default of 1 GiB would fill up as tasks accumulate, and
+/// callers cache hot data themselves.
 const CACHE_BYTES: usize = 16 * 1024 * 1024;
 
-/// Opens the file, made where it is absent, and has it prepared.
+/// Opens or creates the file, then runs `prepare` on it.
 pub(super) fn open(
     path: &Path,
     prepare: fn(&Database) -> Result<(), Error>,
@@ -28,16 +27,16 @@ pub(super) fn open(
     let opening = || -> Result<Database, Error> {
         let db = Database::builder()
             .set_cache_size(CACHE_BYTES)
-            // Reads the file through. A damaged page that is trusted unseen ends in a panic,
-            // perhaps in the midst of a call.
+            // Reads the whole file. An undetected corrupt page would cause a panic later,
+            // possibly during a call.
             .set_check_integrity_on_open(true)
             .open(path)?;
         prepare(&db)?;
         Ok(db)
     };
-    // What the look does not find may still be a panic of the library's.
+    // redb may still panic on corruption that the check misses.
     match catch_unwind(opening) {
-        Ok(Err(Error::Database(error))) => Err(match damage(&error) {
+        Ok(Err(Error::Database(error))) => Err(match corruption_reason(&error) {
             Some(why) => damaged(path, &why),
             None => Error::Database(error),
         }),
@@ -46,8 +45,8 @@ pub(super) fn open(
     }
 }
 
-/// Makes the file beside its place and moves it there: a process that is killed meanwhile
-/// leaves none, so that an empty one is known to have been something else.
+/// Creates the file atomically. A crash never leaves an empty file, so an empty file always
+/// means corruption.
 pub(super) fn make(path: &Path) -> Result<(), Error> {
     let fresh = path.with_extension("new");
     let mut options = OpenOptions::new();
@@ -68,11 +67,11 @@ fn damaged(path: &Path, why: &str) -> Error {
     }
 }
 
-/// What is wrong with the bytes of the file; none where it is something else that fails.
-fn damage(error: &redb::Error) -> Option<String> {
+/// Describes the corruption behind an error; `None` if the error has another cause.
+fn corruption_reason(error: &redb::Error) -> Option<String> {
     match error {
         redb::Error::Corrupted(why) => Some(why.clone()),
-        // No mesh ever wrote another format, so that byte was changed.
+        // The mesh never wrote another format, so the version byte is corrupt.
         redb::Error::UpgradeRequired(_) => Some("unknown file format".to_owned()),
         redb::Error::Io(error) => {
             let is_content = matches!(
@@ -93,7 +92,7 @@ mod tests {
 
     const CARD: &[u8] = b"{\"name\": \"a card\"}";
 
-    /// A state with one card in it, closed, and its bytes.
+    /// Creates and closes a store with one card, and returns its path and bytes.
     fn state(dir: &Path) -> (PathBuf, Vec<u8>) {
         let path = dir.join("state.redb");
         let store = Store::open(&path).unwrap();
@@ -103,63 +102,63 @@ mod tests {
         (path, bytes)
     }
 
-    /// The same with another letter in each copy of the card.
+    /// Changes one byte in each copy of the card.
     fn forged(mut bytes: Vec<u8>) -> Vec<u8> {
-        let places: Vec<usize> = bytes
+        let offsets: Vec<usize> = bytes
             .windows(CARD.len())
             .enumerate()
             .filter(|(_, window)| *window == CARD)
-            .map(|(place, _)| place)
+            .map(|(offset, _)| offset)
             .collect();
-        assert!(!places.is_empty());
-        for place in places {
-            bytes[place + 10] = b'A';
+        assert!(!offsets.is_empty());
+        for offset in offsets {
+            bytes[offset + 10] = b'A';
         }
         bytes
     }
 
     #[test]
-    fn a_damaged_file_is_refused_by_its_name_with_what_is_lost_without_it() {
+    fn a_corrupt_file_is_refused_with_recovery_instructions() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, whole) = state(dir.path());
-        let half = whole[..whole.len() / 2].to_vec();
-        for (what, bytes) in [
+        let (path, intact) = state(dir.path());
+        let half = intact[..intact.len() / 2].to_vec();
+        for (case, bytes) in [
             ("emptied", Vec::new()),
             ("cut", half),
             ("replaced", b"no database".to_vec()),
-            ("changed", forged(whole.clone())),
+            ("changed", forged(intact.clone())),
         ] {
             fs::write(&path, bytes).unwrap();
             let error = Store::open(&path).err().unwrap();
-            assert_eq!(error.code(), "store-damaged", "{what}: {error}");
-            assert!(error.to_string().contains("state.redb"), "{what}: {error}");
+            assert_eq!(error.code(), "store-damaged", "{case}: {error}");
+            assert!(error.to_string().contains("state.redb"), "{case}: {error}");
             let mend = error.mend().unwrap();
-            assert!(mend.contains("state.redb.damaged"), "{what}: {mend}");
-            assert!(mend.contains("you lose"), "{what}: {mend}");
+            assert!(mend.contains("state.redb.damaged"), "{case}: {mend}");
+            assert!(mend.contains("you lose"), "{case}: {mend}");
         }
-        fs::write(&path, whole).unwrap();
+        fs::write(&path, intact).unwrap();
         let (_, cards) = Store::open(&path).unwrap().cards().unwrap();
         assert_eq!(cards, [("a".to_owned(), CARD.to_vec())]);
     }
 
     #[test]
-    fn whichever_byte_is_changed_nothing_panics() {
+    fn no_corrupt_byte_causes_a_panic() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, whole) = state(dir.path());
-        // The head, which no page's checksum covers, and here and there in the pages.
-        for place in (0..320).step_by(3).chain((320..whole.len()).step_by(997)) {
-            let mut bytes = whole.clone();
-            bytes[place] ^= 0xff;
+        let (path, intact) = state(dir.path());
+        // Sample the header, which no page checksum covers, densely, and the pages sparsely.
+        for offset in (0..320).step_by(3).chain((320..intact.len()).step_by(997)) {
+            let mut bytes = intact.clone();
+            bytes[offset] ^= 0xff;
             fs::write(&path, bytes).unwrap();
             match Store::open(&path) {
-                Ok(store) => assert!(store.cards().is_ok(), "byte {place}"),
-                Err(error) => assert_eq!(error.code(), "store-damaged", "byte {place}: {error}"),
+                Ok(store) => assert!(store.cards().is_ok(), "byte {offset}"),
+                Err(error) => assert_eq!(error.code(), "store-damaged", "byte {offset}: {error}"),
             }
         }
     }
 
     #[test]
-    fn what_a_killed_process_left_of_a_new_file_is_no_hindrance() {
+    fn a_temporary_file_left_by_a_crash_is_replaced() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("state.new"), "half").unwrap();
         let (path, _) = state(dir.path());

@@ -4,7 +4,7 @@ use super::{CALLERS, Error, Store, TASKS, decode, encode};
 use kgents_exchange::ownership::TaskOwner;
 use redb::{ReadableDatabase, ReadableTable, WriteTransaction};
 
-/// Writes owners, and gives those whose tasks are another caller's by that.
+/// Writes task owners and returns the previous owners that they displaced.
 pub(super) fn put(write: &WriteTransaction, owners: &[TaskOwner]) -> Result<Vec<TaskOwner>, Error> {
     let mut displaced = Vec::new();
     let mut tasks = write.open_table(TASKS)?;
@@ -44,7 +44,7 @@ impl TaskStore for Store {
     }
 }
 
-/// All whose key begins so.
+/// Reads the owners whose keys start with `prefix`.
 fn owners_from(
     table: &impl ReadableTable<&'static str, &'static [u8]>,
     prefix: &str,
@@ -62,15 +62,9 @@ fn owners_from(
 
 /// Finds owners that are no longer in memory.
 pub trait TaskStore: Send + Sync {
-    /// Owners of tasks with this id, for this caller, on any agent.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
+    /// Returns this caller's tasks with this id, on any agent.
     fn owners(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, super::Error>;
 
-    /// All tasks of this caller.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
+    /// Returns all tasks of this caller.
     fn owned(&self, caller: &str) -> Result<Vec<TaskOwner>, super::Error>;
 }

@@ -12,9 +12,6 @@ use super::{BY_NAME, CALLERS, Error, META, PHEROMONES, Store, VECTORS_CLEAN, fil
 
 impl Store {
     /// Removes pheromones, in one commit.
-    ///
-    /// # Errors
-    /// When the store fails; nothing is changed then.
     pub fn remove_pheromones(&self, numbers: &[u64]) -> Result<(), Error> {
         let db = self.db.read();
         let write = db.begin_write()?;
@@ -25,26 +22,20 @@ impl Store {
     }
 
     /// Whether the embeddings may include those of deleted feedback.
-    ///
-    /// # Errors
-    /// When the store fails.
     pub fn has_stale_vectors(&self) -> Result<bool, Error> {
         let db = self.db.read();
         let meta = db.begin_read()?.open_table(META)?;
         Ok(meta.get(VECTORS_CLEAN)?.is_none())
     }
 
-    /// Deletes all embeddings. They are keyed by a digest, so those of deleted texts cannot be told
-    /// from the rest.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Deletes all embeddings. They are keyed by digest, so those of deleted texts cannot be
+    /// singled out.
     pub fn clear_vectors(&self) -> Result<(), Error> {
         self.vectors.clear()?;
         mark_vectors_clean(&self.db.read())
     }
 
-    /// Rewrites the file. Blocks, and so does every other use of the store meanwhile.
+    /// Rewrites the file without deleted rows. Blocks all other use of the store until it is done.
     ///
     /// # Errors
     /// When the store fails, or the disk has no room for a copy. No row is lost then.
@@ -125,12 +116,12 @@ mod tests {
     }
 
     #[test]
-    fn embeddings_are_stale_from_a_deletion_until_they_are_cleared_also_across_a_restart() {
+    fn embeddings_stay_stale_across_a_restart_until_cleared() {
         let dir = tempfile::tempdir().unwrap();
         let open = || Store::open(&dir.path().join("state.redb")).unwrap();
         let has_text = || {
             let bytes = fs::read(dir.path().join("vectors.redb")).unwrap();
-            bytes.windows(7).any(|it| it == b"Mallory")
+            bytes.windows(7).any(|window| window == b"Mallory")
         };
         let store = open();
         assert!(!store.has_stale_vectors().unwrap());
@@ -148,14 +139,14 @@ mod tests {
     }
 
     #[test]
-    fn a_scrub_leaves_no_deleted_feedback_and_every_other_row() {
+    fn a_scrub_erases_deleted_feedback_and_keeps_all_other_rows() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.redb");
         let has_text = || {
             fs::read(&path)
                 .unwrap()
                 .windows(7)
-                .any(|it| it == b"Mallory")
+                .any(|window| window == b"Mallory")
         };
         let store = Store::open(&path).unwrap();
         let owner = TaskOwner {

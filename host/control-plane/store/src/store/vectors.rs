@@ -9,31 +9,31 @@ use std::path::{Path, PathBuf};
 
 const FILE: &str = "vectors.redb";
 const VECTORS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("vectors/1");
-/// Vectors that are written together: a process that is killed loses fewer.
-const WRITTEN_TOGETHER: usize = 64;
+/// The number of vectors per write. A crash loses fewer than this.
+const WRITE_BATCH: usize = 64;
 
 pub(super) struct Vectors {
     path: PathBuf,
-    kept: Mutex<CacheState>,
+    cache: Mutex<CacheState>,
 }
 
 #[derive(Default)]
 struct CacheState {
-    /// Opened when it is needed: who has no encoder needs none.
+    /// Opened lazily, since a mesh without an encoder does not need it.
     file: Option<Database>,
-    /// Those that the file has not got yet. They are of use all the same, so that no
-    /// endpoint is asked again because a disk is full.
-    fresh: HashMap<[u8; 32], Vec<u8>>,
-    /// Whether writing failed last, which is said once.
+    /// Vectors that are not written yet. Lookups use them, so a full disk does not cause
+    /// repeated requests to an endpoint.
+    pending: HashMap<[u8; 32], Vec<u8>>,
+    /// Whether the last write failed. Only the first failure in a row is logged.
     is_failing: bool,
 }
 
 impl Vectors {
-    /// Those that lie beside this state.
+    /// Creates the cache for the folder of this state file.
     pub fn beside(state: &Path) -> Self {
         Self {
             path: state.with_file_name(FILE),
-            kept: Mutex::default(),
+            cache: Mutex::default(),
         }
     }
 
@@ -43,30 +43,30 @@ impl Vectors {
 
     /// Replaces the file with an empty one, which also drops its unused pages.
     pub fn clear(&self) -> Result<(), Error> {
-        let mut kept = self.kept.lock();
-        *kept = CacheState::default();
+        let mut cache = self.cache.lock();
+        *cache = CacheState::default();
         match self.has_file() {
             true => file::make(&self.path),
             false => Ok(()),
         }
     }
 
-    /// Takes over those that the state itself held before they had a file of their own.
-    /// They stay there, too, until they are written here.
-    pub fn take_over(&self, state: &Database) -> Result<(), Error> {
+    /// Migrates the vectors that older versions kept in the state file. They are deleted there
+    /// only after they are written here.
+    pub fn migrate_from(&self, state: &Database) -> Result<(), Error> {
         let read = state.begin_read()?;
         let old = match read.open_table(VECTORS) {
             Err(TableError::TableDoesNotExist(_)) => return Ok(()),
             old => old?,
         };
-        let mut kept = self.kept.lock();
+        let mut cache = self.cache.lock();
         for row in old.iter()? {
-            let (content, vector) = row?;
-            if let Ok(content) = <[u8; 32]>::try_from(content.value()) {
-                kept.fresh.insert(content, vector.value().to_vec());
+            let (digest, vector) = row?;
+            if let Ok(digest) = <[u8; 32]>::try_from(digest.value()) {
+                cache.pending.insert(digest, vector.value().to_vec());
             }
         }
-        if kept.write(&self.path) {
+        if cache.write(&self.path) {
             let write = state.begin_write()?;
             write.delete_table(VECTORS)?;
             write.commit()?;
@@ -77,23 +77,23 @@ impl Vectors {
 
 impl Drop for Vectors {
     fn drop(&mut self) {
-        self.kept.get_mut().write(&self.path);
+        self.cache.get_mut().write(&self.path);
     }
 }
 
 impl CacheState {
-    /// Writes what the file has not got yet; whether that worked.
+    /// Writes the pending vectors and returns whether that succeeded.
     fn write(&mut self, path: &Path) -> bool {
-        if self.fresh.is_empty() {
+        if self.pending.is_empty() {
             return true;
         }
-        let fresh = &self.fresh;
-        let written = with(&mut self.file, path, |db| {
+        let pending = &self.pending;
+        let written = with_database(&mut self.file, path, |db| {
             let write = db.begin_write()?;
             {
                 let mut table = write.open_table(VECTORS)?;
-                for (content, vector) in fresh {
-                    table.insert(content.as_slice(), vector.as_slice())?;
+                for (digest, vector) in pending {
+                    table.insert(digest.as_slice(), vector.as_slice())?;
                 }
             }
             write.commit()?;
@@ -101,7 +101,7 @@ impl CacheState {
         });
         let was_failing = std::mem::replace(&mut self.is_failing, written.is_err());
         match written {
-            Ok(()) => self.fresh.clear(),
+            Ok(()) => self.pending.clear(),
             Err(error) if !was_failing => tracing::warn!(
                 path = %path.display(),
                 error = &error as &dyn std::error::Error,
@@ -113,9 +113,9 @@ impl CacheState {
     }
 }
 
-/// Works with the file, opened where it is not. A failure closes it: the library refuses
-/// everything after one until the file is opened again.
-fn with<T>(
+/// Runs `work` on the database, opening it if necessary. An error closes the database, because
+/// redb rejects every operation after a failure until it is reopened.
+fn with_database<T>(
     file: &mut Option<Database>,
     path: &Path,
     work: impl FnOnce(&Database) -> Result<T, Error>,
@@ -124,12 +124,12 @@ fn with<T>(
         Some(db) => db,
         None => open(path)?,
     };
-    let done = work(&db)?;
+    let output = work(&db)?;
     *file = Some(db);
-    Ok(done)
+    Ok(output)
 }
 
-/// Opens the file; a damaged one gives way to an empty one.
+/// Opens the file, and replaces a corrupt one with an empty one.
 fn open(path: &Path) -> Result<Database, Error> {
     match file::open(path, prepare) {
         Err(error @ Error::Damaged { .. }) => {
@@ -152,30 +152,27 @@ fn prepare(db: &Database) -> Result<(), Error> {
 }
 
 impl Store {
-    /// The embedding stored for this content, as it was put.
-    ///
-    /// # Errors
-    /// When its file fails.
-    pub fn vector(&self, content: &[u8; 32]) -> Result<Option<Vec<u8>>, Error> {
-        let mut kept = self.vectors.kept.lock();
-        if let Some(vector) = kept.fresh.get(content) {
+    /// Returns the cached embedding for a content digest.
+    pub fn vector(&self, digest: &[u8; 32]) -> Result<Option<Vec<u8>>, Error> {
+        let mut cache = self.vectors.cache.lock();
+        if let Some(vector) = cache.pending.get(digest) {
             return Ok(Some(vector.clone()));
         }
-        with(&mut kept.file, &self.vectors.path, |db| {
+        with_database(&mut cache.file, &self.vectors.path, |db| {
             let table = db.begin_read()?.open_table(VECTORS)?;
-            let vector = table.get(content.as_slice())?;
+            let vector = table.get(digest.as_slice())?;
             Ok(vector.map(|vector| vector.value().to_vec()))
         })
     }
 
-    /// Stores embeddings by the digest of their content. The last few may be lost with a
-    /// process that is killed, and all that the disk does not take with any end of it.
+    /// Caches embeddings by content digest. Writes are batched, so a crash may lose the last few.
+    /// Those that cannot be written are kept in memory only.
     pub fn put_vectors(&self, vectors: &[([u8; 32], Vec<u8>)]) {
-        let mut kept = self.vectors.kept.lock();
-        let before = kept.fresh.len() / WRITTEN_TOGETHER;
-        kept.fresh.extend(vectors.iter().cloned());
-        if kept.fresh.len() / WRITTEN_TOGETHER > before {
-            kept.write(&self.vectors.path);
+        let mut cache = self.vectors.cache.lock();
+        let before = cache.pending.len() / WRITE_BATCH;
+        cache.pending.extend(vectors.iter().cloned());
+        if cache.pending.len() / WRITE_BATCH > before {
+            cache.write(&self.vectors.path);
         }
     }
 }
@@ -189,19 +186,19 @@ mod tests {
     const CONTENT: [u8; 32] = [7; 32];
     const VECTOR: &[u8] = b"an embedding, as it was put";
 
-    /// The same with one bit changed in each copy of the vector.
+    /// Flips one bit in each copy of the vector.
     fn flipped(mut bytes: Vec<u8>) -> Vec<u8> {
-        let is_copy = |place: &usize| bytes[*place..].starts_with(VECTOR);
-        let places: Vec<usize> = (0..bytes.len()).filter(is_copy).collect();
-        assert!(!places.is_empty());
-        for place in places {
-            bytes[place] ^= 1;
+        let is_copy = |offset: &usize| bytes[*offset..].starts_with(VECTOR);
+        let offsets: Vec<usize> = (0..bytes.len()).filter(is_copy).collect();
+        assert!(!offsets.is_empty());
+        for offset in offsets {
+            bytes[offset] ^= 1;
         }
         bytes
     }
 
     #[test]
-    fn damaged_embeddings_are_begun_anew_and_the_state_is_as_it_was() {
+    fn a_corrupt_cache_is_reset_and_the_state_is_unaffected() {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("state.redb");
         let put = |store: &Store| store.put_vectors(&[(CONTENT, VECTOR.to_vec())]);
@@ -210,22 +207,22 @@ mod tests {
         put(&store);
         drop(store);
         let path = dir.path().join(FILE);
-        let whole = fs::read(&path).unwrap();
-        for (what, bytes, is_kept) in [
-            ("whole", whole.clone(), true),
-            ("flipped", flipped(whole.clone()), false),
-            ("cut", whole[..whole.len() / 2].to_vec(), false),
+        let intact = fs::read(&path).unwrap();
+        for (case, bytes, is_kept) in [
+            ("whole", intact.clone(), true),
+            ("flipped", flipped(intact.clone()), false),
+            ("cut", intact[..intact.len() / 2].to_vec(), false),
             ("emptied", Vec::new(), false),
             ("replaced", b"no database".to_vec(), false),
         ] {
             fs::write(&path, bytes).unwrap();
             let store = Store::open(&state).unwrap();
-            assert_eq!(store.cards().unwrap().0, 1, "{what}");
-            assert_eq!(store.vector(&CONTENT).unwrap().is_some(), is_kept, "{what}");
+            assert_eq!(store.cards().unwrap().0, 1, "{case}");
+            assert_eq!(store.vector(&CONTENT).unwrap().is_some(), is_kept, "{case}");
             put(&store);
             drop(store);
-            let kept = Store::open(&state).unwrap().vector(&CONTENT).unwrap();
-            assert_eq!(kept.as_deref(), Some(VECTOR), "{what}");
+            let cache = Store::open(&state).unwrap().vector(&CONTENT).unwrap();
+            assert_eq!(cache.as_deref(), Some(VECTOR), "{case}");
         }
     }
 
@@ -238,17 +235,17 @@ mod tests {
         drop(store);
         let aside = dir.path().join("aside");
         fs::rename(&path, &aside).unwrap();
-        // A link to itself is neither there nor absent.
+        // A symlink loop makes the existence check fail.
         std::os::unix::fs::symlink(&path, &path).unwrap();
         let store = Store::open(&state).unwrap();
         assert!(store.vector(&CONTENT).is_err());
         let others = (100..=u8::MAX).map(|n| ([n; 32], vec![1]));
         let log = dir.path().join("log");
-        let heard = tracing_subscriber::fmt()
+        let subscriber = tracing_subscriber::fmt()
             .with_ansi(false)
             .with_writer(Arc::new(fs::File::create(&log).unwrap()))
             .finish();
-        tracing::subscriber::with_default(heard, || {
+        tracing::subscriber::with_default(subscriber, || {
             store.put_vectors(&others.collect::<Vec<_>>());
         });
         let log = fs::read_to_string(log).unwrap();
@@ -262,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn embeddings_that_the_state_itself_held_are_taken_over() {
+    fn embeddings_in_an_old_state_file_are_migrated() {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("state.redb");
         drop(Store::open(&state).unwrap());

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 struct EmbeddingsRequest<'a> {
     model: &'a str,
     input: &'a [&'a str],
-    /// Numbers, not base64: what every server can.
+    /// Always `float`: not every server supports base64.
     encoding_format: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     dimensions: Option<usize>,
 }
 
-/// What of an answer is read.
+/// The fields of the response that the mesh uses.
 #[derive(Deserialize)]
 struct EmbeddingsResponse {
     data: Vec<Row>,
@@ -24,68 +24,66 @@ struct EmbeddingsResponse {
 
 #[derive(Deserialize)]
 struct Row {
-    /// Which of the texts it is of; some servers leave it out and keep the order.
+    /// The index of the input text. Some servers omit it and keep the input order.
     index: Option<usize>,
     embedding: Vec<f32>,
 }
 
-/// Vectors in this mesh's length, and the length in which they came.
+/// The embeddings of a response, converted to the mesh's dimensions.
 #[derive(Debug, PartialEq)]
 pub struct Vectors {
     /// In the order of the texts.
     pub fitted: Vec<Embedding>,
-    /// Numbers in each before it was fitted.
+    /// The dimensions before conversion.
     pub dimensions: usize,
 }
 
-/// The body of a request.
-pub(super) fn ask(model: &str, dimensions: Option<usize>, texts: &[&str]) -> Vec<u8> {
-    let asked = EmbeddingsRequest {
+/// Serializes an embeddings request.
+pub(super) fn request_body(model: &str, dimensions: Option<usize>, texts: &[&str]) -> Vec<u8> {
+    let request = EmbeddingsRequest {
         model,
         input: texts,
         encoding_format: "float",
         dimensions,
     };
     // Text and numbers: this cannot fail.
-    serde_json::to_vec(&asked).unwrap_or_default()
+    serde_json::to_vec(&request).unwrap_or_default()
 }
 
-/// Reads the answer for so many texts, at least one.
-///
-/// # Errors
-/// [`EncodeError::Answer`] with what is wrong.
+/// Parses the response to a request with `texts` inputs, at least one. Fails with
+/// [`EncodeError::Answer`].
 pub fn read(body: &[u8], texts: usize) -> Result<Vectors, EncodeError> {
-    let wrong = EncodeError::Answer;
-    let answered: EmbeddingsResponse = serde_json::from_slice(body)
-        .map_err(|_| wrong("a response that is not a list of embeddings"))?;
-    if answered.data.len() != texts {
-        return Err(wrong("a different number of vectors than texts"));
+    let invalid = EncodeError::Answer;
+    let response: EmbeddingsResponse = serde_json::from_slice(body)
+        .map_err(|_| invalid("a response that is not a list of embeddings"))?;
+    if response.data.len() != texts {
+        return Err(invalid("a different number of vectors than texts"));
     }
-    let rows = in_order(answered.data)?;
+    let rows = in_order(response.data)?;
     let dimensions = rows.first().map_or(0, Vec::len);
     if rows.iter().any(|row| row.len() != dimensions) {
-        return Err(wrong("vectors of different lengths"));
+        return Err(invalid("vectors of different lengths"));
     }
     if dimensions > NUMBERS_MAX {
-        return Err(wrong("a vector with more than 16,384 dimensions"));
+        return Err(invalid("a vector with more than 16,384 dimensions"));
     }
     let fitted: Option<Vec<Embedding>> = rows.iter().map(|row| fit(row)).collect();
-    let fitted = fitted.ok_or(wrong("a vector that is empty, all zero, or not finite"))?;
+    let fitted = fitted.ok_or(invalid("a vector that is empty, all zero, or not finite"))?;
     Ok(Vectors { fitted, dimensions })
 }
 
-/// The vectors in the order of the texts.
+/// Sorts the vectors into the order of the input texts.
 fn in_order(rows: Vec<Row>) -> Result<Vec<Vec<f32>>, EncodeError> {
-    let mut places: Vec<Option<Vec<f32>>> = rows.iter().map(|_| None).collect();
-    for (at, row) in rows.into_iter().enumerate() {
-        let place = places.get_mut(row.index.unwrap_or(at));
-        let free = place.filter(|place| place.is_none());
+    let mut slots: Vec<Option<Vec<f32>>> = rows.iter().map(|_| None).collect();
+    for (position, row) in rows.into_iter().enumerate() {
+        let slot = slots.get_mut(row.index.unwrap_or(position));
+        let free = slot.filter(|slot| slot.is_none());
         let free = free.ok_or(EncodeError::Answer(
             "vectors whose indices do not match the texts",
         ))?;
         *free = Some(row.embedding);
     }
-    Ok(places.into_iter().flatten().collect())
+    Ok(slots.into_iter().flatten().collect())
 }
 
 #[cfg(test)]
@@ -94,17 +92,17 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_question_names_model_texts_and_format() {
-        let told = |dimensions| {
-            let body = ask("m\"1", dimensions, &["a", "b"]);
+    fn a_request_has_the_model_texts_and_format() {
+        let body_json = |dimensions| {
+            let body = request_body("m\"1", dimensions, &["a", "b"]);
             serde_json::from_slice::<serde_json::Value>(&body).unwrap()
         };
         let plain =
             serde_json::json!({"model": "m\"1", "input": ["a", "b"], "encoding_format": "float"});
-        assert_eq!(told(None), plain);
+        assert_eq!(body_json(None), plain);
         let mut shortened = plain;
         shortened["dimensions"] = 384.into();
-        assert_eq!(told(Some(384)), shortened);
+        assert_eq!(body_json(Some(384)), shortened);
     }
 
     #[test]
@@ -122,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_an_answer_is_told() {
+    fn invalid_responses_are_rejected_with_a_reason() {
         let row = |numbers: &str| format!(r#"{{"data":[{{"index":0,"embedding":[{numbers}]}}]}}"#);
         let cases = [
             (String::new(), "not a list of embeddings"),
@@ -143,7 +141,7 @@ mod tests {
             (row("-Infinity"), "not a list of embeddings"),
             (row("null"), "not a list of embeddings"),
             (row("1e999"), "not a list of embeddings"),
-            // Beyond 32 bits: refused while reading, or as not finite.
+            // Too large for an `f32`: rejected by the parser, or as not finite.
             (row("1e39"), "the encoder returned"),
             (row("0,0,-0.0"), "empty, all zero, or not finite"),
             (row(""), "empty, all zero, or not finite"),

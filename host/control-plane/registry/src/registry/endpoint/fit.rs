@@ -14,23 +14,23 @@
 
 use kgents_encoder::{DIMENSIONS, Embedding};
 
-/// Most numbers that a vector may have: four times what any published model has.
+/// The maximum input dimensions: four times those of any published model.
 pub(super) const NUMBERS_MAX: usize = 16_384;
 
-/// Where the lots begin. Another number would make other vectors of the same name,
-/// which must not be compared: whoever changes it has to change the name.
+/// The seed of the projection. Another seed gives incompatible vectors, so changing it requires
+/// changing the encoder's name.
 const SEED: u64 = 0x6b67_656e_7473_0384;
 
-/// The vector in this mesh's length. `None` when it has no direction: without
-/// numbers, all zero, or one not finite; and above [`NUMBERS_MAX`] numbers.
+/// Converts a vector to the mesh's dimensions. Returns `None` if it is empty, all zero, not
+/// finite, or longer than [`NUMBERS_MAX`].
 pub(super) fn fit(values: &[f32]) -> Option<Embedding> {
     if values.len() > NUMBERS_MAX {
         return None;
     }
     let mut fitted = [0.0; DIMENSIONS];
     if values.len() <= DIMENSIONS {
-        let places = fitted.iter_mut().zip(values);
-        places.for_each(|(place, value)| *place = *value);
+        let slots = fitted.iter_mut().zip(values);
+        slots.for_each(|(slot, value)| *slot = *value);
     } else {
         fitted = projected(values)?;
     }
@@ -41,7 +41,7 @@ fn projected(values: &[f32]) -> Option<[f32; DIMENSIONS]> {
     let largest = values
         .iter()
         .fold(0.0f32, |max, value| max.max(value.abs()));
-    // `max` passes over what is no number.
+    // `max` ignores NaN, so check for it separately.
     if largest == 0.0 || values.iter().any(|value| !value.is_finite()) {
         return None;
     }
@@ -53,8 +53,8 @@ fn projected(values: &[f32]) -> Option<[f32; DIMENSIONS]> {
         .collect();
     spread.resize(values.len().next_power_of_two(), 0.0);
     hadamard(&mut spread);
-    // A lot for the places of its own, so that it depends on their number alone.
-    keep(&mut spread, &mut SplitMix64(!SEED));
+    // Use a separate generator, so that the selection depends only on the padded length.
+    sample(&mut spread, &mut SplitMix64(!SEED));
     spread.first_chunk().copied()
 }
 
@@ -72,16 +72,15 @@ fn hadamard(values: &mut [f32]) {
     }
 }
 
-/// Brings as many places to the front as are kept: a shuffle of Fisher and Yates
-/// that ends early.
-fn keep(values: &mut [f32], rng: &mut SplitMix64) {
-    for place in 0..DIMENSIONS.min(values.len()) {
-        let rest = values.len() - place;
-        values.swap(place, place + rng.below(rest));
+/// Moves a random sample of `DIMENSIONS` values to the front: a partial Fisher–Yates shuffle.
+fn sample(values: &mut [f32], rng: &mut SplitMix64) {
+    for slot in 0..DIMENSIONS.min(values.len()) {
+        let rest = values.len() - slot;
+        values.swap(slot, slot + rng.below(rest));
     }
 }
 
-/// A fixed row of random numbers. Source: Steele, Lea and Flood, SplitMix64, 2014.
+/// A deterministic random number generator. Source: Steele, Lea and Flood, SplitMix64, 2014.
 struct SplitMix64(u64);
 
 impl SplitMix64 {
@@ -96,7 +95,7 @@ impl SplitMix64 {
         if self.draw() & 1 == 0 { 1.0 } else { -1.0 }
     }
 
-    /// A number below `end`, which is above 0. Uneven by less than one in 2^49.
+    /// Returns a number below `end`, which must be positive. The bias is less than 2^-49.
     fn below(&mut self, end: usize) -> usize {
         usize::try_from(self.draw() % end as u64).unwrap_or(0)
     }
@@ -115,7 +114,7 @@ mod tests {
         dot(left, right) / (dot(left, left) * dot(right, right)).sqrt()
     }
 
-    /// Numbers around 0, near enough to normal.
+    /// Returns approximately normal noise with mean 0.
     fn noise(rng: &mut SplitMix64, length: usize) -> Vec<f32> {
         let mut one = || (rng.draw() >> 40) as f32 / (1 << 24) as f32 - 0.5;
         (0..length).map(|_| one() + one() + one() + one()).collect()
@@ -159,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn vectors_of_one_number_each_stay_apart() {
+    fn one_hot_vectors_stay_nearly_orthogonal() {
         let one = |at: usize| {
             let mut values = vec![0.0; 1_536];
             values[at] = 3.0;
@@ -171,28 +170,28 @@ mod tests {
     }
 
     #[test]
-    fn a_vector_is_fitted_to_the_same_numbers_forever() {
+    fn the_projection_is_stable_across_versions() {
         let values: Vec<f32> = (0..768).map(|n| (n as f32 * 0.37).sin()).collect();
         let fitted = fit(&values).unwrap();
-        let told: Vec<i32> = fitted.values()[..6]
+        let actual: Vec<i32> = fitted.values()[..6]
             .iter()
             .map(|value| (value * 10_000.0).round() as i32)
             .collect();
-        assert_eq!(told, PINNED);
+        assert_eq!(actual, PINNED);
     }
 
-    /// Vectors that are kept on disk are compared with new ones.
+    /// Must not change: vectors cached on disk are compared with new ones.
     const PINNED: [i32; 6] = [-642, 353, -464, -224, 720, 179];
 
     #[test]
-    fn what_has_no_direction_is_none() {
+    fn zero_and_non_finite_vectors_are_rejected() {
         for length in [0, 3, 384, 385, 1_536] {
             assert_eq!(fit(&vec![0.0; length]), None, "{length}");
         }
-        for wrong in [f32::NAN, f32::INFINITY, f32::NEG_INFINITY] {
+        for invalid in [f32::NAN, f32::INFINITY, f32::NEG_INFINITY] {
             for length in [3, 384, 385, 1_536] {
                 let mut values = vec![1.0; length];
-                values[length - 1] = wrong;
+                values[length - 1] = invalid;
                 assert_eq!(fit(&values), None, "{length}");
             }
         }

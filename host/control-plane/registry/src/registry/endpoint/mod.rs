@@ -21,15 +21,13 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// Failures in a row after which nothing is asked: one may be chance, and two a
-/// restart.
-const FAILURES: u32 = 3;
+/// Consecutive failures that open the circuit breaker. One may be chance, and two a restart.
+const BREAKER_FAILURES: u32 = 3;
 
-/// How long nothing is asked then. Long enough to cost a question in a hundred its
-/// wait, short enough that nobody looks for the reason once it works again.
-const REST: Duration = Duration::from_secs(10);
+/// How long the breaker stays open: few queries wait for a dead endpoint, and recovery is quick.
+const BREAKER_OPEN_FOR: Duration = Duration::from_secs(10);
 
-/// Largest answer that is read.
+/// The maximum size of a response.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Longer texts are truncated. About 500 tokens of English, which is llama.cpp's batch size and
@@ -40,39 +38,39 @@ const SHORT_TEXT_BYTES: usize = 128;
 /// The longest `Retry-After` that is honoured.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
-/// Which endpoint, and how to ask it.
+/// The configuration of an embeddings endpoint.
 #[derive(Clone, Debug)]
 pub struct EndpointSettings {
-    /// What `/embeddings` is appended to, for example `http://127.0.0.1:11434/v1`.
+    /// The base URL, without `/embeddings`, for example `http://127.0.0.1:11434/v1`.
     pub url: String,
     /// The model's name there.
     pub model: String,
-    /// A file of its owner's alone that holds the key; none is shown without.
+    /// An owner-only file with the API key. Without it, requests are unauthenticated.
     pub key_file: Option<PathBuf>,
-    /// How long an answer is waited for.
+    /// The request timeout.
     pub timeout: Duration,
     /// Texts in one request, at most; at least 1.
     pub batch: usize,
-    /// Numbers that vectors are asked to have; the model's own without.
+    /// The dimensions to request; `None` for the model's default.
     pub dimensions: Option<usize>,
 }
 
 /// The endpoint cannot be used as it is configured.
 #[derive(Debug, thiserror::Error)]
 pub enum EndpointError {
-    /// The address is none.
+    /// The URL is invalid.
     #[error("`encoder.url`: `{0}` is not an http or https URL without `?` and `#`")]
     Url(String),
-    /// The key.
+    /// The key file is unusable.
     #[error("`encoder.key_file`: {0}")]
     Key(String),
-    /// TLS, or the thread that asks.
+    /// Setting up TLS or the client thread failed.
     #[error("cannot set up the client for the encoder's endpoint")]
     Start(#[source] std::io::Error),
 }
 
 impl EndpointError {
-    /// Stable name of the failure.
+    /// Returns the stable error code.
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Url(_) => "encoder-url",
@@ -82,7 +80,7 @@ impl EndpointError {
     }
 }
 
-/// The endpoint.
+/// A client of an embeddings endpoint.
 pub struct Endpoint {
     settings: EndpointSettings,
     /// With `/embeddings`.
@@ -90,17 +88,17 @@ pub struct Endpoint {
     host: String,
     jobs: UnboundedSender<Job>,
     breaker: Mutex<CircuitBreaker>,
-    known: OnceLock<ModelInfo>,
+    model_info: OnceLock<ModelInfo>,
 }
 
-/// What the first answer told, or the configuration.
+/// The model's identity, from the configuration or the first response.
 struct ModelInfo {
     name: String,
-    /// Numbers in a vector before it is fitted.
+    /// The dimensions before conversion.
     dimensions: usize,
 }
 
-/// One request, on its way to the thread that asks.
+/// A request for the client thread.
 struct Job {
     url: String,
     headers: HeaderMap,
@@ -110,61 +108,60 @@ struct Job {
 }
 
 impl Endpoint {
-    /// The way to an endpoint. Nothing is asked yet.
-    ///
-    /// # Errors
-    /// See [`EndpointError`].
+    /// Validates the settings and starts the client thread, without sending a request.
     pub fn new(settings: EndpointSettings) -> Result<Self, EndpointError> {
-        let wrong = || EndpointError::Url(settings.url.clone());
-        let uri: Uri = settings.url.parse().map_err(|_| wrong())?;
-        let host = uri.authority().ok_or_else(wrong)?.as_str();
+        let invalid_url = || EndpointError::Url(settings.url.clone());
+        let uri: Uri = settings.url.parse().map_err(|_| invalid_url())?;
+        let host = uri.authority().ok_or_else(invalid_url)?.as_str();
         let host = host.to_ascii_lowercase();
         let is_http = matches!(uri.scheme_str(), Some("http" | "https"));
         if !is_http || host.contains('@') || settings.url.contains(['?', '#']) {
-            return Err(wrong());
+            return Err(invalid_url());
         }
         if let Some(path) = &settings.key_file {
             key::bearer(path).map_err(|error| match error {
-                EncodeError::Key(what) => EndpointError::Key(what),
+                EncodeError::Key(problem) => EndpointError::Key(problem),
                 error => EndpointError::Key(error.to_string()),
             })?;
         }
-        let poster = InternalHttpClient::new(settings.timeout).map_err(EndpointError::Start)?;
+        let client = InternalHttpClient::new(settings.timeout).map_err(EndpointError::Start)?;
         let endpoint = Self {
             url: format!("{}/embeddings", settings.url.trim_end_matches('/')),
             host,
-            jobs: start(poster).map_err(EndpointError::Start)?,
-            breaker: Mutex::new(CircuitBreaker::new(FAILURES, REST)),
-            known: OnceLock::new(),
+            jobs: start(client).map_err(EndpointError::Start)?,
+            breaker: Mutex::new(CircuitBreaker::new(BREAKER_FAILURES, BREAKER_OPEN_FOR)),
+            model_info: OnceLock::new(),
             settings,
         };
         if let Some(dimensions) = endpoint.settings.dimensions {
-            endpoint.known.get_or_init(|| endpoint.known(dimensions));
+            endpoint
+                .model_info
+                .get_or_init(|| endpoint.model_info(dimensions));
         }
         Ok(endpoint)
     }
 
-    fn known(&self, dimensions: usize) -> ModelInfo {
+    fn model_info(&self, dimensions: usize) -> ModelInfo {
         ModelInfo {
             name: format!("openai:{}/{}/{dimensions}", self.host, self.settings.model),
             dimensions,
         }
     }
 
-    /// Notes how many numbers a vector has, or that it is as many as ever.
-    fn learn(&self, dimensions: usize) -> Result<(), EncodeError> {
-        let known = self.known.get_or_init(|| self.known(dimensions));
-        if known.dimensions == dimensions {
+    /// Records the dimensions of the first response, and fails if a later one differs.
+    fn check_dimensions(&self, dimensions: usize) -> Result<(), EncodeError> {
+        let model_info = self.model_info.get_or_init(|| self.model_info(dimensions));
+        if model_info.dimensions == dimensions {
             return Ok(());
         }
         Err(EncodeError::Dimensions {
-            expected: known.dimensions,
+            expected: model_info.dimensions,
             got: dimensions,
         })
     }
 
-    /// One request, whatever the breaker says.
-    fn ask(&self, texts: &[&str], limit: Duration) -> Result<Vec<Embedding>, EncodeError> {
+    /// Sends one request, bypassing the circuit breaker.
+    fn request(&self, texts: &[&str], limit: Duration) -> Result<Vec<Embedding>, EncodeError> {
         let mut headers = HeaderMap::with_capacity(3);
         let json = HeaderValue::from_static("application/json");
         headers.insert(header::CONTENT_TYPE, json.clone());
@@ -172,8 +169,8 @@ impl Endpoint {
         if let Some(path) = &self.settings.key_file {
             headers.insert(header::AUTHORIZATION, key::bearer(path)?);
         }
-        let body = answer::ask(&self.settings.model, self.settings.dimensions, texts);
-        let (answer, answered) = sync_channel(1);
+        let body = answer::request_body(&self.settings.model, self.settings.dimensions, texts);
+        let (answer, receiver) = sync_channel(1);
         let job = Job {
             url: self.url.clone(),
             headers,
@@ -181,33 +178,34 @@ impl Endpoint {
             limit,
             answer,
         };
-        let gone = || EncodeError::Unreachable("the encoder's client thread has exited".to_owned());
-        self.jobs.send(job).map_err(|_| gone())?;
-        let wait = || answered.recv().unwrap_or_else(|_| Err(gone()));
+        let thread_exited =
+            || EncodeError::Unreachable("the encoder's client thread has exited".to_owned());
+        self.jobs.send(job).map_err(|_| thread_exited())?;
+        let wait = || receiver.recv().unwrap_or_else(|_| Err(thread_exited()));
         let body = match Handle::try_current().map(|handle| handle.runtime_flavor()) {
-            // The worker's other tasks go on without it.
+            // Move the worker's other tasks to another thread while this one blocks.
             Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),
             _ => wait(),
         }?;
         let vectors = answer::read(&body, texts.len())?;
-        self.learn(vectors.dimensions)?;
+        self.check_dimensions(vectors.dimensions)?;
         Ok(vectors.fitted)
     }
 
-    /// Asks for truncated texts. A single one that is refused is halved until it is short: servers
-    /// answer 400, 413 or, like llama.cpp, 500 for a text above their limit.
-    fn ask_truncated(
+    /// Sends truncated texts. A single rejected text is halved and retried until it is short:
+    /// servers return 400, 413 or, like llama.cpp, 500 for a text above their limit.
+    fn request_truncated(
         &self,
         texts: &[&str],
         limit: Duration,
     ) -> Result<Vec<Embedding>, EncodeError> {
-        let (begun, mut left, mut bytes_max) = (Instant::now(), limit, TEXT_BYTES_MAX);
+        let (started, mut remaining, mut bytes_max) = (Instant::now(), limit, TEXT_BYTES_MAX);
         loop {
-            let cut = texts
+            let truncated = texts
                 .iter()
                 .filter_map(|text| text.get(..text.floor_char_boundary(bytes_max)));
-            let cut: Vec<&str> = cut.collect();
-            match (self.ask(&cut, left), cut.as_slice()) {
+            let truncated: Vec<&str> = truncated.collect();
+            match (self.request(&truncated, remaining), truncated.as_slice()) {
                 (Err(EncodeError::Input(_) | EncodeError::Status(500)), [only])
                     if only.len() > SHORT_TEXT_BYTES =>
                 {
@@ -215,14 +213,13 @@ impl Endpoint {
                 }
                 (outcome, _) => return outcome,
             }
-            left = limit.saturating_sub(begun.elapsed());
+            remaining = limit.saturating_sub(started.elapsed());
         }
     }
 
-    /// Whether a failure says that the endpoint does not work. A text that it does
-    /// not take says nothing of it, nor does being late with many texts, or within
-    /// less than the configured time.
-    fn counts(&self, error: &EncodeError, texts: usize, limit: Duration) -> bool {
+    /// Whether an error counts towards opening the breaker. Input and size errors do not, and
+    /// neither do timeouts of a batch or of a request with a shortened deadline.
+    fn is_outage(&self, error: &EncodeError, texts: usize, limit: Duration) -> bool {
         match error {
             EncodeError::Input(_) | EncodeError::TooLarge(_) => false,
             EncodeError::TimedOut(_) => texts == 1 && limit >= self.settings.timeout,
@@ -230,8 +227,8 @@ impl Endpoint {
         }
     }
 
-    /// One request, if the endpoint is not left alone just now.
-    fn ask_through_breaker(
+    /// Sends one request, unless the circuit breaker is open.
+    fn request_through_breaker(
         &self,
         texts: &[&str],
         limit: Duration,
@@ -239,7 +236,7 @@ impl Endpoint {
         if !self.breaker.lock().try_call(Instant::now()) {
             return Err(EncodeError::Resting);
         }
-        let outcome = self.ask_truncated(texts, limit);
+        let outcome = self.request_truncated(texts, limit);
         let mut breaker = self.breaker.lock();
         let has_long_text = texts.iter().any(|text| text.len() > SHORT_TEXT_BYTES);
         match &outcome {
@@ -249,7 +246,7 @@ impl Endpoint {
             Err(EncodeError::Throttled(wait)) => breaker.open_for(Instant::now(), *wait),
             // The caller tries again with fewer texts.
             Err(EncodeError::Status(500)) if texts.len() > 1 && has_long_text => {}
-            Err(error) if self.counts(error, texts.len(), limit) => {
+            Err(error) if self.is_outage(error, texts.len(), limit) => {
                 breaker.failed(Instant::now());
             }
             Err(_) => {}
@@ -259,9 +256,11 @@ impl Endpoint {
 }
 
 impl Encode for Endpoint {
-    /// `openai:HOST/MODEL/NUMBERS`.
+    /// Returns `openai:HOST/MODEL/DIMENSIONS`.
     fn name(&self) -> Option<&str> {
-        self.known.get().map(|known| known.name.as_str())
+        self.model_info
+            .get()
+            .map(|model_info| model_info.name.as_str())
     }
 
     fn encode(&self, texts: &[&str]) -> Result<Vec<Embedding>, EncodeError> {
@@ -280,32 +279,32 @@ impl Encode for Endpoint {
         texts: &[&str],
         limit: Duration,
     ) -> Result<Vec<Embedding>, EncodeError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut vectors = Vec::with_capacity(texts.len());
         for texts in texts.chunks(self.settings.batch.max(1)) {
-            let left = limit.saturating_sub(begun.elapsed());
-            // The first has all of it, to the nanosecond: see `counts`.
-            let left = if vectors.is_empty() { limit } else { left };
-            vectors.extend(self.ask_through_breaker(texts, left)?);
+            let remaining = limit.saturating_sub(started.elapsed());
+            // The first batch gets exactly `limit`, which `is_outage` compares with the timeout.
+            let remaining = if vectors.is_empty() { limit } else { remaining };
+            vectors.extend(self.request_through_breaker(texts, remaining)?);
         }
         Ok(vectors)
     }
 }
 
-/// Starts the thread that asks; it ends when nobody can ask any more.
-fn start(poster: InternalHttpClient) -> std::io::Result<UnboundedSender<Job>> {
+/// Starts the client thread, which exits when the returned sender is dropped.
+fn start(client: InternalHttpClient) -> std::io::Result<UnboundedSender<Job>> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let (jobs, arriving) = unbounded_channel();
+    let (jobs, receiver) = unbounded_channel();
     std::thread::Builder::new()
         .name("encoder".to_owned())
-        .spawn(move || runtime.block_on(work(Arc::new(poster), arriving)))?;
+        .spawn(move || runtime.block_on(run_jobs(Arc::new(client), receiver)))?;
     Ok(jobs)
 }
 
-/// Asks what arrives, side by side, until nobody can ask any more.
-async fn work(poster: Arc<InternalHttpClient>, mut arriving: UnboundedReceiver<Job>) {
-    while let Some(job) = arriving.recv().await {
-        let poster = Arc::clone(&poster);
+/// Runs jobs concurrently until the channel closes.
+async fn run_jobs(client: Arc<InternalHttpClient>, mut receiver: UnboundedReceiver<Job>) {
+    while let Some(job) = receiver.recv().await {
+        let client = Arc::clone(&client);
         tokio::spawn(async move {
             let Job {
                 url,
@@ -314,27 +313,27 @@ async fn work(poster: Arc<InternalHttpClient>, mut arriving: UnboundedReceiver<J
                 limit,
                 answer,
             } = job;
-            let asking = post(&poster, url, headers, body);
-            let outcome = tokio::time::timeout(limit, asking).await;
-            // Who no longer waits does not want to know.
+            let request = post(&client, url, headers, body);
+            let outcome = tokio::time::timeout(limit, request).await;
+            // The caller may have stopped waiting.
             let _ = answer.send(outcome.unwrap_or(Err(EncodeError::TimedOut(limit))));
         });
     }
 }
 
-/// Asks, once more where a connection broke: one that was kept ends with an
-/// endpoint that starts anew, and asking twice changes nothing there.
+/// Posts a request, and retries once if the connection breaks. A pooled connection breaks when
+/// the endpoint restarts, and the request is idempotent.
 async fn post(
-    poster: &InternalHttpClient,
+    client: &InternalHttpClient,
     url: String,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Bytes, EncodeError> {
-    let mut outcome = poster
+    let mut outcome = client
         .post(url.clone(), headers.clone(), body.clone(), ANSWER_BYTES_MAX)
         .await;
     if matches!(outcome, Err(PostError::Broken)) {
-        outcome = poster.post(url, headers, body, ANSWER_BYTES_MAX).await;
+        outcome = client.post(url, headers, body, ANSWER_BYTES_MAX).await;
     }
     let answer = outcome.map_err(|error| match error {
         PostError::TooLarge => EncodeError::TooLarge(ANSWER_BYTES_MAX),
@@ -346,7 +345,7 @@ async fn post(
     let status = answer.status();
     match status {
         status if status.is_success() => Ok(answer.into_body()),
-        // What such an answer says may repeat the key, so it is not told.
+        // The error body may echo the key, so it is dropped.
         StatusCode::BAD_REQUEST
         | StatusCode::PAYLOAD_TOO_LARGE
         | StatusCode::UNPROCESSABLE_ENTITY => Err(EncodeError::Input(status.as_u16())),
@@ -354,7 +353,7 @@ async fn post(
     }
 }
 
-/// How long an answer of 429 or 503 asks to wait. Source: RFC 9110 §10.2.3.
+/// Parses the `Retry-After` of a 429 or 503 response. Source: RFC 9110 §10.2.3.
 fn retry_after(answer: &http::Response<Bytes>) -> Option<Duration> {
     let is_busy = matches!(
         answer.status(),
