@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use crate::event::AgentAuditEvent;
 
-/// Events that wait for their other half. A sidecar that ships later than this counts twice.
+/// Maximum unpaired events to remember. A call whose second event arrives later counts twice.
 const UNPAIRED_MAX: usize = 1 << 20;
 
 /// How an event relates to those before it.
@@ -18,10 +18,10 @@ pub enum Pairing {
     Replaces(String),
 }
 
-/// The events seen so far. The nucleus's event stands for a call, else the caller's.
+/// Deduplicates calls. The nucleus's event represents a call if there is one, else the caller's.
 #[derive(Debug, Default)]
 pub struct Calls {
-    /// By caller and the caller's event: the name of the half that was seen.
+    /// Maps (caller, caller's event name) to the name and side of the event seen so far.
     unpaired: HashMap<(String, String), (String, Side)>,
     order: VecDeque<(String, String)>,
     unpaired_max: Option<usize>,
@@ -36,7 +36,7 @@ enum Side {
 }
 
 impl Calls {
-    /// With a lower limit of waiting events, for a reader that runs as long as the mesh.
+    /// Remembers at most `unpaired_max` unpaired events. For long-running readers.
     #[must_use]
     pub fn limited(unpaired_max: usize) -> Self {
         Self {
@@ -45,7 +45,7 @@ impl Calls {
         }
     }
 
-    /// Takes in the next event of the trail.
+    /// Classifies the next event of the log.
     pub fn pair(&mut self, event: &AgentAuditEvent) -> Pairing {
         let metadata = &event.metadata;
         let (call, side) = match (&metadata.caller_event, &metadata.recorded_by) {

@@ -12,9 +12,9 @@ use crate::segment::{Header, HeaderFault, Part, file_name, parse_name};
 pub(crate) struct Link {
     pub(crate) number: u64,
     pub(crate) header: Header,
-    /// Where its first group stands.
+    /// Byte offset of its first group.
     pub(crate) start: u64,
-    /// Where it ends; `None` in the last, which ends where its file does.
+    /// Its valid length; `None` for the last segment, which extends to the end of its file.
     pub(crate) end: Option<u64>,
 }
 
@@ -22,17 +22,17 @@ pub(crate) struct Link {
 #[derive(Debug, Default)]
 pub(crate) struct Chain {
     pub(crate) links: Vec<Link>,
-    /// Files of segments that never came to hold anything acknowledged.
-    pub(crate) debris: Vec<String>,
-    /// The number that the next segment may have.
+    /// Files of segments that never held an acknowledged record.
+    pub(crate) orphans: Vec<String>,
+    /// The next unused segment number.
     pub(crate) next_number: u64,
 }
 
-/// Reads the headers of the log on `disk` and changes nothing.
+/// Reads the segment headers on `disk`, without modifying anything.
 ///
-/// The last segment with a header that can be read is the end of the log; the
-/// others are those it leads back to. What is left over is debris: a segment
-/// whose making was interrupted, or one given up after a failed write.
+/// The chain ends at the last segment with a readable header, and each header names its
+/// predecessor. Any other segment is an orphan: its creation was interrupted, or it was abandoned
+/// after a failed write.
 pub(crate) fn load(disk: &dyn Disk) -> Result<Chain, Error> {
     let names = disk.list();
     let names = names.map_err(|error| Failure::new("list", &disk.place(), error))?;
@@ -44,31 +44,31 @@ pub(crate) fn load(disk: &dyn Disk) -> Result<Chain, Error> {
     };
     let numbers = files.iter().filter(|(_, part)| *part == Part::Log);
     for (number, _) in numbers.rev() {
-        let Some(link) = end_of_log(disk, *number)? else {
+        let Some(link) = read_last_segment(disk, *number)? else {
             continue;
         };
-        lead_back(disk, link, &mut chain)?;
+        follow_predecessors(disk, link, &mut chain)?;
         break;
     }
-    let counted: BTreeMap<u64, &Link> =
+    let in_chain: BTreeMap<u64, &Link> =
         chain.links.iter().map(|link| (link.number, link)).collect();
     for (number, part) in &files {
-        if !counted.contains_key(number) {
-            chain.debris.push(left_over(disk, *number, *part)?);
+        if !in_chain.contains_key(number) {
+            chain.orphans.push(check_orphan(disk, *number, *part)?);
         }
     }
     Ok(chain)
 }
 
-/// The segment if its header can be read. `None` if it was never finished.
-fn end_of_log(disk: &dyn Disk, number: u64) -> Result<Option<Link>, Error> {
+/// Reads a candidate for the last segment. Returns `None` if its header was never completed.
+fn read_last_segment(disk: &dyn Disk, number: u64) -> Result<Option<Link>, Error> {
     let name = file_name(number, Part::Log);
     let fail = |operation| {
         let name = name.clone();
         move |error| Failure::new(operation, &name, error)
     };
     let file = match disk.open(&name) {
-        // Another process may just have given it up.
+        // The writing process may have just removed it.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(fail("open"))?,
     };
@@ -80,8 +80,8 @@ fn end_of_log(disk: &dyn Disk, number: u64) -> Result<Option<Link>, Error> {
             end: None,
         })),
         Err(HeaderFault::Disk(error)) => Err(fail("read")(error).into()),
-        // The header is durable before the first group is written, so a torn
-        // header has no marker behind it.
+        // The header is durable before the first group is written, so no marker can follow a
+        // torn header.
         Err(HeaderFault::Bad(why)) => {
             match later_marker(&*file, number, 0).map_err(fail("read"))? {
                 None => Ok(None),
@@ -92,7 +92,7 @@ fn end_of_log(disk: &dyn Disk, number: u64) -> Result<Option<Link>, Error> {
 }
 
 /// Follows the headers back to the first segment.
-fn lead_back(disk: &dyn Disk, last: Link, chain: &mut Chain) -> Result<(), Error> {
+fn follow_predecessors(disk: &dyn Disk, last: Link, chain: &mut Chain) -> Result<(), Error> {
     let mut links = vec![last];
     while let Some(link) = links.last() {
         let name = file_name(link.number, Part::Log);
@@ -107,15 +107,15 @@ fn lead_back(disk: &dyn Disk, last: Link, chain: &mut Chain) -> Result<(), Error
             let why = "the segment header names a later segment as its predecessor".to_owned();
             return Err(damage(name, link.header.first, 0, why));
         }
-        let before = before(disk, follows.segment, follows.bytes, link.header.first)?;
-        links.push(before);
+        let predecessor = predecessor(disk, follows.segment, follows.bytes, link.header.first)?;
+        links.push(predecessor);
     }
     links.reverse();
     chain.links = links;
     Ok(())
 }
 
-fn before(disk: &dyn Disk, number: u64, bytes: u64, next_first: u64) -> Result<Link, Error> {
+fn predecessor(disk: &dyn Disk, number: u64, bytes: u64, next_first: u64) -> Result<Link, Error> {
     let name = file_name(number, Part::Log);
     let file = match disk.open(&name) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -141,9 +141,9 @@ fn before(disk: &dyn Disk, number: u64, bytes: u64, next_first: u64) -> Result<L
     })
 }
 
-/// A file of a segment outside the chain. It may go, unless it is a head: heads
-/// are only signed over segments that count.
-fn left_over(disk: &dyn Disk, number: u64, part: Part) -> Result<String, Error> {
+/// Returns the name of a file outside the chain, which is safe to delete. Fails if the file holds
+/// heads, since heads are signed only for segments in the chain.
+fn check_orphan(disk: &dyn Disk, number: u64, part: Part) -> Result<String, Error> {
     let name = file_name(number, part);
     if part != Part::Heads {
         return Ok(name);

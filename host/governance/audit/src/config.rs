@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use crate::error::Error;
 
-/// Milliseconds since the Unix epoch. The log never asks the time itself.
+/// Returns milliseconds since the Unix epoch. The log never reads the system clock directly.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// A segment is closed once it has this many bytes: small enough to scan in a
-/// quarter of a second at start, large enough that few files gather.
+/// Default segment size: small enough to scan in 250 ms at startup, large enough to keep the
+/// number of files low.
 const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Bytes that may wait for the disk: about 20,000 records, half a second of
-/// full load, after which callers should be told rather than kept.
+/// Default write buffer size: about 20,000 records, or half a second at full load. Beyond that,
+/// callers should get an error rather than wait.
 const BUFFER_BYTES: usize = 16 * 1024 * 1024;
 
 /// Records between two heads under load. A head costs two syncs and a
@@ -22,23 +22,22 @@ const HEAD_RECORDS: u64 = 8_192;
 /// The longest a durable record waits for a head, in milliseconds.
 const HEAD_MS: u64 = 1_000;
 
-/// How the log is kept.
+/// The log's settings.
 #[derive(Clone)]
 pub struct Config {
     /// The cluster's name; the log's origin is `kgents/<cluster>/audit`.
     /// Letters, digits, `-`, `_` and `.`, 1 to 63 of them.
     pub cluster: String,
-    /// Bytes after which a new segment is begun. At least 1.
+    /// Size at which a new segment is started. At least 1.
     pub segment_bytes: u64,
-    /// Bytes that may wait for the disk before `append` answers
-    /// [`Error::Full`]. At least 1.
+    /// Maximum unwritten bytes before `append` returns [`Error::Full`]. At least 1.
     pub buffer_bytes: usize,
     /// Sign a head after this many records. At least 1.
     pub head_records: u64,
     /// Sign a head when this many milliseconds have passed since the last and
     /// there is something new. 0: after each group.
     pub head_ms: u64,
-    /// The time, for heads only; records carry their own.
+    /// The clock for heads. Records carry their own timestamps.
     pub now_ms: Clock,
 }
 
@@ -62,7 +61,7 @@ impl Config {
         format!("kgents/{}/audit", self.cluster)
     }
 
-    /// Fails with [`Error::Config`] naming the first setting that cannot be.
+    /// Fails with [`Error::Config`] for the first invalid setting.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let fail = |field, why: &str| {
             Err(Error::Config {
@@ -70,8 +69,11 @@ impl Config {
                 why: why.to_owned(),
             })
         };
-        let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
-        if self.cluster.is_empty() || self.cluster.len() > 63 || !self.cluster.chars().all(plain) {
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+        if self.cluster.is_empty()
+            || self.cluster.len() > 63
+            || !self.cluster.chars().all(is_allowed)
+        {
             return fail(
                 "cluster",
                 "must be 1 to 63 letters, digits, `-`, `_` or `.`",
@@ -107,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_that_cannot_be_are_named() {
+    fn invalid_settings_are_reported_by_name() {
         let good = || Config::new("eu-1", Arc::new(|| 0));
         assert!(good().check().is_ok());
         let check = |config: Config, expected: &str| {

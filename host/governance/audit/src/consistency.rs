@@ -7,19 +7,13 @@ use crate::error::Error;
 use crate::merkle::{Hash, Tree, node};
 use crate::recovery::read_leaves;
 
-/// The tree of the log's first `size` records; `None` if it has fewer. Reads one segment's leaf
-/// hashes, which [`verify`](fn@crate::verify) checks against the records.
-///
-/// # Errors
-/// When the log cannot be read.
+/// Returns the tree of the log's first `size` records, or `None` if the log is shorter. Reads one
+/// segment's leaf hashes, which [`verify`](fn@crate::verify) checks against the records.
 pub fn tree_at(disk: &dyn Disk, size: u64) -> Result<Option<Tree>, Error> {
     Ok(read(disk, size, size)?.map(|(tree, _)| tree))
 }
 
-/// The proof that the log at `new` records extends the log at `old`; `None` if it has fewer.
-///
-/// # Errors
-/// When the log cannot be read.
+/// Proves that the log at `new` records extends the log at `old`. `None` if the log is shorter.
 pub fn prove(disk: &dyn Disk, old: u64, new: u64) -> Result<Option<Vec<Hash>>, Error> {
     if old == 0 || old >= new {
         return Ok((old <= new).then(Vec::new));
@@ -27,10 +21,7 @@ pub fn prove(disk: &dyn Disk, old: u64, new: u64) -> Result<Option<Vec<Hash>>, E
     Ok(read(disk, old, new)?.map(|(tree, added)| proof(&tree, &added)))
 }
 
-/// The proof that the log at `size` records includes the one at `index`; `None` if it does not.
-///
-/// # Errors
-/// When the log cannot be read.
+/// Proves that the log at `size` records includes the record at `index`. `None` if it does not.
 pub fn prove_inclusion(disk: &dyn Disk, index: u64, size: u64) -> Result<Option<Vec<Hash>>, Error> {
     Ok(read(disk, index, size)?
         .filter(|_| index < size)
@@ -121,8 +112,8 @@ fn read(disk: &dyn Disk, old: u64, new: u64) -> Result<Option<(Tree, Vec<Hash>)>
             }
         }
     }
-    let is_whole = tree.size() == old && added.len() as u64 == new.saturating_sub(old);
-    Ok(is_whole.then_some((tree, added)))
+    let is_complete = tree.size() == old && added.len() as u64 == new.saturating_sub(old);
+    Ok(is_complete.then_some((tree, added)))
 }
 
 /// Every left sibling on the path is a peak of the old tree, and every right one is new.
@@ -212,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn only_its_own_leaf_is_included_at_an_index() {
+    fn an_inclusion_proof_fails_for_another_leaf_or_index() {
         let leaves: Vec<Hash> = (0..40).map(|number| leaf(&[number])).collect();
         for (index, size) in (1..40).flat_map(|size| (0..size).map(move |index| (index, size))) {
             let (path, head) = (

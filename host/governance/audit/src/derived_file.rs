@@ -8,12 +8,12 @@ use crate::segment::{Part, file_name};
 pub(crate) struct DerivedFile {
     name: String,
     file: Box<dyn DiskFile>,
-    /// Bytes that are on the disk for sure.
+    /// Length of the synced prefix.
     durable: u64,
-    /// Bytes that come next.
+    /// Bytes to append at the next flush.
     pending: Vec<u8>,
-    /// Whether something unsure lies beyond `durable`.
-    unsure: bool,
+    /// Whether the file may hold unsynced bytes beyond `durable`.
+    needs_truncate: bool,
 }
 
 impl DerivedFile {
@@ -26,11 +26,11 @@ impl DerivedFile {
             file,
             durable: 0,
             pending: Vec::new(),
-            unsure: false,
+            needs_truncate: false,
         })
     }
 
-    /// The file that is there, of which the first `durable` bytes are good.
+    /// Opens an existing file whose first `durable` bytes are valid.
     pub(crate) fn open(
         disk: &dyn Disk,
         segment: u64,
@@ -45,7 +45,7 @@ impl DerivedFile {
             file,
             durable,
             pending: Vec::new(),
-            unsure: true,
+            needs_truncate: true,
         })
     }
 
@@ -57,22 +57,22 @@ impl DerivedFile {
         self.pending.clear();
     }
 
-    /// Brings what is pending to the disk; on failure it stays pending.
+    /// Writes and syncs the pending bytes. On failure they stay pending.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         let fail = |operation| {
             let name = self.name.clone();
             move |error| Failure::new(operation, &name, error)
         };
-        if self.unsure {
+        if self.needs_truncate {
             self.file.truncate(self.durable).map_err(fail("truncate"))?;
         }
-        if self.pending.is_empty() && !self.unsure {
+        if self.pending.is_empty() && !self.needs_truncate {
             return Ok(());
         }
-        self.unsure = true;
+        self.needs_truncate = true;
         self.file.append(&self.pending).map_err(fail("write"))?;
         self.file.sync().map_err(fail("sync"))?;
-        self.unsure = false;
+        self.needs_truncate = false;
         self.durable = self.durable.saturating_add(self.pending.len() as u64);
         self.pending.clear();
         Ok(())

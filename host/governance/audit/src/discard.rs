@@ -1,4 +1,4 @@
-//! Frees the space of old records that are kept elsewhere, as a sidecar's are in the nucleus.
+//! Frees the space of old records that have expired or were shipped to the nucleus.
 
 use std::io;
 
@@ -22,7 +22,8 @@ pub(crate) fn before(disk: &dyn Disk, spans: &[Span], index: u64) -> Result<u64,
     Ok(first_kept)
 }
 
-/// Whether the segment is empty afterwards. Its header and heads stay, since recovery reads them.
+/// Empties a segment if allowed, and returns whether it is now empty. Recovery needs its header
+/// and heads, so those stay.
 fn empty(disk: &dyn Disk, span: &Span, may_empty: bool) -> io::Result<bool> {
     let name = file_name(span.number, Part::Log);
     let file = disk.open(&name)?;
@@ -35,7 +36,7 @@ fn empty(disk: &dyn Disk, span: &Span, may_empty: bool) -> io::Result<bool> {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     let temporary = format!("{name}.new");
-    // It may be absent, and creating it fails if it is not.
+    // Remove any leftover file, since `create` fails if one exists.
     let _ = disk.remove(&temporary);
     let mut emptied = disk.create(&temporary)?;
     emptied.append(&header)?;

@@ -1,7 +1,7 @@
 //! The storage abstraction: a directory of append-only files.
 //!
-//! The log promises durability only by what this trait promises, so that the
-//! same code is tested on a disk that loses whatever was not synced.
+//! The log relies only on the durability guarantees of these traits, so the same code can be
+//! tested on a simulated disk that loses unsynced writes.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -13,120 +13,77 @@ use crate::error::{Error, Failure};
 /// Held by the process that writes the log.
 const LOCK: &str = "lock";
 
-/// Which file it is, whatever its name: no two have the same at one time.
+/// Identifies a file independently of its name. Unique among the files that currently exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileId {
-    /// What holds it.
+    /// The device number.
     pub device: u64,
-    /// Its number there.
+    /// The inode number on that device.
     pub inode: u64,
 }
 
-/// What a name stands for at the moment.
+/// The identity and size of the file that currently has a given name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileStat {
-    /// The file that has the name.
+    /// The file's identity.
     pub file: FileId,
-    /// Bytes in it.
+    /// The file's size in bytes.
     pub length: u64,
 }
 
-/// A folder of files with plain names.
+/// A flat directory of files.
 ///
-/// What is created, renamed or removed is sure to be so after a crash only
-/// when [`Disk::sync_dir`] has returned since.
+/// A create, rename or remove survives a crash only after [`Disk::sync_dir`] has returned.
 pub trait Disk: Send + Sync + 'static {
-    /// Makes a new, empty file.
-    ///
-    /// # Errors
-    /// `AlreadyExists`, or what the system says.
+    /// Creates an empty file. Fails with `AlreadyExists` if the name is taken.
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
-    /// Opens a file that is there.
-    ///
-    /// # Errors
-    /// `NotFound`, or what the system says.
+    /// Opens an existing file. Fails with `NotFound` if there is none.
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
-    /// Says what a name stands for. Asks for the name anew each time: a file
-    /// may be taken away under whoever has it open.
-    ///
-    /// # Errors
-    /// `NotFound`, or what the system says.
+    /// Looks a file up by name, or fails with `NotFound`. Never cached, since an open file can be
+    /// removed or replaced.
     fn find(&self, name: &str) -> io::Result<FileStat>;
-    /// Gives a file another name, replacing what had it, in one step.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Renames a file atomically, replacing any file named `to`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Takes a file away.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Deletes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// The names of all files, in no order.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Returns the names of all files, unordered.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// Returns once the names are on the disk.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Makes the directory entries durable.
     fn sync_dir(&self) -> io::Result<()>;
-    /// Where this is, for messages.
+    /// Describes the location, for messages.
     fn place(&self) -> String;
 }
 
-/// One open file. Its content is sure to survive a crash only up to the last
-/// [`DiskFile::sync`] that returned.
+/// An open file. Its content survives a crash only up to the last successful [`DiskFile::sync`].
 pub trait DiskFile: Send {
-    /// Writes at the end: all, or part of it and an error.
-    ///
-    /// # Errors
-    /// What the system says, `StorageFull` among it.
+    /// Appends `bytes`. After an error, such as `StorageFull`, a prefix may have been written.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
-    /// Returns once content and length are on the disk (`fdatasync`).
-    ///
-    /// # Errors
-    /// What the system says. After an error nothing is known of what was
-    /// written since the last success.
+    /// Makes the content and length durable (`fdatasync`). After an error, the state of all
+    /// writes since the last successful sync is unknown.
     fn sync(&mut self) -> io::Result<()>;
-    /// Cuts or extends to `length` bytes.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Truncates or extends the file to `length` bytes.
     fn truncate(&mut self, length: u64) -> io::Result<()>;
-    /// Reads at `offset` into `buffer`; how many bytes there were, 0 at the end.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Reads at `offset` into `buffer`, and returns the byte count: 0 at the end of the file.
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
-    /// Bytes in the file.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Returns the file's size in bytes.
     fn length(&self) -> io::Result<u64>;
-    /// Which file it is.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Returns the file's identity.
     fn id(&self) -> io::Result<FileId>;
 }
 
-/// A folder of the operating system's.
+/// A [`Disk`] backed by a file system directory.
 #[derive(Debug)]
 pub struct FsDisk {
     dir: PathBuf,
-    /// `None` if it may only be read. The system lets go of the lock when the
-    /// process ends, however it ends.
+    /// `None` if read-only. The operating system releases the lock when the process exits or dies.
     lock: Option<File>,
 }
 
 impl FsDisk {
-    /// The folder `dir`, made if need be (mode 0700), for this process alone
-    /// to write.
+    /// Opens `dir` for exclusive writing, creating it (mode 0700) if needed.
     ///
     /// # Errors
-    /// [`Error::Locked`] if another has it, else [`Error::DiskFailed`].
+    /// [`Error::Locked`] if another process holds the lock, otherwise [`Error::DiskFailed`].
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let fail = |operation| {
             move |source| Error::from(Failure::new(operation, &dir.display().to_string(), source))
@@ -158,7 +115,7 @@ impl FsDisk {
         }
     }
 
-    /// The folder `dir`, to be read while another process may write it.
+    /// Opens `dir` for reading. Another process may be writing to it.
     #[must_use]
     pub fn read_only(dir: &Path) -> Self {
         Self {
@@ -213,7 +170,7 @@ impl Disk for FsDisk {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
-            // A name that is not UTF-8 is none of ours.
+            // The log creates only UTF-8 names, so skip any other.
             names.extend(entry?.file_name().into_string());
         }
         Ok(names)
@@ -266,7 +223,7 @@ fn id_of(metadata: &fs::Metadata) -> FileId {
     }
 }
 
-/// All bytes of a file from `offset` on.
+/// Reads a file from `offset` to its end.
 pub(crate) fn read_all(file: &dyn DiskFile, mut offset: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut chunk = vec![0; 64 * 1024];
@@ -298,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_appended_after_a_cut_stands_at_the_cut() {
+    fn an_append_after_truncation_starts_at_the_new_end() {
         let dir = tempfile::tempdir().unwrap();
         let disk = FsDisk::open(dir.path()).unwrap();
         let mut file = disk.create("a").unwrap();
@@ -318,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_tells_whether_it_is_still_the_file_that_is_open() {
+    fn find_detects_a_renamed_or_replaced_file() {
         let dir = tempfile::tempdir().unwrap();
         let disk = FsDisk::open(dir.path()).unwrap();
         let mut file = disk.create("a").unwrap();

@@ -7,25 +7,25 @@ use std::sync::Arc;
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("cannot {operation} `{file}`")]
 pub struct Failure {
-    /// What was tried: `write`, `sync`, `create`, `read`…
+    /// The operation: `write`, `sync`, `create`, `read`…
     pub operation: &'static str,
-    /// The file it was tried on, relative to the log's folder.
+    /// The file, relative to the log's folder.
     pub file: String,
-    /// What the operating system said; shared, as a whole group fails at once.
+    /// The I/O error, shared because all records of a group fail together.
     #[source]
     pub source: Arc<io::Error>,
 }
 
-/// What is tried on a segment that is no longer where it was.
+/// The operation name that marks a segment as moved, replaced or truncated.
 const FIND: &str = "find";
 
 impl Failure {
-    /// `file` is no longer what is written to.
+    /// Reports that `file` no longer is the segment that the writer has open.
     pub(crate) fn displaced(file: &str, why: io::Error) -> Self {
         Self::new(FIND, file, why)
     }
 
-    /// Whether the file was taken away under the log, or replaced.
+    /// Returns whether the file was removed, replaced or truncated while in use.
     #[must_use]
     pub fn is_displaced(&self) -> bool {
         self.operation == FIND
@@ -49,7 +49,7 @@ impl Failure {
     }
 }
 
-/// Where the log does not hold what it should.
+/// The location and description of corruption in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// Index of the first record concerned, counted from 0 over the whole log.
@@ -60,11 +60,11 @@ pub struct Damage {
     pub file: String,
     /// Bytes from the start of the file.
     pub offset: u64,
-    /// What was found, in words.
+    /// A description of the damage.
     pub why: String,
 }
 
-/// The log cannot do what was asked.
+/// An audit log operation failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// A setting cannot be used.
@@ -72,7 +72,7 @@ pub enum Error {
     Config {
         /// The setting's name.
         field: &'static str,
-        /// What is wrong, and what would be right.
+        /// The problem, and the accepted values.
         why: String,
     },
     /// Another process has this log open for writing.
@@ -94,10 +94,10 @@ pub enum Error {
     Key {
         /// The key's file.
         file: String,
-        /// What is wrong, and how to mend it.
+        /// The problem, and how to fix it.
         why: String,
     },
-    /// The log was signed by another key than the one at hand.
+    /// The log was signed with a different key than the current one.
     #[error(
         "the audit log was signed by `{found}`, but the current key is `{expected}`; restore \
          the key, or use a new audit directory"
@@ -105,41 +105,40 @@ pub enum Error {
     KeyChanged {
         /// The verifier key stored with the log.
         found: String,
-        /// The verifier key of the signer at hand.
+        /// The verifier key of the current signer.
         expected: String,
     },
-    /// A record cannot be kept as it is.
+    /// A record is invalid.
     #[error("audit record field `{field}` {why}")]
     Record {
         /// The field's path.
         field: &'static str,
-        /// What is wrong, and what would be right.
+        /// The problem, and the accepted values.
         why: String,
     },
-    /// More is waiting for the disk than the buffer may hold; try again later.
+    /// The write buffer is full; retry later.
     #[error("audit write buffer is full ({buffered_bytes} bytes, limit {limit_bytes})")]
     Full {
-        /// Bytes that wait.
+        /// Bytes currently buffered.
         buffered_bytes: usize,
-        /// Bytes that may wait (`Config::buffer_bytes`).
+        /// The limit (`Config::buffer_bytes`).
         limit_bytes: usize,
     },
-    /// No space: the record is not kept; later ones are once there is space.
+    /// The disk is full, and the record was not written. Writes resume once there is space.
     #[error("the audit log's disk is full; free some space")]
     DiskFull(#[source] Failure),
-    /// The disk failed: the record is not kept. What had been durable before
-    /// stays; the log goes on in a new segment as soon as the disk allows.
+    /// An I/O error occurred, and the record was not written. Earlier records stay durable, and
+    /// the log continues in a new segment once the disk recovers.
     #[error("audit log I/O failed")]
     DiskFailed(#[source] Failure),
-    /// The file that is written to is no longer under its name, so what is
-    /// written would be gone with it: the record is not kept. Later ones are
-    /// once the file is back.
+    /// The active segment was removed or replaced, so the record was not written. Writes resume
+    /// once the file is restored.
     #[error(
         "the audit log was removed or replaced while in use; restore its directory, or restart \
          the mesh"
     )]
     Displaced(#[source] Failure),
-    /// The log was changed or damaged. It is never cut or mended unasked.
+    /// The log was modified or damaged. It is never truncated or repaired automatically.
     #[error("`{}` is damaged at byte {} (record {}): {}", .0.file, .0.offset, .0.index, .0.why)]
     Corrupt(Box<Damage>),
     /// The log was closed.

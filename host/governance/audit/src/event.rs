@@ -24,7 +24,7 @@ pub enum Kind {
     AgentAuditEvent,
 }
 
-/// One interaction, as it ended.
+/// The record of one completed interaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AgentAuditEvent {
@@ -65,11 +65,11 @@ impl AgentAuditEvent {
     }
 }
 
-/// What the event is called.
+/// The event's name and origin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Metadata {
-    /// Unique in the log; the intent before it has the same. See [`event_name`].
+    /// Unique in the log, and shared with the event's intent. See [`event_name`].
     pub name: String,
     /// The sidecar that recorded it; absent for the nucleus.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -77,7 +77,7 @@ pub struct Metadata {
     /// The event under which the caller's sidecar recorded the same call. The two count once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caller_event: Option<String>,
-    /// Whether only the callee's sidecar says who the caller was.
+    /// Whether the caller's identity rests only on the report of the callee's sidecar.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub caller_unverified: bool,
 }
@@ -87,13 +87,13 @@ pub struct Metadata {
 pub struct Spec {
     /// When it began: RFC 3339 in UTC with milliseconds. See [`timestamp`].
     pub timestamp: String,
-    /// Who asked.
+    /// The caller.
     pub agent: Agent,
-    /// What was asked of whom.
+    /// The operation and its target.
     pub action: Action,
-    /// What was decided.
+    /// The policy decision and outcome.
     pub decision: Decision,
-    /// How the target was found, where it was looked for.
+    /// How the target was chosen, if the request was routed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routing: Option<Routing>,
     /// The W3C trace it belongs to.
@@ -116,13 +116,13 @@ pub struct Processing {
     /// The region of the caller's cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_region: Option<String>,
-    /// The region of the agent that got it.
+    /// The region of the agent that received the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to_region: Option<String>,
     /// That agent's cluster, if it is not the caller's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to_cluster: Option<String>,
-    /// Whether an agent was called with it.
+    /// Whether the request was sent to an agent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub sent: bool,
     /// The tokens that the agent reported, up to the limit of a claim.
@@ -131,7 +131,7 @@ pub struct Processing {
     /// The reported tokens, if they exceed that limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claimed_tokens: Option<u64>,
-    /// The task that it began, or was about.
+    /// The task that the request started or referred to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
     /// The pseudonym of its data subject, which only that subject's key links to an id.
@@ -168,7 +168,7 @@ impl Processing {
     }
 }
 
-/// Who asked.
+/// The caller of an interaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agent {
     /// The caller's short name.
@@ -179,19 +179,19 @@ pub struct Agent {
     pub cluster: String,
 }
 
-/// What was asked of whom.
+/// An operation and its target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Action {
-    /// The operation, in capitals: `INVOKE`, `ROUTE`, `LIST`… The list is
-    /// closed where events are made; here it is text, so that old logs read.
+    /// The operation, in capitals: `INVOKE`, `ROUTE`, `LIST`… Producers use a closed enum. It is
+    /// a string here so that old logs stay readable.
     #[serde(rename = "type")]
     pub kind: String,
     /// The agent or thing acted upon.
     pub target: String,
     /// The protocol's method, such as `SendMessage`.
     pub method: String,
-    /// What a message asked one of the mesh's own agents to do, and to what, for
-    /// example `allocate translation`: policy judged that, not just the message.
+    /// The operation and object that a message requested of a built-in agent, such as
+    /// `allocate translation`. Policies were evaluated for it as well as for the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
     /// Keyed hash of the input: `hmac-sha256:` and 64 hex digits.
@@ -202,29 +202,29 @@ pub struct Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum DecisionOutcome {
-    /// It was allowed, and done.
+    /// Allowed and completed.
     Allowed,
-    /// It was refused.
+    /// Rejected.
     Denied,
-    /// It was allowed, and went wrong.
+    /// Allowed, but failed.
     Failed,
 }
 
-/// What was decided, by what.
+/// The outcome of an interaction, and the policies behind it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
     /// How it ended.
     pub outcome: DecisionOutcome,
     /// The deciding policy's id.
     pub policy: String,
-    /// Every policy that was looked at, by id.
+    /// The ids of all evaluated policies.
     pub policies_checked: Vec<String>,
     /// From arrival to the end, in milliseconds.
     pub latency_ms: u64,
     /// The stable code of a denial or failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The decision with the `@shadow` policies in force, if it differs.
+    /// The decision if the `@shadow` policies were enforced. Present only if it differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shadow: Option<Shadow>,
     /// Whether a policy with `@audit` applied.
@@ -244,11 +244,11 @@ pub struct Shadow {
 /// How the target was found.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Routing {
-    /// The rung that decided, such as `exact` or `search`.
+    /// The routing stage that decided, such as `exact` or `search`.
     pub method: String,
     /// Calibrated probability that the target is right: 0.0 to 1.0.
     pub confidence: f64,
-    /// Whether nobody was found and the fallback took it.
+    /// Whether no agent matched, so that the fallback agent was used.
     pub fallback: bool,
     /// The time that the router took, in microseconds; absent for a call by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -264,9 +264,8 @@ pub struct Trace {
     pub span_id: String,
 }
 
-/// A name for an event that began at `timestamp_ms` (since the Unix epoch):
-/// `evt-2025-12-11-143052-b7d9f0a1c2`, its end being the 5 random bytes given.
-/// 40 bits within one second: names collide once in 10^12 at 1,000 a second.
+/// Builds an event name such as `evt-2025-12-11-143052-b7d9f0a1c2` from the start time (since the
+/// Unix epoch) and 5 random bytes. Two names from the same second collide about once in 10^12.
 #[must_use]
 pub fn event_name(timestamp_ms: u64, random: [u8; 5]) -> String {
     let at = civil(timestamp_ms);
@@ -302,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_written_as_the_calendar_has_them() {
+    fn timestamps_and_event_names_use_the_utc_calendar() {
         let check = |ms, expected: &str| {
             assert_eq!(timestamp(ms), expected);
             assert_eq!(read_timestamp(expected), Some(ms));
@@ -326,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_written_exactly_as_the_schema_has_it() {
+    fn an_event_serializes_exactly_as_the_schema_specifies() {
         let text = concat!(
             r#"{"apiVersion":"audit.kgents.io/v1","kind":"AgentAuditEvent","#,
             r#""metadata":{"name":"evt-2025-12-11-143052-b7d9f0a1c2"},"spec":{"#,

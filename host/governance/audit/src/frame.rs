@@ -29,15 +29,15 @@ const HEADER_FLAG: u32 = 0x4000_0000;
 /// The beginning of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// Number of the segment it stands in.
+    /// Number of the segment that contains it.
     pub segment: u64,
-    /// Where it stands, in bytes from the segment's start.
+    /// Its byte offset in the segment.
     pub offset: u64,
     /// Index of the record after it.
     pub first: u64,
 }
 
-/// What stands at the beginning of some bytes.
+/// The result of decoding one frame.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Decoded<'a> {
     /// A record's payload. The frame is `PREFIX_BYTES` longer.
@@ -46,9 +46,9 @@ pub enum Decoded<'a> {
     Marker(Marker),
     /// A header's JSON. The frame is `PREFIX_BYTES` longer.
     Header(&'a [u8]),
-    /// More bytes are needed: this many in all.
+    /// The frame is incomplete, and needs at least this many bytes in total.
     Incomplete(usize),
-    /// No frame, and why.
+    /// The frame is invalid, for this reason.
     Bad(&'static str),
 }
 
@@ -105,12 +105,12 @@ pub fn decode(bytes: &[u8]) -> Decoded<'_> {
 
 /// Appends a record's frame. The payload is 1 to [`RECORD_BYTES_MAX`] bytes.
 pub fn encode_record(payload: &[u8], bytes: &mut Vec<u8>) {
-    encode(word_of(payload), payload, bytes);
+    encode(length_word(payload), payload, bytes);
 }
 
 /// Appends a header's frame. The JSON is 1 to [`HEADER_BYTES_MAX`] bytes.
 pub fn encode_header(json: &[u8], bytes: &mut Vec<u8>) {
-    encode(word_of(json) | HEADER_FLAG, json, bytes);
+    encode(length_word(json) | HEADER_FLAG, json, bytes);
 }
 
 /// A group's marker as bytes.
@@ -125,11 +125,11 @@ pub fn marker_bytes(marker: Marker) -> Vec<u8> {
     bytes
 }
 
-/// Where in `bytes` the first valid marker stands that is at the place it
-/// names; `offset` is where `bytes` begins in segment `segment`.
+/// Returns the position in `bytes` of the first valid marker whose stated location is its actual
+/// one. `bytes` starts at `offset` in `segment`.
 ///
-/// A marker cannot be imitated by what callers write: JSON has no bytes below
-/// 0x20 but white space, and a marker names its own place.
+/// Record content cannot forge a marker: JSON has no bytes below 0x20 except white space, and a
+/// marker states its own location.
 #[must_use]
 pub fn find_marker(bytes: &[u8], segment: u64, offset: u64) -> Option<usize> {
     let word = MARKER_WORD.to_le_bytes();
@@ -148,8 +148,8 @@ pub fn find_marker(bytes: &[u8], segment: u64, offset: u64) -> Option<usize> {
     None
 }
 
-fn word_of(body: &[u8]) -> u32 {
-    // Both limits are far below 2^30, and callers keep them.
+fn length_word(body: &[u8]) -> u32 {
+    // Both size limits are far below 2^30, and callers enforce them.
     u32::try_from(body.len()).unwrap_or(u32::MAX >> 2)
 }
 
@@ -177,7 +177,7 @@ mod tests {
     };
 
     #[test]
-    fn frames_come_back_as_they_were_written() {
+    fn frames_round_trip() {
         let mut bytes = Vec::new();
         encode_record(b"{}", &mut bytes);
         assert_eq!(decode(&bytes), Decoded::Record(b"{}"));
@@ -189,14 +189,14 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_counts_only_at_the_place_it_names() {
+    fn a_marker_is_valid_only_at_its_stated_location() {
         let bytes = [b"\x18garbage\x18\x00".as_slice(), &marker_bytes(MARKER)].concat();
         assert_eq!(find_marker(&bytes, 3, 0), None);
-        let there = Marker {
+        let relocated = Marker {
             offset: 110,
             ..MARKER
         };
-        let bytes = [b"\x18garbage\x18\x00".as_slice(), &marker_bytes(there)].concat();
+        let bytes = [b"\x18garbage\x18\x00".as_slice(), &marker_bytes(relocated)].concat();
         assert_eq!(find_marker(&bytes, 3, 100), Some(10));
         assert_eq!(find_marker(&bytes, 4, 100), None);
     }
@@ -213,7 +213,7 @@ mod tests {
         }
 
         #[test]
-        fn every_flipped_bit_is_seen(payload in proptest::collection::vec(any::<u8>(), 1..64), bit in any::<prop::sample::Index>()) {
+        fn every_flipped_bit_is_detected(payload in proptest::collection::vec(any::<u8>(), 1..64), bit in any::<prop::sample::Index>()) {
             let mut bytes = Vec::new();
             encode_record(&payload, &mut bytes);
             let bit = bit.index(bytes.len() * 8);

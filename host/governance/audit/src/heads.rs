@@ -5,11 +5,11 @@ use crate::error::{Damage, Error, Failure};
 use crate::note::{Head, VerifierKey, split_first};
 use crate::segment::{Part, file_name};
 
-/// The longest that a head of ours can be, in bytes; no more can be torn, as
-/// each head is durable before the next is written.
+/// Upper bound on the size of a head, and so of a torn tail: each head is durable before the next
+/// is written.
 const TORN_BYTES_MAX: usize = 1024;
 
-/// A head, and where it stands.
+/// A verified head and its location.
 #[derive(Clone, Debug)]
 pub(crate) struct Signed {
     pub(crate) head: Head,
@@ -21,14 +21,13 @@ pub(crate) struct Signed {
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub(crate) heads: Vec<Signed>,
-    /// Bytes they take; what lies beyond is a head that was cut short.
+    /// Their total size. Any further bytes in the file are a torn head.
     pub(crate) bytes: u64,
-    /// Whether there is no file at all. It is made with its segment, before
-    /// the first record.
+    /// Whether the file is missing. It is created with its segment, before the first record.
     pub(crate) absent: bool,
 }
 
-/// Reads and verifies the heads of segment `number`. No file is no heads.
+/// Reads and verifies the heads of segment `number`. A missing file yields no heads.
 pub(crate) fn read(disk: &dyn Disk, number: u64, key: &VerifierKey) -> Result<History, Error> {
     let name = file_name(number, Part::Heads);
     let bytes = match disk.open(&name) {
@@ -47,7 +46,7 @@ pub(crate) fn read(disk: &dyn Disk, number: u64, key: &VerifierKey) -> Result<Hi
 /// The last head that `key` signed. The records are not checked against it.
 ///
 /// # Errors
-/// When the log cannot be read, or a signature does not hold.
+/// If the log cannot be read, or a signature is invalid.
 pub fn last_head(disk: &dyn Disk, key: &VerifierKey) -> Result<Option<Head>, Error> {
     for link in crate::chain::load(disk)?.links.iter().rev() {
         if let Some(last) = read(disk, link.number, key)?.heads.pop() {
@@ -57,10 +56,7 @@ pub fn last_head(disk: &dyn Disk, key: &VerifierKey) -> Result<Option<Head>, Err
     Ok(None)
 }
 
-/// The signed note of the head at `size` records, as it is stored. Nothing is verified.
-///
-/// # Errors
-/// When the log cannot be read.
+/// Returns the stored note of the head at `size` records, without verifying it.
 pub fn note_at(disk: &dyn Disk, size: u64) -> Result<Option<String>, Error> {
     let links = crate::chain::load(disk)?.links;
     for link in links
@@ -84,8 +80,7 @@ pub fn note_at(disk: &dyn Disk, size: u64) -> Result<Option<String>, Error> {
     Ok(None)
 }
 
-/// Takes heads in a row apart. The last may be cut short by a crash; anything
-/// else that does not verify is damage.
+/// Parses concatenated heads. The last may be torn by a crash; any other invalid head is damage.
 fn parse(bytes: &[u8], file: &str, key: &VerifierKey) -> Result<History, Damage> {
     let mut history = History::default();
     let mut rest = bytes;
@@ -160,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_that_was_cut_short_is_passed_over() {
+    fn a_torn_head_is_ignored() {
         let (one, two) = (note(1, 1, ORIGIN), note(2, 2, ORIGIN));
         for cut in 0..two.len() {
             check(&[&one, &two[..cut]].concat(), Ok(1));
@@ -171,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn heads_that_contradict_or_are_not_ours_are_damage() {
+    fn contradictory_or_foreign_heads_are_damage() {
         let one = note(5, 1, ORIGIN);
         check(
             &[one.clone(), note(4, 1, ORIGIN)].concat(),
@@ -207,7 +202,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_after_good_heads_make_the_reader_panic_or_are_read_as_heads(
+        fn trailing_garbage_causes_no_panic_and_adds_no_head(
             good in 0_usize..4,
             bytes in prop_oneof![
                 prop::collection::vec(any::<u8>(), 0..300),
@@ -218,8 +213,8 @@ mod tests {
             let signed = file.len() as u64;
             file.extend_from_slice(&bytes);
             if let Ok(history) = parse(&file, "h", signer().verifier()) {
-                // Nobody signed what follows, so nothing of it is a head. A line
-                // that begins like a signature may take the last one with it.
+                // The appended bytes are unsigned, so they add no head. If they start like a
+                // signature line, they may invalidate the last good head.
                 prop_assert!(history.heads.len() <= good);
                 prop_assert!(history.bytes <= signed);
                 prop_assert!(history.heads.iter().zip(0..).all(|(head, size)| head.head.size == size));
@@ -229,8 +224,8 @@ mod tests {
         #[test]
         fn a_flipped_bit_is_never_read_as_a_head(at in any::<prop::sample::Index>(), bit in 0_u8..8) {
             let mut file = [note(1, 1, ORIGIN), note(2, 2, ORIGIN)].concat();
-            let whole = parse(&file, "h", signer().verifier()).unwrap().heads.len();
-            prop_assert_eq!(whole, 2);
+            let intact_heads = parse(&file, "h", signer().verifier()).unwrap().heads.len();
+            prop_assert_eq!(intact_heads, 2);
             let at = at.index(file.len());
             file[at] ^= 1 << bit;
             if let Ok(history) = parse(&file, "h", signer().verifier()) {

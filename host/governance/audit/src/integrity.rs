@@ -12,7 +12,7 @@ use crate::unsigned::Unsigned;
 
 const HASH_BYTES: usize = 32;
 
-/// The leaf hashes of one segment as its file has them.
+/// The contents of one segment's leaf hash file.
 pub(crate) struct Leaves {
     segment: u64,
     first: u64,
@@ -28,7 +28,7 @@ impl Leaves {
         }
     }
 
-    /// Whole leaf hashes in the file.
+    /// Returns the number of complete hashes.
     pub(crate) fn count(&self) -> u64 {
         self.hashes().len() as u64
     }
@@ -42,7 +42,7 @@ impl Leaves {
         self.bytes.as_chunks::<HASH_BYTES>().0
     }
 
-    /// How many records after `index` a leaf stands, up to the segment's end.
+    /// Returns how many positions after `index` the segment has `hash`, if at all.
     fn distance(&self, index: u64, hash: &Hash) -> Option<usize> {
         let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
         let after = self.hashes().get(at.checked_add(1)?..)?;
@@ -53,18 +53,18 @@ impl Leaves {
     }
 }
 
-/// A record that is not the one whose leaf hash is kept.
+/// A record that does not match its stored leaf hash.
 struct Mismatch {
     at: Location,
-    /// How many records further on its leaf hash stands, if it does.
+    /// How many positions later the record's actual hash is stored, if at all.
     distance: Option<usize>,
-    /// Whether the record after it has the leaf hash kept for this one.
+    /// Whether the next record matches the hash stored for this position.
     next_belongs_here: bool,
     leaves: u64,
     leaf_offset: u64,
 }
 
-/// Where a record stands.
+/// A record's location.
 #[derive(Clone, Debug)]
 struct Location {
     index: u64,
@@ -73,7 +73,7 @@ struct Location {
     offset: u64,
 }
 
-/// One record, as the examination takes it.
+/// A record's raw bytes and location.
 pub(crate) struct RecordView<'a> {
     pub(crate) index: u64,
     pub(crate) segment: u64,
@@ -82,7 +82,7 @@ pub(crate) struct RecordView<'a> {
 }
 
 impl RecordView<'_> {
-    /// That something is wrong with it.
+    /// Builds a damage report for this record.
     pub(crate) fn damage(&self, why: String) -> Damage {
         Damage {
             index: self.index,
@@ -94,30 +94,30 @@ impl RecordView<'_> {
     }
 }
 
-/// The examination so far.
+/// An incremental check of records, in log order.
 pub(crate) struct IntegrityCheck {
     tree: Tree,
     last_leaf: Hash,
-    /// Heads that are still to come, smallest first.
+    /// Heads not yet compared with the records, smallest first.
     heads: VecDeque<Signed>,
     /// Records that all heads together cover.
     signed: u64,
-    /// Records covered by the last head that held.
-    good: u64,
+    /// Number of records covered by the last head that matched.
+    verified: u64,
     /// The first record after those.
     first_unproved: Option<Location>,
-    /// The first record that no head covers, and how long such records waited.
+    /// The first record that no head covers.
     first_unsigned: Option<Location>,
     unsigned: Unsigned,
     suspect: Option<Mismatch>,
 }
 
 impl IntegrityCheck {
-    /// Goes on from `tree`.
+    /// Starts a check after the records in `tree`.
     pub(crate) fn new(tree: Tree) -> Self {
         Self {
             signed: 0,
-            good: tree.size(),
+            verified: tree.size(),
             heads: VecDeque::new(),
             tree,
             last_leaf: Hash::default(),
@@ -128,7 +128,7 @@ impl IntegrityCheck {
         }
     }
 
-    /// Takes heads, smallest first, to be held against the records they cover.
+    /// Adds heads, smallest first, to compare with the records that they cover.
     pub(crate) fn expect(&mut self, heads: Vec<Signed>) -> Result<(), Damage> {
         for signed in heads {
             if signed.head.size < self.tree.size().max(self.signed) {
@@ -151,29 +151,33 @@ impl IntegrityCheck {
         self.signed
     }
 
-    /// The tree over what was examined.
+    /// Returns the tree of the records checked so far.
     pub(crate) fn tree(&self) -> &Tree {
         &self.tree
     }
 
-    /// Leaf hash of the last record taken.
+    /// Returns the leaf hash of the last checked record.
     pub(crate) fn last_leaf(&self) -> Hash {
         self.last_leaf
     }
 
-    /// Takes the next record.
-    pub(crate) fn take(&mut self, view: &RecordView<'_>, leaves: &Leaves) -> Result<(), Damage> {
+    /// Checks the next record.
+    pub(crate) fn check_record(
+        &mut self,
+        view: &RecordView<'_>,
+        leaves: &Leaves,
+    ) -> Result<(), Damage> {
         let hash = leaf(view.payload);
         if let Some(suspect) = &mut self.suspect
             && suspect.at.index.saturating_add(1) == view.index
         {
             suspect.next_belongs_here = leaves.get(suspect.at.index) == Some(&hash);
         }
-        let wrong = leaves.get(view.index).is_some_and(|kept| *kept != hash);
+        let is_mismatch = leaves.get(view.index).is_some_and(|stored| *stored != hash);
         // Beyond the heads the leaf file may be torn, and proves nothing.
-        if wrong && view.index < self.signed && self.suspect.is_none() {
+        if is_mismatch && view.index < self.signed && self.suspect.is_none() {
             self.suspect = Some(Mismatch {
-                at: place(view),
+                at: location_of(view),
                 distance: leaves.distance(view.index, &hash),
                 next_belongs_here: false,
                 leaves: leaves.segment,
@@ -183,12 +187,12 @@ impl IntegrityCheck {
                     .saturating_mul(HASH_BYTES as u64),
             });
         }
-        if view.index == self.good && view.index < self.signed {
-            self.first_unproved = Some(place(view));
+        if view.index == self.verified && view.index < self.signed {
+            self.first_unproved = Some(location_of(view));
         }
         if view.index >= self.signed {
             if self.first_unsigned.is_none() {
-                self.first_unsigned = Some(place(view));
+                self.first_unsigned = Some(location_of(view));
             }
             self.unsigned.note(view.payload);
         }
@@ -197,8 +201,7 @@ impl IntegrityCheck {
         self.compare_heads()
     }
 
-    /// What is wrong, given that something is at `damage`: if a record before
-    /// it already was not what it should be, that one.
+    /// Returns the damage of an earlier mismatched record if there is one, otherwise `damage`.
     pub(crate) fn earliest(&self, damage: Damage) -> Damage {
         match &self.suspect {
             Some(suspect) => suspect.damage(),
@@ -206,7 +209,7 @@ impl IntegrityCheck {
         }
     }
 
-    /// Called when there are no more records.
+    /// Checks, after a segment's last record, that no records are missing and no head is overdue.
     pub(crate) fn end(&self, file: &str, offset: u64) -> Result<(), Damage> {
         let Some(missing) = self.heads.front() else {
             return match self.unsigned.is_overdue() {
@@ -231,7 +234,7 @@ impl IntegrityCheck {
         }))
     }
 
-    /// Called at the end of a segment that has no file for heads.
+    /// Fails if a segment without a heads file has unsigned records.
     pub(crate) fn end_without_heads(&self, segment: u64) -> Result<(), Damage> {
         if self.first_unsigned.is_none() {
             return Ok(());
@@ -243,7 +246,7 @@ impl IntegrityCheck {
         )))
     }
 
-    /// That no head covers the first record which none does.
+    /// Builds a damage report for the first unsigned record.
     fn uncovered(&self, why: &str) -> Damage {
         let first = self.first_unsigned.clone();
         let first = first.unwrap_or(Location {
@@ -261,11 +264,11 @@ impl IntegrityCheck {
         })
     }
 
-    /// Called at the end of a segment that has a successor: a head was signed
-    /// there before the successor was begun.
+    /// Checks that a head covers all of a sealed segment. The writer signs one before it starts
+    /// the next segment.
     pub(crate) fn end_sealed(&self, segment: u64) -> Result<(), Damage> {
         let size = self.tree.size();
-        if size == 0 || (self.good == size && self.signed == size) {
+        if size == 0 || (self.verified == size && self.signed == size) {
             return Ok(());
         }
         Err(self.earliest(Damage {
@@ -281,7 +284,7 @@ impl IntegrityCheck {
         let size = self.tree.size();
         while let Some(next) = self.heads.pop_front_if(|next| next.head.size <= size) {
             if next.head.size == size && next.head.root == self.tree.root() {
-                self.good = size;
+                self.verified = size;
                 match &self.suspect {
                     // The root proves the record, so its leaf hash is wrong.
                     Some(suspect) => return Err(suspect.leaf_damage()),
@@ -293,11 +296,11 @@ impl IntegrityCheck {
         Ok(())
     }
 
-    /// A head does not hold and no leaf hash says which record is to blame:
-    /// both were rewritten. It is one of those since the last head that holds.
+    /// Reports a head that does not match although all leaf hashes do. A record since the last
+    /// matching head was rewritten together with its hash, so only the range is known.
     fn range_damage(&self, head: &Signed) -> Damage {
         let first = self.first_unproved.clone().unwrap_or(Location {
-            index: self.good,
+            index: self.verified,
             event: None,
             segment: 0,
             offset: 0,
@@ -364,7 +367,7 @@ impl Mismatch {
     }
 }
 
-fn place(view: &RecordView<'_>) -> Location {
+fn location_of(view: &RecordView<'_>) -> Location {
     Location {
         index: view.index,
         event: name_in(view.payload),

@@ -19,15 +19,15 @@ pub const SIGNER_FILE: &str = "audit-signer.key";
 /// File of the key that hashes inputs, in the key folder.
 pub const INPUT_FILE: &str = "audit-input.key";
 
-/// The log's secrets. Keep them outside the log's folder: whoever holds the
-/// signing seed can rewrite history. Its `Debug` shows nothing.
+/// The log's secrets. Store them outside the log's folder, since the signing seed is enough to
+/// rewrite history. `Debug` hides them.
 pub struct Keys {
     signer: [u8; 32],
     input: hmac::Key,
 }
 
 impl Keys {
-    /// Keys from two secrets of 32 bytes, wherever they are kept.
+    /// Builds the keys from two 32-byte secrets.
     #[must_use]
     pub fn from_secrets(signer: [u8; 32], input: &[u8; 32]) -> Self {
         Self {
@@ -36,12 +36,12 @@ impl Keys {
         }
     }
 
-    /// Reads the keys in `dir`, and makes those that are missing, durably and
-    /// with mode 0600. Two processes that start at once end with the same keys.
+    /// Loads the keys in `dir`, durably creating missing ones with mode 0600. Processes that start
+    /// concurrently get the same keys.
     ///
     /// # Errors
-    /// [`Error::Key`] if a file cannot be read or made, does not hold a key,
-    /// or is open to others than its owner.
+    /// [`Error::Key`] if a file cannot be read or created, is malformed, or is accessible to other
+    /// users.
     pub fn load_or_create(dir: &Path) -> Result<Self, Error> {
         Ok(Self::from_secrets(
             secret(dir, SIGNER_FILE)?,
@@ -49,8 +49,8 @@ impl Keys {
         ))
     }
 
-    /// `hmac-sha256:` and the keyed hash of `bytes` in hex. Keyed, because a
-    /// plain hash of a short text is found by guessing.
+    /// Returns `hmac-sha256:` and the HMAC of `bytes` in hex. An unkeyed hash of a short text
+    /// could be brute-forced.
     #[must_use]
     pub fn input_hash(&self, bytes: &[u8]) -> String {
         let tag = hmac::sign(&self.input, bytes);
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_made_once_and_only_their_owner_reads_them() {
+    fn keys_are_created_once_with_mode_0600() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("keys");
         let first = Keys::load_or_create(&folder).unwrap();
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_input_hash_is_the_published_one() {
+    fn the_input_hash_matches_the_rfc_4231_vector() {
         // Source: RFC 4231, test case 2 has a key of 4 bytes; HMAC pads keys
         // with zeros, so it is the same key in 32 bytes.
         let mut key = [0; 32];

@@ -21,8 +21,8 @@ use crate::segment::{Part, file_name};
 use crate::store::Spans;
 use crate::writer::Writer;
 
-/// The log. Clones are the same log. When the last is dropped, what was
-/// appended is written and signed, which [`Log::close`] does with an answer.
+/// A cloneable handle to the log. Dropping the last clone writes and signs the pending records.
+/// [`Log::close`] does the same and reports errors.
 #[derive(Clone)]
 pub struct Log {
     inner: Arc<Inner>,
@@ -40,12 +40,11 @@ struct Inner {
 }
 
 impl Log {
-    /// Opens the log on `disk`, or makes one. Reads the last segment through,
-    /// cuts what a crash left half-written, and starts the writer's thread.
+    /// Opens or creates the log on `disk`. Scans the last segment, truncates a torn write, and
+    /// starts the writer thread.
     ///
     /// # Errors
-    /// [`Error::Config`], [`Error::KeyChanged`], [`Error::Corrupt`] if
-    /// something was changed or damaged, or what the disk says.
+    /// [`Error::Config`], [`Error::KeyChanged`], [`Error::Corrupt`] or a disk error.
     pub fn open(
         disk: Arc<dyn Disk>,
         config: Config,
@@ -58,8 +57,8 @@ impl Log {
         let signer = NoteSigner::new(&origin, keys.signer()).ok_or(Error::Closed)?;
         let first_kept = retention::first_kept(&*disk, Some(signer.verifier()))?.into();
         let seal = Arc::clone(&store.seal);
-        // What a crash left unsigned is signed before anything is added, so
-        // that records of two runs never lie there unsigned together.
+        // Sign the records that a crash left unsigned before adding any. Unsigned records from
+        // two runs would look as if heads had been removed.
         if store.count() > 0
             && let Err(failure) = store.sign()
         {
@@ -85,15 +84,13 @@ impl Log {
         Ok((log, recovery))
     }
 
-    /// Puts a record into the log's order, without waiting for the disk: it
-    /// is written with the next group. Never blocks for longer than another
-    /// append takes to copy its bytes.
+    /// Queues a record for the next group, without waiting for the disk. Blocks only while another
+    /// append copies its bytes.
     ///
     /// # Errors
-    /// [`Error::Record`] if it cannot be kept, [`Error::Full`] if
-    /// `Config::buffer_bytes` wait for the disk (an error and not a wait,
-    /// since this may run on a thread that others need; the caller knows
-    /// whether to shed the request or to try again), [`Error::Closed`].
+    /// [`Error::Record`] for an invalid record, and [`Error::Closed`]. [`Error::Full`] if the write
+    /// buffer is full: waiting could block an async thread, so the caller must shed the request
+    /// or retry.
     pub fn append(&self, record: &Record) -> Result<Position, Error> {
         let mut payload = Vec::with_capacity(1024);
         record.encode(&mut payload)?;
@@ -106,42 +103,41 @@ impl Log {
         Ok(Position { index, group })
     }
 
-    /// Returns once the record at `position` is on the disk.
+    /// Waits until the record at `position` is durable.
     ///
     /// # Errors
-    /// [`Error::DiskFull`], [`Error::DiskFailed`] or [`Error::Displaced`] if it
-    /// could not be written. It is then not in the log, nor is anything appended
-    /// after it before the failure was known, so nothing overtakes it;
-    /// appending again is right.
-    /// (Only if the machine crashes before the disk has taken anything again
-    /// may it be found, like any record under way at a crash.)
-    /// [`Error::Closed`] if the writer ended before.
+    /// [`Error::DiskFull`], [`Error::DiskFailed`] or [`Error::Displaced`] if the write failed. The
+    /// record is then dropped, along with all records appended before the failure was detected, so
+    /// order is preserved and it is safe to append it again. It can reappear only if the machine
+    /// crashes before the next successful write, like any record in flight during a crash.
+    ///
+    /// [`Error::Closed`] if the writer stopped first.
     pub fn durable(&self, position: Position) -> impl Future<Output = Result<(), Error>> + use<> {
         let shared = Arc::clone(&self.inner.shared);
         async move {
-            shared.want(position.group);
+            shared.mark_awaited(position.group);
             loop {
                 if let Some(outcome) = shared.outcome(position.group) {
                     return outcome;
                 }
                 let mut resolved = pin!(shared.resolved(position.group));
-                // Listening first, looking then: what happens between is seen.
+                // Register before checking again, so that no wakeup is missed.
                 resolved.as_mut().enable();
                 if let Some(outcome) = shared.outcome(position.group) {
                     return outcome;
                 }
                 resolved.await;
                 if let Some(outcome) = shared.outcome(position.group) {
-                    // The writer woke one; the others are woken from here, on
-                    // a thread of their own runtime, which costs no system call.
-                    shared.wake_the_others(position.group);
+                    // The writer wakes only one waiter. Waking the rest from inside the runtime
+                    // needs no system call.
+                    shared.wake_remaining_waiters(position.group);
                     return outcome;
                 }
             }
         }
     }
 
-    /// The durable records from `from` on, in order, as of now.
+    /// Iterates in order over the currently durable records, starting at `from`.
     #[must_use]
     pub fn replay(&self, from: Position) -> Replay {
         let spans = self.inner.spans.lock();
@@ -153,11 +149,8 @@ impl Log {
         Replay::new(Arc::clone(&self.inner.disk), spans, from)
     }
 
-    /// Deletes the records before `index`, in whole segments, and returns the first one left. The
-    /// log goes on, but no longer passes [`verify`](fn@crate::verify). Blocks.
-    ///
-    /// # Errors
-    /// When the disk fails.
+    /// Deletes the segments that end before `index`, and returns the first remaining index. The
+    /// log stays writable, but no longer passes [`verify`](fn@crate::verify). Blocks.
     pub fn discard_before(&self, index: u64) -> Result<u64, Error> {
         let spans = self.inner.spans.lock();
         let spans = spans.unwrap_or_else(PoisonError::into_inner).clone();
@@ -195,24 +188,18 @@ impl Log {
             .collect()
     }
 
-    /// When a segment's last head was signed, in milliseconds since the epoch. Blocks.
-    ///
-    /// # Errors
-    /// When its heads cannot be read.
+    /// Returns when a segment's last head was signed, in milliseconds since the epoch. Blocks.
     pub fn signed_ms(&self, segment: u64) -> Result<Option<u64>, Error> {
         retention::signed_ms(self.disk(), segment, self.inner.signer.verifier())
     }
 
-    /// Has the next write begin a new segment.
+    /// Makes the next write start a new segment.
     pub fn seal(&self) {
         self.inner.seal.store(true, Ordering::Relaxed);
     }
 
-    /// Deletes the records before `index`, where a segment must begin. The rest stays verifiable.
-    /// Blocks.
-    ///
-    /// # Errors
-    /// When the disk fails.
+    /// Deletes the records before `index`, which must be the first of a segment. The remaining
+    /// records stay verifiable. Blocks.
     pub fn expire_before(&self, index: u64) -> Result<(), Error> {
         let spans = self
             .inner
@@ -229,8 +216,7 @@ impl Log {
         Ok(())
     }
 
-    /// Whether what was last appended could not be written, so that what is
-    /// appended next may not be either.
+    /// Returns whether the last write failed or the log was displaced, so the next may fail too.
     #[must_use]
     pub fn is_failing(&self) -> bool {
         self.inner.shared.is_failing()
@@ -258,7 +244,7 @@ impl Log {
         Some((head, note, signer.verifier().clone()))
     }
 
-    /// Where it is stored, for [`consistency`](crate::consistency).
+    /// Returns the log's storage, for [`consistency`](crate::consistency).
     #[must_use]
     pub fn disk(&self) -> &dyn Disk {
         &*self.inner.disk
@@ -270,18 +256,18 @@ impl Log {
         self.inner.keys.input_hash(bytes)
     }
 
-    /// Writes what was appended, signs the final head and ends. Later appends
-    /// are refused. Calling it again gives the same answer.
+    /// Writes the pending records, signs the final head and stops the writer. Later appends fail.
+    /// Calling it again returns the same result.
     ///
     /// # Errors
-    /// [`Error::DiskFull`], [`Error::DiskFailed`] or [`Error::Displaced`] if the
-    /// final head could not be written; what was durable stays so.
+    /// [`Error::DiskFull`], [`Error::DiskFailed`] or [`Error::Displaced`] if the final head could
+    /// not be written. Durable records are unaffected.
     pub async fn close(&self) -> Result<(), Error> {
         let shared = &self.inner.shared;
         shared.close();
         loop {
             if let Some(ended) = shared.ended() {
-                // It has nothing left to do but to return.
+                // The thread is about to exit, so this does not block for long.
                 self.inner.writer.join();
                 return ended;
             }

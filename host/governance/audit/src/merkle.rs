@@ -42,8 +42,8 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// The tree of `size` leaves with these full subtrees, largest first.
-    /// `None` if their number cannot be: it is the number of ones in `size`.
+    /// Builds a tree of `size` leaves from the roots of its full subtrees, largest first. Returns
+    /// `None` unless there is one root per bit set in `size`.
     #[must_use]
     pub fn from_peaks(size: u64, peaks: Vec<Hash>) -> Option<Self> {
         (peaks.len() as u64 == u64::from(size.count_ones())).then_some(Self { size, peaks })
@@ -73,7 +73,7 @@ impl Tree {
         self.size = self.size.saturating_add(1);
     }
 
-    /// The root; of an empty tree, SHA-256 of nothing.
+    /// Returns the root hash. That of an empty tree is the SHA-256 of the empty string.
     #[must_use]
     pub fn root(&self) -> Hash {
         let mut peaks = self.peaks.iter().rev();
@@ -102,7 +102,7 @@ mod tests {
 
     use super::*;
 
-    /// The definition in RFC 6962, word by word.
+    /// Computes the root by the recursive definition in RFC 6962.
     fn root_by_definition(leaves: &[Vec<u8>]) -> Hash {
         match leaves {
             [] => bytes(&digest(&SHA256, b"")),
@@ -154,7 +154,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn growing_and_building_give_one_root(leaves in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..4), 0..70)) {
+        fn the_incremental_root_matches_the_definition(leaves in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..4), 0..70)) {
             let mut tree = Tree::default();
             for payload in &leaves {
                 tree.push(leaf(payload));
@@ -164,7 +164,7 @@ mod tests {
         }
 
         #[test]
-        fn hex_comes_back_and_nothing_panics(hash in any::<Hash>(), text in "\\PC{0,70}") {
+        fn hex_round_trips_and_parsing_never_panics(hash in any::<Hash>(), text in "\\PC{0,70}") {
             prop_assert_eq!(from_hex(&to_hex(&hash)), Some(hash));
             let _ = from_hex(&text);
         }

@@ -1,9 +1,8 @@
 //! Heads of the log as signed notes, and the keys that sign and verify them.
 //!
-//! Source: C2SP signed-note and tlog-checkpoint, with Ed25519. Written here
-//! rather than taken from the `signed_note` crate, which would bring a second
-//! Ed25519 (and with `tlog_tiles` a URL parser) for these few lines; the
-//! published vectors below hold both to the same bytes.
+//! Source: C2SP signed-note and tlog-checkpoint, with Ed25519. The `signed_note` crate would add a
+//! second Ed25519 implementation, and `tlog_tiles` a URL parser. The tests check this module
+//! against the published vectors.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -13,8 +12,7 @@ use serde::Serialize;
 
 use crate::merkle::Hash;
 
-/// The longest note that is looked at. A head is about 250 bytes; this leaves
-/// room for cosignatures.
+/// Maximum size of a note. A head is about 250 bytes; the rest is room for cosignatures.
 pub const NOTE_BYTES_MAX: usize = 64 * 1024;
 
 /// The signature type of Ed25519 in key ids and verifier keys.
@@ -23,10 +21,10 @@ const ED25519_TYPE: u8 = 1;
 const DASH: &[u8] = "— ".as_bytes();
 const SIGNED_AT: &str = "signed-at ";
 
-/// What the signer of the log stood for at one moment: a C2SP checkpoint.
+/// The log's size and Merkle root at one point in time: a C2SP checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Head {
-    /// Number of records below it.
+    /// Number of records that it covers.
     pub size: u64,
     /// RFC 6962 root over them, in base64.
     #[serde(serialize_with = "base64_root")]
@@ -34,7 +32,7 @@ pub struct Head {
     /// When it was signed, RFC 3339, from its extension line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signed_at: Option<String>,
-    /// Whose log it is: `kgents/<cluster>/audit`.
+    /// The log's name: `kgents/<cluster>/audit`.
     pub origin: String,
 }
 
@@ -57,17 +55,14 @@ impl Head {
         text
     }
 
-    /// Reads a checkpoint's text. Extension lines of others are passed over.
-    ///
-    /// # Errors
-    /// What is wrong, in words.
+    /// Parses a checkpoint's text, ignoring unknown extension lines.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let text = text.strip_suffix('\n').ok_or("missing final newline")?;
         let mut lines = text.split('\n');
         let origin = lines.next().filter(|origin| !origin.is_empty());
         let origin = origin.ok_or("missing origin")?;
         let digits = lines.next().ok_or("missing size")?;
-        // No sign and no leading zero: one number has one spelling.
+        // Require the canonical form: no sign and no leading zero.
         if digits.starts_with('+') || (digits.len() > 1 && digits.starts_with('0')) {
             return Err("size is not a number");
         }
@@ -102,10 +97,7 @@ pub struct VerifierKey {
 }
 
 impl VerifierKey {
-    /// Reads `<name>+<8 hex digits>+<base64 of type and key>`.
-    ///
-    /// # Errors
-    /// What is wrong, in words.
+    /// Parses `<name>+<8 hex digits>+<base64 of type and key>`.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let mut parts = text.trim_end_matches('\n').splitn(3, '+');
         let (Some(name), Some(id), Some(key)) = (parts.next(), parts.next(), parts.next()) else {
@@ -147,15 +139,12 @@ impl VerifierKey {
         u32::from_be_bytes(first.unwrap_or_default())
     }
 
-    /// The text of a note that this key signed.
-    ///
-    /// # Errors
-    /// Why it is not, in words.
+    /// Verifies that this key signed `note`, and returns the note's text.
     pub fn open<'a>(&self, note: &'a [u8]) -> Result<&'a str, &'static str> {
         let (text, signatures) = parse_note(note)?;
-        let mine =
+        let is_by_this_key =
             |signature: &&Signature<'_>| signature.name == self.name && signature.id == self.id();
-        let signature = signatures.iter().find(mine);
+        let signature = signatures.iter().find(is_by_this_key);
         let signature = signature.ok_or("not signed by this key")?;
         UnparsedPublicKey::new(&ED25519, &self.public)
             .verify(text.as_bytes(), &signature.bytes)
@@ -171,14 +160,14 @@ impl std::fmt::Display for VerifierKey {
     }
 }
 
-/// A key pair under a name. Its `Debug` shows the public key alone.
+/// A named key pair. `Debug` shows only the public key.
 pub struct NoteSigner {
     key: VerifierKey,
     pair: Ed25519KeyPair,
 }
 
 impl NoteSigner {
-    /// The signer whose Ed25519 secret is `seed`. `None` if the name cannot be.
+    /// Creates a signer from an Ed25519 seed. Returns `None` if `name` is not a valid key name.
     #[must_use]
     pub fn new(name: &str, seed: &[u8; 32]) -> Option<Self> {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed).ok()?;
@@ -189,7 +178,7 @@ impl NoteSigner {
         Some(Self { key, pair })
     }
 
-    /// The public half.
+    /// Returns the public key.
     #[must_use]
     pub fn verifier(&self) -> &VerifierKey {
         &self.key
@@ -226,7 +215,7 @@ fn parse_note(note: &[u8]) -> Result<(&str, Vec<Signature<'_>>), &'static str> {
     if note.bytes().any(|byte| byte < 0x20 && byte != b'\n') {
         return Err("note contains control characters");
     }
-    // The last blank line parts them: the text may have blank lines itself.
+    // Split at the last blank line, since the text may contain blank lines too.
     let (text, lines) = note.rsplit_once("\n\n").ok_or("note has no signatures")?;
     let text = note.get(..=text.len()).unwrap_or_default();
     let lines = lines
@@ -255,8 +244,8 @@ fn is_name(name: &str) -> bool {
     !name.is_empty() && !name.contains('+') && !name.chars().any(char::is_whitespace)
 }
 
-/// The first of several checkpoints in a row, and what follows it. `None` if
-/// what stands there is not shaped like a whole note. Nothing is verified.
+/// Splits concatenated notes into the first and the rest, without verifying them. Returns `None`
+/// if the input does not start with a complete note.
 #[must_use]
 pub fn split_first(notes: &[u8]) -> Option<(&[u8], &[u8])> {
     let blank = notes.windows(2).position(|two| two == b"\n\n")?;
@@ -332,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_comes_back_and_has_one_spelling() {
+    fn a_head_round_trips_and_must_be_canonical() {
         assert_eq!(Head::parse(&head().text()), Ok(head()));
         for (from, to) in [
             ("\n7\n", "\n07\n"),
@@ -350,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn heads_in_a_row_come_apart_and_a_torn_one_does_not() {
+    fn concatenated_heads_split_and_a_torn_one_is_rejected() {
         let signer = NoteSigner::new("kgents/eu-1/audit", &[1; 32]).unwrap();
         let one = signer.sign(&head().text());
         let two = signer.sign(&Head { size: 9, ..head() }.text());

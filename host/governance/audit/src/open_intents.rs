@@ -13,20 +13,20 @@ pub(crate) struct OpenIntents {
 }
 
 impl OpenIntents {
-    /// Those a segment's header names. `None` if one is no intent.
+    /// Restores the intents listed in a segment header. `None` if an entry is not an intent.
     pub(crate) fn from_header(open: &[OpenIntent]) -> Option<Self> {
         let mut intents = Self::default();
-        for one in open {
-            let payload = one.record.get().as_bytes();
+        for entry in open {
+            let payload = entry.record.get().as_bytes();
             match RecordSummary::decode(payload).ok()? {
                 RecordSummary::Outcome(_) => return None,
-                intent => intents.note(intent, one.index, payload),
+                intent => intents.note(intent, entry.index, payload),
             }
         }
         Some(intents)
     }
 
-    /// Those as a header names them, by index.
+    /// Lists the intents for a segment header, sorted by index.
     pub(crate) fn to_header(&self) -> Vec<OpenIntent> {
         let entries = self.by_event.values().filter_map(|(index, payload)| {
             let text = std::str::from_utf8(payload).ok()?.to_owned();
@@ -37,11 +37,11 @@ impl OpenIntents {
             })
         });
         let mut open: Vec<_> = entries.collect();
-        open.sort_unstable_by_key(|one| one.index);
+        open.sort_unstable_by_key(|entry| entry.index);
         open
     }
 
-    /// Takes note of a record.
+    /// Adds an intent, or removes the intent that an outcome completes.
     pub(crate) fn note(&mut self, summary: RecordSummary, index: u64, payload: &[u8]) {
         match summary {
             RecordSummary::Intent(event) => {
@@ -57,19 +57,19 @@ impl OpenIntents {
         self.by_event.len() as u64
     }
 
-    /// Whether a header names exactly these.
+    /// Returns whether a header lists exactly these intents.
     pub(crate) fn matches(&self, header: &[OpenIntent]) -> bool {
-        let mine = self.to_header();
-        mine.len() == header.len()
-            && mine.iter().zip(header).all(|(mine, theirs)| {
-                mine.index == theirs.index && mine.record.get() == theirs.record.get()
+        let expected = self.to_header();
+        expected.len() == header.len()
+            && expected.iter().zip(header).all(|(expected, listed)| {
+                expected.index == listed.index && expected.record.get() == listed.record.get()
             })
     }
 
-    /// The intents themselves, in the order they were written.
+    /// Decodes the intents, in log order.
     pub(crate) fn intents(&self) -> Vec<Intent> {
         let records = self.to_header().into_iter();
-        let records = records.map(|one| Record::decode(one.record.get().as_bytes()));
+        let records = records.map(|entry| Record::decode(entry.record.get().as_bytes()));
         records
             .filter_map(|record| match record {
                 Ok(Record::Intent(intent)) => Some(intent),

@@ -6,8 +6,8 @@ use std::hash::{Hash, Hasher};
 #[derive(Clone, Copy, Debug)]
 pub struct Position {
     pub(crate) index: u64,
-    /// The group it is written with; 0 for what was read, not appended.
-    /// An index is given out anew when its group failed; a group never is.
+    /// The record's group number; 0 for a position that did not come from `append`. Indexes are
+    /// reused after a group fails, but group numbers never are.
     pub(crate) group: u64,
 }
 
@@ -15,7 +15,7 @@ impl Position {
     /// The first record of the log.
     pub const START: Self = Self::at(0);
 
-    /// The record of `index`, counted from 0: to replay from there.
+    /// Returns the position of the zero-based `index`, as a starting point for replay.
     #[must_use]
     pub const fn at(index: u64) -> Self {
         Self { index, group: 0 }
@@ -27,7 +27,7 @@ impl Position {
         self.index
     }
 
-    /// The place after it: where replay goes on when this was the last applied.
+    /// Returns the following position, where replay resumes after this record.
     #[must_use]
     pub const fn next(self) -> Self {
         Self::at(self.index.saturating_add(1))

@@ -1,8 +1,8 @@
 //! The group commit queue, shared by the writer thread and appending callers.
 //!
-//! Groups are numbered from 1 and resolve in order. At most two are
-//! unresolved, the one being written and the one that gathers, so two
-//! `Notify`s, used in turn, wake exactly those whose group is done.
+//! Groups are numbered from 1 and resolve in order. At most two are unresolved: the one being
+//! written and the pending one. So two `Notify`s, for even and odd groups, are enough to wake
+//! only the waiters of a finished group.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -15,38 +15,38 @@ use crate::note::Head;
 use crate::record::RecordSummary;
 use crate::store::{Group, Store};
 
-/// Failures remembered, each a run of groups without a success between.
-/// Whoever asks about an older one after so many is told that it failed.
-const EPISODES: usize = 1_024;
+/// Maximum runs of consecutive failed groups to remember. Any group older than the remembered runs
+/// is reported as failed.
+const FAILURE_RUNS_MAX: usize = 1_024;
 
-/// What the writer shares with those who append.
+/// The state shared by the writer and the appending callers.
 pub(crate) struct Shared {
     queue: Mutex<Queue>,
     /// Wakes the writer.
     pub(crate) work: Condvar,
     buffer_bytes: usize,
-    /// Groups up to this number are done, well or not.
+    /// Groups up to this number have succeeded or failed.
     done_groups: AtomicU64,
     /// Durable records.
     records: AtomicU64,
-    turns: [Notify; 2],
+    notifiers: [Notify; 2],
     ended: Notify,
     /// Whether the last group failed, or the next is known to.
     failing: AtomicBool,
 }
 
-/// Behind one lock.
+/// The part of [`Shared`] that the mutex protects.
 pub(crate) struct Queue {
     /// Index of the next record.
     next: u64,
-    /// Number of the group that gathers.
+    /// Number of the pending group.
     pub(crate) group: u64,
-    pub(crate) gathering: Group,
+    pub(crate) pending: Group,
     /// Bytes of the group that is being written.
     pub(crate) writing_bytes: usize,
     pub(crate) writer: State,
-    /// Whether anyone waits for the group that gathers.
-    pub(crate) wanted: bool,
+    /// Whether a caller is waiting for the pending group.
+    pub(crate) is_awaited: bool,
     pub(crate) closing: bool,
     failures: Vec<FailedGroups>,
     /// Groups up to this number may have failed and been forgotten.
@@ -55,18 +55,18 @@ pub(crate) struct Queue {
     ended: Option<Result<(), Error>>,
 }
 
-/// What the writer does.
+/// The writer thread's state.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
-    /// It works, and looks into the queue before it sleeps.
+    /// Working. It checks the queue again before it sleeps.
     Busy,
-    /// It sleeps until someone waits for what gathers, or it has lingered long enough.
+    /// Sleeping until a caller waits for the pending group, or the linger time ends.
     Lingering,
-    /// It sleeps until something gathers.
+    /// Sleeping until a record is appended.
     Idle,
 }
 
-/// Groups that failed, one after another.
+/// A run of consecutive failed groups.
 struct FailedGroups {
     first: u64,
     last: u64,
@@ -79,10 +79,10 @@ impl Shared {
             queue: Mutex::new(Queue {
                 next: store.count(),
                 group: 1,
-                gathering: Group::default(),
+                pending: Group::default(),
                 writing_bytes: 0,
                 writer: State::Busy,
-                wanted: false,
+                is_awaited: false,
                 closing: false,
                 failures: Vec::new(),
                 forgotten: 0,
@@ -93,7 +93,7 @@ impl Shared {
             buffer_bytes,
             done_groups: AtomicU64::new(0),
             records: AtomicU64::new(store.count()),
-            turns: [Notify::new(), Notify::new()],
+            notifiers: [Notify::new(), Notify::new()],
             ended: Notify::new(),
             failing: AtomicBool::new(false),
         }
@@ -103,7 +103,7 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a framed record to the group that gathers: its index and group.
+    /// Adds a framed record to the pending group, and returns its index and group number.
     pub(crate) fn append(
         &self,
         framed: &[u8],
@@ -114,22 +114,22 @@ impl Shared {
             return Err(Error::Closed);
         }
         let waiting = queue
-            .gathering
+            .pending
             .byte_count()
             .saturating_add(queue.writing_bytes);
-        // Whatever its size, a record fits if nothing waits.
+        // A record of any size fits into an empty buffer.
         if waiting > 0 && waiting.saturating_add(framed.len()) > self.buffer_bytes {
             return Err(Error::Full {
                 buffered_bytes: waiting,
                 limit_bytes: self.buffer_bytes,
             });
         }
-        // Whoever appends an outcome waits for it next.
-        queue.wanted |= matches!(summary, RecordSummary::Outcome(_));
-        queue.gathering.push(framed, summary);
+        // A caller that appends an outcome is about to wait for it.
+        queue.is_awaited |= matches!(summary, RecordSummary::Outcome(_));
+        queue.pending.push(framed, summary);
         let at = (queue.next, queue.group);
         queue.next = queue.next.saturating_add(1);
-        let wake = queue.rouse();
+        let wake = queue.claim_wakeup();
         drop(queue);
         if wake {
             self.work.notify_one();
@@ -137,24 +137,24 @@ impl Shared {
         Ok(at)
     }
 
-    /// Says that someone waits for a group, so that it does not linger.
-    pub(crate) fn want(&self, group: u64) {
+    /// Marks a group as awaited, so that the writer commits it without lingering.
+    pub(crate) fn mark_awaited(&self, group: u64) {
         if self.done_groups.load(Ordering::Acquire) >= group {
             return;
         }
         let mut queue = self.lock();
-        if queue.group != group || queue.wanted {
+        if queue.group != group || queue.is_awaited {
             return;
         }
-        queue.wanted = true;
-        let wake = queue.rouse();
+        queue.is_awaited = true;
+        let wake = queue.claim_wakeup();
         drop(queue);
         if wake {
             self.work.notify_one();
         }
     }
 
-    /// What became of a group; `None` while nobody knows.
+    /// Returns a group's result, or `None` while it is unresolved.
     pub(crate) fn outcome(&self, group: u64) -> Option<Result<(), Error>> {
         if self.done_groups.load(Ordering::Acquire) < group {
             return None;
@@ -163,23 +163,18 @@ impl Shared {
             return Some(Ok(()));
         }
         let queue = self.lock();
-        let at = queue
-            .failures
-            .partition_point(|episode| episode.last < group);
-        let episode = queue
-            .failures
-            .get(at)
-            .filter(|episode| episode.first <= group);
-        Some(match episode {
-            Some(episode) => Err(episode.error.clone()),
+        let at = queue.failures.partition_point(|run| run.last < group);
+        let run = queue.failures.get(at).filter(|run| run.first <= group);
+        Some(match run {
+            Some(run) => Err(run.error.clone()),
             None if group <= queue.forgotten => Err(Error::Closed),
             None => Ok(()),
         })
     }
 
-    /// Resolves when the group may have been done.
+    /// Resolves when the group may have finished. Wakeups can be spurious.
     pub(crate) fn resolved(&self, group: u64) -> Notified<'_> {
-        self.turn(group).notified()
+        self.notifier(group).notified()
     }
 
     pub(crate) fn is_failing(&self) -> bool {
@@ -208,62 +203,62 @@ impl Shared {
         self.ended.notified()
     }
 
-    /// The group `group` is durable, `records` in all.
+    /// Marks `group` as durable. `records` is the new total.
     pub(crate) fn succeed(&self, group: u64, records: u64) {
         self.lock().writing_bytes = 0;
         self.failing.store(false, Ordering::Release);
         self.records.store(records, Ordering::Release);
         self.done_groups.store(group, Ordering::Release);
-        // One only: it wakes the others. Waking each from this thread, outside
-        // their runtime, would cost a system call each.
-        self.turn(group).notify_one();
+        // Wake one waiter, which wakes the rest. This thread is outside their runtime, so each
+        // wakeup from here costs a system call.
+        self.notifier(group).notify_one();
     }
 
-    /// Wakes all others who wait for a group that is done.
-    pub(crate) fn wake_the_others(&self, group: u64) {
-        self.turn(group).notify_waiters();
+    /// Wakes the remaining waiters of a finished group.
+    pub(crate) fn wake_remaining_waiters(&self, group: u64) {
+        self.notifier(group).notify_waiters();
     }
 
-    /// The group `group` is not, nor the one that has gathered since: a record
-    /// must not stand in the log when one before it does not.
+    /// Fails `group` and the pending group after it, since a record must not be in the log if an
+    /// earlier one is missing.
     pub(crate) fn fail(&self, group: u64, records: u64, error: Error) {
         let mut queue = self.lock();
         self.failing.store(true, Ordering::Release);
         queue.writing_bytes = 0;
-        queue.gathering.clear();
-        queue.wanted = false;
+        queue.pending.clear();
+        queue.is_awaited = false;
         queue.next = records;
         let last = group.saturating_add(1);
         queue.group = last.saturating_add(1);
-        queue.remember(group, last, error);
+        queue.record_failure(group, last, error);
         drop(queue);
         self.resolve_all(last);
     }
 
-    /// Notes that what is appended next cannot be kept. True when that is news.
+    /// Marks the log as failing. Returns `true` if it was not failing before.
     pub(crate) fn mark_failing(&self) -> bool {
         !self.failing.swap(true, Ordering::AcqRel)
     }
 
-    /// All groups there are, up to `group`, are done.
+    /// Marks all groups up to `group` as finished, and wakes every waiter.
     fn resolve_all(&self, group: u64) {
         self.done_groups.store(group, Ordering::Release);
-        for turn in &self.turns {
-            turn.notify_waiters();
+        for notifier in &self.notifiers {
+            notifier.notify_waiters();
         }
     }
 
-    fn turn(&self, group: u64) -> &Notify {
-        let [even, odd] = &self.turns;
+    fn notifier(&self, group: u64) -> &Notify {
+        let [even, odd] = &self.notifiers;
         if group.is_multiple_of(2) { even } else { odd }
     }
 
-    /// Called when the writer ends, however it does: nobody waits forever.
+    /// Fails all unresolved groups when the writer exits for any reason, so that no caller hangs.
     pub(crate) fn end(&self, ended: Result<(), Error>) {
         let mut queue = self.lock();
         queue.closing = true;
         let first = self.done_groups.load(Ordering::Acquire).saturating_add(1);
-        queue.remember(first, u64::MAX, Error::Closed);
+        queue.record_failure(first, u64::MAX, Error::Closed);
         queue.ended.get_or_insert(ended);
         drop(queue);
         self.resolve_all(u64::MAX);
@@ -272,13 +267,12 @@ impl Shared {
 }
 
 impl Queue {
-    /// Whether the writer has to be woken for what is there now; if so, it
-    /// counts as busy from here on.
-    fn rouse(&mut self) -> bool {
+    /// Returns whether the writer must be woken, and if so marks it as busy.
+    fn claim_wakeup(&mut self) -> bool {
         let wake = match self.writer {
             State::Busy => false,
-            State::Lingering => self.wanted,
-            State::Idle => !self.gathering.is_empty(),
+            State::Lingering => self.is_awaited,
+            State::Idle => !self.pending.is_empty(),
         };
         if wake {
             self.writer = State::Busy;
@@ -286,17 +280,16 @@ impl Queue {
         wake
     }
 
-    fn remember(&mut self, first: u64, last: u64, error: Error) {
+    fn record_failure(&mut self, first: u64, last: u64, error: Error) {
         match self.failures.last_mut() {
-            // No group succeeded in between: one episode, so that a disk that
-            // stays full does not fill the memory.
-            Some(episode) if episode.last.saturating_add(1) == first && last != u64::MAX => {
-                episode.last = last;
-                episode.error = error;
+            // Merge consecutive failures, so that a disk that stays full does not exhaust memory.
+            Some(run) if run.last.saturating_add(1) == first && last != u64::MAX => {
+                run.last = last;
+                run.error = error;
             }
             _ => self.failures.push(FailedGroups { first, last, error }),
         }
-        if self.failures.len() > EPISODES {
+        if self.failures.len() > FAILURE_RUNS_MAX {
             self.forgotten = self.failures.remove(0).last;
         }
     }

@@ -7,8 +7,7 @@ use serde_json::value::RawValue;
 use crate::error::Error;
 use crate::event::AgentAuditEvent;
 
-/// The longest record, in bytes of JSON. Events hold no content, so this is
-/// room for carried state; a longer one is a mistake of its maker.
+/// Maximum size of a record's JSON. Events hold no content, so most of this is for carried state.
 pub const RECORD_BYTES_MAX: usize = 1024 * 1024;
 
 /// One entry of the log.
@@ -19,14 +18,13 @@ pub const RECORD_BYTES_MAX: usize = 1024 * 1024;
     reason = "a record is made, written and dropped; a box would cost an allocation each"
 )]
 pub enum Record {
-    /// Something is about to be done.
+    /// An interaction is about to start.
     Intent(Intent),
-    /// It ended.
+    /// An interaction ended.
     Outcome(Outcome),
 }
 
-/// Something is about to be done. Without an outcome after it, nobody knows
-/// whether it was, and the log says so (`unknown`).
+/// Announces an interaction. If no outcome follows, the log reports it as `unknown`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Intent {
     /// The name that the event will have.
@@ -39,8 +37,7 @@ pub struct Intent {
     pub action: String,
     /// The agent or thing acted upon.
     pub target: String,
-    /// State that must be there if the process dies now, such as the budget
-    /// reserved. The log does not look into it.
+    /// Opaque state that must survive a crash from here on, such as the reserved budget.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub carried: Option<Box<RawValue>>,
 }
@@ -50,8 +47,8 @@ pub struct Intent {
 pub struct Outcome {
     /// The event.
     pub event: AgentAuditEvent,
-    /// Effects that hold exactly if the event does, such as a settlement or
-    /// the owner of a task. The log does not look into it.
+    /// Opaque state that is committed atomically with the event, such as a budget settlement or a
+    /// task's owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub carried: Option<Box<RawValue>>,
 }
@@ -90,10 +87,7 @@ impl Record {
         })
     }
 
-    /// Reads a record's JSON.
-    ///
-    /// # Errors
-    /// What is wrong, in words.
+    /// Parses a record's JSON.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         serde_json::from_slice(bytes).map_err(|error| error.to_string())
     }
@@ -118,7 +112,7 @@ impl Record {
     }
 }
 
-/// Whose intent or outcome a record is: all that the log itself looks at.
+/// A record's kind and event name, the only parts that the log itself needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RecordSummary {
     Intent(Box<str>),
@@ -162,8 +156,8 @@ impl RecordSummary {
     }
 }
 
-/// The name of the event in bytes that may be damaged, as far as it can be
-/// made out: what stands between quotes after `evt-`.
+/// Extracts the event name from a possibly damaged record. Falls back to the first quoted string
+/// that starts with `evt-`.
 pub(crate) fn name_in(bytes: &[u8]) -> Option<String> {
     if let Ok(summary) = RecordSummary::decode(bytes) {
         return Some(summary.event().to_owned());
@@ -197,13 +191,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_carried_comes_back_byte_for_byte() {
+    fn carried_state_round_trips_byte_for_byte() {
         let mut bytes = Vec::new();
         outcome(0.5).encode(&mut bytes).unwrap();
-        let Record::Outcome(back) = Record::decode(&bytes).unwrap() else {
+        let Record::Outcome(decoded) = Record::decode(&bytes).unwrap() else {
             panic!("an outcome was written");
         };
-        assert_eq!(back.carried.unwrap().get(), r#"{"spent": 1.50}"#);
+        assert_eq!(decoded.carried.unwrap().get(), r#"{"spent": 1.50}"#);
         assert_eq!(
             RecordSummary::decode(&bytes).unwrap(),
             RecordSummary::Outcome("evt-1".into())
@@ -215,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_cannot_be_kept_are_refused_and_leave_no_trace() {
+    fn invalid_records_are_rejected_and_leave_the_buffer_unchanged() {
         let mut bytes = b"before".to_vec();
         let check = |record: Record, field: &str, bytes: &mut Vec<u8>| {
             let error = record.encode(bytes).unwrap_err();
@@ -243,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_made_out_in_damaged_bytes() {
+    fn the_event_name_is_extracted_from_damaged_bytes() {
         assert_eq!(
             name_in(b"{\"intent\":{\"ev\x00nt\":\"evt-7\",\"tim").as_deref(),
             Some("evt-7")
@@ -266,14 +260,14 @@ mod tests {
         }
 
         #[test]
-        fn any_intent_comes_back_as_it_was(event in "\\PC{1,20}", at in any::<u64>(), target in "\\PC*") {
+        fn any_intent_round_trips(event in "\\PC{1,20}", at in any::<u64>(), target in "\\PC*") {
             let intent = Intent { event, timestamp_ms: at, svid: target.clone(), action: "X".into(), target, carried: None };
             let mut bytes = Vec::new();
             Record::Intent(intent.clone()).encode(&mut bytes).unwrap();
-            let Record::Intent(back) = Record::decode(&bytes).unwrap() else { panic!("an intent was written") };
-            prop_assert_eq!(back.event, intent.event);
-            prop_assert_eq!(back.timestamp_ms, intent.timestamp_ms);
-            prop_assert_eq!(back.target, intent.target);
+            let Record::Intent(decoded) = Record::decode(&bytes).unwrap() else { panic!("an intent was written") };
+            prop_assert_eq!(decoded.event, intent.event);
+            prop_assert_eq!(decoded.timestamp_ms, intent.timestamp_ms);
+            prop_assert_eq!(decoded.target, intent.target);
         }
     }
 }

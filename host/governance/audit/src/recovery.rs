@@ -23,16 +23,14 @@ use crate::tail::is_torn;
 /// File of the key that verifies the heads, in the log's folder.
 pub const VERIFIER_FILE: &str = "vkey";
 
-/// What was found when the log was opened.
+/// The result of crash recovery.
 #[derive(Clone, Debug, Default)]
 pub struct Recovery {
     /// Records in the log; the next gets this index.
     pub records: u64,
-    /// Bytes at the end that a crash had left half-written, cut now. No
-    /// acknowledged record was in them.
+    /// Bytes of a torn write that were truncated. They held no acknowledged record.
     pub repaired_bytes: u64,
-    /// Intents without outcome, oldest first: nobody knows what became of
-    /// them. They stay `unknown` unless an outcome is written.
+    /// Intents without an outcome, oldest first. They count as `unknown` until one is written.
     pub open_intents: Vec<Intent>,
     /// The last signed head.
     pub head: Option<Head>,
@@ -50,51 +48,51 @@ pub(crate) fn recover(
         why: "is not a usable signing key; delete it to generate a new one".to_owned(),
     })?;
     let mut chain = chain::load(&**disk)?;
-    settle_key(&**disk, signer.verifier(), !chain.links.is_empty())?;
+    check_or_store_key(&**disk, signer.verifier(), !chain.links.is_empty())?;
     let Some(last) = chain.links.pop() else {
-        sweep(&**disk, &chain);
-        let mut ledger = CarriedState {
+        remove_orphans(&**disk, &chain);
+        let mut carried = CarriedState {
             next_number: chain.next_number,
             ..CarriedState::default()
         };
-        let (current, span) = begin(&**disk, &mut ledger, None)?;
+        let (current, span) = begin(&**disk, &mut carried, None)?;
         let store = Store::new(
             Arc::clone(disk),
             config,
             signer,
             current,
-            ledger,
+            carried,
             vec![span],
         );
         return Ok((store, Recovery::default()));
     };
-    let ended = read_end(&**disk, &last, &chain, signer.verifier())?;
-    let current = mend(&**disk, &last, &ended)?;
-    sweep(&**disk, &chain);
+    let scanned = scan_last_segment(&**disk, &last, &chain, signer.verifier())?;
+    let current = repair(&**disk, &last, &scanned)?;
+    remove_orphans(&**disk, &chain);
     let recovery = Recovery {
-        records: ended.integrity.tree().size(),
-        repaired_bytes: ended.torn,
-        open_intents: ended.open.intents(),
-        head: ended.head.clone(),
+        records: scanned.integrity.tree().size(),
+        repaired_bytes: scanned.torn,
+        open_intents: scanned.open.intents(),
+        head: scanned.head.clone(),
     };
     let mut spans: Vec<Span> = chain.links.iter().map(Span::of).collect();
     spans.push(Span {
-        end: ended.durable,
+        end: scanned.durable,
         ..Span::of(&last)
     });
-    let ledger = CarriedState {
-        tree: ended.integrity.tree().clone(),
-        open: ended.open,
-        head: ended.head,
+    let carried = CarriedState {
+        tree: scanned.integrity.tree().clone(),
+        open: scanned.open,
+        head: scanned.head,
         next_number: chain.next_number,
     };
-    let store = Store::new(Arc::clone(disk), config, signer, current, ledger, spans);
+    let store = Store::new(Arc::clone(disk), config, signer, current, carried, spans);
     Ok((store, recovery))
 }
 
-/// Makes sure that the key kept with the log is that of the signer. A log
-/// without one is new, or its making was interrupted before the first segment.
-fn settle_key(disk: &dyn Disk, key: &VerifierKey, has_segments: bool) -> Result<(), Error> {
+/// Checks that the stored verifier key is the signer's. Stores it if the log has neither a key nor
+/// segments yet.
+fn check_or_store_key(disk: &dyn Disk, key: &VerifierKey, has_segments: bool) -> Result<(), Error> {
     if let Some(found) = stored_key(disk)? {
         if found.trim_end() == key.to_string() {
             return Ok(());
@@ -125,7 +123,7 @@ fn settle_key(disk: &dyn Disk, key: &VerifierKey, has_segments: bool) -> Result<
     Ok(())
 }
 
-/// The text of the key kept with the log.
+/// Reads the verifier key stored with the log, if any.
 pub(crate) fn stored_key(disk: &dyn Disk) -> Result<Option<String>, Failure> {
     match disk.open(VERIFIER_FILE) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -136,25 +134,24 @@ pub(crate) fn stored_key(disk: &dyn Disk) -> Result<Option<String>, Failure> {
     }
 }
 
-/// What the last segment holds.
+/// The result of scanning the last segment.
 struct LastSegment {
     integrity: IntegrityCheck,
     open: OpenIntents,
     head: Option<Head>,
     history: History,
-    /// Where its last whole record ends.
+    /// The end offset of the last complete record.
     durable: u64,
     /// Bytes beyond that.
     torn: u64,
-    /// Bytes of the leaf file that are good.
+    /// Length of the leaf file's valid prefix.
     leaf_bytes: u64,
     /// Leaf hashes that come after them.
     leaves: Vec<u8>,
 }
 
-/// Reads the last segment through. Those before are left alone: their length
-/// and everything they led to stand in its header.
-fn read_end(
+/// Scans the last segment. Earlier records are not read, since its header summarizes them.
+fn scan_last_segment(
     disk: &dyn Disk,
     last: &Link,
     chain: &Chain,
@@ -190,7 +187,7 @@ fn read_end(
     let proved = leaves.count().min(signed.saturating_sub(last.header.first));
     let file = disk.open(&name).map_err(fail)?;
     let length = file.length().map_err(fail)?;
-    let mut ended = LastSegment {
+    let mut scanned = LastSegment {
         integrity,
         open,
         head,
@@ -201,22 +198,22 @@ fn read_end(
         leaves: Vec::new(),
     };
     let scan = Scan::new(file, last.number, last.header.first, last.start, None);
-    ended.read(
+    scanned.read(
         last,
         scan,
         &leaves,
         last.header.first.saturating_add(proved),
     )?;
-    if ended.history.absent {
-        ended.integrity.end_without_heads(last.number)?;
+    if scanned.history.absent {
+        scanned.integrity.end_without_heads(last.number)?;
     }
-    ended.torn = length.saturating_sub(ended.durable);
-    Ok(ended)
+    scanned.torn = length.saturating_sub(scanned.durable);
+    Ok(scanned)
 }
 
 impl LastSegment {
-    /// Takes the segment's records up to its last whole one. The leaf hashes of
-    /// those from index `unproved` on are to be written anew.
+    /// Checks the segment's complete records. Collects the leaf hashes from index `unproved` on,
+    /// which must be rewritten.
     fn read(
         &mut self,
         last: &Link,
@@ -242,7 +239,7 @@ impl LastSegment {
                         offset,
                         payload,
                     };
-                    self.take(&view, leaves)?;
+                    self.check_record(&view, leaves)?;
                     if index >= unproved {
                         self.leaves.extend_from_slice(&self.integrity.last_leaf());
                     }
@@ -266,12 +263,12 @@ impl LastSegment {
         Ok(())
     }
 
-    fn take(&mut self, view: &RecordView<'_>, leaves: &Leaves) -> Result<(), Damage> {
+    fn check_record(&mut self, view: &RecordView<'_>, leaves: &Leaves) -> Result<(), Damage> {
         let summary = RecordSummary::decode(view.payload).map_err(|why| {
             let damage = view.damage(format!("cannot decode the record: {why}"));
             self.integrity.earliest(damage)
         })?;
-        self.integrity.take(view, leaves)?;
+        self.integrity.check_record(view, leaves)?;
         self.open.note(summary, view.index, view.payload);
         Ok(())
     }
@@ -291,7 +288,7 @@ fn last_head_before(
     Ok(None)
 }
 
-/// The bytes of a segment's leaf file; none if there is no file.
+/// Reads a segment's leaf file. A missing file reads as empty.
 pub(crate) fn read_leaves(disk: &dyn Disk, number: u64) -> Result<Vec<u8>, Failure> {
     let name = file_name(number, Part::Leaves);
     match disk.open(&name) {
@@ -301,18 +298,18 @@ pub(crate) fn read_leaves(disk: &dyn Disk, number: u64) -> Result<Vec<u8>, Failu
     }
 }
 
-/// Cuts what is torn, and brings to the disk what may only have been in memory
-/// when the process before ended. Only then may more be written behind it: the
-/// next group's marker will say that everything before it is durable.
-fn mend(disk: &dyn Disk, last: &Link, ended: &LastSegment) -> Result<Current, Error> {
+/// Truncates a torn write, and syncs data that the previous process may have left in the page
+/// cache. This must precede any append, since the next marker implies that all earlier bytes are
+/// durable.
+fn repair(disk: &dyn Disk, last: &Link, scanned: &LastSegment) -> Result<Current, Error> {
     let name = file_name(last.number, Part::Log);
     let fail = |operation| {
         let name = name.clone();
         move |error| Failure::new(operation, &name, error)
     };
     let mut file = disk.open(&name).map_err(fail("open"))?;
-    if ended.torn > 0 {
-        file.truncate(ended.durable).map_err(fail("truncate"))?;
+    if scanned.torn > 0 {
+        file.truncate(scanned.durable).map_err(fail("truncate"))?;
     }
     file.sync().map_err(fail("sync"))?;
     let id = file.id().map_err(fail("read"))?;
@@ -322,25 +319,25 @@ fn mend(disk: &dyn Disk, last: &Link, ended: &LastSegment) -> Result<Current, Er
         }
         opened => opened,
     };
-    let mut leaves = derived_file(Part::Leaves, ended.leaf_bytes)?;
-    leaves.push(&ended.leaves);
-    let heads = derived_file(Part::Heads, ended.history.bytes)?;
+    let mut leaves = derived_file(Part::Leaves, scanned.leaf_bytes)?;
+    leaves.push(&scanned.leaves);
+    let heads = derived_file(Part::Heads, scanned.history.bytes)?;
     disk.sync_dir().map_err(fail("sync the directory of"))?;
     Ok(Current {
         number: last.number,
         first: last.header.first,
         file,
         id,
-        durable: ended.durable,
+        durable: scanned.durable,
         usable: true,
         leaves,
         heads,
     })
 }
 
-/// Takes debris away. What stays will be found to be debris again.
-fn sweep(disk: &dyn Disk, chain: &Chain) {
-    for name in &chain.debris {
+/// Deletes orphaned files. Failures are retried the next time the log is opened.
+fn remove_orphans(disk: &dyn Disk, chain: &Chain) {
+    for name in &chain.orphans {
         if let Err(error) = disk.remove(name) {
             tracing::warn!(file = %name, %error, "cannot remove a file left by an interrupted write");
         }

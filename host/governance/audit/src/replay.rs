@@ -13,13 +13,13 @@ use crate::scan::{Scan, ScanItem};
 use crate::segment::{Part, file_name};
 use crate::tail::is_torn;
 
-/// Where the records of one segment lie.
+/// The byte range of one segment's records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span {
     pub(crate) number: u64,
     pub(crate) first: u64,
     pub(crate) start: u64,
-    /// `u64::MAX`: wherever whole records end.
+    /// `u64::MAX` means up to the last complete record.
     pub(crate) end: u64,
 }
 
@@ -34,8 +34,8 @@ impl Span {
     }
 }
 
-/// Reads the log on `disk` from `from` on, up to its last whole record, without
-/// writing anything. Another process may be writing it.
+/// Reads the log on `disk` from `from` to its last complete record. It writes nothing, so another
+/// process may have the log open.
 ///
 /// # Errors
 /// [`Error::Corrupt`] or [`Error::DiskFailed`].
@@ -52,7 +52,7 @@ pub fn replay(disk: Arc<dyn Disk>, from: Position) -> Result<Replay, Error> {
     ))
 }
 
-/// Where a [`Replay`] stopped, to go on from there without reading the segment again.
+/// A saved [`Replay`] position, for resuming without rescanning the segment.
 #[derive(Clone, Copy, Debug)]
 pub struct Bookmark {
     segment: u64,
@@ -63,7 +63,7 @@ pub struct Bookmark {
 /// Records in order, each with its position. Ends after the first error.
 pub struct Replay {
     disk: Arc<dyn Disk>,
-    /// Spans still to come, the next last.
+    /// The remaining spans, in reverse order.
     spans: Vec<Span>,
     scan: Option<(Span, Scan)>,
     from: u64,
@@ -87,7 +87,7 @@ impl Replay {
         }
     }
 
-    /// The place after the record that was returned last; `None` before the first and at the end.
+    /// Returns the position after the last returned record; `None` before the first and at the end.
     #[must_use]
     pub fn bookmark(&self) -> Option<Bookmark> {
         let (span, scan) = self.scan.as_ref()?;
@@ -98,7 +98,7 @@ impl Replay {
         })
     }
 
-    /// Skips ahead to a bookmark of the same log, if that is on the way to the first record.
+    /// Skips to a bookmark of the same log, if it is in the starting segment and not past `from`.
     #[must_use]
     pub fn resuming(mut self, bookmark: Option<Bookmark>) -> Self {
         if let (Some(at), Some(span)) = (bookmark, self.spans.last_mut())
@@ -166,7 +166,7 @@ impl Replay {
         }
     }
 
-    /// Leaves a segment, if it held as many records as it should have.
+    /// Finishes the current segment, checking its length and record count.
     fn close(&mut self) -> Result<(), Damage> {
         let Some((span, scan)) = self.scan.take() else {
             return Ok(());

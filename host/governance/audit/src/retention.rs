@@ -12,10 +12,10 @@ use crate::segment::{Part, file_name};
 
 /// The note's file, in the trail's folder.
 pub const FILE: &str = "retention";
-/// Its first line. No checkpoint can have it, since an origin has no spaces.
+/// The note's first line. It cannot be mistaken for a checkpoint, whose origin has no spaces.
 const PURPOSE: &str = "kgents retention v1\n";
 
-/// The place of a segment in the trail.
+/// A segment's number and record range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
     /// The number in its files' names.
@@ -74,7 +74,7 @@ pub(crate) fn signed_ms(
 /// Writes the note that the trail begins at `index`.
 pub(crate) fn write_note(disk: &dyn Disk, index: u64, signer: &NoteSigner) -> Result<(), Error> {
     let temporary = format!("{FILE}.new");
-    // It may be absent, and creating it fails if it is not.
+    // Remove any leftover file, since `create` fails if one exists.
     let _ = disk.remove(&temporary);
     let written = disk.create(&temporary).and_then(|mut file| {
         file.append(&signer.sign(&format!("{PURPOSE}{index}\n")))?;

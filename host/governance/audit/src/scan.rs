@@ -5,10 +5,10 @@ use std::io;
 use crate::disk::DiskFile;
 use crate::frame::{self, Decoded, MARKER_BYTES, PREFIX_BYTES};
 
-/// Bytes read at once: the cost of a call is then lost beside that of hashing.
+/// Bytes per read: large enough that the system call is negligible compared with hashing.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// What stands next in a segment.
+/// The next item in a segment.
 #[derive(Debug)]
 pub(crate) enum ScanItem<'a> {
     /// A record.
@@ -17,34 +17,34 @@ pub(crate) enum ScanItem<'a> {
         offset: u64,
         payload: &'a [u8],
     },
-    /// The end of what counts.
+    /// The end of the scanned range.
     End,
-    /// No frame that can be.
+    /// An invalid frame.
     Bad(Bad),
 }
 
-/// A place where no valid frame stands.
+/// The location and description of an invalid frame.
 #[derive(Debug)]
 pub(crate) struct Bad {
     /// Index that its record would have.
     pub(crate) index: u64,
     pub(crate) offset: u64,
     pub(crate) why: String,
-    /// Whether a write that was cut short can look like this.
+    /// Whether a torn write could explain it.
     pub(crate) may_be_torn: bool,
-    /// The first bytes there, for the name of the event.
+    /// The frame's first bytes, from which the event name may be recovered.
     pub(crate) bytes: Vec<u8>,
 }
 
-/// A walk through one segment.
+/// A cursor over one segment's frames.
 pub(crate) struct Scan {
     file: Box<dyn DiskFile>,
     segment: u64,
     /// Index of the next record.
     index: u64,
-    /// Where the walk ends; `None`: with the file.
+    /// The end offset; `None` for the end of the file.
     end: Option<u64>,
-    /// What has been read and not yet passed: `buffer[at..]` stands at `offset`.
+    /// `buffer[at..]` holds the unconsumed bytes, which start at file offset `offset`.
     buffer: Vec<u8>,
     at: usize,
     offset: u64,
@@ -52,8 +52,8 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    /// From byte `start`, where the record of index `first` (or its marker)
-    /// stands, to byte `end` or the end of the file.
+    /// Scans from byte `start`, the offset of record `first` or its marker, to byte `end` or the
+    /// end of the file.
     pub(crate) fn new(
         file: Box<dyn DiskFile>,
         segment: u64,
@@ -78,7 +78,7 @@ impl Scan {
         self.index
     }
 
-    /// Where the next frame stands.
+    /// Byte offset of the next frame.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
     }
@@ -87,7 +87,7 @@ impl Scan {
         &*self.file
     }
 
-    /// The next record, or what stands in its place.
+    /// Returns the next record, an invalid frame or the end. Markers are checked and skipped.
     pub(crate) fn next(&mut self) -> io::Result<ScanItem<'_>> {
         loop {
             let ahead = self.buffer.get(self.at..).unwrap_or_default();
@@ -103,17 +103,17 @@ impl Scan {
                     return Ok(self.bad("truncated frame", true));
                 }
                 Decoded::Marker(marker) => {
-                    let here = (self.segment, self.offset, self.index);
-                    let there = (marker.segment, marker.offset, marker.first);
-                    if here != there {
+                    let actual = (self.segment, self.offset, self.index);
+                    let stated = (marker.segment, marker.offset, marker.first);
+                    if actual != stated {
                         let why = format!(
                             "the group at segment {}, byte {}, record {} was written at segment \
                              {}, byte {}, record {}",
-                            here.0, here.1, here.2, there.0, there.1, there.2
+                            actual.0, actual.1, actual.2, stated.0, stated.1, stated.2
                         );
                         return Ok(self.bad(&why, false));
                     }
-                    self.pass(MARKER_BYTES);
+                    self.advance(MARKER_BYTES);
                 }
                 Decoded::Header(_) => {
                     return Ok(self.bad("unexpected segment header among records", false));
@@ -123,7 +123,7 @@ impl Scan {
                     let length = payload.len();
                     let (index, offset) = (self.index, self.offset);
                     let from = self.at.saturating_add(PREFIX_BYTES);
-                    self.pass(PREFIX_BYTES.saturating_add(length));
+                    self.advance(PREFIX_BYTES.saturating_add(length));
                     self.index = self.index.saturating_add(1);
                     let payload = self.buffer.get(from..self.at).unwrap_or_default();
                     return Ok(ScanItem::Record {
@@ -136,7 +136,7 @@ impl Scan {
         }
     }
 
-    fn pass(&mut self, bytes: usize) {
+    fn advance(&mut self, bytes: usize) {
         self.at = self.at.saturating_add(bytes);
         self.offset = self.offset.saturating_add(bytes as u64);
     }
@@ -152,13 +152,13 @@ impl Scan {
         })
     }
 
-    /// Reads on until `needed` bytes are ahead; whether they are.
+    /// Reads until `needed` bytes are buffered. Returns `false` if the range ends first.
     fn fill(&mut self, needed: usize) -> io::Result<bool> {
         self.buffer.drain(..self.at.min(self.buffer.len()));
         self.at = 0;
         while self.buffer.len() < needed {
-            let have = self.buffer.len();
-            let from = self.offset.saturating_add(have as u64);
+            let filled = self.buffer.len();
+            let from = self.offset.saturating_add(filled as u64);
             let left = self.end.map_or(u64::MAX, |end| end.saturating_sub(from));
             let left = usize::try_from(left).unwrap_or(usize::MAX);
             let room = self.chunk.len().min(left);
@@ -178,30 +178,30 @@ impl Scan {
     }
 }
 
-/// Where after byte `from` a valid marker of segment `segment` stands.
+/// Returns the offset of the first valid marker of `segment` at or after byte `from`.
 pub(crate) fn later_marker(
     file: &dyn DiskFile,
     segment: u64,
     from: u64,
 ) -> io::Result<Option<u64>> {
     let mut buffer = vec![0; CHUNK_BYTES];
-    let mut kept = 0;
+    let mut overlap = 0;
     let mut base = from;
     loop {
-        let space = buffer.get_mut(kept..).unwrap_or_default();
-        let read = file.read(base.saturating_add(kept as u64), space)?;
+        let space = buffer.get_mut(overlap..).unwrap_or_default();
+        let read = file.read(base.saturating_add(overlap as u64), space)?;
         if read == 0 {
             return Ok(None);
         }
-        let have = kept.saturating_add(read);
-        let bytes = buffer.get(..have).unwrap_or_default();
+        let filled = overlap.saturating_add(read);
+        let bytes = buffer.get(..filled).unwrap_or_default();
         if let Some(at) = frame::find_marker(bytes, segment, base) {
             return Ok(Some(base.saturating_add(at as u64)));
         }
         // A marker may lie across two chunks.
-        kept = have.min(MARKER_BYTES.saturating_sub(1));
-        let cut = have.saturating_sub(kept);
-        buffer.copy_within(cut..have, 0);
+        overlap = filled.min(MARKER_BYTES.saturating_sub(1));
+        let cut = filled.saturating_sub(overlap);
+        buffer.copy_within(cut..filled, 0);
         base = base.saturating_add(cut as u64);
     }
 }

@@ -9,10 +9,10 @@ use crate::disk::DiskFile;
 use crate::frame::{self, Decoded};
 use crate::merkle::{Tree, from_hex, to_hex};
 
-/// What a file of a segment holds.
+/// The kinds of file that make up a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// The records: the truth.
+    /// The records, which are the source of truth.
     Log,
     /// The leaf hash of each record, 32 bytes each.
     Leaves,
@@ -38,7 +38,7 @@ pub fn file_name(number: u64, part: Part) -> String {
     format!("{number:020}{}", part.suffix())
 }
 
-/// The number and part of a file's name, `None` if it is no segment's.
+/// Parses a segment file's name into its number and part. Returns `None` for other names.
 #[must_use]
 pub fn parse_name(name: &str) -> Option<(u64, Part)> {
     Part::ALL.into_iter().find_map(|part| {
@@ -48,8 +48,8 @@ pub fn parse_name(name: &str) -> Option<(u64, Part)> {
     })
 }
 
-/// What stands at the beginning of a segment. Not a record: it can be derived
-/// from the records before it, and `verify` does.
+/// The first frame of a segment. It is derived from the earlier records, and `verify` checks it
+/// against them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Header {
@@ -57,7 +57,7 @@ pub struct Header {
     pub segment: u64,
     /// Index of its first record: the number of records before it.
     pub first: u64,
-    /// The segment before, and how much of it counts. `None` in the first.
+    /// The previous segment and its valid length. `None` in the first segment.
     ///
     /// INVARIANT: once a segment has a successor nothing is written to it, and
     /// what lies beyond `bytes` was never acknowledged.
@@ -69,13 +69,13 @@ pub struct Header {
     pub open: Vec<OpenIntent>,
 }
 
-/// The segment before.
+/// A reference to the previous segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Follows {
     /// Its number.
     pub segment: u64,
-    /// How many of its bytes were durable when it was left.
+    /// Its durable length when it was sealed.
     pub bytes: u64,
 }
 
@@ -92,9 +92,9 @@ pub struct OpenIntent {
 /// Why a header cannot be read.
 #[derive(Debug)]
 pub enum HeaderFault {
-    /// The disk does not say.
+    /// An I/O error.
     Disk(std::io::Error),
-    /// What is there is no header.
+    /// The bytes are not a valid header.
     Bad(String),
 }
 
@@ -106,7 +106,7 @@ impl Header {
         Tree::from_peaks(self.first, peaks.collect::<Option<_>>()?)
     }
 
-    /// The peaks of `tree` as a header has them.
+    /// Returns the peaks of `tree` in hex, as a header stores them.
     #[must_use]
     pub fn peaks_of(tree: &Tree) -> Vec<String> {
         tree.peaks().iter().map(|peak| to_hex(peak)).collect()
@@ -126,10 +126,7 @@ impl Header {
         Ok(bytes)
     }
 
-    /// The header of segment `number`, and how many bytes it takes.
-    ///
-    /// # Errors
-    /// [`HeaderFault`].
+    /// Reads the header of segment `number`, and returns it with its size in bytes.
     pub fn read(file: &dyn DiskFile, number: u64) -> Result<(Self, u64), HeaderFault> {
         let bad = |why: &str| Err(HeaderFault::Bad(why.to_owned()));
         let mut bytes = read_up_to(file, 4096)?;
@@ -160,14 +157,14 @@ fn read_up_to(file: &dyn DiskFile, limit: usize) -> Result<Vec<u8>, HeaderFault>
     let available = file.length().map_err(HeaderFault::Disk)?;
     let limit = usize::try_from(available).unwrap_or(usize::MAX).min(limit);
     let mut bytes = vec![0; limit];
-    let mut have = 0;
-    while let Some(rest) = bytes.get_mut(have..).filter(|rest| !rest.is_empty()) {
-        match file.read(have as u64, rest).map_err(HeaderFault::Disk)? {
+    let mut filled = 0;
+    while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
+        match file.read(filled as u64, rest).map_err(HeaderFault::Disk)? {
             0 => break,
-            read => have = have.saturating_add(read),
+            read => filled = filled.saturating_add(read),
         }
     }
-    bytes.truncate(have);
+    bytes.truncate(filled);
     Ok(bytes)
 }
 
@@ -187,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn names_come_back_and_others_are_not_ours() {
+    fn segment_names_round_trip_and_others_are_rejected() {
         for part in Part::ALL {
             assert_eq!(parse_name(&file_name(12, part)), Some((12, part)));
         }

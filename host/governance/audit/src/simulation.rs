@@ -20,8 +20,8 @@ pub struct SimDisk {
 
 #[derive(Debug)]
 struct Shared {
-    world: Mutex<SimState>,
-    /// Wakes operations that are held, and those who wait for one to be.
+    state: Mutex<SimState>,
+    /// Wakes paused operations, and callers of `wait_held`.
     gate: Condvar,
 }
 
@@ -38,14 +38,14 @@ struct SimState {
     crashed: bool,
     space: Option<u64>,
     failing_syncs: u32,
-    failing_cuts: u32,
+    failing_truncations: u32,
     held: bool,
     waiting: u32,
     random: Random,
 }
 
 impl SimDisk {
-    /// An empty disk whose accidents follow from `seed`.
+    /// Creates an empty disk whose faults are determined by `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self::with(SimState {
@@ -58,27 +58,27 @@ impl SimDisk {
             crashed: false,
             space: None,
             failing_syncs: 0,
-            failing_cuts: 0,
+            failing_truncations: 0,
             held: false,
             waiting: 0,
             random: Random(seed),
         })
     }
 
-    fn with(world: SimState) -> Self {
+    fn with(state: SimState) -> Self {
         Self {
             shared: Arc::new(Shared {
-                world: Mutex::new(world),
+                state: Mutex::new(state),
                 gate: Condvar::new(),
             }),
         }
     }
 
-    /// Lets the machine crash in the middle of the operation that changes
-    /// something after `operations` more: it and all after it fail.
+    /// Allows `operations` more mutating operations, then crashes during the next. That operation
+    /// and all later ones fail.
     pub fn crash_after(&self, operations: u64) {
-        let mut world = self.shared.lock();
-        world.crash_at = Some(world.operations.saturating_add(operations));
+        let mut state = self.shared.lock();
+        state.crash_at = Some(state.operations.saturating_add(operations));
     }
 
     /// Whether the machine has crashed.
@@ -87,57 +87,56 @@ impl SimDisk {
         self.shared.lock().crashed
     }
 
-    /// Operations so far that changed something.
+    /// Returns the number of mutating operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.shared.lock().operations
     }
 
-    /// Bytes that may still be written; `None`: as many as you like.
+    /// Sets the free space in bytes; `None` for unlimited.
     pub fn set_space(&self, bytes: Option<u64>) {
         self.shared.lock().space = bytes;
     }
 
-    /// Lets the next `count` syncs fail, and lose some of what they should
-    /// have brought to the disk although it can still be read.
+    /// Fails the next `count` syncs. Some of their data never becomes durable, although it stays
+    /// readable until a crash.
     pub fn fail_syncs(&self, count: u32) {
         self.shared.lock().failing_syncs = count;
     }
 
-    /// Lets the next `count` truncations fail.
+    /// Fails the next `count` truncations.
     pub fn fail_cuts(&self, count: u32) {
-        self.shared.lock().failing_cuts = count;
+        self.shared.lock().failing_truncations = count;
     }
 
-    /// Makes operations that change something wait.
+    /// Pauses mutating operations until [`Self::release`].
     pub fn hold(&self) {
         self.shared.lock().held = true;
     }
 
-    /// Returns when an operation waits.
+    /// Blocks until an operation is paused.
     pub fn wait_held(&self) {
-        let mut world = self.shared.lock();
-        while world.waiting == 0 {
-            world = self.shared.wait(world);
+        let mut state = self.shared.lock();
+        while state.waiting == 0 {
+            state = self.shared.wait(state);
         }
     }
 
-    /// Lets those that wait go on.
+    /// Resumes paused operations.
     pub fn release(&self) {
         self.shared.lock().held = false;
         self.shared.gate.notify_all();
     }
 
-    /// The disk as it is found after a crash now: of everything that was not
-    /// synced, whatever part `seed` says.
+    /// Returns a copy of the disk as after a crash. `seed` selects which unsynced changes survive.
     #[must_use]
     pub fn after_crash(&self, seed: u64) -> Self {
-        let world = self.shared.lock();
+        let state = self.shared.lock();
         let mut random = Random(seed);
-        // Sometimes nothing gets through, sometimes all, mostly some.
+        // Each change survives with a probability of 0, 1/4, 1/2, 3/4 or 1.
         let quarters = random.next() % 5;
-        let mut names = world.durable_names.clone();
-        for change in &world.pending_names {
+        let mut names = state.durable_names.clone();
+        for change in &state.pending_names {
             if random.chance(quarters) {
                 change.apply(&mut names);
             }
@@ -149,7 +148,7 @@ impl SimDisk {
             content
         };
         Self::with(SimState {
-            files: world.files.iter().map(survive).collect(),
+            files: state.files.iter().map(survive).collect(),
             durable_names: names.clone(),
             names,
             pending_names: Vec::new(),
@@ -158,17 +157,17 @@ impl SimDisk {
             crashed: false,
             space: None,
             failing_syncs: 0,
-            failing_cuts: 0,
+            failing_truncations: 0,
             held: false,
             waiting: 0,
             random: Random(seed),
         })
     }
 
-    /// Changes a file behind everybody's back, durably. False: no such file.
+    /// Durably modifies a file, bypassing fault injection. Returns `false` if it does not exist.
     pub fn tamper(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) -> bool {
-        let mut world = self.shared.lock();
-        let Some(content) = world.content_of(name) else {
+        let mut state = self.shared.lock();
+        let Some(content) = state.content_of(name) else {
             return false;
         };
         change(&mut content.now);
@@ -180,37 +179,37 @@ impl SimDisk {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, SimState> {
-        self.world.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wait<'a>(&self, world: MutexGuard<'a, SimState>) -> MutexGuard<'a, SimState> {
+    fn wait<'a>(&self, state: MutexGuard<'a, SimState>) -> MutexGuard<'a, SimState> {
         self.gate
-            .wait(world)
+            .wait(state)
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts an operation that changes something. If the machine crashes in
-    /// it, it happens in part, which nobody learns: `change` runs, and fails.
+    /// Runs and counts a mutating operation. At the crash point `change` still runs, but the
+    /// caller gets an error.
     fn operate<T>(&self, change: impl FnOnce(&mut SimState) -> io::Result<T>) -> io::Result<T> {
-        let mut world = self.lock();
-        while world.held && !world.crashed {
-            world.waiting = world.waiting.saturating_add(1);
+        let mut state = self.lock();
+        while state.held && !state.crashed {
+            state.waiting = state.waiting.saturating_add(1);
             self.gate.notify_all();
-            world = self.wait(world);
-            world.waiting = world.waiting.saturating_sub(1);
+            state = self.wait(state);
+            state.waiting = state.waiting.saturating_sub(1);
         }
         let crash = || Err(io::Error::other("simulated crash"));
-        if world.crashed {
+        if state.crashed {
             return crash();
         }
-        let now = world.operations;
-        world.operations = now.saturating_add(1);
-        if world.crash_at == Some(now) {
-            world.crashed = true;
-            let _ = change(&mut world);
+        let now = state.operations;
+        state.operations = now.saturating_add(1);
+        if state.crash_at == Some(now) {
+            state.crashed = true;
+            let _ = change(&mut state);
             return crash();
         }
-        change(&mut world)
+        change(&mut state)
     }
 }
 
@@ -239,13 +238,13 @@ struct SimFile {
 
 impl Disk for SimDisk {
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let id = self.shared.operate(|world| {
-            if world.names.contains_key(name) {
+        let id = self.shared.operate(|state| {
+            if state.names.contains_key(name) {
                 return Err(io::Error::from(io::ErrorKind::AlreadyExists));
             }
-            let id = world.files.len();
-            world.files.push(Content::default());
-            world.change_names(NameChange::Set(name.to_owned(), id));
+            let id = state.files.len();
+            state.files.push(Content::default());
+            state.change_names(NameChange::Set(name.to_owned(), id));
             Ok(id)
         })?;
         let shared = Arc::clone(&self.shared);
@@ -269,16 +268,16 @@ impl Disk for SimDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let change = NameChange::Rename(from.to_owned(), to.to_owned());
-        self.shared.operate(|world| {
-            world.change_names(change);
+        self.shared.operate(|state| {
+            state.change_names(change);
             Ok(())
         })
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let change = NameChange::Remove(name.to_owned());
-        self.shared.operate(|world| {
-            world.change_names(change);
+        self.shared.operate(|state| {
+            state.change_names(change);
             Ok(())
         })
     }
@@ -288,10 +287,10 @@ impl Disk for SimDisk {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.shared.operate(|world| {
-            if !world.crashed {
-                world.durable_names.clone_from(&world.names);
-                world.pending_names.clear();
+        self.shared.operate(|state| {
+            if !state.crashed {
+                state.durable_names.clone_from(&state.names);
+                state.pending_names.clear();
             }
             Ok(())
         })
@@ -304,13 +303,13 @@ impl Disk for SimDisk {
 
 impl DiskFile for SimFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.shared.operate(|world| {
-            let space = world.space.unwrap_or(u64::MAX);
+        self.shared.operate(|state| {
+            let space = state.space.unwrap_or(u64::MAX);
             let fits = usize::try_from(space)
                 .unwrap_or(usize::MAX)
                 .min(bytes.len());
-            world.space = world.space.map(|space| space.saturating_sub(fits as u64));
-            let content = world.content(self.id)?;
+            state.space = state.space.map(|space| space.saturating_sub(fits as u64));
+            let content = state.content(self.id)?;
             let written = bytes.get(..fits).unwrap_or_default();
             content.pending.push(Change::Write {
                 offset: content.now.len(),
@@ -325,19 +324,19 @@ impl DiskFile for SimFile {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.shared.operate(|world| {
-            if world.crashed {
+        self.shared.operate(|state| {
+            if state.crashed {
                 return Ok(());
             }
-            if world.failing_syncs > 0 {
-                world.failing_syncs = world.failing_syncs.saturating_sub(1);
-                let mut random = world.random.clone();
+            if state.failing_syncs > 0 {
+                state.failing_syncs = state.failing_syncs.saturating_sub(1);
+                let mut random = state.random.clone();
                 let quarters = random.next() % 4;
-                world.content(self.id)?.lose(&mut random, quarters);
-                world.random = random;
+                state.content(self.id)?.lose(&mut random, quarters);
+                state.random = random;
                 return Err(io::Error::other("simulated sync failure"));
             }
-            let content = world.content(self.id)?;
+            let content = state.content(self.id)?;
             for change in std::mem::take(&mut content.pending) {
                 match change {
                     Change::Write { offset, bytes } => {
@@ -352,27 +351,27 @@ impl DiskFile for SimFile {
 
     fn truncate(&mut self, length: u64) -> io::Result<()> {
         let length = usize::try_from(length).unwrap_or(usize::MAX);
-        self.shared.operate(|world| {
-            if world.failing_cuts > 0 {
-                world.failing_cuts = world.failing_cuts.saturating_sub(1);
+        self.shared.operate(|state| {
+            if state.failing_truncations > 0 {
+                state.failing_truncations = state.failing_truncations.saturating_sub(1);
                 return Err(io::Error::other("simulated truncate failure"));
             }
-            let content = world.content(self.id)?;
+            let content = state.content(self.id)?;
             let freed = content.now.len().saturating_sub(length);
             content.now.resize(length, 0);
             content.pending.push(Change::Length(length));
-            world.space = world.space.map(|space| space.saturating_add(freed as u64));
+            state.space = state.space.map(|space| space.saturating_add(freed as u64));
             Ok(())
         })
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut world = self.shared.lock();
-        let content = world.content(self.id)?;
+        let mut state = self.shared.lock();
+        let content = state.content(self.id)?;
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-        let there = content.now.get(offset..).unwrap_or_default();
-        let length = there.len().min(buffer.len());
-        if let (Some(to), Some(from)) = (buffer.get_mut(..length), there.get(..length)) {
+        let available = content.now.get(offset..).unwrap_or_default();
+        let length = available.len().min(buffer.len());
+        if let (Some(to), Some(from)) = (buffer.get_mut(..length), available.get(..length)) {
             to.copy_from_slice(from);
         }
         Ok(length)
@@ -401,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_synced_is_there_after_every_crash_and_the_rest_need_not_be() {
+    fn synced_data_survives_a_crash_and_unsynced_data_may_not() {
         let (mut lost, mut kept, mut torn, mut nameless) = (0, 0, 0, 0);
         for seed in 0..400 {
             let disk = SimDisk::new(seed);
@@ -425,8 +424,8 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_shows_what_a_crash_then_takes() {
-        let taken = (0..50).filter(|seed| {
+    fn data_of_a_failed_sync_is_readable_until_a_crash() {
+        let lost = (0..50).filter(|seed| {
             let disk = SimDisk::new(*seed);
             let mut file = disk.create("a").unwrap();
             disk.sync_dir().unwrap();
@@ -437,11 +436,11 @@ mod tests {
             assert_eq!(content(&disk, "a").unwrap(), b"gone");
             content(&disk.after_crash(*seed), "a").unwrap() != b"gone"
         });
-        assert!(taken.count() > 10);
+        assert!(lost.count() > 10);
     }
 
     #[test]
-    fn a_full_disk_takes_what_fits_and_cutting_makes_room() {
+    fn a_full_disk_writes_a_prefix_and_truncation_frees_space() {
         let disk = SimDisk::new(1);
         let mut file = disk.create("a").unwrap();
         disk.set_space(Some(3));

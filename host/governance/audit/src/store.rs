@@ -18,17 +18,17 @@ use crate::record::RecordSummary;
 use crate::replay::Span;
 use crate::segment::{Follows, Header, Part, file_name};
 
-/// How late a head must be to be signed before the next group is written: this
-/// many times `Config::head_ms`, and at least so many milliseconds.
+/// A head is signed before the next group once the last one is `LATE_HEADS` times
+/// `Config::head_ms` old, and at least `LATE_MS` milliseconds.
 const LATE_HEADS: u64 = 10;
 const LATE_MS: u64 = 10_000;
 
-/// Records that are written at once.
+/// A batch of records that share one write and one sync.
 #[derive(Default)]
 pub(crate) struct Group {
     /// Room for the marker, then the frames.
     bytes: Vec<u8>,
-    /// Where each frame ends in `bytes`, and whose record it is.
+    /// The end offset of each frame in `bytes`, with its record's summary.
     entries: Vec<(usize, RecordSummary)>,
 }
 
@@ -50,7 +50,7 @@ impl Group {
         self.entries.clear();
     }
 
-    /// Adds a record, framed already.
+    /// Adds an already framed record.
     pub(crate) fn push(&mut self, framed: &[u8], summary: RecordSummary) {
         if self.bytes.is_empty() {
             self.bytes.resize(MARKER_BYTES, 0);
@@ -66,7 +66,7 @@ impl Group {
         }
     }
 
-    /// The payloads, taking the glances along.
+    /// Drains the records as summaries and payloads.
     fn drain(&mut self) -> impl Iterator<Item = (RecordSummary, &[u8])> {
         let mut start = MARKER_BYTES;
         let bytes = &self.bytes;
@@ -78,35 +78,35 @@ impl Group {
     }
 }
 
-/// The segment that is written to.
+/// The active segment.
 pub(crate) struct Current {
     pub(crate) number: u64,
     pub(crate) first: u64,
     pub(crate) file: Box<dyn DiskFile>,
-    /// Which file that is.
+    /// The identity of `file`, for detecting its replacement.
     pub(crate) id: FileId,
-    /// Bytes that are on the disk for sure.
+    /// Length of the synced prefix.
     pub(crate) durable: u64,
-    /// False once a write or sync failed: what lies beyond `durable` is not
-    /// known then, so nothing is ever written there again.
+    /// False once a write or sync has failed. The bytes beyond `durable` are then unknown, so the
+    /// segment is never appended to again.
     pub(crate) usable: bool,
     pub(crate) leaves: DerivedFile,
     pub(crate) heads: DerivedFile,
 }
 
-/// What is carried from segment to segment.
+/// The state that continues from one segment to the next.
 #[derive(Default)]
 pub(crate) struct CarriedState {
-    /// Over all durable records.
+    /// The Merkle tree of all durable records.
     pub(crate) tree: Tree,
     pub(crate) open: OpenIntents,
-    /// The last that is on the disk.
+    /// The last durable head.
     pub(crate) head: Option<Head>,
-    /// Numbers are used once, as a file given up may come back after a crash.
+    /// Segment numbers are never reused, since a deleted file may reappear after a crash.
     pub(crate) next_number: u64,
 }
 
-/// Where records lie, for those who read along.
+/// The segments' byte ranges, shared with readers.
 pub(crate) type Spans = Arc<Mutex<Vec<Span>>>;
 
 pub(crate) struct Store {
@@ -114,7 +114,7 @@ pub(crate) struct Store {
     config: Config,
     signer: NoteSigner,
     current: Current,
-    ledger: CarriedState,
+    carried: CarriedState,
     spans: Spans,
     head_signed_ms: u64,
     /// Asks for a new segment with the next group.
@@ -127,7 +127,7 @@ impl Store {
         config: Config,
         signer: NoteSigner,
         current: Current,
-        ledger: CarriedState,
+        carried: CarriedState,
         spans: Vec<Span>,
     ) -> Self {
         Self {
@@ -137,30 +137,29 @@ impl Store {
             config,
             signer,
             current,
-            ledger,
+            carried,
             spans: Arc::new(Mutex::new(spans)),
         }
     }
 
     /// Number of durable records.
     pub(crate) fn count(&self) -> u64 {
-        self.ledger.tree.size()
+        self.carried.tree.size()
     }
 
     pub(crate) fn head(&self) -> Option<&Head> {
-        self.ledger.head.as_ref()
+        self.carried.head.as_ref()
     }
 
     pub(crate) fn spans(&self) -> Spans {
         Arc::clone(&self.spans)
     }
 
-    /// Brings a group to the disk with one write and one sync. On failure none
-    /// of it counts, now or later: the segment is left at its last durable
-    /// byte, and the next group begins another, whose header says so.
+    /// Persists a group with one write and one sync. On failure the entire group is discarded: the
+    /// next group starts a new segment, whose header records this segment's last durable byte.
     pub(crate) fn commit(&mut self, group: &mut Group) -> Result<(), Failure> {
-        // A sync says that the file has it, not that anyone will find the file.
-        self.in_place()?;
+        // A sync also succeeds on a deleted file, so check that the segment still has its name.
+        self.check_in_place()?;
         let full = self.current.durable >= self.config.segment_bytes
             || self.seal.swap(false, Ordering::Relaxed);
         if !self.current.usable || (full && self.count() > self.current.first) {
@@ -170,7 +169,7 @@ impl Store {
         group.mark(Marker {
             segment: current.number,
             offset: current.durable,
-            first: self.ledger.tree.size(),
+            first: self.carried.tree.size(),
         });
         let written = current
             .file
@@ -190,14 +189,14 @@ impl Store {
         Ok(())
     }
 
-    /// Takes a committed group into the tree, and empties it. Apart from
-    /// `commit`, so that nobody waits for the hashing.
+    /// Adds a committed group to the tree, and empties the group. Separate from `commit`, so that
+    /// callers do not wait for the hashing.
     pub(crate) fn absorb(&mut self, group: &mut Group) {
-        let ledger = &mut self.ledger;
+        let carried = &mut self.carried;
         for (summary, payload) in group.drain() {
             let hash = leaf(payload);
-            ledger.open.note(summary, ledger.tree.size(), payload);
-            ledger.tree.push(hash);
+            carried.open.note(summary, carried.tree.size(), payload);
+            carried.tree.push(hash);
             self.current.leaves.push(&hash);
         }
         group.clear();
@@ -212,7 +211,7 @@ impl Store {
     pub(crate) fn sign_if_due(&mut self) -> Result<(), Failure> {
         let signed = self.head().map_or(0, |head| head.size);
         let records = self.count().saturating_sub(signed);
-        // A clock that was set back tells nothing of how long it was.
+        // If the clock went backwards the elapsed time is unknown, so sign now.
         let waited = (self.config.now_ms)().checked_sub(self.head_signed_ms);
         let late = waited.is_none_or(|waited| waited >= self.config.head_ms);
         if records >= self.config.head_records || late {
@@ -221,10 +220,9 @@ impl Store {
         Ok(())
     }
 
-    /// Signs a head before more is written, if records have waited for one far
-    /// too long, as after the machine slept. Otherwise old and new records
-    /// would for a moment lie there unsigned together, which is what a trail
-    /// looks like whose heads were removed.
+    /// Signs a head before the next write if one is long overdue, such as after a suspend.
+    /// Otherwise old and new records would briefly be unsigned together, which looks as if heads
+    /// had been removed.
     pub(crate) fn sign_if_late(&mut self) -> Result<(), Failure> {
         let waited = (self.config.now_ms)().saturating_sub(self.head_signed_ms);
         if waited >= self.config.head_ms.saturating_mul(LATE_HEADS).max(LATE_MS) {
@@ -233,23 +231,23 @@ impl Store {
         Ok(())
     }
 
-    /// Signs a head over all durable records, unless one is there. Fails also
-    /// then if the segment is not in its place.
+    /// Signs a head over all durable records, unless one exists. Fails in either case if the
+    /// active segment was displaced.
     ///
-    /// The leaf hashes go first: below a head they are proof of which record
-    /// was changed, so they must not be torn there.
+    /// Leaf hashes are flushed first. Those under a head identify an altered record, so they must
+    /// not be torn.
     pub(crate) fn sign(&mut self) -> Result<(), Failure> {
-        self.in_place()?;
+        self.check_in_place()?;
         if !self.is_unsigned() {
             return Ok(());
         }
         let now_ms = (self.config.now_ms)();
-        // Also when it fails, so that a failing disk is not tried all the time.
+        // Updated even if signing fails, which limits retries on a failing disk.
         self.head_signed_ms = now_ms;
         self.current.leaves.flush()?;
         let head = Head {
             size: self.count(),
-            root: self.ledger.tree.root(),
+            root: self.carried.tree.root(),
             signed_at: Some(timestamp(now_ms)),
             origin: self.config.origin(),
         };
@@ -257,13 +255,13 @@ impl Store {
         self.current.heads.forget_pending();
         self.current.heads.push(&self.signer.sign(&head.text()));
         self.current.heads.flush()?;
-        self.ledger.head = Some(head);
+        self.carried.head = Some(head);
         Ok(())
     }
 
-    /// Fails if the segment that is written to is no longer under its name, or
-    /// was cut: what was acknowledged would be lost, and nobody would know.
-    fn in_place(&self) -> Result<(), Failure> {
+    /// Fails if the active segment was removed, replaced or truncated. Acknowledged records would
+    /// otherwise be lost silently.
+    fn check_in_place(&self) -> Result<(), Failure> {
         let current = &self.current;
         let name = file_name(current.number, Part::Log);
         let displaced = |why| Failure::displaced(&name, why);
@@ -282,60 +280,59 @@ impl Store {
         Ok(())
     }
 
-    /// Leaves the current segment for a new one.
+    /// Seals the active segment and starts a new one.
     fn rotate(&mut self) -> Result<(), Failure> {
         self.sign()?;
         let follows = Follows {
             segment: self.current.number,
             bytes: self.current.durable,
         };
-        let (current, span) = begin(&*self.disk, &mut self.ledger, Some(follows))?;
+        let (current, span) = begin(&*self.disk, &mut self.carried, Some(follows))?;
         self.current = current;
         let spans = self.spans.lock();
         spans.unwrap_or_else(PoisonError::into_inner).push(span);
         Ok(())
     }
 
-    /// Gives up what lies beyond the last durable byte. Cutting it now is a
-    /// courtesy (space, and less to explain should the process end before the
-    /// next segment is there); what decides is that segment's header.
+    /// Stops using the active segment after a failed write. The truncation is best effort: it frees
+    /// space, and helps if the process exits before the next segment exists. That segment's header
+    /// defines the valid length.
     fn abandon(&mut self) {
         let current = &mut self.current;
         current.usable = false;
-        let cut = current.file.truncate(current.durable);
-        if let Err(error) = cut.and_then(|()| current.file.sync()) {
+        let truncated = current.file.truncate(current.durable);
+        if let Err(error) = truncated.and_then(|()| current.file.sync()) {
             tracing::warn!(segment = current.number, %error, "cannot truncate the segment after a failed write");
         }
     }
 }
 
-/// Makes a new segment. It is whole on the disk when this returns, so nothing
-/// of it is torn by the time that the first group is written.
+/// Creates a segment and makes it durable, so that its header cannot be torn once it has a group.
 pub(crate) fn begin(
     disk: &dyn Disk,
-    ledger: &mut CarriedState,
+    carried: &mut CarriedState,
     follows: Option<Follows>,
 ) -> Result<(Current, Span), Failure> {
-    let number = ledger.next_number;
-    ledger.next_number = number.saturating_add(1);
+    let number = carried.next_number;
+    carried.next_number = number.saturating_add(1);
     let header = Header {
         segment: number,
-        first: ledger.tree.size(),
+        first: carried.tree.size(),
         follows,
-        peaks: Header::peaks_of(&ledger.tree),
-        open: ledger.open.to_header(),
+        peaks: Header::peaks_of(&carried.tree),
+        open: carried.open.to_header(),
     };
-    let made = make(disk, &header);
-    if made.is_err() {
+    let created = create_files(disk, &header);
+    if created.is_err() {
         for part in [Part::Log, Part::Leaves, Part::Heads] {
-            // It may not be there; if it stays, it is found to be debris.
+            // The file may not exist. If removal fails, recovery deletes it as an orphan.
             let _ = disk.remove(&file_name(number, part));
         }
     }
-    made
+    created
 }
 
-fn make(disk: &dyn Disk, header: &Header) -> Result<(Current, Span), Failure> {
+fn create_files(disk: &dyn Disk, header: &Header) -> Result<(Current, Span), Failure> {
     let number = header.segment;
     let name = file_name(number, Part::Log);
     let fail = |operation| {

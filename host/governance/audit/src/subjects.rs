@@ -20,7 +20,7 @@ pub struct Subjects(PathBuf);
 pub struct SubjectKey(hmac::Key);
 
 impl Subjects {
-    /// Those of this data folder.
+    /// Opens the subject keys in `data_dir`.
     #[must_use]
     pub fn of(data_dir: &Path) -> Self {
         Self(data_dir.join("subjects"))

@@ -1,43 +1,40 @@
 //! Detects records that have gone without a signed head for longer than a writer allows, which
 //! means that heads were removed or the records were inserted.
 //!
-//! A writer signs within `Config::head_ms` of a record, when it closes, when it
-//! opens a log that has unsigned records, and before it writes on after a break
-//! (see `Store::sign_if_late`). So a crash, wherever it strikes, leaves records
-//! of a few seconds unsigned. There is no clock here; time is read off the
-//! records themselves, in a way that errs towards an honest writer:
+//! A writer signs within `Config::head_ms` of a record, on close, on opening a log with unsigned
+//! records, and before writing after a long pause (see `Store::sign_if_late`). So a crash leaves
+//! at most a few seconds of records unsigned. This module has no clock. It estimates write times
+//! from the records, conservatively, to avoid false alarms:
 //!
-//! - A record is written after its interaction began, and outcomes are written
-//!   when it ended. The latest such moment up to a record is therefore the
-//!   earliest that this record can have been written.
-//! - An outcome is written right when its interaction ended, which is when the
-//!   waiting begins. An intent's moment says nothing of the kind: routing may
-//!   have taken long. Nor does an event of a sidecar, which may ship it much later.
+//! - A record is written after its interaction began, and an outcome after it ended. So the
+//!   latest such timestamp up to a record is a lower bound on that record's write time.
+//! - An outcome is written as soon as its interaction ends, so the first unsigned outcome starts
+//!   the timer. An intent does not, since routing may have been slow. Nor does a sidecar's event,
+//!   which may be shipped much later.
 
 use serde::Deserialize;
 
 use crate::event::read_timestamp;
 
-/// Milliseconds between records without a head that no writer leaves: heads
-/// follow within a second, and a disk may stall for a while.
+/// Maximum time span of the unsigned records. Heads normally follow within a second; the rest
+/// allows for a stalled disk.
 const UNSIGNED_MS_MAX: u64 = 60_000;
 
-/// The records that no head covers, as they are taken in order.
+/// Tracks the time span of the records that no head covers.
 #[derive(Debug, Default)]
 pub(crate) struct Unsigned {
-    /// The latest moment that any of them names.
+    /// The latest timestamp among them.
     newest_ms: u64,
-    /// When the first outcome among them was written, at the latest known.
+    /// The estimated write time of the first outcome among them.
     since_ms: Option<u64>,
 }
 
 impl Unsigned {
-    /// Takes the next one. A record without a time that can be read is left
-    /// out.
+    /// Adds the next unsigned record. Ignores it if it has no readable timestamp.
     pub(crate) fn note(&mut self, payload: &[u8]) {
-        match Moment::decode(payload) {
-            Some(Moment::Began(at)) => self.newest_ms = self.newest_ms.max(at),
-            Some(Moment::Ended(at)) => {
+        match RecordTime::decode(payload) {
+            Some(RecordTime::Began(at)) => self.newest_ms = self.newest_ms.max(at),
+            Some(RecordTime::Ended(at)) => {
                 self.newest_ms = self.newest_ms.max(at);
                 self.since_ms.get_or_insert(self.newest_ms);
             }
@@ -45,20 +42,20 @@ impl Unsigned {
         }
     }
 
-    /// Whether a head must have been signed in the time between them.
+    /// Returns whether the records span more time than a writer leaves unsigned.
     pub(crate) fn is_overdue(&self) -> bool {
         self.since_ms
             .is_some_and(|since| self.newest_ms.saturating_sub(since) > UNSIGNED_MS_MAX)
     }
 }
 
-/// When what a record tells of happened, in milliseconds since the Unix epoch.
-enum Moment {
+/// A record's timestamp, in milliseconds since the Unix epoch.
+enum RecordTime {
     Began(u64),
     Ended(u64),
 }
 
-impl Moment {
+impl RecordTime {
     fn decode(payload: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]
         #[serde(rename_all = "snake_case")]
@@ -137,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_sidecar_ships_after_an_outage_is_not_overdue() {
+    fn events_shipped_late_by_a_sidecar_are_not_overdue() {
         let shipped =
             |at| ended(at, 1).replace(r#""spec""#, r#""metadata":{"recordedBy":"a-1"},"spec""#);
         check(&[shipped(0), shipped(600_000), ended(600_001, 1)], false);

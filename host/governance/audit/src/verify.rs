@@ -1,13 +1,13 @@
 //! Offline verification of a log directory: checks every record against its checksum, its leaf
 //! hash and the signed heads.
 //!
-//! What it cannot see, because it leaves no trace in the folder: that the log
-//! as a whole was put back to an earlier state together with its heads, or
-//! that records which no head covers yet were rewritten together with their
-//! checksums. Against the first, keep a head elsewhere; the second ends within
-//! `Config::head_ms`, and records left without a head for longer than a writer
-//! leaves any are damage (see `unsigned`). A key that the folder itself names proves nothing about
-//! who wrote it: give the trusted one where you have it.
+//! Limitations:
+//! - A rollback of the entire log, with its heads, leaves no trace. To detect one, store a head
+//!   elsewhere.
+//! - Unsigned records can be rewritten together with their checksums. That window closes within
+//!   `Config::head_ms`, and records that stay unsigned too long count as damage (see `unsigned`).
+//! - The key stored in the folder does not prove who wrote the log. Pass a trusted key if you have
+//!   one.
 
 use std::path::Path;
 
@@ -28,40 +28,40 @@ use crate::scan::{Bad, Scan, ScanItem};
 use crate::segment::{Header, Part, file_name};
 use crate::tail::is_torn;
 
-/// What verifying found.
+/// The result of verifying a log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// Whether everything is as it was written.
+    /// Whether no damage was found.
     pub ok: bool,
     /// Interactions with an outcome, up to the first bad record.
     pub events: u64,
     /// Intents without outcome, up to the first bad record.
     pub unknown: u64,
-    /// The last head whose signature holds.
+    /// The last head with a valid signature.
     pub head: Option<Head>,
-    /// Where it is not.
+    /// The first damage found, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_bad: Option<FirstBad>,
-    /// Records beyond the last head: there, but not signed yet.
+    /// Number of records that no head covers yet.
     #[serde(skip)]
     pub unsigned: u64,
-    /// Bytes of a write that a crash cut short; opening the log removes them.
+    /// Size of a torn write at the end, in bytes. Opening the log truncates it.
     #[serde(skip)]
     pub torn_bytes: u64,
 }
 
-/// The first record that is not what was written.
+/// The first damaged or altered record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FirstBad {
     /// Its index, counted from 0 over the whole log.
     pub index: u64,
-    /// The name of the event that stands there now, if it can be read.
+    /// The name of the event now at that index, if it is readable.
     pub event: Option<String>,
     /// The file, relative to the log's folder.
     pub file: String,
     /// Bytes from the start of the file.
     pub offset: u64,
-    /// What is wrong, in words.
+    /// A description of the damage.
     pub why: String,
 }
 
@@ -77,17 +77,17 @@ impl From<Damage> for FirstBad {
     }
 }
 
-/// Verifies the log in `dir` with the key that lies there.
+/// Verifies the log in `dir` with the key stored there.
 ///
 /// # Errors
-/// [`Error::Absent`] if there is no log, [`Error::DiskFailed`] if it cannot be
-/// read. Damage is no error but the report.
+/// [`Error::Absent`] if there is no log, [`Error::DiskFailed`] if it cannot be read. Damage is
+/// returned in the report, not as an error.
 pub fn verify(dir: &Path) -> Result<Report, Error> {
     verify_disk(&FsDisk::read_only(dir), None)
 }
 
-/// Verifies the log on `disk`, with `trusted` as the only key that counts if
-/// it is given. The log may be written meanwhile.
+/// Verifies the log on `disk`, which may be written concurrently. If `trusted` is given, the log's
+/// key must match it.
 ///
 /// # Errors
 /// As [`verify`].
@@ -96,7 +96,7 @@ pub fn verify_disk(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<Rep
         dir: disk.place(),
         file: VERIFIER_FILE,
     })?;
-    let mut walk = Walk {
+    let mut verifier = Verifier {
         disk,
         integrity: IntegrityCheck::new(Tree::default()),
         open: OpenIntents::default(),
@@ -104,25 +104,25 @@ pub fn verify_disk(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<Rep
         head: None,
         torn_bytes: 0,
     };
-    let first_bad = match key_of(&stored, trusted).and_then(|key| walk.log(&key)) {
+    let first_bad = match verifier_key(&stored, trusted).and_then(|key| verifier.check_log(&key)) {
         Ok(()) => None,
         Err(Error::Corrupt(damage)) => Some(FirstBad::from(*damage)),
         Err(error) => return Err(error),
     };
-    let size = walk.integrity.tree().size();
+    let size = verifier.integrity.tree().size();
     Ok(Report {
         ok: first_bad.is_none(),
-        events: walk.events,
-        unknown: walk.open.count(),
-        unsigned: size.saturating_sub(walk.head.as_ref().map_or(0, |head| head.size)),
-        torn_bytes: walk.torn_bytes,
-        head: walk.head,
+        events: verifier.events,
+        unknown: verifier.open.count(),
+        unsigned: size.saturating_sub(verifier.head.as_ref().map_or(0, |head| head.size)),
+        torn_bytes: verifier.torn_bytes,
+        head: verifier.head,
         first_bad,
     })
 }
 
-/// The key to verify with.
-fn key_of(stored: &str, trusted: Option<&VerifierKey>) -> Result<VerifierKey, Error> {
+/// Parses the stored key, and checks it against the trusted one.
+fn verifier_key(stored: &str, trusted: Option<&VerifierKey>) -> Result<VerifierKey, Error> {
     let damage = |why: String| {
         Error::from(Damage {
             index: 0,
@@ -142,7 +142,7 @@ fn key_of(stored: &str, trusted: Option<&VerifierKey>) -> Result<VerifierKey, Er
     }
 }
 
-struct Walk<'a> {
+struct Verifier<'a> {
     disk: &'a dyn Disk,
     integrity: IntegrityCheck,
     open: OpenIntents,
@@ -151,19 +151,19 @@ struct Walk<'a> {
     torn_bytes: u64,
 }
 
-impl Walk<'_> {
-    fn log(&mut self, key: &VerifierKey) -> Result<(), Error> {
+impl Verifier<'_> {
+    fn check_log(&mut self, key: &VerifierKey) -> Result<(), Error> {
         let chain = chain::load(self.disk)?;
         for link in self.skip_expired(&chain.links, key)? {
-            self.header(link)?;
-            // Heads before records: what a writer adds meanwhile is then beyond
-            // the heads that are known, and not missing below them.
+            self.check_header(link)?;
+            // Read heads before records. Otherwise a concurrent writer could sign records that
+            // this scan has not seen, and they would look missing.
             let history = heads::read(self.disk, link.number, key)?;
             if let Some(last) = history.heads.last() {
                 self.head = Some(last.head.clone());
             }
             self.integrity.expect(history.heads)?;
-            self.records(link)?;
+            self.check_records(link)?;
             if history.absent {
                 self.integrity.end_without_heads(link.number)?;
             }
@@ -174,8 +174,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Returns the segments that have not expired. The first one's header stands for the others,
-    /// and is checked against their last head.
+    /// Returns the unexpired segments. The first one's header summarizes the expired segments, and
+    /// is checked against their last head.
     fn skip_expired<'a>(
         &mut self,
         links: &'a [Link],
@@ -205,8 +205,8 @@ impl Walk<'_> {
         Ok(kept)
     }
 
-    /// Holds a header against the records before it.
-    fn header(&self, link: &Link) -> Result<(), Damage> {
+    /// Checks a segment header against the preceding records.
+    fn check_header(&self, link: &Link) -> Result<(), Damage> {
         let Header {
             first, peaks, open, ..
         } = &link.header;
@@ -232,7 +232,7 @@ impl Walk<'_> {
         }))
     }
 
-    fn records(&mut self, link: &Link) -> Result<(), Error> {
+    fn check_records(&mut self, link: &Link) -> Result<(), Error> {
         let leaves = read_leaves(self.disk, link.number)?;
         let leaves = Leaves::new(link.number, link.header.first, leaves);
         let name = file_name(link.number, Part::Log);
@@ -251,7 +251,7 @@ impl Walk<'_> {
                     payload,
                 } => {
                     let segment = link.number;
-                    self.record(
+                    self.check_record(
                         &RecordView {
                             index,
                             segment,
@@ -283,12 +283,12 @@ impl Walk<'_> {
         }
     }
 
-    fn record(&mut self, view: &RecordView<'_>, leaves: &Leaves) -> Result<(), Damage> {
+    fn check_record(&mut self, view: &RecordView<'_>, leaves: &Leaves) -> Result<(), Damage> {
         let summary = RecordSummary::decode(view.payload).map_err(|why| {
             self.integrity
                 .earliest(view.damage(format!("cannot decode the record: {why}")))
         })?;
-        self.integrity.take(view, leaves)?;
+        self.integrity.check_record(view, leaves)?;
         if matches!(summary, RecordSummary::Outcome(_)) {
             self.events = self.events.saturating_add(1);
         }
@@ -296,8 +296,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Passes over a write that was cut short at the end of the log; all else
-    /// is damage.
+    /// Accepts a torn write at the end of the log. Any other invalid frame is damage.
     fn bad(&mut self, link: &Link, scan: &Scan, bad: Bad) -> Result<(), Error> {
         let name = file_name(link.number, Part::Log);
         let fail = |error| Failure::new("read", &name, error);

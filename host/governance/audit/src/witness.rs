@@ -20,9 +20,9 @@ const COSIGNATURE_TYPE: u8 = 4;
 /// The body of `add-checkpoint`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddCheckpoint {
-    /// The size of the witness's last checkpoint, as far as the log knows.
+    /// The size of the witness's last checkpoint, as known to the log.
     pub old: u64,
-    /// The consistency proof from there.
+    /// The consistency proof from `old` to the new checkpoint.
     pub proof: Vec<Hash>,
     /// The signed checkpoint.
     pub note: String,
@@ -42,7 +42,7 @@ pub enum Refusal {
 }
 
 impl AddCheckpoint {
-    /// The body.
+    /// Encodes the request body.
     #[must_use]
     pub fn encode(&self) -> String {
         let proof: String = self
@@ -53,7 +53,7 @@ impl AddCheckpoint {
         format!("old {}\n{proof}\n{}", self.old, self.note)
     }
 
-    /// Reads a body.
+    /// Parses a request body. Returns `None` if it is malformed.
     #[must_use]
     pub fn parse(body: &[u8]) -> Option<Self> {
         let (lines, note) = std::str::from_utf8(body).ok()?.split_once("\n\n")?;
@@ -139,7 +139,8 @@ impl Cosigner {
     }
 }
 
-/// The checkpoint in a note and when it was cosigned, if the witness with this verifier key did.
+/// Verifies the cosignature of the witness with key `verifier`. Returns the checkpoint and the
+/// cosigning time in seconds since the epoch.
 #[must_use]
 pub fn open_cosigned(note: &str, verifier: &str) -> Option<(Head, u64)> {
     let (name, rest) = verifier.split_once('+')?;
@@ -240,7 +241,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(25), ..ProptestConfig::default() })]
 
         #[test]
-        fn a_request_reads_as_it_was_written(old: u64, proof in prop::collection::vec(any::<Hash>(), 0..64), note in "(?s).*") {
+        fn a_request_round_trips(old: u64, proof in prop::collection::vec(any::<Hash>(), 0..64), note in "(?s).*") {
             let request = AddCheckpoint { old, proof, note };
             prop_assert_eq!(AddCheckpoint::parse(request.encode().as_bytes()), Some(request));
         }

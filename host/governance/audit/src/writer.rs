@@ -9,15 +9,14 @@ use crate::error::{Error, Failure};
 use crate::queue::{Shared, State};
 use crate::store::{Group, Store};
 
-/// The least time, in milliseconds, between two looks at the log when nothing
-/// else is to be done: a disk that fails is not tried all the time.
+/// Minimum interval between idle checks of the log, which limits retries on a failing disk.
 const IDLE_MS: u64 = 100;
 
-/// How long records that nobody waits for (intents) wait for company, so that
-/// an intent and its outcome mostly share one sync. Most agents answer within;
-/// what waits here is lost if the process dies, so it is short.
+/// How long to delay records that no caller awaits (intents), so that an intent usually shares a
+/// sync with its outcome. Most agents respond within it. It is short because a crash loses the
+/// delayed records.
 const LINGER: Duration = Duration::from_millis(2);
-/// A group of so many records is of at least three concurrent calls.
+/// A group of this size implies at least three concurrent calls.
 const BUSY_RECORDS: u64 = 5;
 /// The pause after such a group. A sync costs the same processor time for any number of records,
 /// so under load fewer and larger groups are cheaper.
@@ -29,8 +28,8 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Starts it. When nothing was appended for `head_ms` it looks that the log
-    /// is in its place, and signs a head over what none covers.
+    /// Starts the thread. After `head_ms` without appends, it checks that the active segment is
+    /// still in place and signs any unsigned records.
     pub(crate) fn start(shared: Arc<Shared>, store: Store, head_ms: u64) -> Result<Self, Error> {
         let body = move || run(&shared, store, head_ms);
         let thread = std::thread::Builder::new().name("audit-writer".to_owned());
@@ -41,7 +40,7 @@ impl Writer {
         })
     }
 
-    /// Returns when it has ended.
+    /// Blocks until the thread has exited.
     pub(crate) fn join(&self) {
         let thread = self
             .thread
@@ -54,7 +53,7 @@ impl Writer {
     }
 }
 
-/// Ends for all when the writer does, even by a panic.
+/// Releases all waiters when the writer exits, even by a panic.
 struct ShutdownGuard<'a>(&'a Shared);
 
 impl Drop for ShutdownGuard<'_> {
@@ -64,10 +63,10 @@ impl Drop for ShutdownGuard<'_> {
 }
 
 fn run(shared: &Shared, mut store: Store, head_ms: u64) {
-    let _ending = ShutdownGuard(shared);
+    let _guard = ShutdownGuard(shared);
     let mut group = Group::default();
     let ended = loop {
-        match next(shared, &mut group, head_ms) {
+        match next_work(shared, &mut group, head_ms) {
             Work::Write(number) => {
                 let is_busy = group.count() >= BUSY_RECORDS;
                 write(shared, &mut store, number, &mut group);
@@ -75,32 +74,32 @@ fn run(shared: &Shared, mut store: Store, head_ms: u64) {
                     std::thread::sleep(COMMIT_DELAY);
                 }
             }
-            Work::Sign => report(shared, store.sign(), &store),
+            Work::Sign => handle_sign_result(shared, store.sign(), &store),
             Work::End => break store.sign(),
         }
     };
-    report(shared, ended.clone(), &store);
-    // The disk is let go before anyone hears of the end, and may open it anew.
+    handle_sign_result(shared, ended.clone(), &store);
+    // Release the disk before signaling the exit, since a caller may then reopen it.
     drop(store);
     shared.end(ended.map_err(Error::from));
 }
 
 enum Work {
     Write(u64),
-    /// Look that the log is there, and sign what is not.
+    /// Check that the active segment is in place, and sign any unsigned records.
     Sign,
     End,
 }
 
-/// Waits for something to do. Swaps the gathered group with the empty `spare`.
-fn next(shared: &Shared, spare: &mut Group, head_ms: u64) -> Work {
+/// Waits for work. For a write, swaps the pending group with the empty `spare`.
+fn next_work(shared: &Shared, spare: &mut Group, head_ms: u64) -> Work {
     let mut queue = shared.lock();
     let mut lingered = false;
     loop {
-        let gathered = !queue.gathering.is_empty();
-        if gathered && (queue.wanted || lingered || queue.closing) {
-            queue.wanted = false;
-            std::mem::swap(&mut queue.gathering, spare);
+        let has_pending = !queue.pending.is_empty();
+        if has_pending && (queue.is_awaited || lingered || queue.closing) {
+            queue.is_awaited = false;
+            std::mem::swap(&mut queue.pending, spare);
             queue.writing_bytes = spare.byte_count();
             let number = queue.group;
             queue.group = number.saturating_add(1);
@@ -109,7 +108,7 @@ fn next(shared: &Shared, spare: &mut Group, head_ms: u64) -> Work {
         if queue.closing {
             return Work::End;
         }
-        if gathered {
+        if has_pending {
             queue.writer = State::Lingering;
             let waited = shared.work.wait_timeout(queue, LINGER);
             let (woken, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
@@ -119,14 +118,14 @@ fn next(shared: &Shared, spare: &mut Group, head_ms: u64) -> Work {
             continue;
         }
         queue.writer = State::Idle;
-        // Also when all is signed: a log that was taken away has to be noticed
-        // before the next call is let out, which nobody could record then.
+        // Wake up even if everything is signed. A removed log must be detected before the mesh
+        // forwards another call that it could not record.
         let wait = Duration::from_millis(head_ms.max(IDLE_MS));
         let waited = shared.work.wait_timeout(queue, wait);
         let (woken, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
         queue = woken;
         queue.writer = State::Busy;
-        if timeout.timed_out() && queue.gathering.is_empty() && !queue.closing {
+        if timeout.timed_out() && queue.pending.is_empty() && !queue.closing {
             return Work::Sign;
         }
     }
@@ -136,16 +135,16 @@ fn write(shared: &Shared, store: &mut Store, number: u64, group: &mut Group) {
     let before = store.count();
     if before > 0 {
         let signed = store.sign_if_late();
-        report(shared, signed, store);
+        handle_sign_result(shared, signed, store);
     }
     match store.commit(group) {
         Ok(()) => {
             shared.succeed(number, before.saturating_add(group.count()));
-            // Those who waited go on and append while this hashes and signs,
-            // so the next group is a full one.
+            // The woken callers append again during the hashing and signing, which fills the next
+            // group.
             store.absorb(group);
             let signed = store.sign_if_due();
-            report(shared, signed, store);
+            handle_sign_result(shared, signed, store);
         }
         Err(failure) => {
             group.clear();
@@ -161,9 +160,9 @@ fn write(shared: &Shared, store: &mut Store, number: u64, group: &mut Group) {
     }
 }
 
-/// A head that cannot be written holds nothing up; it is tried again. But where
-/// the log itself is gone, records cannot be kept either.
-fn report(shared: &Shared, signed: Result<(), Failure>, store: &Store) {
+/// Publishes a new head, or logs the failure to sign one. That failure blocks no records and is
+/// retried, but a displaced log is marked as failing.
+fn handle_sign_result(shared: &Shared, signed: Result<(), Failure>, store: &Store) {
     match signed {
         Ok(()) => {
             let head = store.head();
@@ -194,17 +193,17 @@ mod tests {
     use crate::{Config, Disk as _, Keys};
 
     #[test]
-    fn a_head_that_finds_the_log_gone_says_that_the_log_fails() {
+    fn signing_a_removed_log_marks_it_as_failing() {
         let disk = SimDisk::new(1);
         let arc: Arc<dyn crate::Disk> = Arc::new(disk.clone());
         let config = Config::new("eu-1", Arc::new(|| 1_765_463_452_123));
         let keys = Keys::from_secrets([1; 32], &[2; 32]);
         let (mut store, _) = crate::recovery::recover(&arc, config, &keys).unwrap();
         let shared = Shared::new(&store, 1_000);
-        report(&shared, store.sign(), &store);
+        handle_sign_result(&shared, store.sign(), &store);
         assert!(!shared.is_failing());
         disk.remove(&file_name(0, Part::Log)).unwrap();
-        report(&shared, store.sign(), &store);
+        handle_sign_result(&shared, store.sign(), &store);
         assert!(shared.is_failing());
     }
 }

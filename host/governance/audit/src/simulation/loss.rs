@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// What a disk writes in one piece, in bytes.
+/// The unit in which writes reach the disk.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Clone, Debug, Default)]
@@ -44,7 +44,7 @@ impl Random {
         usize::try_from(self.next() % (limit.max(1) as u64)).unwrap_or(0)
     }
 
-    /// True `quarters` times in four.
+    /// Returns `true` with probability `quarters` / 4.
     pub(super) fn chance(&mut self, quarters: u64) -> bool {
         self.next() % 4 < quarters
     }
@@ -69,7 +69,7 @@ impl NameChange {
 }
 
 impl Content {
-    /// Brings part of what is pending to the disk, and forgets the rest.
+    /// Persists a random part of the pending changes, and drops the rest.
     pub(super) fn lose(&mut self, random: &mut Random, quarters: u64) {
         for change in std::mem::take(&mut self.pending) {
             match change {
@@ -113,7 +113,7 @@ impl Content {
     }
 }
 
-/// Writes `bytes` at `offset`, with zeros in between if need be.
+/// Writes `bytes` at `offset`, padding any gap with zeros.
 pub(super) fn write_at(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     let end = offset.saturating_add(bytes.len());
     if content.len() < end {

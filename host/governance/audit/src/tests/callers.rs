@@ -22,7 +22,7 @@ fn wait_until(is_done: impl Fn() -> bool) {
 }
 
 #[test]
-fn what_many_callers_append_is_all_there_in_each_ones_order() {
+fn concurrent_appends_are_all_stored_in_per_caller_order() {
     let dir = tempfile::tempdir().unwrap();
     let open = || {
         let disk = Arc::new(FsDisk::open(dir.path()).unwrap());
@@ -80,12 +80,12 @@ fn what_many_callers_append_is_all_there_in_each_ones_order() {
 }
 
 #[test]
-fn a_group_that_fails_fails_everyone_in_it_and_what_came_after() {
+fn a_failed_group_fails_its_records_and_those_queued_after_it() {
     let disk = SimDisk::new(5);
     let (log, _) = open_log(&disk);
     runtime().block_on(async {
         log.durable(log.append(&record(0)).unwrap()).await.unwrap();
-        // Until the writer has signed and sleeps: it is then held in writing.
+        // Wait until the writer has signed and is idle, so that `hold` pauses the next write.
         wait_until(|| log.head().is_some_and(|head| head.size > 0));
         disk.hold();
         let first = log.append(&record(1)).unwrap();
@@ -104,7 +104,7 @@ fn a_group_that_fails_fails_everyone_in_it_and_what_came_after() {
         let again = log.append(&record(next)).unwrap();
         assert_eq!(again.index(), next as u64);
         log.durable(again).await.unwrap();
-        // The same index, in a group that failed, stays failed.
+        // A position from a failed group stays failed, even after its index is reused.
         if first == again {
             assert_eq!(
                 log.durable(first).await.unwrap_err().code(),
@@ -122,7 +122,7 @@ fn a_group_that_fails_fails_everyone_in_it_and_what_came_after() {
 }
 
 #[test]
-fn a_log_that_is_taken_away_while_nobody_calls_is_noticed() {
+fn moving_an_idle_log_is_detected() {
     let disk = SimDisk::new(11);
     let (log, _) = open_log(&disk);
     runtime().block_on(async {
@@ -139,14 +139,14 @@ fn a_log_that_is_taken_away_while_nobody_calls_is_noticed() {
 }
 
 #[test]
-fn a_folder_removed_under_the_writer_is_told_to_the_next_and_at_the_end() {
+fn removing_the_folder_fails_the_next_append_and_close() {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().join("audit");
     let disk = Arc::new(FsDisk::open(&folder).unwrap());
     let (log, _) = Log::open(disk, config(), keys()).unwrap();
     runtime().block_on(async {
-        let kept = log.append(&record(0)).unwrap();
-        log.durable(kept).await.unwrap();
+        let acknowledged = log.append(&record(0)).unwrap();
+        log.durable(acknowledged).await.unwrap();
         std::fs::remove_dir_all(&folder).unwrap();
         let lost = log.append(&record(1)).unwrap();
         let error = log.durable(lost).await.unwrap_err();
@@ -158,12 +158,12 @@ fn a_folder_removed_under_the_writer_is_told_to_the_next_and_at_the_end() {
 }
 
 #[test]
-fn a_disk_that_stays_full_answers_each_and_forgets_nothing_kept() {
+fn a_full_disk_fails_every_append_and_keeps_durable_records() {
     let disk = SimDisk::new(6);
     let (log, _) = open_log(&disk);
     runtime().block_on(async {
-        let kept = log.append(&record(0)).unwrap();
-        log.durable(kept).await.unwrap();
+        let acknowledged = log.append(&record(0)).unwrap();
+        log.durable(acknowledged).await.unwrap();
         disk.set_space(Some(0));
         for _ in 0..50 {
             let position = log.append(&record(1)).unwrap();
@@ -171,7 +171,7 @@ fn a_disk_that_stays_full_answers_each_and_forgets_nothing_kept() {
             let error = log.durable(position).await.unwrap_err();
             assert_eq!(error.code(), "audit-disk-full");
         }
-        log.durable(kept).await.unwrap();
+        log.durable(acknowledged).await.unwrap();
         disk.set_space(None);
         log.close().await.unwrap();
     });
@@ -180,7 +180,7 @@ fn a_disk_that_stays_full_answers_each_and_forgets_nothing_kept() {
 }
 
 #[test]
-fn a_buffer_that_is_full_refuses_and_takes_again_later() {
+fn a_full_buffer_rejects_appends_until_it_drains() {
     let disk = SimDisk::new(7);
     let config = Config {
         buffer_bytes: 2_000,
@@ -227,17 +227,17 @@ fn dropping_the_last_handle_writes_and_signs_what_was_appended() {
 }
 
 #[test]
-fn a_crash_under_many_callers_loses_nothing_they_were_told_is_kept() {
+fn a_crash_under_concurrent_appends_loses_no_acknowledged_record() {
     let runtime = runtime();
     for seed in 0..120 {
         let disk = SimDisk::new(seed);
         let (log, _) = open_log(&disk);
         disk.crash_after(seed % 40);
-        let kept = runtime.block_on(async {
+        let acknowledged = runtime.block_on(async {
             let callers = (0..8_usize).map(|caller| {
                 let log = log.clone();
                 tokio::spawn(async move {
-                    let mut kept = Vec::new();
+                    let mut acknowledged = Vec::new();
                     for turn in 0..20 {
                         let number = caller * 100 + turn;
                         let Ok(position) = log.append(&intent(number)) else {
@@ -246,22 +246,22 @@ fn a_crash_under_many_callers_loses_nothing_they_were_told_is_kept() {
                         if log.durable(position).await.is_err() {
                             break;
                         }
-                        kept.push((position.index(), number));
+                        acknowledged.push((position.index(), number));
                     }
-                    kept
+                    acknowledged
                 })
             });
-            let mut kept = BTreeMap::new();
+            let mut acknowledged = BTreeMap::new();
             for caller in callers.collect::<Vec<_>>() {
-                kept.extend(caller.await.unwrap());
+                acknowledged.extend(caller.await.unwrap());
             }
-            kept
+            acknowledged
         });
         drop(log);
         let after = disk.after_crash(seed);
         open_store(&after).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         let found = all(&after);
-        for (index, number) in kept {
+        for (index, number) in acknowledged {
             let index = usize::try_from(index).unwrap();
             assert_eq!(found[index], json(&intent(number)), "seed {seed}");
         }
@@ -272,7 +272,7 @@ fn a_crash_under_many_callers_loses_nothing_they_were_told_is_kept() {
 #[test]
 fn an_idle_log_gets_a_head_over_its_last_records() {
     let disk = SimDisk::new(9);
-    // The clock stands still, so no group is ever the one that signs.
+    // The clock is frozen, so only the idle timer can trigger a head.
     let config = Config {
         head_ms: 1,
         ..config()
@@ -284,7 +284,7 @@ fn an_idle_log_gets_a_head_over_its_last_records() {
 }
 
 #[test]
-fn a_final_head_that_cannot_be_written_is_told_and_loses_no_record() {
+fn a_failed_final_head_is_reported_and_loses_no_record() {
     let disk = SimDisk::new(10);
     let config = Config {
         head_ms: u64::MAX,

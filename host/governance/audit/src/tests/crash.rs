@@ -8,8 +8,8 @@ use crate::store::Store;
 const GROUPS: [usize; 9] = [1, 3, 8, 2, 1, 9, 1, 5, 4];
 const SEEDS: u64 = 6;
 
-/// Writes groups until the disk crashes or all are written; how many records
-/// were acknowledged, from `from` on.
+/// Writes groups, starting at record `from`, until all are written or the disk crashes. Returns the
+/// total number of acknowledged records.
 fn write(store: &mut Store, from: usize) -> usize {
     let mut acknowledged = from;
     for size in GROUPS {
@@ -25,8 +25,7 @@ fn write(store: &mut Store, from: usize) -> usize {
     acknowledged
 }
 
-/// What must hold of a disk after a crash, given that `acknowledged` records
-/// were; how many there are.
+/// Checks that a crashed disk recovers with at least `acknowledged` records. Returns their count.
 fn check(disk: &SimDisk, acknowledged: usize, context: &str) -> usize {
     match verify_disk(disk, None) {
         Ok(report) => assert!(report.ok, "{context}: {report:?}"),
@@ -60,7 +59,7 @@ fn check(disk: &SimDisk, acknowledged: usize, context: &str) -> usize {
     found.len()
 }
 
-/// Operations that writing everything takes.
+/// Counts the disk operations of the full workload.
 fn operations() -> u64 {
     let disk = SimDisk::new(0);
     let (mut store, _) = open_store(&disk).unwrap();
@@ -69,7 +68,7 @@ fn operations() -> u64 {
     disk.operations()
 }
 
-/// The disk after a crash in operation `at`, and how much was acknowledged.
+/// Returns the disk after a crash in operation `at`, and the number of acknowledged records.
 fn crashed(at: u64, seed: u64) -> (SimDisk, usize) {
     let disk = SimDisk::new(seed);
     disk.crash_after(at);
@@ -94,7 +93,7 @@ fn nothing_acknowledged_is_lost_wherever_the_machine_crashes() {
             check(&disk, acknowledged, &format!("crash at {at}, seed {seed}"));
         }
     }
-    // Otherwise nothing was tested.
+    // Make sure that the crashes did produce torn writes.
     assert!(torn > 20, "{torn} torn tails");
 }
 
@@ -119,21 +118,21 @@ fn a_crash_while_recovering_from_a_crash_loses_nothing_either() {
 }
 
 #[test]
-fn a_log_goes_on_after_a_crash_and_survives_the_next() {
+fn a_recovered_log_accepts_writes_and_survives_another_crash() {
     for at in (0..operations()).step_by(3) {
         for seed in 0..3 {
             let (disk, acknowledged) = crashed(at, seed);
-            let there = check(&disk, acknowledged, "the first crash");
+            let recovered = check(&disk, acknowledged, "the first crash");
             disk.crash_after(at.wrapping_mul(7).wrapping_add(seed) % 60);
             let acknowledged = match open_store(&disk) {
-                Ok((mut store, _)) => write(&mut store, there),
-                Err(_) => there,
+                Ok((mut store, _)) => write(&mut store, recovered),
+                Err(_) => recovered,
             };
             let disk = disk.after_crash(seed);
             let context = format!("crash at {at}, seed {seed}, and again");
-            let there = check(&disk, acknowledged, &context);
+            let recovered = check(&disk, acknowledged, &context);
             let (mut store, _) = open_store(&disk).unwrap();
-            let written = write(&mut store, there);
+            let written = write(&mut store, recovered);
             assert_eq!(check(&disk, written, &context), written, "{context}");
             let head = verified(&disk).head.unwrap();
             assert_eq!(head.size, written as u64, "{context}");
@@ -156,11 +155,11 @@ fn a_process_that_dies_without_a_crash_of_the_machine_loses_nothing() {
 }
 
 #[test]
-fn what_a_dead_process_left_in_memory_is_on_the_disk_before_a_head_covers_it() {
+fn recovery_syncs_unsynced_records_before_a_head_covers_them() {
     for seed in 0..40 {
         let disk = SimDisk::new(seed);
         drop(open_store(&disk).unwrap());
-        // Written, and the process killed before its sync returned.
+        // Simulate a process that wrote a group and was killed before its sync returned.
         let link = chain::load(&disk).unwrap().links.remove(0);
         let marker = frame::Marker {
             segment: link.number,

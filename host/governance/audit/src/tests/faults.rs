@@ -7,7 +7,7 @@ use super::*;
 use crate::segment::{Part, file_name};
 use crate::store::Store;
 
-/// Commits a group; whether it was taken, with the code if not.
+/// Commits the records `from..to` as a group. Returns the error code on failure.
 fn commit(store: &mut Store, from: usize, to: usize) -> Result<(), &'static str> {
     let mut group = group(from, to);
     store
@@ -18,7 +18,7 @@ fn commit(store: &mut Store, from: usize, to: usize) -> Result<(), &'static str>
     Ok(())
 }
 
-fn check_holds(disk: &SimDisk, records: usize, context: &str) {
+fn check_contains(disk: &SimDisk, records: usize, context: &str) {
     let expected: Vec<_> = (0..records).map(|index| json(&record(index))).collect();
     assert_eq!(all(disk), expected, "{context}");
     let report = verify_disk(disk, None).unwrap();
@@ -26,7 +26,7 @@ fn check_holds(disk: &SimDisk, records: usize, context: &str) {
 }
 
 #[test]
-fn a_failed_sync_loses_its_group_alone_and_its_place_is_never_used_again() {
+fn a_failed_sync_loses_only_its_group_and_starts_a_new_segment() {
     for seed in 0..60 {
         for failing in 1..5_u32 {
             let context = format!("seed {seed}, {failing} failing");
@@ -35,7 +35,7 @@ fn a_failed_sync_loses_its_group_alone_and_its_place_is_never_used_again() {
             commit(&mut store, 0, 3).unwrap();
             disk.fail_syncs(failing);
             disk.fail_cuts(u32::from(seed % 2 == 0));
-            // The second sync is that of the cut, the others of new segments.
+            // The second failing sync follows the truncation; later ones belong to new segments.
             let mut refused = 0;
             while let Err(code) = commit(&mut store, 3, 7) {
                 assert_eq!(code, "audit-disk-failed");
@@ -46,48 +46,48 @@ fn a_failed_sync_loses_its_group_alone_and_its_place_is_never_used_again() {
             assert!(segments(&disk) >= 2, "{context}");
             commit(&mut store, 7, 9).unwrap();
             drop(store);
-            check_holds(&disk, 9, &context);
+            check_contains(&disk, 9, &context);
             let after = disk.after_crash(seed);
             let (_, recovery) = open_store(&after).unwrap();
             assert_eq!(recovery.records, 9, "{context}");
-            check_holds(&after, 9, &context);
+            check_contains(&after, 9, &context);
         }
     }
 }
 
 #[test]
-fn a_full_disk_refuses_by_name_and_serves_again_when_there_is_space() {
+fn a_full_disk_is_reported_and_writes_resume_when_space_is_freed() {
     for space in (0..3_000).step_by(61) {
         let context = format!("{space} bytes");
         let disk = SimDisk::new(space);
         let (mut store, _) = open_store(&disk).unwrap();
         commit(&mut store, 0, 3).unwrap();
         disk.set_space(Some(space));
-        let mut kept = 3;
+        let mut acknowledged = 3;
         let mut refused = 0;
         while refused < 4 {
-            match commit(&mut store, kept, kept + 2) {
-                Ok(()) => kept += 2,
+            match commit(&mut store, acknowledged, acknowledged + 2) {
+                Ok(()) => acknowledged += 2,
                 Err(code) => {
                     assert_eq!(code, "audit-disk-full", "{context}");
                     refused += 1;
                 }
             }
-            assert!(kept < 100, "the disk never filled");
+            assert!(acknowledged < 100, "the disk never filled");
         }
         let after = disk.after_crash(space);
         open_store(&after).unwrap();
         let found = all(&after).len();
-        assert!(found >= kept, "{context}");
+        assert!(found >= acknowledged, "{context}");
         disk.set_space(None);
-        commit(&mut store, kept, kept + 2).unwrap();
+        commit(&mut store, acknowledged, acknowledged + 2).unwrap();
         store.sign().unwrap();
         drop(store);
-        check_holds(&disk, kept + 2, &context);
+        check_contains(&disk, acknowledged + 2, &context);
         let after = disk.after_crash(space);
         open_store(&after).unwrap();
-        check_holds(&after, kept + 2, &context);
-        assert_eq!(verified(&after).head.unwrap().size, kept as u64 + 2);
+        check_contains(&after, acknowledged + 2, &context);
+        assert_eq!(verified(&after).head.unwrap().size, acknowledged as u64 + 2);
     }
 }
 
@@ -99,17 +99,17 @@ fn a_crash_right_after_a_failure_loses_nothing_acknowledged() {
         commit(&mut store, 0, 3).unwrap();
         disk.fail_syncs(1);
         disk.crash_after(seed % 12);
-        let mut kept = 3;
+        let mut acknowledged = 3;
         for _ in 0..4 {
-            if commit(&mut store, kept, kept + 4).is_ok() {
-                kept += 4;
+            if commit(&mut store, acknowledged, acknowledged + 4).is_ok() {
+                acknowledged += 4;
             }
         }
         let after = disk.after_crash(seed);
         assert!(verify_disk(&after, None).unwrap().ok, "seed {seed}");
         let (_, recovery) = open_store(&after).unwrap();
-        assert!(recovery.records >= kept as u64, "seed {seed}");
-        check_holds(
+        assert!(recovery.records >= acknowledged as u64, "seed {seed}");
+        check_contains(
             &after,
             usize::try_from(recovery.records).unwrap(),
             &format!("seed {seed}"),
@@ -118,7 +118,7 @@ fn a_crash_right_after_a_failure_loses_nothing_acknowledged() {
 }
 
 #[test]
-fn a_head_that_cannot_be_written_holds_no_record_up_and_comes_later() {
+fn a_failed_head_blocks_no_record_and_is_retried() {
     let disk = SimDisk::new(1);
     let (mut store, _) = open_store(&disk).unwrap();
     let mut three = group(0, 3);
@@ -150,32 +150,32 @@ fn a_clock_that_jumps_leaves_no_record_without_a_head() {
     let (mut store, _) = recover(&arc(&disk), config, &keys()).unwrap();
     commit(&mut store, 0, 3).unwrap();
     assert!(store.head().is_none(), "a head is not due yet");
-    // The machine slept: what is old is signed before the next is written.
+    // After a suspend, old records are signed before the next write.
     time.fetch_add(3_600_000, Ordering::Relaxed);
     store.sign_if_late().unwrap();
     assert_eq!(store.head().unwrap().size, 3);
-    // Set back, it no longer tells how long records have waited.
+    // After the clock goes backwards the elapsed time is unknown, so a head is signed.
     time.fetch_sub(3_600_000, Ordering::Relaxed);
     commit(&mut store, 3, 5).unwrap();
     assert_eq!(store.head().unwrap().size, 5);
 }
 
-/// What may be done to the segment that is written to, and undone.
-fn check_displaced(take_away: impl Fn(&SimDisk, &str), put_back: impl Fn(&SimDisk, &str)) {
+/// Checks that commits fail after `displace` acts on the active segment, until `restore` undoes it.
+fn check_displaced(displace: impl Fn(&SimDisk, &str), restore: impl Fn(&SimDisk, &str)) {
     let disk = SimDisk::new(3);
     let live = file_name(0, Part::Log);
     let (mut store, _) = open_store(&disk).unwrap();
     commit(&mut store, 0, 3).unwrap();
-    take_away(&disk, &live);
+    displace(&disk, &live);
     for _ in 0..3 {
         assert_eq!(commit(&mut store, 3, 7), Err("audit-displaced"));
     }
     assert_eq!(segments_begun(&disk), 1, "nothing may hide that it is gone");
     assert_eq!(store.count(), 3);
-    put_back(&disk, &live);
+    restore(&disk, &live);
     commit(&mut store, 3, 5).unwrap();
     store.sign().unwrap();
-    check_holds(&disk, 5, "put back");
+    check_contains(&disk, 5, "put back");
 }
 
 fn segments_begun(disk: &SimDisk) -> usize {
@@ -185,7 +185,7 @@ fn segments_begun(disk: &SimDisk) -> usize {
 }
 
 #[test]
-fn a_segment_taken_away_takes_no_record_until_it_is_back() {
+fn a_moved_segment_rejects_writes_until_restored() {
     check_displaced(
         |disk, live| disk.rename(live, "elsewhere.log").unwrap(),
         |disk, live| disk.rename("elsewhere.log", live).unwrap(),
@@ -193,7 +193,7 @@ fn a_segment_taken_away_takes_no_record_until_it_is_back() {
 }
 
 #[test]
-fn a_segment_replaced_takes_no_record_until_it_is_back() {
+fn a_replaced_segment_rejects_writes_until_restored() {
     check_displaced(
         |disk, live| {
             disk.rename(live, "the true one").unwrap();
@@ -205,7 +205,7 @@ fn a_segment_replaced_takes_no_record_until_it_is_back() {
 }
 
 #[test]
-fn a_segment_cut_by_another_takes_no_record() {
+fn an_externally_truncated_segment_rejects_writes() {
     let disk = SimDisk::new(3);
     let (mut store, _) = open_store(&disk).unwrap();
     commit(&mut store, 0, 3).unwrap();
@@ -229,7 +229,7 @@ fn a_head_is_not_signed_over_records_that_are_gone() {
 }
 
 #[test]
-fn settings_and_keys_that_do_not_fit_are_refused() {
+fn invalid_settings_and_wrong_or_missing_keys_are_rejected() {
     let disk = written(3);
     let other = Keys::from_secrets([9; 32], &[2; 32]);
     let error = recover(&arc(&disk), config(), &other)

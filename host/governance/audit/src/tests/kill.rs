@@ -6,12 +6,12 @@ use std::process::{Command, Stdio};
 use super::*;
 use crate::{FsDisk, verify};
 
-/// Names the folder to the process that is to be killed.
+/// The environment variable that passes the log's folder to the child process.
 const CHILD: &str = "KGENTS_AUDIT_TEST_FOLDER";
 const WRITERS: usize = 16;
 const TEST: &str = "tests::kill::a_process_killed_under_load_keeps_what_it_acknowledged";
 
-/// Writes until it is killed, and says what is durable: index and number.
+/// Appends until killed, printing the index and number of each durable record.
 fn write_until_killed(folder: &str) {
     let disk = Arc::new(FsDisk::open(folder.as_ref()).unwrap());
     let config = Config {
@@ -68,7 +68,7 @@ fn a_process_killed_under_load_keeps_what_it_acknowledged() {
         }
         child.kill().unwrap();
         child.wait().unwrap();
-        // What it said before it died, whole lines of it, counts as well.
+        // Also count the complete lines that the child printed before it died.
         lines.map_while(Result::ok).for_each(&mut take);
         let report = verify(dir.path()).unwrap();
         assert!(report.ok, "round {round}: {report:?}");

@@ -92,8 +92,8 @@ fn outcome(number: usize) -> Record {
     })
 }
 
-/// The record number `index` of every test's log: intents at even places, each
-/// with its outcome behind it.
+/// Returns record `index` of the standard test log: intents at even indexes, each followed by its
+/// outcome.
 fn record(index: usize) -> Record {
     match index % 2 {
         0 => intent(index / 2),

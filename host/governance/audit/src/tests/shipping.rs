@@ -1,4 +1,4 @@
-//! What a sidecar needs of its log, and readers of what it shipped.
+//! Tests for log shipping: incremental reads, discarding shipped records, and call pairing.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ fn two_ends_of_a_call_pair_once_and_in_either_order() {
     for (event, expected) in [
         (event(1, Some("caller"), None), Pairing::First),
         (event(2, Some("callee"), Some(1)), Pairing::Repeats),
-        // A caller that repeats a name hides nothing.
+        // Reusing an event name must not hide a call.
         (event(3, Some("callee"), Some(1)), Pairing::First),
         (event(4, Some("callee"), Some(1)), Pairing::First),
         (event(5, Some("callee"), Some(6)), Pairing::First),

@@ -6,7 +6,7 @@ use crate::merkle::leaf;
 use crate::note::{NoteSigner, VerifierKey};
 use crate::segment::{Part, file_name};
 
-/// Where the frames of segment `number` stand, by index in it: from, to.
+/// Returns the start and end offset of each record frame in a segment.
 fn frames(bytes: &[u8]) -> Vec<(usize, usize)> {
     let mut at = 0;
     let mut found = Vec::new();
@@ -24,7 +24,7 @@ fn frames(bytes: &[u8]) -> Vec<(usize, usize)> {
     found
 }
 
-/// The segment in which record `index` stands, and its place in it.
+/// Returns the segment that contains record `index`, and the record's position in it.
 fn segment_of(disk: &SimDisk, index: u64) -> (u64, usize) {
     let chain = chain::load(disk).unwrap();
     let link = chain
@@ -39,8 +39,8 @@ fn segment_of(disk: &SimDisk, index: u64) -> (u64, usize) {
     )
 }
 
-/// Changes the segment of record `index`, given its bytes, its frames' places
-/// and which of them the record is.
+/// Calls `change` with the bytes and frame offsets of the segment that contains record `index`, and
+/// the record's position in it. Returns the segment's file name.
 fn tamper(
     disk: &SimDisk,
     index: u64,
@@ -55,7 +55,7 @@ fn tamper(
     name
 }
 
-/// Verifying names `index` and says `why`; opening refuses if it can see it.
+/// Asserts that verification reports this record, event, file and reason.
 fn check(disk: &SimDisk, index: u64, event: Option<String>, file: &str, why: &str) {
     let report = verify_disk(disk, None).unwrap();
     let bad = report
@@ -93,10 +93,10 @@ fn rewrite(bytes: &mut Vec<u8>, (from, to): (usize, usize)) -> crate::merkle::Ha
 
 const RECORDS: usize = 40;
 /// Records in the first, a middle and the last segment.
-const PLACES: [u64; 5] = [0, 7, 20, 37, 39];
+const INDEXES: [u64; 5] = [0, 7, 20, 37, 39];
 
 #[test]
-fn a_log_that_nobody_touched_verifies() {
+fn an_unmodified_log_verifies() {
     let disk = written(RECORDS);
     assert!(segments(&disk) > 3);
     let report = verified(&disk);
@@ -137,7 +137,7 @@ fn every_flipped_byte_of_the_log_is_found() {
 
 #[test]
 fn a_flipped_byte_names_its_record() {
-    for index in PLACES {
+    for index in INDEXES {
         let disk = written(RECORDS);
         let file = tamper(&disk, index, |bytes, frames, at| {
             bytes[frames[at].1 - 5] ^= 1
@@ -150,8 +150,8 @@ fn a_flipped_byte_names_its_record() {
 }
 
 #[test]
-fn a_removed_record_names_its_place() {
-    for index in PLACES {
+fn a_removed_record_is_reported_at_its_index() {
+    for index in INDEXES {
         let disk = written(RECORDS);
         let file = tamper(&disk, index, |bytes, frames, at| {
             bytes.drain(frames[at].0..frames[at].1);
@@ -164,7 +164,7 @@ fn a_removed_record_names_its_place() {
             "{bad:?}"
         );
     }
-    // In the middle of a group what stands there now is the next record.
+    // In the middle of a group, the report names the record that moved into the gap.
     let disk = written(RECORDS);
     let file = tamper(&disk, 7, |bytes, frames, at| {
         bytes.drain(frames[at].0..frames[at].1);
@@ -252,25 +252,25 @@ fn a_record_rewritten_with_its_leaf_hash_is_narrowed_to_its_head() {
 }
 
 #[test]
-fn a_changed_leaf_hash_is_told_from_a_changed_record() {
+fn a_changed_leaf_hash_is_distinguished_from_a_changed_record() {
     let disk = written(RECORDS);
     let (segment, at) = segment_of(&disk, 20);
     let leaves = file_name(segment, Part::Leaves);
     assert!(disk.tamper(&leaves, |bytes| bytes[at * 32] ^= 1));
     check(&disk, 20, event(20), &leaves, "leaf hash was changed");
-    // Leaf hashes that are missing prove nothing either way: roots do.
+    // Missing leaf hashes are not damage, since the signed roots still verify the records.
     let disk = written(RECORDS);
     assert!(disk.tamper(&leaves, Vec::clear));
     verified(&disk);
 }
 
 #[test]
-fn a_log_cut_at_its_end_is_found_by_its_head() {
+fn a_head_reveals_a_truncated_log() {
     let disk = written(RECORDS);
     let file = tamper(&disk, 39, |bytes, frames, at| bytes.truncate(frames[at].0));
     check(&disk, 39, None, &file, "ends after 39 records");
     refuses_to_open(&disk);
-    // In the middle of a record it looks torn, but for the head.
+    // A cut inside a record would look like a torn write if no head covered it.
     let disk = written(RECORDS);
     let file = tamper(&disk, 39, |bytes, frames, at| {
         bytes.truncate(frames[at].1 - 1)
@@ -313,19 +313,23 @@ fn heads_of_another_key_are_found() {
     assert_eq!(bad.file, heads);
     assert!(bad.why.contains("not signed by this key"), "{bad:?}");
     refuses_to_open(&disk);
-    // Replaced all over, key and heads: only who knows the right key sees it.
+    // If both the key and the heads are replaced, only a trusted key detects it.
     let trusted = VerifierKey::parse(&forger.verifier().to_string()).unwrap();
     let report = verify_disk(&written(3), Some(&trusted)).unwrap();
     assert_eq!(
         report.first_bad.map(|bad| bad.file),
         Some("vkey".to_owned())
     );
-    let own = NoteSigner::new("kgents/eu-1/audit", &[1; 32]).unwrap();
-    assert!(verify_disk(&written(3), Some(own.verifier())).unwrap().ok);
+    let original = NoteSigner::new("kgents/eu-1/audit", &[1; 32]).unwrap();
+    assert!(
+        verify_disk(&written(3), Some(original.verifier()))
+            .unwrap()
+            .ok
+    );
 }
 
 #[test]
-fn heads_that_were_removed_are_missed_where_a_segment_was_closed() {
+fn removing_a_sealed_segments_heads_is_detected() {
     let disk = written(RECORDS);
     let heads = file_name(1, Part::Heads);
     assert!(disk.tamper(&heads, Vec::clear));
@@ -334,8 +338,8 @@ fn heads_that_were_removed_are_missed_where_a_segment_was_closed() {
     assert!(bad.why.contains("missing"), "{bad:?}");
 }
 
-/// The outcome number `index` of a log that has one every ten seconds.
-fn outcome_in_time(index: u64) -> Record {
+/// Returns outcome `index` of a log with one outcome every ten seconds.
+fn timed_outcome(index: u64) -> Record {
     let Record::Outcome(mut kept) = outcome(usize::try_from(index).unwrap()) else {
         panic!("an outcome was made");
     };
@@ -343,8 +347,8 @@ fn outcome_in_time(index: u64) -> Record {
     Record::Outcome(kept)
 }
 
-/// A log in one segment of `records` outcomes, ten seconds apart, of which
-/// heads cover all but those from `unsigned_from` on.
+/// Writes one segment of `records` outcomes, ten seconds apart. Those from `unsigned_from` on are
+/// left unsigned.
 fn written_over_time(records: u64, unsigned_from: u64) -> SimDisk {
     let disk = SimDisk::new(0);
     let config = Config {
@@ -354,7 +358,7 @@ fn written_over_time(records: u64, unsigned_from: u64) -> SimDisk {
     };
     let (mut store, _) = recover(&arc(&disk), config, &keys()).unwrap();
     for index in 0..records {
-        let record = outcome_in_time(index);
+        let record = timed_outcome(index);
         let mut framed = Vec::new();
         frame::encode_record(json(&record).as_bytes(), &mut framed);
         let mut group = Group::default();
@@ -368,7 +372,7 @@ fn written_over_time(records: u64, unsigned_from: u64) -> SimDisk {
     disk
 }
 
-fn name_in_time(index: u64) -> Option<String> {
+fn timed_event_name(index: u64) -> Option<String> {
     Some(name(usize::try_from(index).unwrap()))
 }
 
@@ -390,7 +394,7 @@ fn a_trail_whose_heads_were_emptied_is_damaged_from_its_first_record() {
         check(
             &disk,
             0,
-            name_in_time(0),
+            timed_event_name(0),
             &log,
             "no signed head covers the record",
         );
@@ -399,7 +403,7 @@ fn a_trail_whose_heads_were_emptied_is_damaged_from_its_first_record() {
 }
 
 #[test]
-fn heads_cut_back_leave_their_records_damaged() {
+fn truncating_the_heads_file_is_detected() {
     let disk = written_over_time(20, 20);
     let heads = file_name(0, Part::Heads);
     assert!(disk.tamper(&heads, |bytes| {
@@ -410,7 +414,7 @@ fn heads_cut_back_leave_their_records_damaged() {
     check(
         &disk,
         1,
-        name_in_time(1),
+        timed_event_name(1),
         &log,
         "no signed head covers the record",
     );
@@ -418,22 +422,22 @@ fn heads_cut_back_leave_their_records_damaged() {
 }
 
 #[test]
-fn a_trail_without_its_files_of_heads_is_damaged_however_young() {
+fn a_missing_heads_file_is_damage_even_in_a_new_log() {
     let disk = written_over_time(2, 2);
     disk.remove(&file_name(0, Part::Heads)).unwrap();
     disk.remove(&file_name(0, Part::Leaves)).unwrap();
     let log = file_name(0, Part::Log);
-    check(&disk, 0, name_in_time(0), &log, "is missing");
+    check(&disk, 0, timed_event_name(0), &log, "is missing");
     refuses_to_open(&disk);
 }
 
 #[test]
-fn what_a_killed_writer_had_no_time_to_sign_is_not_damage() {
+fn records_left_unsigned_by_a_crash_are_not_damage() {
     for unsigned_from in [0, 14] {
         let records = unsigned_from + 6;
         let disk = written_over_time(records, unsigned_from);
         assert_eq!(verified(&disk).unsigned, 6);
-        // The next run signs it before anything is added.
+        // Reopening signs the records before anything is appended.
         let (log, recovery) = open_log(&disk);
         assert_eq!(recovery.records, records);
         let after = disk.after_crash(1);
@@ -443,9 +447,8 @@ fn what_a_killed_writer_had_no_time_to_sign_is_not_damage() {
 }
 
 #[test]
-fn a_broken_record_before_a_group_is_never_taken_for_a_torn_one() {
-    // No head covers these records: only the group behind says that they were
-    // durable.
+fn a_corrupt_record_before_a_later_group_is_not_a_torn_write() {
+    // No head covers these records, so only the next group's marker proves them durable.
     let disk = SimDisk::new(0);
     let config = Config {
         head_ms: u64::MAX,
