@@ -1,5 +1,5 @@
-//! Pheromones that Pheromone resources declare. They are kept in memory only: each is derived
-//! from its resource, decays from the time that it names, and ends when it is removed.
+//! Pheromones declared by Pheromone resources. They are held in memory only: each decays from the
+//! time that its resource states, and ends when the resource is removed.
 
 use crate::Pheromones;
 use crate::rows::Row;
@@ -9,15 +9,15 @@ use kgents_types::{Failure, PheromoneDraft};
 /// A pheromone as a resource declares it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Declared {
-    /// The emitter that is shown.
+    /// The emitter name shown to clients.
     pub source: String,
     /// When its decay starts, in milliseconds since the Unix epoch.
     pub emitted_at_ms: u64,
-    /// The rest.
+    /// The type, intensity and other fields.
     pub draft: PheromoneDraft,
 }
 
-/// Where resources come from.
+/// The source of Pheromone resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeclaredBy {
     /// The mesh folder.
@@ -27,33 +27,36 @@ pub enum DeclaredBy {
 }
 
 impl Pheromones {
-    /// Replaces the pheromones from one place; unchanged ones keep their ids.
+    /// Replaces the pheromones declared by one source. Unchanged ones keep their ids.
     ///
     /// # Errors
-    /// The first that is invalid; nothing is changed then.
-    pub fn declare(&self, by: DeclaredBy, wanted: &[Declared]) -> Result<(), Failure> {
-        let _one_at_a_time = self.emitting.lock();
+    /// Returns the error for the first invalid pheromone, and changes nothing.
+    pub fn declare(&self, by: DeclaredBy, desired: &[Declared]) -> Result<(), Failure> {
+        let _write_guard = self.emitting.lock();
         let mut declared = self.declared.lock();
         let mut new = Vec::new();
-        for one in wanted {
+        for pheromone in desired {
             if !declared
                 .iter()
-                .any(|known| known.0 == by && known.1 == *one)
+                .any(|existing| existing.0 == by && existing.1 == *pheromone)
             {
-                let signal = self.accept(&one.source, &one.draft, one.emitted_at_ms)?;
-                let payload = one.draft.payload.clone();
-                new.push((one, Row::new(&signal, payload, Lineage::default())));
+                let signal =
+                    self.accept(&pheromone.source, &pheromone.draft, pheromone.emitted_at_ms)?;
+                let payload = pheromone.draft.payload.clone();
+                new.push((pheromone, Row::new(&signal, payload, Lineage::default())));
             }
         }
-        let removed = declared.extract_if(.., |known| known.0 == by && !wanted.contains(&known.1));
-        let gone: Vec<u64> = removed.map(|(_, _, number)| number).collect();
+        let removed = declared.extract_if(.., |existing| {
+            existing.0 == by && !desired.contains(&existing.1)
+        });
+        let removed_numbers: Vec<u64> = removed.map(|(_, _, number)| number).collect();
         let mut rows = self.rows.write();
-        rows.remove(&gone);
-        for (one, row) in new {
+        rows.remove(&removed_numbers);
+        for (pheromone, row) in new {
             let number = rows.next;
             rows.next = number.saturating_add(1);
             rows.push(number, row);
-            declared.push((by, one.clone(), number));
+            declared.push((by, pheromone.clone(), number));
         }
         Ok(())
     }

@@ -23,47 +23,44 @@ pub use rows::Origin;
 use rows::{Kind, Row, Rows};
 use std::sync::Arc;
 
-/// Sensed at most, however many are asked for.
-const SENSED_MAX: u32 = 1000;
-/// Sensed when nothing is said.
-const SENSED_DEFAULT: u32 = 100;
-/// Largest payload of one.
+/// Upper bound on a query's `limit`.
+const LIMIT_MAX: u32 = 1000;
+/// The `limit` of a query that sets none.
+const LIMIT_DEFAULT: u32 = 100;
+/// Maximum size of a pheromone's payload.
 const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
-/// Most that may be in the air at once; a flood is refused, not stored.
+/// Maximum number of active pheromones. Further emissions are rejected.
 const ROWS_MAX: usize = 20_000;
 
 /// A pheromone as a reflex senses it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ActivePheromone {
-    /// Who emitted it.
+    /// The emitter's name.
     pub source: String,
-    /// Whom it is meant for; none for everybody.
+    /// The target agent; `None` for a broadcast.
     pub target: Option<String>,
-    /// Strength now, 0.01 to 1.0.
+    /// Current intensity, 0.01 to 1.0.
     pub intensity: f64,
     /// Milliseconds since the Unix epoch.
     pub emitted_at_ms: u64,
-    /// The reflexes that led to it.
+    /// The chain of reflexes that caused it.
     pub reflexes: Lineage,
 }
 
-/// All pheromones in the air.
+/// The store of active pheromones.
 pub struct Pheromones {
     decider: Decider,
     store: Arc<Store>,
     rows: RwLock<Rows>,
-    /// Held by whoever emits, so that nobody who senses waits for the disk.
+    /// Serializes writers, so that `rows` stays unlocked for readers during disk I/O.
     emitting: Mutex<()>,
     history: Option<History>,
-    /// The rows of Pheromone resources, by their numbers.
+    /// The declared pheromones, each with its source and row number.
     declared: Mutex<Vec<(DeclaredBy, Declared, u64)>>,
 }
 
 impl Pheromones {
-    /// Reads what is stored.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Loads the stored pheromones, skipping unreadable rows.
     pub fn open(decider: Decider, store: Arc<Store>) -> Result<Self, store::Error> {
         let mut rows = Rows::default();
         for (number, bytes) in store.pheromones()? {
@@ -85,22 +82,21 @@ impl Pheromones {
         })
     }
 
-    /// Has every emission kept, and what is in the air already.
+    /// Records the active pheromones and all later emissions in `history`.
     #[must_use]
     pub fn keeping(mut self, history: History) -> Self {
         let kinds = self.rows.get_mut().kinds.values();
-        let kept = kinds.flat_map(|kind| &kind.rows).map(Row::kept);
-        let kept: Vec<PheromoneRecord> = kept.collect();
-        history.note(move |book| kept.iter().for_each(|one| book.write(None, one)));
+        let records = kinds.flat_map(|kind| &kind.rows).map(Row::to_record);
+        let records: Vec<PheromoneRecord> = records.collect();
+        history.note(move |writer| records.iter().for_each(|record| writer.write(None, record)));
         self.history = Some(history);
         self
     }
 
-    /// Emits one; durable when it returns. Blocks for a commit. What has faded
-    /// is removed along the way.
+    /// Stores a new pheromone and removes the expired ones. Blocks until the commit is durable.
     ///
     /// # Errors
-    /// `InvalidParams` with every field that is wrong, `Unavailable`.
+    /// `InvalidParams` lists every invalid field. `Unavailable` if the store is full or fails.
     pub fn emit(
         &self,
         source: &str,
@@ -113,12 +109,12 @@ impl Pheromones {
             origin,
             ..Row::new(&signal, draft.payload.clone(), reflexes)
         };
-        let _one_at_a_time = self.emitting.lock();
-        let (gone, count, number) = {
+        let _write_guard = self.emitting.lock();
+        let (expired, count, number) = {
             let rows = self.rows.read();
-            (self.gone(&rows, now_ms)?, rows.len(), rows.next)
+            (self.expired(&rows, now_ms)?, rows.len(), rows.next)
         };
-        if count.saturating_sub(gone.len()) >= ROWS_MAX {
+        if count.saturating_sub(expired.len()) >= ROWS_MAX {
             return Err(
                 Failure::new(FailureKind::Unavailable, "too many active pheromones")
                     .hint("wait for some to decay, or emit with a shorter half-life"),
@@ -126,7 +122,7 @@ impl Pheromones {
         }
         let bytes = serde_json::to_vec(&row).unwrap_or_default();
         self.store
-            .put_pheromone(number, &bytes, &gone)
+            .put_pheromone(number, &bytes, &expired)
             .map_err(|error| {
                 tracing::error!(code = error.code(), "cannot store a pheromone");
                 Failure::new(FailureKind::Unavailable, "cannot store the pheromone")
@@ -137,36 +133,33 @@ impl Pheromones {
         }
         let mut rows = self.rows.write();
         rows.next = number.saturating_add(1);
-        rows.remove(&gone);
+        rows.remove(&expired);
         rows.push(number, row);
         Ok(payload)
     }
 
-    /// Deletes those that `is_meant` selects by origin, source and time of emission. Returns their
-    /// number. Blocks.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Deletes the pheromones that `matches` selects by origin, source and emission time, and
+    /// returns their count. Blocks.
     pub fn erase(
         &self,
-        is_meant: impl Fn(Option<&Origin>, &str, u64) -> bool,
+        matches: impl Fn(Option<&Origin>, &str, u64) -> bool,
     ) -> Result<usize, store::Error> {
-        let _one_at_a_time = self.emitting.lock();
-        let mut gone: Vec<u64> = (self.rows.read().kinds.values())
+        let _write_guard = self.emitting.lock();
+        let mut erased: Vec<u64> = (self.rows.read().kinds.values())
             .flat_map(|kind| &kind.rows)
-            .filter(|(_, row)| is_meant(row.origin.as_ref(), &row.source, row.emitted_at_ms))
+            .filter(|(_, row)| matches(row.origin.as_ref(), &row.source, row.emitted_at_ms))
             .map(|(number, _)| *number)
             .collect();
-        gone.sort_unstable();
-        self.store.remove_pheromones(&gone)?;
-        self.rows.write().remove(&gone);
-        Ok(gone.len())
+        erased.sort_unstable();
+        self.store.remove_pheromones(&erased)?;
+        self.rows.write().remove(&erased);
+        Ok(erased.len())
     }
 
-    /// The pheromone that a draft becomes.
+    /// Validates a draft and fills in its defaults, without storing it.
     ///
     /// # Errors
-    /// `InvalidParams` with every field that is wrong, `Unavailable`.
+    /// `InvalidParams` lists every invalid field. `Unavailable` if the decider fails.
     pub fn accept(
         &self,
         source: &str,
@@ -194,26 +187,25 @@ impl Pheromones {
             now_ms,
         );
         accepted
-            .map_err(|error| failed(&error))?
-            .map_err(|problems| refused(&problems))
+            .map_err(|error| decider_failure(&error))?
+            .map_err(|problems| invalid_params(&problems))
     }
 
-    /// A number that grows with each that is emitted.
+    /// Returns a counter that increases with every emission.
     pub fn emitted(&self) -> u64 {
         self.rows.read().next
     }
 
-    /// The types that are in the air, or were until lately; sorted.
+    /// Returns the sorted types of the stored pheromones, including expired ones not yet removed.
     pub fn kinds(&self) -> Vec<String> {
         self.rows.read().kinds.keys().cloned().collect()
     }
 
-    /// Senses what passes the filter, strongest first. `except` are types that
-    /// are not looked at.
+    /// Lists the pheromones that match `filter`, strongest first, skipping the types in `except`.
     ///
     /// # Errors
-    /// `InvalidParams` for a filter out of range or a type that there is not,
-    /// `Unavailable`.
+    /// `InvalidParams` for an out-of-range filter or an unknown type. `Unavailable` if the decider
+    /// fails.
     pub fn sense(
         &self,
         filter: &SenseFilter,
@@ -228,8 +220,8 @@ impl Pheromones {
             self.check_kind(kind, now_ms)?;
         }
         let limit = match filter.limit {
-            None | Some(0) => SENSED_DEFAULT,
-            Some(limit) => limit.min(SENSED_MAX),
+            None | Some(0) => LIMIT_DEFAULT,
+            Some(limit) => limit.min(LIMIT_MAX),
         };
         let (only, filter) = (
             filter.kind.as_deref(),
@@ -247,7 +239,9 @@ impl Pheromones {
                 sensed.extend(self.sense_kind(kind, &filter, now_ms)?);
             }
         }
-        sensed.sort_by(|(a, strong), (b, weak)| weak.total_cmp(strong).then(a.0.cmp(&b.0)));
+        sensed.sort_by(|(a, a_intensity), (b, b_intensity)| {
+            b_intensity.total_cmp(a_intensity).then(a.0.cmp(&b.0))
+        });
         let pheromones = sensed
             .into_iter()
             .take(limit as usize)
@@ -256,10 +250,7 @@ impl Pheromones {
         Ok(Payload::of(&PheromoneList { pheromones }))
     }
 
-    /// What is in the air of one type, strongest first, at most `limit`.
-    ///
-    /// # Errors
-    /// `Unavailable`.
+    /// Returns up to `limit` active pheromones of one type, strongest first.
     pub fn air(
         &self,
         kind: &str,
@@ -282,7 +273,7 @@ impl Pheromones {
         Ok(sensed.map(active).collect())
     }
 
-    /// Those of one type that pass the filter, strongest first.
+    /// Returns the rows of one type that match `filter`, strongest first.
     fn sense_kind<'a>(
         &self,
         kind: &'a Kind,
@@ -290,13 +281,12 @@ impl Pheromones {
         now_ms: u64,
     ) -> Result<impl Iterator<Item = (&'a (u64, Row), f64)> + use<'a>, Failure> {
         let sensed = self.decider.sense(&kind.signals, filter, now_ms);
-        let sensed = sensed.map_err(|error| failed(&error))?;
+        let sensed = sensed.map_err(|error| decider_failure(&error))?;
         let row = |s: Sensed| Some((kind.rows.get(s.index as usize)?, s.intensity));
         Ok(sensed.into_iter().filter_map(row))
     }
 
-    /// Fails unless a pheromone of that type could be emitted: nothing would
-    /// ever be sensed, and a slip of the pen would look like silence.
+    /// Rejects a type that cannot be emitted. Otherwise a typo would look like an empty result.
     fn check_kind(&self, kind: &str, now_ms: u64) -> Result<(), Failure> {
         let draft = Draft {
             kind: kind.to_owned(),
@@ -307,27 +297,27 @@ impl Pheromones {
             ttl_seconds: None,
         };
         let accepted = self.decider.accept(&draft, &[], now_ms);
-        match accepted.map_err(|error| failed(&error))? {
+        match accepted.map_err(|error| decider_failure(&error))? {
             Ok(_) => Ok(()),
-            Err(problems) => Err(refused(&problems)),
+            Err(problems) => Err(invalid_params(&problems)),
         }
     }
 
-    /// Numbers of the rows that are not sensed any more.
-    fn gone(&self, rows: &Rows, now_ms: u64) -> Result<Vec<u64>, Failure> {
-        let mut gone = Vec::new();
+    /// Returns the sorted numbers of the expired rows.
+    fn expired(&self, rows: &Rows, now_ms: u64) -> Result<Vec<u64>, Failure> {
+        let mut expired = Vec::new();
         for kind in rows.kinds.values() {
             let alive = self.sense_kind(kind, &ALL, now_ms)?;
             let alive: std::collections::HashSet<u64> = alive.map(|((n, _), _)| *n).collect();
             let numbers = kind.rows.iter().map(|(number, _)| *number);
-            gone.extend(numbers.filter(|number| !alive.contains(number)));
+            expired.extend(numbers.filter(|number| !alive.contains(number)));
         }
-        gone.sort_unstable();
-        Ok(gone)
+        expired.sort_unstable();
+        Ok(expired)
     }
 }
 
-/// Whatever is not gone.
+/// Matches every active pheromone.
 const ALL: Filter = Filter {
     kind: None,
     target: None,
@@ -335,7 +325,7 @@ const ALL: Filter = Filter {
     limit: 0,
 };
 
-fn refused(problems: &[Problem]) -> Failure {
+fn invalid_params(problems: &[Problem]) -> Failure {
     let text: Vec<String> = problems
         .iter()
         .map(|problem| format!("`{}`: {}", problem.field, problem.message))
@@ -343,7 +333,7 @@ fn refused(problems: &[Problem]) -> Failure {
     Failure::new(FailureKind::InvalidParams, text.join("; "))
 }
 
-fn failed(error: &kgents_engine::Error) -> Failure {
+fn decider_failure(error: &kgents_engine::Error) -> Failure {
     tracing::error!(code = error.code(), %error, "the pheromone decider failed");
     Failure::new(
         FailureKind::Unavailable,

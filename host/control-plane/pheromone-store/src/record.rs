@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 /// A pheromone that was emitted, without its payload.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PheromoneRecord {
-    /// Its number; with the time of its emission no other has it. One that was in the air
-    /// when the mesh began is kept again.
+    /// The row number, unique together with the emission time. A pheromone that is still active
+    /// at startup is recorded again.
     pub number: u64,
-    /// As it was stored.
+    /// The stored pheromone.
     pub signal: Pheromone,
 }
 

@@ -42,14 +42,14 @@ pub struct Origin {
 #[derive(Default)]
 pub(super) struct Rows {
     pub next: u64,
-    /// By type, so that who senses one does not pay for the others.
+    /// Indexed by type, so that a query for one type does not scan the others.
     pub kinds: BTreeMap<String, Kind>,
 }
 
-/// Those of one type, oldest first.
+/// The pheromones of one type, oldest first.
 #[derive(Default)]
 pub(super) struct Kind {
-    /// Number and row, and the row as the decider takes it.
+    /// The numbered rows. `signals` holds the same rows, in the same order, in the decider's form.
     pub rows: Vec<(u64, Row)>,
     pub signals: Vec<Pheromone>,
 }
@@ -65,14 +65,14 @@ impl Rows {
         kind.rows.push((number, row));
     }
 
-    pub fn remove(&mut self, gone: &[u64]) {
-        if gone.is_empty() {
+    pub fn remove(&mut self, sorted_numbers: &[u64]) {
+        if sorted_numbers.is_empty() {
             return;
         }
         self.kinds.retain(|_, kind| {
             let before = kind.rows.len();
             kind.rows
-                .retain(|(number, _)| gone.binary_search(number).is_err());
+                .retain(|(number, _)| sorted_numbers.binary_search(number).is_err());
             if kind.rows.len() != before {
                 kind.signals = kind.rows.iter().map(|(_, row)| row.signal()).collect();
             }
@@ -97,7 +97,7 @@ impl Row {
         }
     }
 
-    pub fn kept((number, row): &(u64, Self)) -> PheromoneRecord {
+    pub fn to_record((number, row): &(u64, Self)) -> PheromoneRecord {
         PheromoneRecord {
             number: *number,
             signal: row.signal(),

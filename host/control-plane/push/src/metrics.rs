@@ -6,7 +6,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// What became of a try.
+/// The outcome of a delivery attempt.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct OutcomeLabel {
     outcome: &'static str,
@@ -20,7 +20,7 @@ pub struct PushMetrics {
 }
 
 impl PushMetrics {
-    /// Registers them.
+    /// Adds the metrics to `registry`.
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "kgents_notifications",
@@ -34,19 +34,19 @@ impl PushMetrics {
         );
     }
 
-    /// Tells how many tasks are watched now.
+    /// Sets the number of watched tasks.
     pub fn count_watched(&self, count: usize) {
         self.watched.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    /// Counts a try.
+    /// Counts a delivery attempt.
     pub fn sent(&self, outcome: &'static str) {
         self.notifications
             .get_or_create(&OutcomeLabel { outcome })
             .inc();
     }
 
-    /// How many tries had this outcome.
+    /// Returns the number of attempts with this outcome.
     pub fn count(&self, outcome: &'static str) -> u64 {
         self.notifications
             .get_or_create(&OutcomeLabel { outcome })

@@ -1,6 +1,6 @@
 //! Delivers each task event to each of the task's webhooks, with retries for a limited time.
 
-use super::share::{Quota, Waiting};
+use super::quota::{Quota, Waiting};
 use super::signer::Notification;
 use super::{Key, Push, WAITING_MAX};
 use kgents_a2a::push::task_of_old;
@@ -12,20 +12,19 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::task::JoinSet;
 
-/// How often an event is tried; with the waits between, some four minutes.
-const TRIES_MAX: u32 = 10;
+/// Maximum delivery attempts per event. With the default backoff they span about four minutes.
+const ATTEMPTS_MAX: u32 = 10;
 
-/// How often agents are asked, and callers tried.
+/// Backoff for polling agents and for retrying webhooks.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// After so long an agent is asked for the first time how a task is doing, then after
-    /// twice as long each time,
+    /// The delay before a task's first poll. It doubles after each poll.
     pub ask: Duration,
-    /// but so often at least; so often too where the agent tells by itself.
+    /// The longest poll interval. Also the interval for agents that push their updates.
     pub ask_max: Duration,
-    /// After so long a notification is tried again, then after twice as long each time,
+    /// The delay before a notification's first retry. It doubles after each retry.
     pub retry: Duration,
-    /// but so often at least.
+    /// The longest retry delay.
     pub retry_max: Duration,
 }
 
@@ -40,78 +39,77 @@ impl Default for Pace {
     }
 }
 
-/// Tells whether policies still let a task's owner read it; fails if they cannot be evaluated.
+/// Checks whether policies still let a task's owner read it. Fails if they cannot be evaluated.
 pub type MayRead = Arc<dyn Fn() -> Result<bool, Failure> + Send + Sync>;
 
-/// What is told of one task. Each who is notified has a queue, so that who does not answer
-/// holds up nobody else. Who is a whole queue behind gets the task as it is in place of what
-/// found no room.
+/// Delivers the events of one task. Each webhook has its own queue, so a slow one does not delay
+/// the others. A webhook whose queue overflows gets a task snapshot instead of the dropped events.
 pub struct Deliveries {
     push: Arc<Push>,
     key: Key,
     may_read: MayRead,
-    /// By the id of the configuration.
+    /// Keyed by config id.
     queues: HashMap<String, Queue>,
-    under_way: JoinSet<()>,
+    workers: JoinSet<()>,
 }
 
-/// What one of them is still to be told.
+/// The undelivered events of one webhook.
 struct Queue {
     events: mpsc::Sender<Arc<Waiting>>,
-    /// The latest event that was left out, until a whole task makes up for it.
+    /// The latest dropped event. Cleared once a task snapshot is queued.
     missed: Option<Arc<Waiting>>,
 }
 
 impl Queue {
     fn add(&mut self, event: &Arc<Waiting>) {
-        if self.missed.is_some() && !(event.is_task() && self.is_taken()) {
+        if self.missed.is_some() && !(event.is_task() && self.is_drained()) {
             self.missed = Some(Arc::clone(event));
             return;
         }
         self.missed = match self.events.try_send(Arc::clone(event)) {
             Err(TrySendError::Full(event)) => Some(event),
-            // Nobody takes it only when the process ends.
+            // The receiver closes only at shutdown.
             Ok(()) | Err(TrySendError::Closed(_)) => None,
         };
     }
 
-    fn is_taken(&self) -> bool {
+    fn is_drained(&self) -> bool {
         self.events.capacity() == self.events.max_capacity()
     }
 }
 
 impl Deliveries {
-    /// Of this task; nothing yet. `may_read` is asked before each attempt, since an event can
-    /// wait for minutes.
+    /// Starts with no queues. `may_read` is called before each attempt, since an event can wait
+    /// for minutes.
     pub fn new(push: Arc<Push>, key: Key, may_read: MayRead) -> Self {
         Self {
             push,
             key,
             may_read,
             queues: HashMap::new(),
-            under_way: JoinSet::new(),
+            workers: JoinSet::new(),
         }
     }
 
-    /// Whether somebody needs the whole task before more of its events: who was told nothing
-    /// yet, or can catch up.
+    /// Returns whether a webhook needs a task snapshot before further events, because it is new
+    /// or ready to catch up.
     pub fn wants_task(&self) -> bool {
-        let ids = self.push.notified(&self.key);
+        let ids = self.push.config_ids(&self.key);
         ids.iter().any(|id| !self.queues.contains_key(id)) || self.can_catch_up()
     }
 
-    /// Whether somebody has missed events.
+    /// Returns whether any webhook has missed events.
     pub fn has_gap(&self) -> bool {
         self.queues.values().any(|queue| queue.missed.is_some())
     }
 
-    /// Whether somebody who has missed events has taken all others.
+    /// Returns whether a webhook that missed events has drained its queue.
     pub fn can_catch_up(&self) -> bool {
         let mut queues = self.queues.values();
-        queues.any(|queue| queue.missed.is_some() && queue.is_taken())
+        queues.any(|queue| queue.missed.is_some() && queue.is_drained())
     }
 
-    /// Hands an event to everybody who is notified.
+    /// Queues an event for every webhook of the task.
     pub fn add(&mut self, event: Waiting) {
         let event = Arc::new(event);
         let Self {
@@ -119,17 +117,17 @@ impl Deliveries {
             key,
             may_read,
             queues,
-            under_way,
+            workers,
         } = self;
-        let ids = push.notified(key);
+        let ids = push.config_ids(key);
         queues.retain(|id, _| ids.contains(id));
-        while under_way.try_join_next().is_some() {}
+        while workers.try_join_next().is_some() {}
         for id in ids {
             let queue = queues.entry(id).or_insert_with_key(|id| {
                 let (sender, events) = mpsc::channel(WAITING_MAX);
                 let (push, key, id) = (Arc::clone(push), key.clone(), id.clone());
                 let may_read = Arc::clone(may_read);
-                under_way.spawn(async move { push.deliver(&key, &id, events, &may_read).await });
+                workers.spawn(async move { push.deliver(&key, &id, events, &may_read).await });
                 Queue {
                     events: sender,
                     missed: None,
@@ -139,17 +137,17 @@ impl Deliveries {
         }
     }
 
-    /// Resolves when everybody was told everything, or given up on. Who is behind is told
-    /// the latest event after all that waits.
+    /// Waits until every queued event is delivered or abandoned. A webhook that missed events
+    /// also gets the latest one, after its queue.
     pub async fn finish(mut self) {
         for Queue { events, missed } in self.queues.into_values() {
             if let Some(latest) = missed {
-                self.under_way.spawn(async move {
+                self.workers.spawn(async move {
                     let _ = events.send(latest).await;
                 });
             }
         }
-        while self.under_way.join_next().await.is_some() {}
+        while self.workers.join_next().await.is_some() {}
     }
 }
 
@@ -171,21 +169,24 @@ impl Push {
             retry, retry_max, ..
         } = self.settings.pace;
         let mut wait = retry;
-        for tries in 1..=TRIES_MAX {
-            // Looked up each time: by now it may be deleted, or another.
-            let Some((target, share)) = self.target(key, id) else {
+        for tries in 1..=ATTEMPTS_MAX {
+            // Looked up on each attempt, since the config may have been deleted or replaced.
+            let Some((target, quota)) = self.target(key, id) else {
                 return;
             };
-            let told = if target.is_old() {
+            let body = if target.is_old() {
                 task_of_old(event)
             } else {
                 Some(event.clone())
             };
-            let Some(told) = told else { return };
-            // Its caller's room first: who waits for that holds no room of the others.
-            let sent = match (share.sending.acquire().await, self.room.acquire().await) {
-                (Ok(_own), Ok(_room)) => match may_read() {
-                    Ok(true) => self.post(key, target, &told).await,
+            let Some(body) = body else { return };
+            // Acquire the caller's permit first, so that waiting for it holds no global permit.
+            let sent = match (
+                quota.sending.acquire().await,
+                self.in_flight.acquire().await,
+            ) {
+                (Ok(_caller_permit), Ok(_global_permit)) => match may_read() {
+                    Ok(true) => self.post(key, target, &body).await,
                     Ok(false) => return self.metrics.sent("denied"),
                     Err(_) => Err(DeliveryError::Unreachable),
                 },
@@ -193,9 +194,9 @@ impl Push {
             };
             match sent {
                 Ok(()) => return self.metrics.sent("delivered"),
-                Err(DeliveryError::Unreachable) if tries < TRIES_MAX => {
+                Err(DeliveryError::Unreachable) if tries < ATTEMPTS_MAX => {
                     self.metrics.sent("retried");
-                    // Whoever fails together does not come back together.
+                    // Jitter keeps deliveries that failed together from retrying together.
                     tokio::time::sleep(wait.mul_f64(0.5 + fastrand::f64())).await;
                     wait = retry_max.min(wait * 2);
                 }
@@ -218,23 +219,23 @@ impl Push {
         }
     }
 
-    /// Where somebody is notified, and in whose share.
+    /// Returns a config's webhook and its caller's quota.
     fn target(&self, key: &Key, id: &str) -> Option<(PushTarget, Arc<Quota>)> {
-        let kept = self.kept.lock();
-        let row = kept.rows.get(key)?;
+        let tasks = self.tasks.lock();
+        let row = tasks.rows.get(key)?;
         let target = PushTarget::of(row.watched.config(id)?).ok()?;
-        Some((target, Arc::clone(&row.share)))
+        Some((target, Arc::clone(&row.quota)))
     }
 
-    /// One try; signed now where that was asked for, so that no token ages while it waits.
+    /// Makes one attempt. A requested JWT is signed only now, so it cannot expire in the queue.
     async fn post(
         &self,
         key: &Key,
         mut target: PushTarget,
         event: &Payload,
     ) -> Result<(), DeliveryError> {
-        if let Some(asked) = &mut target.authentication
-            && asked.wants_signature()
+        if let Some(authentication) = &mut target.authentication
+            && authentication.wants_signature()
         {
             let owner = self.watched(key).and_then(|watched| self.who(&watched));
             let owner = owner.ok_or(DeliveryError::Refused)?;
@@ -244,7 +245,7 @@ impl Push {
                 url: &target.url,
                 body: event.as_bytes(),
             });
-            asked.credentials = Some(token.map_err(|error| {
+            authentication.credentials = Some(token.map_err(|error| {
                 tracing::error!(%error, "failed to sign a push notification");
                 DeliveryError::Unreachable
             })?);

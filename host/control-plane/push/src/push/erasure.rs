@@ -4,23 +4,20 @@ use super::{Key, Push};
 use kgents_types::Failure;
 
 impl Push {
-    /// Deletes the configs of the tasks that `is_meant` selects. Returns the number of tasks. Blocks.
-    ///
-    /// # Errors
-    /// `Unavailable` when the store fails.
-    pub fn erase(&self, is_meant: impl Fn(&Key) -> bool) -> Result<usize, Failure> {
+    /// Deletes the configs of the tasks that `matches` selects, and returns the task count. Blocks.
+    pub fn erase(&self, matches: impl Fn(&Key) -> bool) -> Result<usize, Failure> {
         let _changing = self.changing.lock();
         let keys: Vec<Key> = self
-            .kept
+            .tasks
             .lock()
             .rows
             .keys()
-            .filter(|key| is_meant(key))
+            .filter(|key| matches(key))
             .cloned()
             .collect();
         for key in &keys {
             self.write(key, None)?;
-            self.forget(key);
+            self.remove_row(key);
         }
         Ok(keys.len())
     }

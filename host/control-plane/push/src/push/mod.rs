@@ -7,7 +7,7 @@
 
 mod deliver;
 mod erasure;
-mod share;
+mod quota;
 mod signer;
 #[cfg(test)]
 mod tests;
@@ -15,7 +15,7 @@ mod watched;
 
 pub use deliver::{Deliveries, MayRead, Pace};
 use kgents_exchange::ports::WebhookSender;
-pub use share::Waiting;
+pub use quota::Waiting;
 pub use signer::Signer;
 pub use watched::{Key, Watched, identified};
 
@@ -27,51 +27,50 @@ use kgents_store::store::Store;
 use kgents_types::push::unmarked;
 use kgents_types::{Failure, FailureKind, Payload};
 use parking_lot::Mutex;
-use share::Quota;
+use quota::Quota;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
 
-/// Tasks that are kept for one caller, at most: those that are watched, and the latest of
-/// those that have ended.
-const KEPT_MAX: usize = 1_000;
-/// Events of one task that wait to be delivered, at most.
+/// Maximum tasks stored per caller, counting both watched and ended ones.
+const TASKS_PER_CALLER_MAX: usize = 1_000;
+/// Maximum queued events per task.
 const WAITING_MAX: usize = 64;
-/// Notifications that are on their way at once: many callers' shares.
-const AT_ONCE: usize = 256;
+/// Maximum in-flight notifications across all callers.
+const IN_FLIGHT_MAX: usize = 256;
 
-/// A task to be watched from now on.
+/// A task that needs a watcher.
 pub struct Begun {
-    /// Which.
+    /// Identifies the task.
     pub key: Key,
-    /// What the agent tells of it by itself.
+    /// The events that the agent pushes for the task.
     pub events: mpsc::Receiver<Waiting>,
 }
 
-/// What it is set up with.
+/// Settings for [`Push`].
 pub struct Settings {
     /// The mesh's own trust domain.
     pub trust_domain: String,
-    /// Where agents reach this mesh, `http://host:port`; none where they cannot.
+    /// The URL at which agents reach this mesh, `http://host:port`; `None` if they cannot.
     pub reached_at: Option<String>,
-    /// How often is asked and tried.
+    /// Poll and retry intervals.
     pub pace: Pace,
-    /// Signs for receivers that ask for it.
+    /// Signs JWTs for webhooks that request them.
     pub signer: Signer,
 }
 
-/// Who is notified of which tasks.
+/// The registry of watched tasks and their webhooks.
 pub struct Push {
     store: Arc<Store>,
     settings: Settings,
     notify: Arc<dyn WebhookSender>,
-    /// What is counted.
+    /// Delivery metrics.
     pub metrics: PushMetrics,
-    room: Semaphore,
+    in_flight: Semaphore,
     changing: Mutex<()>,
-    kept: Mutex<WatchedTasks>,
+    tasks: Mutex<WatchedTasks>,
     begun: mpsc::UnboundedSender<Begun>,
-    beginning: Mutex<Option<mpsc::UnboundedReceiver<Begun>>>,
+    begun_receiver: Mutex<Option<mpsc::UnboundedReceiver<Begun>>>,
 }
 
 #[derive(Default)]
@@ -82,10 +81,10 @@ struct WatchedTasks {
 
 struct Row {
     watched: Arc<Watched>,
-    /// Whoever watches it; none when it is over.
+    /// Sends to the task's watcher; `None` once the task has ended.
     events: Option<mpsc::Sender<Waiting>>,
-    /// Its caller's, one for all tasks.
-    share: Arc<Quota>,
+    /// Shared by all tasks of the same caller.
+    quota: Arc<Quota>,
 }
 
 impl WatchedTasks {
@@ -101,26 +100,23 @@ impl WatchedTasks {
 }
 
 impl Push {
-    /// Reads what is kept, and begins to watch what has not ended.
-    ///
-    /// # Errors
-    /// When the store fails.
+    /// Loads the stored configs, and queues every unfinished task for watching.
     pub fn open(
         store: Arc<Store>,
         notify: Arc<dyn WebhookSender>,
         settings: Settings,
         metrics: PushMetrics,
     ) -> Result<Self, store::Error> {
-        let (begun, beginning) = mpsc::unbounded_channel();
+        let (begun, begun_receiver) = mpsc::unbounded_channel();
         let push = Self {
             settings,
             notify,
             metrics,
-            room: Semaphore::new(AT_ONCE),
+            in_flight: Semaphore::new(IN_FLIGHT_MAX),
             changing: Mutex::new(()),
-            kept: Mutex::default(),
+            tasks: Mutex::default(),
             begun,
-            beginning: Mutex::new(Some(beginning)),
+            begun_receiver: Mutex::new(Some(begun_receiver)),
             store,
         };
         for (key, row) in push.store.push()? {
@@ -135,12 +131,12 @@ impl Push {
         Ok(push)
     }
 
-    /// Tasks to be watched, those of before first. Given once.
+    /// Takes the receiver of tasks to watch, restored tasks first. Later calls return `None`.
     pub fn begun(&self) -> Option<mpsc::UnboundedReceiver<Begun>> {
-        self.beginning.lock().take()
+        self.begun_receiver.lock().take()
     }
 
-    /// How often is asked and tried.
+    /// Returns the poll and retry intervals.
     pub const fn pace(&self) -> Pace {
         self.settings.pace
     }
@@ -150,29 +146,28 @@ impl Push {
         self.settings.signer.key_set()
     }
 
-    /// Whether a URL may be notified, as far as it tells by itself: names are judged
-    /// when they are resolved.
+    /// Checks a webhook URL without resolving it. Host names are checked when they are resolved.
     ///
     /// # Errors
-    /// `InvalidParams`, with what is wrong about it.
+    /// `InvalidParams`, with the reason.
     pub fn admits(&self, url: &str) -> Result<(), Failure> {
         self.notify.admits(url)
     }
 
-    /// Where the agent tells of this task.
+    /// Returns the URL to which the agent posts this task's updates.
     pub fn webhook(&self, watched: &Watched) -> Option<String> {
         let base = self.settings.reached_at.as_deref()?.trim_end_matches('/');
         Some(format!("{base}/v1/notifications/{}", watched.secret))
     }
 
-    /// Notes durably that somebody is notified of a task; the one before of the same id
-    /// no more. Tells what is kept, and whether the task was not watched before. Blocks.
+    /// Durably adds a config to a task, replacing any with the same id. Returns the stored config,
+    /// and the task if watching starts now. Blocks.
     ///
     /// # Errors
-    /// `RateLimited` for too many, `Unavailable` when it cannot be stored.
+    /// `RateLimited` for too many tasks or configs, `Unavailable` if the store fails.
     pub fn add(
         &self,
-        who: &Principal,
+        owner: &Principal,
         key: &Key,
         (config, standing, is_over): (&Payload, Option<TaskProgress>, bool),
         now_ms: u64,
@@ -180,46 +175,43 @@ impl Push {
         let _changing = self.changing.lock();
         let before = self.watched(key);
         let is_new = before.as_ref().is_none_or(|before| before.is_over());
-        // Who watches it is about to find out, and to tell everybody.
+        // If the task is already watched, its watcher will see the end and notify the webhooks.
         let is_over = is_over && is_new;
         if is_new {
-            self.make_room(key)?;
+            self.evict_if_full(key)?;
         }
         let mut watched = match before {
             Some(before) if !is_new => Watched::clone(&before),
-            Some(before) => before.again(standing, now_ms),
-            None => Watched::new(who, key, standing, now_ms)?,
+            Some(before) => before.restarted(standing, now_ms),
+            None => Watched::new(owner, key, standing, now_ms)?,
         };
         if is_new && is_over {
             watched.end(now_ms);
         }
-        let config = watched.notify(config)?;
+        let config = watched.add_config(config)?;
         self.write(key, Some(&watched))?;
         self.insert_row(watched);
         let watched = self.watched(key).filter(|_| is_new && !is_over);
         Ok((config, watched))
     }
 
-    /// Who is notified of a task.
+    /// Returns a task's configs.
     pub fn configs(&self, key: &Key) -> Vec<Payload> {
         let watched = self.watched(key);
         let configs = watched.iter().flat_map(|watched| watched.configs());
         configs.map(unmarked).collect()
     }
 
-    /// Notes durably that somebody is notified no more, or was not. Blocks.
-    ///
-    /// # Errors
-    /// `Unavailable` when it cannot be stored.
+    /// Durably deletes a config, if it exists. Blocks. Fails with `Unavailable` if the store does.
     pub fn remove(&self, key: &Key, id: &str) -> Result<(), Failure> {
         let _changing = self.changing.lock();
         let Some(before) = self.watched(key) else {
             return Ok(());
         };
         let mut watched = Watched::clone(&before);
-        if !watched.forget(id) {
+        if !watched.remove_config(id) {
             self.write(key, None)?;
-            self.forget(key);
+            self.remove_row(key);
         } else {
             self.write(key, Some(&watched))?;
             self.insert_row(watched);
@@ -227,10 +219,10 @@ impl Push {
         Ok(())
     }
 
-    /// Notes durably that everybody was told how a task ended. Blocks.
+    /// Durably records that a task's final state was delivered. Blocks.
     ///
     /// # Errors
-    /// `Unavailable` when it cannot be stored: they may be told again.
+    /// `Unavailable` if the store fails. The final state may then be delivered again.
     pub fn end(&self, key: &Key, now_ms: u64) -> Result<(), Failure> {
         let _changing = self.changing.lock();
         let Some(before) = self.watched(key) else {
@@ -243,49 +235,48 @@ impl Push {
         Ok(())
     }
 
-    /// Forgets what has ended long ago, gives up on what does not end, and changes keys in
-    /// time. Blocks.
+    /// Deletes expired tasks, ended or not, and rotates the signing key when due. Blocks.
     ///
     /// # Errors
-    /// `Unavailable` when the store fails; the rest is for the next time.
+    /// `Unavailable` if the store fails. The next call deletes the remaining tasks.
     pub fn tidy(&self, now_ms: u64) -> Result<(), Failure> {
         self.settings.signer.renew();
-        let is_old = |row: &Row| row.watched.is_old(now_ms);
-        let old: Vec<Key> = {
-            let kept = self.kept.lock();
-            let old = kept.rows.iter().filter(|(_, row)| is_old(row));
-            old.map(|(key, _)| key.clone()).collect()
+        let is_expired = |row: &Row| row.watched.is_expired(now_ms);
+        let expired: Vec<Key> = {
+            let tasks = self.tasks.lock();
+            let expired = tasks.rows.iter().filter(|(_, row)| is_expired(row));
+            expired.map(|(key, _)| key.clone()).collect()
         };
-        for key in old {
+        for key in expired {
             let _changing = self.changing.lock();
             self.write(&key, None)?;
-            self.forget(&key);
+            self.remove_row(&key);
         }
         Ok(())
     }
 
-    /// Whose task it is that an agent tells of, by the secret that it was given.
+    /// Looks up a task and its owner by the webhook secret that the agent was given.
     pub fn webhook_owner(&self, secret: &str) -> Option<(Principal, Key)> {
-        let kept = self.kept.lock();
-        let key = kept.secrets.get(secret)?;
-        let who = self.who(&kept.rows.get(key)?.watched)?;
+        let tasks = self.tasks.lock();
+        let key = tasks.secrets.get(secret)?;
+        let who = self.who(&tasks.rows.get(key)?.watched)?;
         Some((who, key.clone()))
     }
 
-    /// Whose task it is.
+    /// Returns the task's owner.
     pub fn who(&self, watched: &Watched) -> Option<Principal> {
-        let home = &self.settings.trust_domain;
-        watched.who(home)
+        let trust_domain = &self.settings.trust_domain;
+        watched.owner(trust_domain)
     }
 
-    /// Hands over what an agent tells. What is over interests nobody any more.
+    /// Passes an agent's event to the task's watcher. Ignores events for ended or unknown tasks.
     ///
     /// # Errors
-    /// `RateLimited` when the events before are not delivered yet.
+    /// `RateLimited` if too many earlier events are still undelivered.
     pub fn hand(&self, key: &Key, event: Payload) -> Result<(), Failure> {
         let events = {
-            let kept = self.kept.lock();
-            kept.rows.get(key).and_then(|row| row.events.clone())
+            let tasks = self.tasks.lock();
+            tasks.rows.get(key).and_then(|row| row.events.clone())
         };
         let Some(events) = events else {
             return Ok(());
@@ -299,32 +290,31 @@ impl Push {
         }
     }
 
-    /// An event of a task, to be delivered; none while too much of its caller's waits.
+    /// Reserves queue space for an event. Returns `None` if the caller's quota is exhausted.
     pub fn hold(&self, key: &Key, event: Payload) -> Option<Waiting> {
-        let share = Arc::clone(&self.kept.lock().rows.get(key)?.share);
-        share.hold(event)
+        let quota = Arc::clone(&self.tasks.lock().rows.get(key)?.quota);
+        quota.hold(event)
     }
 
-    /// The ids of who is notified of a task.
-    fn notified(&self, key: &Key) -> Vec<String> {
+    fn config_ids(&self, key: &Key) -> Vec<String> {
         let watched = self.watched(key);
         let ids = watched.iter().flat_map(|watched| watched.ids());
         ids.map(str::to_owned).collect()
     }
 
-    /// What is kept of a task, if somebody is notified of it.
+    /// Returns a task's stored state, if it has any configs.
     pub fn watched(&self, key: &Key) -> Option<Arc<Watched>> {
-        let kept = self.kept.lock();
-        kept.rows.get(key).map(|row| Arc::clone(&row.watched))
+        let tasks = self.tasks.lock();
+        tasks.rows.get(key).map(|row| Arc::clone(&row.watched))
     }
 
-    /// Makes room for one more task of a caller: the one gives way that ended first.
-    fn make_room(&self, key: &Key) -> Result<(), Failure> {
-        let first = {
-            let kept = self.kept.lock();
-            let others = kept.of_caller(&key.caller);
+    /// If the caller is at its task limit, evicts the task that ended first.
+    fn evict_if_full(&self, key: &Key) -> Result<(), Failure> {
+        let oldest = {
+            let tasks = self.tasks.lock();
+            let others = tasks.of_caller(&key.caller);
             let others: Vec<_> = others.filter(|(other, _)| *other != key).collect();
-            if others.len() < KEPT_MAX {
+            if others.len() < TASKS_PER_CALLER_MAX {
                 return Ok(());
             }
             let ended = others
@@ -332,44 +322,45 @@ impl Push {
                 .filter_map(|(key, row)| Some((row.watched.over_ms()?, *key)));
             ended.min().map(|(_, key)| key.clone())
         };
-        let first = first.ok_or_else(|| {
-            let message =
-                format!("{KEPT_MAX} of your tasks already have push notification configs");
+        let oldest = oldest.ok_or_else(|| {
+            let message = format!(
+                "{TASKS_PER_CALLER_MAX} of your tasks already have push notification configs"
+            );
             too_many(&message)
         })?;
-        self.write(&first, None)?;
-        self.forget(&first);
+        self.write(&oldest, None)?;
+        self.remove_row(&oldest);
         Ok(())
     }
 
-    /// Puts a row into memory; it is watched from then on unless it was, or is over.
+    /// Caches a row, and starts watching the task unless it is already watched or has ended.
     fn insert_row(&self, watched: Watched) {
         let key = watched.key.clone();
         let is_over = watched.is_over();
-        let mut kept = self.kept.lock();
-        let share = kept.of_caller(&key.caller).next();
-        let share = share.map_or_else(Arc::default, |(_, row)| Arc::clone(&row.share));
-        let before = kept.rows.remove(&key).and_then(|row| row.events);
-        kept.secrets.insert(watched.secret.clone(), key.clone());
+        let mut tasks = self.tasks.lock();
+        let quota = tasks.of_caller(&key.caller).next();
+        let quota = quota.map_or_else(Arc::default, |(_, row)| Arc::clone(&row.quota));
+        let before = tasks.rows.remove(&key).and_then(|row| row.events);
+        tasks.secrets.insert(watched.secret.clone(), key.clone());
         let events = before.filter(|_| !is_over).or_else(|| {
             let (sender, events) = mpsc::channel(WAITING_MAX);
             let key = key.clone();
-            // Without anybody who watches, the process is about to end.
+            // Sending fails only at shutdown.
             (!is_over && self.begun.send(Begun { key, events }).is_ok()).then_some(sender)
         });
         let watched = Arc::new(watched);
         let row = Row {
             watched,
             events,
-            share,
+            quota,
         };
-        kept.rows.insert(key, row);
+        tasks.rows.insert(key, row);
     }
 
-    fn forget(&self, key: &Key) {
-        let mut kept = self.kept.lock();
-        if let Some(row) = kept.rows.remove(key) {
-            kept.secrets.remove(&row.watched.secret);
+    fn remove_row(&self, key: &Key) {
+        let mut tasks = self.tasks.lock();
+        if let Some(row) = tasks.rows.remove(key) {
+            tasks.secrets.remove(&row.watched.secret);
         }
     }
 

@@ -14,8 +14,8 @@ use serde_json::json;
 use std::path::Path;
 use std::sync::Arc;
 
-/// How long a token holds, in seconds: each try has its own, so this is for clocks that differ.
-const HOLDS_S: u64 = 300;
+/// Token lifetime in seconds. Each attempt gets a new token, so this only allows for clock skew.
+const TOKEN_LIFETIME_S: u64 = 300;
 
 /// Signs notifications.
 pub struct Signer {
@@ -24,23 +24,20 @@ pub struct Signer {
     clock: Arc<dyn Clock>,
 }
 
-/// What a token vouches for.
+/// The inputs to a token's claims.
 pub(super) struct Notification<'a> {
-    /// The task that it tells of.
+    /// The task that the notification is about.
     pub key: &'a Key,
-    /// SPIFFE id of the task's owner. Anybody may name a receiver's URL for a task of their own.
+    /// SPIFFE ID of the task's owner. Receivers need it, since any caller can register their URL.
     pub owner: &'a str,
-    /// Where it is posted, as the configuration has it.
+    /// The webhook URL, exactly as configured.
     pub url: &'a str,
-    /// The bytes that are posted.
+    /// The request body.
     pub body: &'a [u8],
 }
 
 impl Signer {
-    /// Opens the keys in `dir`, making one (mode 0600) on first use.
-    ///
-    /// # Errors
-    /// When one cannot be read, made, or is no key.
+    /// Loads the keys in `dir`, creating one (mode 0600) on first use.
     pub fn open(dir: &Path, trust_domain: &str, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         Ok(Self {
             keys: Keyring::open(dir, "notifications", clock.now_ms())?,
@@ -49,12 +46,12 @@ impl Signer {
         })
     }
 
-    /// The public halves of its keys, as a JWKS.
+    /// Returns the public keys as a JWKS.
     pub fn key_set(&self) -> Payload {
         self.keys.published()
     }
 
-    /// Changes keys when it is time to. Blocks.
+    /// Rotates the signing key when due. Blocks.
     pub(super) fn renew(&self) {
         if let Err(error) = self.keys.renew(self.clock.now_ms()) {
             tracing::error!(
@@ -64,19 +61,19 @@ impl Signer {
         }
     }
 
-    /// The token for one try.
-    pub(super) fn token(&self, of: &Notification<'_>) -> Result<String, SignError> {
+    /// Signs the JWT for one delivery attempt.
+    pub(super) fn token(&self, notification: &Notification<'_>) -> Result<String, SignError> {
         let now_s = self.clock.now_ms() / 1000;
-        let body = digest(&SHA256, of.body);
+        let body = digest(&SHA256, notification.body);
         let claims = json!({
             "iss": self.issuer,
-            "sub": of.owner,
-            "aud": of.url,
+            "sub": notification.owner,
+            "aud": notification.url,
             "iat": now_s,
-            "exp": now_s + HOLDS_S,
+            "exp": now_s + TOKEN_LIFETIME_S,
             "jti": format!("{:032x}", fastrand::u128(..)),
-            "agent": of.key.agent,
-            "taskId": of.key.task,
+            "agent": notification.key.agent,
+            "taskId": notification.key.task,
             "request_body_sha256": hex::encode(body.as_ref()),
         });
         self.keys.signing().token(&claims.to_string())

@@ -5,9 +5,9 @@ use kgents_exchange::ports::DeliveryError;
 use kgents_types::PushTarget;
 use serde_json::json;
 
-struct Nobody;
+struct HangingSender;
 
-impl WebhookSender for Nobody {
+impl WebhookSender for HangingSender {
     fn admits(&self, _: &str) -> Result<(), Failure> {
         Ok(())
     }
@@ -21,21 +21,21 @@ impl WebhookSender for Nobody {
     }
 }
 
-/// Takes what it is told; at `slow` once that is open.
-struct Mailbox {
+/// Records deliveries. Those to the `slow` URL block until `open` has a permit.
+struct RecordingSender {
     open: Semaphore,
-    got: Mutex<Vec<(String, Payload)>>,
+    received: Mutex<Vec<(String, Payload)>>,
 }
 
-impl Mailbox {
-    fn got(&self, url: &str) -> Vec<Payload> {
-        let got = self.got.lock();
-        let got = got.iter().filter(|(to, _)| to.ends_with(url));
-        got.map(|(_, event)| event.clone()).collect()
+impl RecordingSender {
+    fn received(&self, url: &str) -> Vec<Payload> {
+        let received = self.received.lock();
+        let received = received.iter().filter(|(to, _)| to.ends_with(url));
+        received.map(|(_, event)| event.clone()).collect()
     }
 }
 
-impl WebhookSender for Mailbox {
+impl WebhookSender for RecordingSender {
     fn admits(&self, _: &str) -> Result<(), Failure> {
         Ok(())
     }
@@ -49,17 +49,19 @@ impl WebhookSender for Mailbox {
             if target.url.ends_with("slow") {
                 let _open = self.open.acquire().await.unwrap();
             }
-            self.got.lock().push((target.url.clone(), event.clone()));
+            self.received
+                .lock()
+                .push((target.url.clone(), event.clone()));
             Ok(())
         })
     }
 }
 
 fn open(dir: &tempfile::TempDir) -> Push {
-    notifying(dir, Arc::new(Nobody))
+    open_with_sender(dir, Arc::new(HangingSender))
 }
 
-fn notifying(dir: &tempfile::TempDir, notify: Arc<dyn WebhookSender>) -> Push {
+fn open_with_sender(dir: &tempfile::TempDir, notify: Arc<dyn WebhookSender>) -> Push {
     let settings = Settings {
         trust_domain: "mesh.local".into(),
         reached_at: None,
@@ -82,9 +84,9 @@ fn key(task: usize) -> Key {
     }
 }
 
-/// Has so many tasks in memory already, of which these have ended.
-fn full(push: &Push, has_ended: impl Fn(usize) -> bool) {
-    for task in 0..KEPT_MAX {
+/// Fills the caller's task limit, and ends the tasks that `has_ended` selects.
+fn fill_to_limit(push: &Push, has_ended: impl Fn(usize) -> bool) {
+    for task in 0..TASKS_PER_CALLER_MAX {
         let mut watched = Watched::new(&ada(), &key(task), None, 0).unwrap();
         if has_ended(task) {
             watched.end(task as u64);
@@ -94,34 +96,42 @@ fn full(push: &Push, has_ended: impl Fn(usize) -> bool) {
 }
 
 #[test]
-fn of_a_callers_tasks_that_have_ended_the_first_gives_way() {
+fn the_task_that_ended_first_is_evicted() {
     let dir = tempfile::tempdir().unwrap();
     let push = open(&dir);
-    full(&push, |task| task > 2);
+    fill_to_limit(&push, |task| task > 2);
     let config = Payload::of(&json!({ "url": "https://ada.example/" }));
-    for (task, is_over) in [(KEPT_MAX, true), (KEPT_MAX + 1, false)] {
+    for (task, is_over) in [
+        (TASKS_PER_CALLER_MAX, true),
+        (TASKS_PER_CALLER_MAX + 1, false),
+    ] {
         push.add(&ada(), &key(task), (&config, None, is_over), 9_999)
             .unwrap();
         assert!(push.watched(&key(task)).is_some());
     }
-    let gone = (0..KEPT_MAX + 2).filter(|task| push.watched(&key(*task)).is_none());
-    assert_eq!(gone.collect::<Vec<_>>(), [3, 4]);
+    let evicted = (0..TASKS_PER_CALLER_MAX + 2).filter(|task| push.watched(&key(*task)).is_none());
+    assert_eq!(evicted.collect::<Vec<_>>(), [3, 4]);
 }
 
 #[test]
-fn tasks_that_go_on_do_not_give_way() {
+fn running_tasks_are_not_evicted() {
     let dir = tempfile::tempdir().unwrap();
     let push = open(&dir);
-    full(&push, |_| false);
+    fill_to_limit(&push, |_| false);
     let config = Payload::of(&json!({ "url": "https://ada.example/" }));
     for is_over in [true, false] {
-        let refused = push.add(&ada(), &key(KEPT_MAX), (&config, None, is_over), 0);
+        let refused = push.add(
+            &ada(),
+            &key(TASKS_PER_CALLER_MAX),
+            (&config, None, is_over),
+            0,
+        );
         assert_eq!(refused.err().unwrap().kind, FailureKind::RateLimited);
     }
 }
 
 #[test]
-fn a_tasks_configurations_are_bounded_together() {
+fn the_total_size_of_a_tasks_configs_is_limited() {
     let dir = tempfile::tempdir().unwrap();
     let push = open(&dir);
     let add = |id: &str| {
@@ -134,17 +144,17 @@ fn a_tasks_configurations_are_bounded_together() {
 }
 
 #[tokio::test]
-async fn who_is_a_queue_behind_holds_up_nobody_and_gets_the_task_for_what_it_missed() {
-    let piece = |n: usize| Payload::of(&json!({ "artifactUpdate": { "taskId": "t0", "n": n } }));
+async fn a_slow_webhook_delays_no_other_and_catches_up_with_a_snapshot() {
+    let update = |n: usize| Payload::of(&json!({ "artifactUpdate": { "taskId": "t0", "n": n } }));
     let task = Payload::of(&json!({ "task": { "id": "t0" } }));
     let count = WAITING_MAX + 10;
     for catches_up in [true, false] {
         let dir = tempfile::tempdir().unwrap();
-        let mailbox = Arc::new(Mailbox {
+        let sender = Arc::new(RecordingSender {
             open: Semaphore::new(0),
-            got: Mutex::default(),
+            received: Mutex::default(),
         });
-        let push = Arc::new(notifying(&dir, mailbox.clone()));
+        let push = Arc::new(open_with_sender(&dir, sender.clone()));
         for id in ["slow", "fast"] {
             let url = format!("https://ada.example/{id}");
             let config = Payload::of(&json!({ "id": id, "url": url }));
@@ -153,22 +163,22 @@ async fn who_is_a_queue_behind_holds_up_nobody_and_gets_the_task_for_what_it_mis
         }
         let mut deliveries = Deliveries::new(Arc::clone(&push), key(0), Arc::new(|| Ok(true)));
         for n in 0..count {
-            deliveries.add(push.hold(&key(0), piece(n)).unwrap());
-            while mailbox.got("fast").len() <= n {
+            deliveries.add(push.hold(&key(0), update(n)).unwrap());
+            while sender.received("fast").len() <= n {
                 tokio::task::yield_now().await;
             }
         }
         assert!(deliveries.has_gap() && !deliveries.can_catch_up());
-        mailbox.open.add_permits(1);
+        sender.open.add_permits(1);
         while catches_up && !deliveries.can_catch_up() {
             tokio::task::yield_now().await;
         }
-        // What comes last is told in any case.
+        // The last event is delivered in both cases.
         deliveries.add(push.hold(&key(0), task.clone()).unwrap());
         assert_eq!(deliveries.has_gap(), !catches_up);
         deliveries.finish().await;
-        let told = mailbox.got("slow");
-        assert!(told.len() < count && told.starts_with(&[piece(0), piece(1)]));
-        assert_eq!(told.last(), Some(&task));
+        let delivered = sender.received("slow");
+        assert!(delivered.len() < count && delivered.starts_with(&[update(0), update(1)]));
+        assert_eq!(delivered.last(), Some(&task));
     }
 }

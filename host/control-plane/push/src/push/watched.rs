@@ -7,23 +7,23 @@ use kgents_types::push::unmarked;
 use kgents_types::{Failure, FailureKind, Payload, PushTarget};
 use serde::{Deserialize, Serialize};
 
-/// Configurations of one task, at most.
+/// Maximum configs per task.
 const CONFIGS_MAX: usize = 16;
-/// Bytes of all configurations of one task, at most: they are kept in memory.
+/// Maximum total size of a task's configs, which are held in memory.
 const CONFIGS_BYTES_MAX: usize = 64 * 1024;
-/// For so long the configurations of a task that has ended can be read.
-const KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
-/// A task that has not ended by then is watched no more.
-const WATCHED_MS: u64 = 14 * KEPT_MS;
-/// Random bytes of the secret that an agent is given for a task.
+/// How long the configs of an ended task stay readable.
+const RETENTION_MS: u64 = 24 * 60 * 60 * 1_000;
+/// How long an unfinished task is watched.
+const WATCH_MS_MAX: u64 = 14 * RETENTION_MS;
+/// Length of the random webhook secret that the agent is given for a task.
 const SECRET_BYTES: usize = 32;
-/// Random bytes of an id that a configuration is given: as many as a UUID has.
+/// Length of a generated config id, the same as a UUID's.
 const ID_BYTES: usize = 16;
 
-/// A task of a caller: caller, task and agent.
+/// Identifies a task by caller, task id and agent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key {
-    /// The caller, as task owners are kept.
+    /// The caller, in the form used for task owners.
     pub caller: String,
     /// The task's id.
     pub task: String,
@@ -31,15 +31,14 @@ pub struct Key {
     pub agent: String,
 }
 
-/// A task and who is notified of it. Holds secrets, so it has no `Debug`.
+/// A task and its push notification configs. Holds secrets, so it has no `Debug`.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Watched {
-    /// Which task.
+    /// Identifies the task.
     pub key: Key,
-    /// What the agent proves itself with.
+    /// Authenticates the agent's notifications.
     pub secret: String,
-    /// How the task was doing when somebody was to be notified first; none where that is to
-    /// be told, too.
+    /// The task's state when its first config was added; `None` if it must be delivered too.
     pub standing: Option<TaskProgress>,
     /// The caller's SPIFFE ID; empty for the anonymous one.
     svid: String,
@@ -47,12 +46,12 @@ pub struct Watched {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     groups: Vec<String>,
     begun_ms: u64,
-    /// When it had ended, and everybody was told.
+    /// When the task's final state was delivered.
     over_ms: Option<u64>,
     configs: Vec<Config>,
 }
 
-/// One who is notified.
+/// One registered webhook.
 #[derive(Clone, Serialize, Deserialize)]
 struct Config {
     id: String,
@@ -61,30 +60,27 @@ struct Config {
 }
 
 impl Watched {
-    /// A task of `who`, of which nobody is notified yet.
-    ///
-    /// # Errors
-    /// `Unavailable` when there is no secret to be had.
+    /// Creates a task with no configs. Fails with `Unavailable` if no secret can be generated.
     pub(super) fn new(
-        who: &Principal,
+        owner: &Principal,
         key: &Key,
         standing: Option<TaskProgress>,
         now_ms: u64,
     ) -> Result<Self, Failure> {
         Ok(Self {
             key: key.clone(),
-            secret: random::<SECRET_BYTES>()?,
+            secret: random_hex::<SECRET_BYTES>()?,
             standing,
-            svid: who.svid().to_owned(),
-            groups: who.groups().to_vec(),
+            svid: owner.svid().to_owned(),
+            groups: owner.groups().to_vec(),
             begun_ms: now_ms,
             over_ms: None,
             configs: Vec::new(),
         })
     }
 
-    /// The same from now on, after it was over.
-    pub(super) fn again(&self, standing: Option<TaskProgress>, now_ms: u64) -> Self {
+    /// Returns a copy of an ended task that is watched again from `now_ms`.
+    pub(super) fn restarted(&self, standing: Option<TaskProgress>, now_ms: u64) -> Self {
         Self {
             standing,
             begun_ms: now_ms,
@@ -93,21 +89,22 @@ impl Watched {
         }
     }
 
-    /// Adds somebody who is notified, in place of who had the same id; what is kept. Without
-    /// an id it has the task's, as official servers do it: clients of A2A 0.3 ask by that, and
-    /// what comes with each message of a task is one configuration, not many.
+    /// Adds a config, replacing any with the same id, and returns it as callers see it.
+    ///
+    /// The id defaults to the task's, as in the official servers. A2A 0.3 clients look it up by
+    /// that id, and a config that is resent with each message then stays a single entry.
     ///
     /// # Errors
-    /// `RateLimited` for too many.
-    pub(super) fn notify(&mut self, config: &Payload) -> Result<Payload, Failure> {
+    /// `RateLimited` if the configs would exceed their count or size limit.
+    pub(super) fn add_config(&mut self, config: &Payload) -> Result<Payload, Failure> {
         let id = id_of(config).unwrap_or_else(|| self.key.task.clone());
-        self.forget(&id);
+        self.remove_config(&id);
         if self.configs.len() >= CONFIGS_MAX {
             let message = format!("this task already has {CONFIGS_MAX} push notification configs");
             return Err(too_many(&message));
         }
-        let kept = self.configs().map(|config| config.as_bytes().len());
-        if kept.sum::<usize>() + config.as_bytes().len() > CONFIGS_BYTES_MAX {
+        let sizes = self.configs().map(|config| config.as_bytes().len());
+        if sizes.sum::<usize>() + config.as_bytes().len() > CONFIGS_BYTES_MAX {
             let message = format!(
                 "a task's push notification configs are limited to {CONFIGS_BYTES_MAX} bytes"
             );
@@ -122,29 +119,26 @@ impl Watched {
         Ok(shown)
     }
 
-    /// Takes somebody out; whether anybody is left.
-    pub(super) fn forget(&mut self, id: &str) -> bool {
+    /// Removes a config, and returns whether any remain.
+    pub(super) fn remove_config(&mut self, id: &str) -> bool {
         self.configs.retain(|config| config.id != id);
         !self.configs.is_empty()
     }
 
-    /// Who is notified.
     pub(super) fn configs(&self) -> impl Iterator<Item = &Payload> {
         self.configs.iter().map(|config| &config.config)
     }
 
-    /// Their ids.
     pub(super) fn ids(&self) -> impl Iterator<Item = &str> {
         self.configs.iter().map(|config| config.id.as_str())
     }
 
-    /// The configuration of this id.
     pub(super) fn config(&self, id: &str) -> Option<&Payload> {
         let config = self.configs.iter().find(|config| config.id == id)?;
         Some(&config.config)
     }
 
-    /// Everybody was told how it ended.
+    /// Records that the task's final state was delivered.
     pub(super) fn end(&mut self, now_ms: u64) {
         self.over_ms = Some(now_ms);
     }
@@ -153,53 +147,53 @@ impl Watched {
         self.over_ms.is_some()
     }
 
-    /// When everybody was told how it ended.
+    /// Returns when the task's final state was delivered.
     pub(super) fn over_ms(&self) -> Option<u64> {
         self.over_ms
     }
 
-    /// Whether nobody will ask for it any more, or it has been watched for too long.
-    pub(super) fn is_old(&self, now_ms: u64) -> bool {
+    /// Returns whether the task is past its retention or, if unfinished, its watch time.
+    pub(super) fn is_expired(&self, now_ms: u64) -> bool {
         let until_ms = match self.over_ms {
-            Some(over) => over.saturating_add(KEPT_MS),
-            None => self.begun_ms.saturating_add(WATCHED_MS),
+            Some(over) => over.saturating_add(RETENTION_MS),
+            None => self.begun_ms.saturating_add(WATCH_MS_MAX),
         };
         until_ms < now_ms
     }
 
-    /// Whose task it is; `home` is the mesh's own trust domain.
-    pub(super) fn who(&self, home: &str) -> Option<Principal> {
+    /// Returns the task's owner. `trust_domain` is this mesh's.
+    pub(super) fn owner(&self, trust_domain: &str) -> Option<Principal> {
         if self.svid.is_empty() {
-            return Some(Principal::anonymous(home));
+            return Some(Principal::anonymous(trust_domain));
         }
-        let who = Principal::parse(&self.svid, home).ok()?;
-        Some(who.in_groups(self.groups.clone()))
+        let owner = Principal::parse(&self.svid, trust_domain).ok()?;
+        Some(owner.in_groups(self.groups.clone()))
     }
 }
 
-/// A configuration that is created by itself, with an id of its own where its caller gave
-/// none: it takes nobody's place. That of A2A 0.3 gets the task's id when it is kept.
+/// Gives an explicitly created config a random id if it has none, so that it replaces no other.
+/// An A2A 0.3 config is left as it is, and gets the task's id when it is stored.
 /// Source: A2A 1.0.1 §3.1.7.
 ///
 /// # Errors
-/// `InvalidParams` for what is none, `Unavailable` when there is no id to be had.
+/// `InvalidParams` for an invalid config, `Unavailable` if no id can be generated.
 pub fn identified(config: &Payload) -> Result<Payload, Failure> {
     if id_of(config).is_some() || PushTarget::of(config)?.is_old() {
         return Ok(config.clone());
     }
-    let id = random::<ID_BYTES>()?;
+    let id = random_hex::<ID_BYTES>()?;
     Ok(config.amended(&[("id", Some(Payload::of(&id)))]))
 }
 
-/// The id that its caller gave it.
+/// Returns the config's id, unless it is missing or empty.
 fn id_of(config: &Payload) -> Option<String> {
     let id = config.member("id")?;
     let id: Option<String> = serde_json::from_slice(id.as_bytes()).ok();
     id.filter(|id| !id.is_empty())
 }
 
-/// So many random bytes: nobody guesses them. Hexadecimal, so that they can stand in a path.
-fn random<const BYTES: usize>() -> Result<String, Failure> {
+/// Returns `BYTES` secure random bytes in hex, which is safe in a URL path.
+fn random_hex<const BYTES: usize>() -> Result<String, Failure> {
     let mut bytes = [0; BYTES];
     getrandom::fill(&mut bytes).map_err(|error| {
         tracing::error!(%error, "the system's random number generator failed");
