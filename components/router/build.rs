@@ -1,7 +1,6 @@
-//! Turns `calibration.json` into Rust constants, so that the guest carries the
-//! numbers and no JSON parser. A weight that is missing, misspelt or not finite
-//! stops the build: the literals below must match the structs in
-//! `src/calibration.rs` field by field.
+//! Turns `calibration.json` into Rust constants, so that the guest needs no JSON parser. A weight
+//! that is missing, misspelt or not finite fails the build: the generated literals must match the
+//! structs in `src/calibration.rs` field by field.
 
 use serde_json::{Map, Value};
 use std::fmt::Write;

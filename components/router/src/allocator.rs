@@ -10,11 +10,11 @@ use std::ptr::null_mut;
 
 /// Size of the smallest block, and the alignment of all, in bytes.
 const BYTES_MIN: usize = 16;
-/// Sizes of blocks, each twice the one before: up to 4 KiB. Larger ones are the system's, so
-/// that a model's tables take what they are.
+/// Number of size classes. Each doubles the previous one, up to 4 KiB. Larger blocks come from the
+/// system allocator, so a model's tables are not rounded up.
 const SIZES: usize = 9;
 
-/// For each size the blocks that are free, each beginning with the address of the next.
+/// One free list per size class. A free block starts with the address of the next one.
 pub(crate) struct FreeListAllocator([Cell<*mut u8>; SIZES]);
 
 // SAFETY: a guest without atomics has one thread.
@@ -26,7 +26,7 @@ impl FreeListAllocator {
         Self([const { Cell::new(null_mut()) }; SIZES])
     }
 
-    /// The list that blocks for this are on, and their size; none where the system has them.
+    /// Returns the free list and block size for a layout; `None` if the system allocator serves it.
     #[inline(always)]
     fn list(&self, bytes: usize, align: usize) -> Option<(&Cell<*mut u8>, usize)> {
         let size = (usize::BITS - (bytes.saturating_sub(1) / BYTES_MIN).leading_zeros()) as usize;
@@ -35,13 +35,13 @@ impl FreeListAllocator {
     }
 }
 
-// SAFETY: a block is the system's, at least as large and as aligned as was asked for, and is
-// either with one owner or on one list: that of its size, which the same layout finds again.
+// SAFETY: every block comes from the system allocator, at least as large and as aligned as
+// requested. It has either one owner or is on the free list that its layout maps to.
 unsafe impl GlobalAlloc for FreeListAllocator {
     #[inline(always)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let Some((list, bytes)) = self.list(layout.size(), layout.align()) else {
-            // SAFETY: the caller's promise is the same.
+            // SAFETY: the caller upholds the same contract.
             return unsafe { System.alloc(layout) };
         };
         let block = list.get();
@@ -49,7 +49,7 @@ unsafe impl GlobalAlloc for FreeListAllocator {
             // SAFETY: both are powers of two, and small.
             return unsafe { System.alloc(Layout::from_size_align_unchecked(bytes, BYTES_MIN)) };
         }
-        // SAFETY: `dealloc` has written an address there, and nobody has had the block since.
+        // SAFETY: `dealloc` wrote an address there, and the block has been free since.
         list.set(unsafe { block.cast::<*mut u8>().read() });
         block
     }
@@ -57,7 +57,7 @@ unsafe impl GlobalAlloc for FreeListAllocator {
     #[inline(always)]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         match self.list(layout.size(), layout.align()) {
-            // SAFETY: the block is nobody's any more, and large and aligned enough for an address.
+            // SAFETY: the block has no owner now, and its size and alignment can hold an address.
             Some((list, _)) => unsafe { block.cast::<*mut u8>().write(list.replace(block)) },
             // SAFETY: it came from the system with this layout.
             None => unsafe { System.dealloc(block, layout) },
@@ -67,11 +67,11 @@ unsafe impl GlobalAlloc for FreeListAllocator {
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         let size = |bytes| self.list(bytes, layout.align()).map(|(_, bytes)| bytes);
         match (size(layout.size()), size(bytes)) {
-            // SAFETY: it came from the system with this layout, and stays the system's.
+            // SAFETY: the system allocator serves both the old layout and the new one.
             (None, None) => unsafe { System.realloc(block, layout, bytes) },
             (old, new) if old == new => block,
-            // SAFETY: the caller promises that the new size makes a layout; both blocks hold
-            // what is copied, and are two.
+            // SAFETY: the caller guarantees that the new size is a valid layout. The blocks do not
+            // overlap, and both hold the copied bytes.
             _ => unsafe {
                 let moved = self.alloc(Layout::from_size_align_unchecked(bytes, layout.align()));
                 if !moved.is_null() {
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Sizes at the edges of blocks, and any.
+    /// Sizes at the class boundaries, and arbitrary ones.
     fn bytes() -> impl Strategy<Value = usize> {
         let edge = (0..14_u32, 0..2_usize).prop_map(|(power, more)| (1 << power) + more);
         prop_oneof![edge, 1..10_000_usize]
@@ -97,11 +97,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_stays_until_it_is_given_back(
+        fn blocks_keep_their_contents_until_freed(
             steps in prop::collection::vec((0..8_usize, bytes(), 0..7_u32, any::<bool>()), 0..200),
         ) {
             let heap = FreeListAllocator::new();
-            let mut held: [Option<(*mut u8, Layout)>; 8] = [None; 8];
+            let mut blocks: [Option<(*mut u8, Layout)>; 8] = [None; 8];
             for (at, bytes, align, is_kept) in steps {
                 let mark = at as u8;
                 // SAFETY: each block is used within its layout, and given back with it.
@@ -109,7 +109,7 @@ mod tests {
                     let is_marked = |block: *mut u8, bytes| {
                         std::slice::from_raw_parts(block, bytes).iter().all(|byte| *byte == mark)
                     };
-                    let (block, align) = match held[at].take() {
+                    let (block, align) = match blocks[at].take() {
                         Some((block, layout)) => {
                             prop_assert!(is_marked(block, layout.size()));
                             if !is_kept {
@@ -127,14 +127,14 @@ mod tests {
                     };
                     prop_assert!(block.addr().is_multiple_of(align));
                     block.write_bytes(mark, bytes);
-                    held[at] = Some((block, Layout::from_size_align(bytes, align).unwrap()));
+                    blocks[at] = Some((block, Layout::from_size_align(bytes, align).unwrap()));
                 }
             }
         }
     }
 
     #[test]
-    fn a_small_block_that_was_given_back_is_the_next_of_its_size() {
+    fn a_freed_small_block_is_reused_first() {
         let heap = FreeListAllocator::new();
         let layout = |bytes| Layout::from_size_align(bytes, 1).unwrap();
         // SAFETY: nothing is written, and the block is given back with its layout.

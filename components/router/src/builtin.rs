@@ -1,8 +1,8 @@
 //! Keyword rules for the built-in agents.
 //!
 //! These agents are in every mesh and have examples, so a classifier prefers them to cards
-//! without examples. Their vocabulary is small and fixed, so keywords can tell which requests
-//! are not theirs. The rules are English, like the agents' own grammar.
+//! without examples. Their vocabulary is small and fixed, so keywords can rule them out. The
+//! rules are English, like the agents' own grammar.
 
 /// The agent that lists and finds the others.
 pub const LIBRARY: &str = "l-gent";
@@ -10,14 +10,14 @@ pub const LIBRARY: &str = "l-gent";
 /// Probability that a question about the agents is for `l-gent`. Assumed, not measured.
 const DIRECTORY_CONFIDENCE: f32 = 0.95;
 
-/// The same for a request for help. It is below
-/// [`LEAVE_MIN`](crate::conversation::LEAVE_MIN): in a conversation, "help" is for its agent.
+/// Probability that a request for help is for `l-gent`. It is below
+/// [`LEAVE_MIN`](crate::conversation::LEAVE_MIN), so "help" does not leave a conversation.
 const HELP_CONFIDENCE: f32 = 0.89;
 
 /// Probability that a question in the exact form of `n-gent` or `t-gent` is for it. Assumed.
 const INQUIRY_CONFIDENCE: f32 = 0.95;
 
-/// Words of a request that are read. Bounds the work for a long text.
+/// Maximum number of words read from a request. Bounds the work for a long text.
 const WORDS_MAX: usize = 64;
 
 // Word lists are separated by spaces, and phrase lists by commas.
@@ -86,18 +86,19 @@ pub fn is_off_topic(agent: &str, text: &str) -> bool {
     !is_on_topic
 }
 
-/// The built-in agent that the text's form alone addresses, and the probability of that.
+/// Returns the built-in agent that the text addresses by its form alone, with a probability.
 #[must_use]
 pub fn addressee(text: &str) -> Option<(&'static str, f32)> {
-    match inquired(text) {
+    match inquiry_agent(text) {
         Some(agent) => Some((agent, INQUIRY_CONFIDENCE)),
         None => discovery(text).map(|confidence| (LIBRARY, confidence)),
     }
 }
 
-/// Names and ids make up most of these questions, so the classifier is unsure of them. A task's id
-/// needs letters and digits, since "task 12" may be of a user's own tracker.
-fn inquired(text: &str) -> Option<&'static str> {
+/// Matches the fixed question forms of `n-gent` and `t-gent`. These consist mostly of names and ids,
+/// which the classifier handles poorly. A task id needs letters and digits, since "task 12" may
+/// refer to the user's own tracker.
+fn inquiry_agent(text: &str) -> Option<&'static str> {
     let words = &words(text);
     let is_id = |_| {
         let mut rest = text.split_ascii_whitespace().skip(4);
@@ -167,7 +168,7 @@ fn asks_for_agents(words: &[&str]) -> bool {
     after(WHO_CAN, words).any(is_task) || after(WHICH_AGENT, words).any(is_agent) && !is_statement
 }
 
-/// The rest of `words` after each of the phrases that they start with.
+/// Yields the rest of `words` after each phrase that is a prefix of them.
 fn after<'a>(phrases: &'a str, words: &'a [&'a str]) -> impl Iterator<Item = &'a [&'a str]> {
     phrases.split(',').filter_map(move |phrase| {
         phrase.split(' ').try_fold(words, |rest, expected| {
@@ -184,7 +185,8 @@ fn words(text: &str) -> Vec<&str> {
 }
 
 fn is_in(list: &str, word: &str) -> bool {
-    list.split(' ').any(|one| one.eq_ignore_ascii_case(word))
+    list.split(' ')
+        .any(|entry| entry.eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]
@@ -236,7 +238,7 @@ mod tests {
             ("may I call you?", None),
             ("may user data leave the EU?", None),
         ] {
-            assert_eq!(addressee(text).map(|it| it.0), expected, "{text}");
+            assert_eq!(addressee(text).map(|found| found.0), expected, "{text}");
         }
     }
 

@@ -1,6 +1,5 @@
-//! The weights that turn scores into a ranking and into a probability. They are
-//! data: `calibration.json` holds them with their provenance and metrics, and
-//! `build.rs` makes the constants of this file from it.
+//! The weights that turn scores into a ranking and a probability. `calibration.json` holds them
+//! with their provenance and metrics, and `build.rs` generates the constants from it.
 
 /// How scores are fused into one score to rank by: a weighted sum of the cosine,
 /// the coverage, and the BM25 score as a share of the best BM25 score.
@@ -35,14 +34,14 @@ pub struct Weights {
     pub small_mesh: f32,
 }
 
-/// One tier of evidence: with an encoder, or words alone.
+/// The weights for one kind of search: with an encoder, or lexical only.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Tier {
     /// How candidates are ranked.
     pub ranking: Ranking,
-    /// Probability that the first of the ranking is right.
+    /// Probability that the top-ranked candidate is right.
     pub best: Weights,
-    /// Probability that a later one is right.
+    /// Probability that a lower-ranked candidate is right.
     pub rest: Weights,
     /// Raises `best` for an agent without examples in a small mesh, where no classifier can
     /// help. Its intercept trades precision for coverage.

@@ -9,35 +9,35 @@ use crate::rank::{CheckedVectors, LOGIT_MAX, Ranked, Vectors};
 use crate::top_k::sorted;
 use std::ops::Range;
 
-/// Most routes whose examples are compared with the question. All of 15,000 examples
-/// took longer than everything else together, and told no more; nor did those of
-/// eight routes (AUROC on CLINC150's validation lines .981 by either).
+/// Maximum number of routes whose examples are compared with the question. Comparing all 15,000
+/// examples took longer than everything else together and was no more accurate. Nor were eight
+/// routes (AUROC .981 either way on CLINC150's validation set).
 const ROUTES_COMPARED: usize = 4;
 
-/// After so many examples no further route is begun, but for a rival. On CLINC150's validation
-/// lines, with 100 a route, the best route alone tells by words what nobody does as well as four
-/// (AUROC .979 and .980), for a quarter of the memory read.
+/// Once this many examples are compared, only close rivals are added. With the static encoder and
+/// 100 examples a route, the best route alone detects out-of-scope requests as well as four routes
+/// (AUROC .979 and .980 on CLINC150's validation set), and reads a quarter of the memory.
 const EXAMPLES_ENOUGH: usize = 64;
 
-/// With sentences it does not (.987 and .989), unless routes are compared too whose logit is less
-/// than this below the best: they have a thousandth of its share.
+/// With the sentence encoder one route is not enough (AUROC .987 against .989), so routes within
+/// this many logits of the best are compared too. That is a thousandth of its softmax share.
 const RIVAL_LOGITS: f32 = 7.0;
 
-/// Most agents in one judgement.
+/// Maximum number of agents in a result.
 pub const AGENTS_MAX: usize = 6;
 
-/// What a probability was made of; all finite.
+/// The inputs of the calibrated probabilities; all finite.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Features {
     /// log Σ exp(logit) over the ranked routes.
     pub energy: f32,
     /// Mean of the best cosines in the tuned static encoder.
     pub words_mean: f32,
-    /// The best of them.
+    /// The best cosine in the tuned static encoder.
     pub words_best: f32,
-    /// The same in the static encoder as shipped, of those that are nearest in the tuned one.
+    /// Mean cosine in the untuned static encoder, over the neighbours found with the tuned one.
     pub plain_mean: f32,
-    /// The best of them.
+    /// The best cosine in the untuned static encoder.
     pub plain_best: f32,
     /// Mean of the best cosines in the sentence encoder; 0.0 in the tier `Words`.
     pub sentence_mean: f32,
@@ -45,7 +45,7 @@ pub struct Features {
     pub share: f32,
 }
 
-/// Which encoders judged.
+/// The encoders that were used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tier {
     /// The static encoder alone.
@@ -54,7 +54,7 @@ pub enum Tier {
     Sentences,
 }
 
-/// An agent as the model judges it.
+/// An agent with the classifier's confidence in it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Classed {
     /// The agent's name.
@@ -65,32 +65,32 @@ pub struct Classed {
     pub skill: String,
     /// Calibrated probability that it is the right one, 0.0 to 1.0.
     pub confidence: f32,
-    /// Whether its best route has examples that were learnt from.
+    /// Whether its best route was trained on examples.
     pub is_taught: bool,
 }
 
-/// What the classifier rung says.
+/// The result of the classifier stage.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Classified {
-    /// Which encoders judged.
+    /// The encoders that were used.
     pub tier: Tier,
-    /// P(anybody here does this), 0.0 to 1.0.
+    /// Probability that any agent handles the request, 0.0 to 1.0.
     pub in_scope: f32,
-    /// What that was made of.
+    /// The inputs of that probability.
     pub features: Features,
     /// Best first, each agent once, at most [`AGENTS_MAX`].
     pub agents: Vec<Classed>,
 }
 
 impl Model {
-    /// Judges among these routes alone, as if there were no others. `None` when
-    /// there is none, or the vectors do not fit the model.
+    /// Scores the given routes as if there were no others. Returns `None` if there are none, or the
+    /// vectors do not fit the model.
     #[must_use]
     pub fn judge(&self, vectors: &Vectors, among: &[Ranked]) -> Option<Classified> {
-        self.judged(&self.fitting(vectors)?, &self.known(among))
+        self.judged(&self.check_vectors(vectors)?, &self.valid_routes(among))
     }
 
-    /// Judges among these, which are there, each once, best first.
+    /// Scores `ranked`, whose routes must exist, be distinct and be sorted best first.
     pub(crate) fn judged(
         &self,
         question: &CheckedVectors<'_>,
@@ -101,7 +101,7 @@ impl Model {
         let features = Features {
             energy,
             share,
-            ..self.resemblance(question, ranked)?
+            ..self.similarity_features(question, ranked)?
         };
         let f = &features;
         let (tier, calibration, scope) = match &question.sentence {
@@ -131,30 +131,29 @@ impl Model {
         })
     }
 
-    /// The routes of the list that there are, each once, with their logits: best
-    /// first, ties by place.
-    fn known(&self, among: &[Ranked]) -> Vec<(u32, f32)> {
+    /// Drops unknown and duplicate routes, and sorts the rest by logit, ties by index.
+    fn valid_routes(&self, among: &[Ranked]) -> Vec<(u32, f32)> {
         let all = among
             .iter()
-            .map(|one| (one.route, bounded(one.logit, LOGIT_MAX)));
+            .map(|ranked| (ranked.route, bounded(ranked.logit, LOGIT_MAX)));
         let mut best = sorted(all);
         let mut is_new = vec![true; self.tables.routes.len()];
         best.retain(|(route, _)| is_new.get_mut(*route as usize).is_some_and(std::mem::take));
         best
     }
 
-    /// How the question resembles the examples of the best routes.
-    fn resemblance(
+    /// Measures how similar the question is to the examples of the best routes.
+    fn similarity_features(
         &self,
         question: &CheckedVectors<'_>,
         ranked: &[(u32, f32)],
     ) -> Option<Features> {
-        let (best, most) = *ranked.first()?;
+        let (best, best_logit) = *ranked.first()?;
         let best = self.tables.routes.get(best as usize)?;
         let count = (best.examples as usize / 2).clamp(1, NEIGHBOURS_MAX);
         let (mut ranges, mut examples) = (Vec::with_capacity(ROUTES_COMPARED), 0);
         for (route, logit) in ranked.iter().take(ROUTES_COMPARED) {
-            let is_rival = question.sentence.is_some() && most - logit < RIVAL_LOGITS;
+            let is_rival = question.sentence.is_some() && best_logit - logit < RIVAL_LOGITS;
             if examples < EXAMPLES_ENOUGH || is_rival {
                 let range = self.examples_of(*route);
                 examples += range.len();
@@ -162,12 +161,12 @@ impl Model {
             }
         }
         for range in &ranges {
-            self.tables.words_examples.fetch(range, &question.words);
-            self.tables.plain_examples.fetch(range, &question.plain);
+            self.tables.words_examples.prefetch(range, &question.words);
+            self.tables.plain_examples.prefetch(range, &question.plain);
         }
         let near = |examples, question| Nearest::among(examples, &ranges, question);
         let words = near(&self.tables.words_examples, &question.words);
-        let plain = words.again(&self.tables.plain_examples, &question.plain);
+        let plain = words.rescore(&self.tables.plain_examples, &question.plain);
         let sentence = question
             .sentence
             .as_ref()
@@ -183,13 +182,17 @@ impl Model {
     }
 
     fn examples_of(&self, route: u32) -> Range<usize> {
-        match self.begins.get(route as usize..).unwrap_or_default() {
+        match self
+            .example_offsets
+            .get(route as usize..)
+            .unwrap_or_default()
+        {
             [begin, end, ..] => *begin..*end,
             _ => 0..0,
         }
     }
 
-    /// The agents behind the routes: the shares of all its routes are an agent's.
+    /// Groups routes by agent. An agent's share is the sum of its routes' shares.
     fn agents(
         &self,
         ranked: &[(u32, f32)],
@@ -197,7 +200,7 @@ impl Model {
         scope: f32,
         calibration: &Calibration,
     ) -> Vec<Classed> {
-        // Of each agent its best route and the sum of its shares; and where that stands, from 1.
+        // `sums` holds each agent's best route and total share; `places` its 1-based index in `sums`.
         let mut sums: Vec<(u32, f32)> = Vec::with_capacity(ranked.len());
         let mut places = vec![0_u32; self.agents_count];
         for ((at, (route, _)), share) in (0..).zip(ranked).zip(shares) {
@@ -214,7 +217,7 @@ impl Model {
         }
         let best = sorted(sums.into_iter());
         let shares: Vec<f32> = best.iter().map(|(_, share)| *share).collect();
-        let Some(sure) = Confidence::of(&shares, scope, calibration) else {
+        let Some(confidence) = Confidence::of(&shares, scope, calibration) else {
             return Vec::new();
         };
         let agents = best.into_iter().take(AGENTS_MAX).enumerate();
@@ -228,9 +231,9 @@ impl Model {
                 cluster: route.cluster.clone(),
                 skill: route.skill.clone(),
                 confidence: if at == 0 {
-                    sure.best
+                    confidence.best
                 } else {
-                    share * sure.others
+                    share * confidence.others
                 },
                 is_taught: route.is_taught,
             })

@@ -12,7 +12,7 @@ use exports::kgents::router::routing as wit;
 
 wit_bindgen::generate!({ world: "router", path: "../../wit/router" });
 
-/// A record that has the same fields on both sides, by one way.
+/// Implements `From` between two records with the same fields.
 macro_rules! same {
     ($from:path => $to:path { $($field:ident),* $(,)? }) => {
         impl From<$from> for $to {

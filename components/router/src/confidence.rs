@@ -4,60 +4,58 @@ use crate::calibration::logistic;
 use crate::model::{Calibration, Logistic};
 use crate::softmax;
 
-/// How much surer than its share an agent may be at most: shares are taken to this
-/// power, and the best agent's among them is the bound. Agents that say the same are
-/// each as likely as their number lets them be, whatever the calibration makes of
-/// their shares: constants fitted on agents that differ know nothing of copies.
-const SHARPER: i32 = 4;
+/// Exponent for the cap on the best agent's confidence: the cap is its fraction of all shares raised
+/// to this power. So `n` identical agents get at most 1/`n` each. The calibration alone would not
+/// ensure that, because it was fitted on distinct agents.
+const SHARPENING_EXPONENT: i32 = 4;
 
-/// Log-odds of 0.999999. Beyond it a share says nothing more, and what is made of
-/// it stays a number.
+/// Log-odds of 0.999999. Clamping to it loses no information and keeps later results finite.
 const LOG_ODDS_MAX: f32 = 13.815_51;
 
-/// log Σ exp(logit), and each one's share of that sum; the first is the largest.
+/// Returns log Σ exp(logit) and each route's softmax share. `ranked` is sorted best first.
 #[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
 pub(crate) fn shares(ranked: &[(u32, f32)]) -> (f32, Vec<f32>) {
     let mut shares: Vec<f32> = ranked.iter().map(|(_, logit)| *logit).collect();
-    let most = shares.first().copied().unwrap_or(0.0);
-    let total = softmax::weigh(&mut shares, most);
+    let max_logit = shares.first().copied().unwrap_or(0.0);
+    let total = softmax::weigh(&mut shares, max_logit);
     for share in &mut shares {
         *share /= total;
     }
-    (most + libm::logf(total), shares)
+    (max_logit + libm::logf(total), shares)
 }
 
-/// What shares make of agents of whom one is right, if any.
+/// Calibrated confidences for a set of agents, of which at most one is right.
 pub(crate) struct Confidence {
     /// Calibrated probability that the best one is right.
     pub best: f32,
-    /// What each other one's share is multiplied with, to be the same of it.
+    /// The factor that turns any other agent's share into its confidence.
     pub others: f32,
 }
 
 impl Confidence {
-    /// Of all agents' shares, the largest first; none of none.
+    /// Calibrates the agents' shares, given largest first. Returns `None` if there are none.
     pub(crate) fn of(shares: &[f32], scope: f32, calibration: &Calibration) -> Option<Self> {
         let first = *shares.first()?;
         let right = calibration.right.log_odds(&[scope, log_odds(first)]);
         let rivals: f32 = shares
             .iter()
-            // What is less adds nothing to the first's 1.0.
+            // Smaller shares vanish when added to the first one's 1.0.
             .take_while(|share| **share >= first / 128.0)
-            .map(|share| (share / first).powi(SHARPER))
+            .map(|share| (share / first).powi(SHARPENING_EXPONENT))
             .sum();
-        // Whoever is right for a question does it, so nobody is surer than that anybody does:
-        // where a caller may be led to few agents, shares alone know nothing of that.
+        // An agent can only be right for an in-scope request, so that probability is a cap too.
+        // Shares alone would be overconfident for a caller that may use few agents.
         let best = logistic(right).min(1.0 / rivals).min(logistic(scope));
-        // The others share what the best leaves over. Where that is mostly because the
-        // question is nobody's, none is likelier for its share than the best is for its.
-        // Without others the second is no number, and the first counts.
+        // The others split the remaining probability, but never get more per share than the best:
+        // for an out-of-scope request most of it belongs to no agent. With a single agent the
+        // second term is NaN, which `min` ignores.
         let others = (best / first).min((1.0 - best) / (1.0 - first));
         Some(Self { best, others })
     }
 }
 
 impl Logistic {
-    /// Log-odds of features, at most those of 0.999999 either way.
+    /// Returns the log-odds for `features`, clamped to ±[`LOG_ODDS_MAX`].
     pub(crate) fn log_odds(&self, features: &[f32]) -> f32 {
         let terms = self.weights.iter().zip(features);
         let sum = terms.fold(self.intercept, |sum, (weight, value)| sum + weight * value);
@@ -65,14 +63,14 @@ impl Logistic {
     }
 }
 
-/// Log-odds of a probability, at most those of 0.999999 either way.
+/// Returns the log-odds of a probability, clamped to ±[`LOG_ODDS_MAX`].
 pub(crate) fn log_odds(probability: f32) -> f32 {
-    // A sum of shares may be a little more than all.
+    // Rounding can push a sum of shares slightly above 1.0.
     let odds = probability / (1.0 - probability.min(1.0));
     bounded(libm::logf(odds), LOG_ODDS_MAX)
 }
 
-/// Within the limit; what is not a number is as bad as can be.
+/// Clamps to ±`limit`. NaN becomes `-limit`.
 #[inline(always)]
 pub(crate) fn bounded(value: f32, limit: f32) -> f32 {
     let value = if -limit < value { value } else { -limit };

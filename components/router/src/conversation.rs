@@ -9,40 +9,41 @@ use crate::reason;
 use crate::search::CONFIDENCE_MAX;
 use crate::stages::Stages;
 
-/// Probability of another agent that ends a conversation whatever is said. A follow-up
-/// ("and tomorrow?") says little by itself, and taking it from who knows what went before
-/// costs more than asking that agent once too often.
+/// Confidence at which another agent always takes over a conversation. It is high because a
+/// follow-up ("and tomorrow?") says little by itself, and losing its context costs more than
+/// asking the previous agent once too often.
 pub const LEAVE_MIN: f32 = 0.9;
 
-/// Smallest probability at which a whole question stays that nobody else takes.
+/// Minimum confidence for a self-contained question to stay when no other agent is accepted.
 pub const STAY_MIN: f32 = 0.5;
 
 /// Whether a decision takes the question out of its conversation.
 #[must_use]
 pub fn is_left(holder: &Holder, question: &Question, decision: &Decision) -> bool {
     decision.agent.as_ref() != Some(&holder.agent)
-        && decision.confidence >= enough(holder, question, decision)
+        && decision.confidence >= switch_threshold(holder, question, decision)
 }
 
-/// Probability from which on another agent ends the conversation: where it is likelier than
-/// that the question stays, by its form and by what its words say of the holder.
-fn enough(holder: &Holder, question: &Question, decision: &Decision) -> f32 {
-    let goes_on = follow_up::probability(&question.text);
-    let likelier = best(&decision.alternatives, holder, true) + goes_on / (1.0 - goes_on);
-    question.accept.max(likelier.min(LEAVE_MIN))
+/// Returns the confidence that another agent needs to take over. It must beat the odds that the
+/// message is a follow-up plus the current agent's own confidence.
+fn switch_threshold(holder: &Holder, question: &Question, decision: &Decision) -> f32 {
+    let follow_up_probability = follow_up::probability(&question.text);
+    let to_beat = max_confidence(&decision.alternatives, holder, true)
+        + follow_up_probability / (1.0 - follow_up_probability);
+    question.accept.max(to_beat.min(LEAVE_MIN))
 }
 
-/// What becomes of a decision in a conversation.
+/// Applies session affinity to a stage's decision: it either takes over or is overruled.
 #[must_use]
-pub fn chosen(holder: &Holder, question: &Question, decision: Decision) -> Decision {
+pub fn apply(holder: &Holder, question: &Question, decision: Decision) -> Decision {
     let (Some(agent), Some(cluster)) = (&decision.agent, &decision.cluster) else {
         return decision;
     };
     if is_left(holder, question, &decision) {
-        let reason = reason::left(&decision.reason, holder);
+        let reason = reason::conversation_left(&decision.reason, holder);
         return Decision { reason, ..decision };
     }
-    let enough = enough(holder, question, &decision);
+    let switch_threshold = switch_threshold(holder, question, &decision);
     let first = Alternative {
         agent: agent.clone(),
         cluster: cluster.clone(),
@@ -55,47 +56,47 @@ pub fn chosen(holder: &Holder, question: &Question, decision: Decision) -> Decis
         misses: all,
         in_scope: decision.in_scope,
     };
-    keep(holder, question, near, |confidence| match &rival {
-        Some(rival) => reason::not_left(holder, rival, enough),
-        None => reason::kept(holder, confidence),
+    stay(holder, question, near, |confidence| match &rival {
+        Some(rival) => reason::below_switch_threshold(holder, rival, switch_threshold),
+        None => reason::conversation_matches(holder, confidence),
     })
 }
 
-/// Whether a question that nobody took, and that would be `kept` so, is decided like a
-/// first one: it says by itself what it is about, and by what was learnt that is hardly
-/// for who has the conversation.
+/// Whether a question that no agent was accepted for ends the conversation. It does if it is
+/// self-contained and the classifier finds the current agent unlikely. `kept` is the decision that
+/// would continue the conversation.
 #[must_use]
-pub fn is_over(rungs: &Stages<'_>, kept: &Decision) -> bool {
-    // Who gives a name that the holder shares does not leave it.
-    rungs.meant.is_empty()
-        && rungs.in_scope().is_some()
+pub fn is_over(stages: &Stages<'_>, kept: &Decision) -> bool {
+    // A name that the current agent shares with others does not end the conversation.
+    stages.namesakes.is_empty()
+        && stages.in_scope().is_some()
         && kept.confidence < STAY_MIN
-        && follow_up::is_whole(&rungs.question.text)
+        && follow_up::is_self_contained(&stages.question.text)
 }
 
-/// What becomes of a question that is nobody's, said of the conversation that it leaves.
+/// Adds to a fallback decision's reason that it leaves the conversation.
 #[must_use]
-pub fn over(holder: &Holder, step: Step) -> Step {
+pub fn end(holder: &Holder, step: Step) -> Step {
     match step {
         Step::Decided(decision) if decision.agent.as_ref() != Some(&holder.agent) => {
-            let reason = reason::left(&decision.reason, holder);
+            let reason = reason::conversation_left(&decision.reason, holder);
             Step::Decided(Decision { reason, ..decision })
         }
         step => step,
     }
 }
 
-/// Nobody was sure enough: it goes on.
+/// Continues the conversation when no stage accepted an agent.
 #[must_use]
-pub fn kept(holder: &Holder, question: &Question, near: NearMisses) -> Decision {
+pub fn resume(holder: &Holder, question: &Question, near: NearMisses) -> Decision {
     let rival = near.misses.iter().find(|miss| miss.agent != holder.agent);
-    let reason = reason::continued(holder, rival);
-    keep(holder, question, near, |_| reason)
+    let reason = reason::conversation_continues(holder, rival);
+    stay(holder, question, near, |_| reason)
 }
 
-/// It stays with its holder. That is right if the message goes on with what was said, and
-/// otherwise as likely as its words say; and no likelier than that nobody else is meant.
-fn keep(
+/// Builds the decision for the current agent. It is right if the message is a follow-up, or else
+/// with its own confidence. The best other agent's confidence limits the result.
+fn stay(
     holder: &Holder,
     question: &Question,
     near: NearMisses,
@@ -105,10 +106,16 @@ fn keep(
         misses: all,
         in_scope,
     } = near;
-    let (by_words, others) = (best(&all, holder, true), best(&all, holder, false));
-    let goes_on = follow_up::probability(&question.text);
-    let stays = goes_on + (1.0 - goes_on) * by_words;
-    let confidence = stays.min(1.0 - others).max(by_words).min(CONFIDENCE_MAX);
+    let (holder_confidence, others) = (
+        max_confidence(&all, holder, true),
+        max_confidence(&all, holder, false),
+    );
+    let follow_up_probability = follow_up::probability(&question.text);
+    let stays = follow_up_probability + (1.0 - follow_up_probability) * holder_confidence;
+    let confidence = stays
+        .min(1.0 - others)
+        .max(holder_confidence)
+        .min(CONFIDENCE_MAX);
     Decision {
         agent: Some(holder.agent.clone()),
         cluster: Some(holder.cluster.clone()),
@@ -121,10 +128,12 @@ fn keep(
     }
 }
 
-/// The largest probability of the holder, or of anybody else.
-fn best(all: &[Alternative], holder: &Holder, is_holder: bool) -> f32 {
-    let these = all
+/// Returns the highest confidence of the current agent (`is_holder`), or of any other agent.
+fn max_confidence(all: &[Alternative], holder: &Holder, is_holder: bool) -> f32 {
+    let matching = all
         .iter()
-        .filter(|one| (one.agent == holder.agent) == is_holder);
-    these.map(|one| one.confidence).fold(0.0, f32::max)
+        .filter(|alternative| (alternative.agent == holder.agent) == is_holder);
+    matching
+        .map(|alternative| alternative.confidence)
+        .fold(0.0, f32::max)
 }

@@ -12,9 +12,8 @@ use crate::question::{
 use crate::reason;
 use crate::stages::{StageOutcome, Stages};
 
-/// Decide, or say what is missing. Never fails; nonsense ends in a visible
-/// fallback. A target that no agent bears is nobody's: who names an agent is
-/// never sent to another one.
+/// Returns a decision, or the stage whose evidence is still needed. Never fails: invalid input ends
+/// in a visible fallback. An unknown `target` is never routed to another agent.
 #[must_use]
 pub fn decide(question: &Question, evidence: &Evidence) -> Step {
     if !(0.0..=1.0).contains(&question.accept) {
@@ -24,100 +23,102 @@ pub fn decide(question: &Question, evidence: &Evidence) -> Step {
         };
         return decide(&safe, evidence);
     }
-    // Without words or a name there is nothing to look for: only a rule, who has
-    // the conversation, or the fallback can take it.
+    // Without text or a target, only a rule, the conversation or the fallback can decide.
     let is_empty = question.text.trim().is_empty() && question.target.is_none();
-    let mut meant = Vec::new();
+    let mut namesakes = Vec::new();
     if !is_empty {
         let Some(matches) = &evidence.exact else {
             return Step::Need(Rung::Exact);
         };
         match (exact::resolve(matches), &question.target) {
             (Exact::One(decision), _) => return Step::Decided(decision),
-            (Exact::Several(several), _) => meant = several,
-            (Exact::Nobody, Some(target)) => {
+            (Exact::Several(several), _) => namesakes = several,
+            (Exact::NoMatch, Some(target)) => {
                 let reason = reason::unknown_target(target);
-                return Step::Decided(nobody(reason, NearMisses::default()));
+                return Step::Decided(no_agent(reason, NearMisses::default()));
             }
-            (Exact::Nobody, None) => {}
+            (Exact::NoMatch, None) => {}
         }
     }
-    let rungs = Stages {
+    let stages = Stages {
         question,
         evidence,
-        meant,
+        namesakes,
     };
     let Some(rule) = &evidence.rule else {
         return Step::Need(Rung::Rule);
     };
-    if let Some(decision) = rule.as_ref().and_then(|ruled| obey(&rungs, ruled)) {
+    if let Some(decision) = rule.as_ref().and_then(|ruled| apply_rule(&stages, ruled)) {
         return Step::Decided(decision);
     }
     let Some(holder) = &evidence.conversation else {
         return Step::Need(Rung::Conversation);
     };
-    let climbed = if is_empty {
+    let outcome = if is_empty {
         StageOutcome::Missed(NearMisses::default())
     } else {
-        rungs.climb()
+        stages.run()
     };
-    // Who names an agent leaves the conversation of any other.
+    // Naming an agent leaves a conversation with any other agent.
     let holder = holder.as_ref();
-    let holder = holder.filter(|holder| rungs.is_meant(&holder.agent, &holder.cluster));
-    match (surer(&rungs, climbed, holder), holder) {
+    let holder = holder.filter(|holder| stages.may_choose(&holder.agent, &holder.cluster));
+    match (recheck_cached(&stages, outcome, holder), holder) {
         (StageOutcome::Need(rung), _) => Step::Need(rung),
         (StageOutcome::Chose(decision), None) => Step::Decided(decision),
-        (StageOutcome::Missed(near), None) => fall_back(&rungs, near),
+        (StageOutcome::Missed(near), None) => fall_back(&stages, near),
         (StageOutcome::Chose(decision), Some(holder)) => {
-            Step::Decided(conversation::chosen(holder, question, decision))
+            Step::Decided(conversation::apply(holder, question, decision))
         }
         (StageOutcome::Missed(near), Some(holder)) => {
-            let kept = conversation::kept(holder, question, near.clone());
-            if conversation::is_over(&rungs, &kept) {
-                return conversation::over(holder, fall_back(&rungs, near));
+            let resumed = conversation::resume(holder, question, near.clone());
+            if conversation::is_over(&stages, &resumed) {
+                return conversation::end(holder, fall_back(&stages, near));
             }
-            Step::Decided(kept)
+            Step::Decided(resumed)
         }
     }
 }
 
-/// What was decided before may point to another agent, and not surely enough to leave the
-/// conversation. Then the rungs after it have a say too.
-fn surer(rungs: &Stages<'_>, climbed: StageOutcome, holder: Option<&Holder>) -> StageOutcome {
-    let (StageOutcome::Chose(decision), Some(holder)) = (&climbed, holder) else {
-        return climbed;
+/// Consults the classifier and the search if a cached decision points to another agent, but not
+/// confidently enough to leave the conversation.
+fn recheck_cached(
+    stages: &Stages<'_>,
+    outcome: StageOutcome,
+    holder: Option<&Holder>,
+) -> StageOutcome {
+    let (StageOutcome::Chose(decision), Some(holder)) = (&outcome, holder) else {
+        return outcome;
     };
-    let is_remembered = matches!(decision.method, Method::Cache | Method::Similar);
+    let is_cached = matches!(decision.method, Method::Cache | Method::Similar);
     let is_holder = decision.agent.as_ref() == Some(&holder.agent);
-    if !is_remembered || is_holder || conversation::is_left(holder, rungs.question, decision) {
-        return climbed;
+    if !is_cached || is_holder || conversation::is_left(holder, stages.question, decision) {
+        return outcome;
     }
-    match rungs.weigh() {
-        StageOutcome::Missed(_) => climbed,
-        weighed => weighed,
+    match stages.score() {
+        StageOutcome::Missed(_) => outcome,
+        scored => scored,
     }
 }
 
-/// What an operator's rule says goes before everything that is weighed. It settles
-/// which agent is meant by words that several share as a skill's name; who names an
-/// agent gets that one.
-fn obey(rungs: &Stages<'_>, ruled: &Ruled) -> Option<Decision> {
+/// Applies an operator's rule, which precedes all scoring stages. It resolves a skill name that
+/// several agents share, but does not override an explicit target.
+fn apply_rule(stages: &Stages<'_>, ruled: &Ruled) -> Option<Decision> {
     let Ruled { agent, cluster, .. } = ruled;
-    let is_named = rungs.question.target.is_some();
-    let counts = !agent.is_empty() && (!is_named || rungs.is_meant(agent, cluster));
-    counts.then(|| Decision {
+    let is_named = stages.question.target.is_some();
+    let applies = !agent.is_empty() && (!is_named || stages.may_choose(agent, cluster));
+    applies.then(|| Decision {
         agent: Some(agent.clone()),
         cluster: Some(cluster.clone()),
         method: Method::Rule,
         confidence: 1.0,
         in_scope: 1.0,
         fallback: false,
-        reason: reason::ruled(ruled),
+        reason: reason::rule(ruled),
         alternatives: Vec::new(),
     })
 }
 
-/// The threshold made safe: what is not a number accepts only certainty.
+/// Clamps the threshold to 0.0 to 1.0. NaN becomes 1.0.
 fn threshold(accept: f32) -> f32 {
     if accept.is_nan() {
         1.0
@@ -126,27 +127,27 @@ fn threshold(accept: f32) -> f32 {
     }
 }
 
-/// The last rung.
-fn fall_back(rungs: &Stages<'_>, near: NearMisses) -> Step {
-    let question = rungs.question;
+/// Runs the fallback stage.
+fn fall_back(stages: &Stages<'_>, near: NearMisses) -> Step {
+    let question = stages.question;
     let nearest = near.misses.first();
-    let shared_by = distinct_agents(&rungs.meant);
-    let unclear = (shared_by > 0).then(|| reason::ambiguous(question, shared_by, nearest));
-    if let (Some(reason), Some(_)) = (&unclear, &question.target) {
-        return Step::Decided(nobody(reason.clone(), near));
+    let shared_by = distinct_agents(&stages.namesakes);
+    let ambiguity = (shared_by > 0).then(|| reason::ambiguous(question, shared_by, nearest));
+    if let (Some(reason), Some(_)) = (&ambiguity, &question.target) {
+        return Step::Decided(no_agent(reason.clone(), near));
     }
-    let Some(fallback) = &rungs.evidence.fallback else {
+    let Some(fallback) = &stages.evidence.fallback else {
         return Step::Need(Rung::Fallback);
     };
     let Some(agent) = fallback.as_ref().filter(|agent| !agent.is_empty()) else {
-        let reason = unclear.unwrap_or_else(|| reason::nobody(question, &near));
-        return Step::Decided(nobody(reason, near));
+        let reason = ambiguity.unwrap_or_else(|| reason::no_match(question, &near));
+        return Step::Decided(no_agent(reason, near));
     };
-    let reason = reason::taken(agent, question, &near);
+    let reason = reason::fallback(agent, question, &near);
     let is_another = |miss: &Alternative| &miss.agent != agent;
     Step::Decided(Decision {
         agent: Some(agent.clone()),
-        cluster: cluster_of(agent, rungs.evidence),
+        cluster: cluster_of(agent, stages.evidence),
         method: Method::Fallback,
         confidence: 0.0,
         in_scope: near.in_scope,
@@ -156,7 +157,7 @@ fn fall_back(rungs: &Stages<'_>, near: NearMisses) -> Step {
     })
 }
 
-/// The fallback agent's cluster, if the search or the classifier happened to tell it.
+/// Returns the fallback agent's cluster, if the search or the classifier listed that agent.
 fn cluster_of(agent: &str, evidence: &Evidence) -> Option<String> {
     let searched = evidence.search.iter().flat_map(|found| &found.candidates);
     let searched = searched.filter(|c| c.agent == agent).map(|c| &c.cluster);
@@ -166,7 +167,7 @@ fn cluster_of(agent: &str, evidence: &Evidence) -> Option<String> {
     searched.min().or(classed.min()).cloned()
 }
 
-fn nobody(reason: String, near: NearMisses) -> Decision {
+fn no_agent(reason: String, near: NearMisses) -> Decision {
     Decision {
         agent: None,
         cluster: None,

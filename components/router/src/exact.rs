@@ -4,43 +4,41 @@ use crate::question::{Alternative, Decision, Method, Named, alternatives};
 use crate::reason;
 use crate::sort::ordered;
 
-/// What the exact rung says.
+/// The result of the exact stage.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Exact<'a> {
-    /// No agent is called that.
-    Nobody,
-    /// One agent is meant.
+    /// No agent has that name.
+    NoMatch,
+    /// Exactly one agent matches.
     One(Decision),
-    /// Several agents share the alias or skill: one of these, in the order of names,
-    /// and nobody else, is meant.
+    /// Several agents share the alias or skill, sorted by name. Only these may be chosen.
     Several(Vec<&'a Named>),
 }
 
-/// Judges the matches: a name beats an operator's example beats an alias beats a skill;
-/// what then is left decides if it is one agent (in several clusters: the first by
-/// cluster name).
+/// Keeps the strongest kind of match: name, then operator's example, alias, skill. Decides if one
+/// agent remains. If it runs in several clusters, the first cluster by name wins.
 #[must_use]
 pub fn resolve(matches: &[Named]) -> Exact<'_> {
     let known = || matches.iter().filter(|m| !m.agent.is_empty());
     let Some(strongest) = known().map(|m| strength(&m.via)).min() else {
-        return Exact::Nobody;
+        return Exact::NoMatch;
     };
     let strong = known().filter(|m| strength(&m.via) == strongest);
-    let mut meant = ordered(strong, |a, b| {
+    let mut namesakes = ordered(strong, |a, b| {
         (&a.agent, &a.cluster).cmp(&(&b.agent, &b.cluster))
     });
-    meant.dedup_by(|a, b| a.agent == b.agent && a.cluster == b.cluster);
-    let Some((first, others)) = meant.split_first() else {
-        return Exact::Nobody;
+    namesakes.dedup_by(|a, b| a.agent == b.agent && a.cluster == b.cluster);
+    let Some((first, others)) = namesakes.split_first() else {
+        return Exact::NoMatch;
     };
     if others.iter().any(|m| m.agent != first.agent) {
-        return Exact::Several(meant);
+        return Exact::Several(namesakes);
     }
     Exact::One(decision(first, matches))
 }
 
-/// The others that matched are alternatives: the same agent elsewhere is as
-/// certain, a weaker match is not what was meant.
+/// Builds the decision. Other matches become alternatives: confidence 1.0 for the same agent in
+/// another cluster, 0.0 for a weaker match.
 fn decision(chosen: &Named, matches: &[Named]) -> Decision {
     let others = matches
         .iter()

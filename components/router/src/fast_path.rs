@@ -8,31 +8,31 @@ use crate::question::{Evidence, Question, Step};
 use crate::rank::{Ranked, Vectors};
 use std::cell::LazyCell;
 
-/// Which routes are judged.
+/// The routes to score.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Among {
-    /// So many of those that [`Model::rank`] puts first.
+    /// The top `n` of [`Model::rank`].
     Best(u32),
-    /// These alone, as if there were no others.
+    /// These routes, as if there were no others.
     These(Vec<Ranked>),
 }
 
-/// What came of it.
+/// The result of [`Model::settle`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Settled {
-    /// The decision, or the rung that is needed.
+    /// The decision, or the stage whose evidence is needed.
     pub step: Step,
-    /// What stood for the probability of a similar text; none without such evidence.
+    /// The probability computed for the `similar` evidence, if there was any.
     pub share: Option<f32>,
-    /// Places of the routes that were judged, best first.
+    /// Indexes of the scored routes, best first.
     pub routes: Vec<u32>,
-    /// What was judged, where more evidence is needed.
+    /// The classifier's result, if more evidence is needed.
     pub classified: Option<Classified>,
 }
 
 impl Model {
-    /// Decides with this model's share for a similar text's agent, and its judgement as the
-    /// classifier's evidence. Nothing is judged where a rung before the classifier decides.
+    /// Fills in the `similar` probability and the classifier evidence from this model, and decides.
+    /// Skips scoring if a stage before the classifier decides.
     #[must_use]
     pub fn settle(
         &self,

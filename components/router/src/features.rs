@@ -7,14 +7,14 @@ use crate::sort::ordered;
 use crate::top_k::larger;
 use std::cmp::Ordering;
 
-/// Cosine margins beyond this tell nothing more: with few agents in the mesh the
-/// runner-up may be arbitrarily far, which is no merit of the first.
+/// Cap on the cosine margin. In a small mesh the runner-up can be arbitrarily far away, which says
+/// nothing about the best candidate.
 const COSINE_MARGIN_MAX: f32 = 0.3;
 
-/// Coverage margins beyond this tell nothing more, for the same reason.
+/// Cap on the coverage margin, for the same reason.
 const COVERAGE_MARGIN_MAX: f32 = 0.5;
 
-/// The cosine of an unrelated card, as the best of a handful. A margin is measured against at
+/// The best cosine to expect from a handful of unrelated cards. A margin is measured against at
 /// least this, so that a lone agent does not win every request.
 const COSINE_RIVAL_MIN: f32 = 0.15;
 
@@ -22,11 +22,10 @@ const COSINE_RIVAL_MIN: f32 = 0.15;
 /// all that the host returns.
 const SMALL_MESH_AGENTS: f32 = 16.0;
 
-/// One candidate with its scores made safe (finite, in range; what is not a
-/// number is no evidence) and its rank.
+/// A candidate with sanitised scores: finite and in range. NaN counts as zero.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Scored<'a> {
-    /// The candidate as it came.
+    /// The original candidate.
     pub candidate: &'a Candidate,
     /// Cosine, 0.0 to 1.0; 0.0 without an encoder.
     pub cosine: f32,
@@ -109,14 +108,14 @@ impl Weights {
     }
 }
 
-/// True when the found candidates carry vectors to judge by.
+/// Whether any candidate has a cosine.
 #[must_use]
 pub fn has_vectors(found: &Found) -> bool {
     found.encoder.is_some() && found.candidates.iter().any(|c| c.vector.is_some())
 }
 
-/// The candidates with any evidence, best fused score first, ties by agent name,
-/// then cluster; one entry per agent and cluster, its best.
+/// Sorts the candidates that have any score by fused score, ties by agent name, then cluster.
+/// Keeps the best entry of each agent and cluster.
 #[must_use]
 pub fn rank<'a>(found: &'a Found, ranking: &Ranking) -> Vec<Scored<'a>> {
     let vectors = has_vectors(found);
@@ -168,14 +167,14 @@ fn by_name(a: &Scored<'_>, b: &Scored<'_>) -> Ordering {
     (&a.agent, &a.cluster).cmp(&(&b.agent, &b.cluster))
 }
 
-/// The evidence for `one` against the other agents of `ranked`. The same agent in
-/// another cluster is not a rival.
+/// Computes the features of `subject` against the other agents of `ranked`. The same agent in another
+/// cluster is not a rival.
 #[must_use]
-pub fn features(one: &Scored<'_>, ranked: &[Scored<'_>]) -> Features {
+pub fn features(subject: &Scored<'_>, ranked: &[Scored<'_>]) -> Features {
     let rivals = || {
         ranked
             .iter()
-            .filter(|r| r.candidate.agent != one.candidate.agent)
+            .filter(|r| r.candidate.agent != subject.candidate.agent)
     };
     let has_cosines = ranked.iter().any(|r| r.cosine > 0.0);
     let (floor, small_mesh) = if has_cosines {
@@ -187,15 +186,15 @@ pub fn features(one: &Scored<'_>, ranked: &[Scored<'_>]) -> Features {
     let cosine_rival = rivals().map(|r| r.cosine).fold(floor, larger);
     let coverage_rival = rivals().map(|r| r.coverage).fold(0.0, larger);
     let lexical_rival = rivals().map(|r| r.lexical).fold(0.0, larger);
-    let lexical_larger = larger(one.lexical, lexical_rival);
+    let lexical_larger = larger(subject.lexical, lexical_rival);
     Features {
-        cosine: one.cosine,
-        cosine_margin: (one.cosine - cosine_rival).clamp(-COSINE_MARGIN_MAX, COSINE_MARGIN_MAX),
-        coverage: one.coverage,
-        coverage_margin: (one.coverage - coverage_rival)
+        cosine: subject.cosine,
+        cosine_margin: (subject.cosine - cosine_rival).clamp(-COSINE_MARGIN_MAX, COSINE_MARGIN_MAX),
+        coverage: subject.coverage,
+        coverage_margin: (subject.coverage - coverage_rival)
             .clamp(-COVERAGE_MARGIN_MAX, COVERAGE_MARGIN_MAX),
         lexical_margin: if lexical_larger > 0.0 {
-            one.lexical / lexical_larger - lexical_rival / lexical_larger
+            subject.lexical / lexical_larger - lexical_rival / lexical_larger
         } else {
             0.0
         },
@@ -203,7 +202,7 @@ pub fn features(one: &Scored<'_>, ranked: &[Scored<'_>]) -> Features {
     }
 }
 
-/// A score made safe: what is not finite, or negative, is no evidence.
+/// Clamps a score to 0.0 to `max`. NaN and infinities become 0.0.
 fn bounded(value: f32, max: f32) -> f32 {
     if value.is_finite() {
         value.clamp(0.0, max)

@@ -1,28 +1,28 @@
 //! Detects follow-ups from the form of a message: "and without garlic?" depends on context, and
 //! a complete question does not.
 
-/// Share of the messages in a conversation that go on with it, among those that say little
-/// by themselves. Assumed, like the next: no data of ours has conversations.
-const OF_FRAGMENTS: f32 = 0.8;
-/// The same among whole questions.
-const OF_WHOLE: f32 = 0.2;
-/// Words that a whole question has at least.
+/// Probability that a fragment in a conversation is a follow-up. Assumed, like the next constant:
+/// our data sets have no conversations.
+const FRAGMENT_PROBABILITY: f32 = 0.8;
+/// Probability that a self-contained question in a conversation is a follow-up.
+const SELF_CONTAINED_PROBABILITY: f32 = 0.2;
+/// Minimum number of words in a self-contained question.
 const WORDS_MIN: usize = 5;
 
-/// Words that join a message to the one before, as its first or second.
-const JOINING: [&str; 6] = ["about", "and", "but", "or", "so", "then"];
-/// Words that stand for something said before.
-const POINTING: [&str; 26] = [
+/// Conjunctions that mark a follow-up when they are its first or second word.
+const CONJUNCTIONS: [&str; 6] = ["about", "and", "but", "or", "so", "then"];
+/// Words that refer to an earlier message.
+const BACK_REFERENCES: [&str; 26] = [
     "again", "also", "another", "else", "he", "her", "him", "his", "instead", "it", "its", "less",
     "more", "one", "ones", "other", "same", "she", "that", "their", "them", "these", "they",
     "this", "those", "too",
 ];
-/// Words before a noun: a "that" after the noun begins a clause about it.
+/// A "that" two words after one of these starts a relative clause: "the company that".
 const DETERMINERS: [&str; 6] = ["a", "an", "my", "our", "the", "your"];
-/// Words that make the "it" beside them stand for nothing: "is it possible to".
+/// Words that mark a dummy "it": "is it possible to".
 const IMPERSONAL: [&str; 3] = ["necessary", "possible", "true"];
-/// Nouns with which "this" is the speaker's here and now.
-const AT_HAND: [&str; 10] = [
+/// Nouns after which "this" means the current time or place: "this week".
+const TIME_AND_PLACE: [&str; 10] = [
     "afternoon",
     "city",
     "country",
@@ -34,54 +34,53 @@ const AT_HAND: [&str; 10] = [
     "weekend",
     "year",
 ];
-/// Common words that are English and hardly anything else.
+/// Common English words that are rare in other languages.
 const ENGLISH: [&str; 26] = [
     "could", "does", "from", "get", "give", "have", "how", "into", "my", "need", "please",
     "should", "tell", "the", "there", "want", "what", "when", "where", "which", "who", "why",
     "with", "would", "you", "your",
 ];
 
-/// Probability, 0.0 to 1.0, that a message in a conversation goes on with it, by its form.
+/// Estimates from its form the probability, 0.0 to 1.0, that a message is a follow-up.
 #[must_use]
 pub fn probability(text: &str) -> f32 {
-    if is_whole(text) {
-        OF_WHOLE
+    if is_self_contained(text) {
+        SELF_CONTAINED_PROBABILITY
     } else {
-        OF_FRAGMENTS
+        FRAGMENT_PROBABILITY
     }
 }
 
-/// Whether a question says by itself what it is about. Known of English ones only, as the
-/// models know no other language either.
+/// Whether a question is self-contained. Only English is recognised, as in the models.
 #[must_use]
-pub fn is_whole(text: &str) -> bool {
-    let is_sign = |c: char| c.is_ascii() && !c.is_ascii_alphanumeric();
+pub fn is_self_contained(text: &str) -> bool {
+    let is_separator = |c: char| c.is_ascii() && !c.is_ascii_alphanumeric();
     let words: Vec<&str> = text
-        .split(is_sign)
+        .split(is_separator)
         .filter(|word| !word.is_empty())
         .collect();
     words.len() >= WORDS_MIN
-        && words.iter().any(|word| is_of(&ENGLISH, word))
-        && !(0..words.len()).any(|at| points_back(&words, at))
-        && !words.iter().take(2).any(|word| is_of(&JOINING, word))
+        && words.iter().any(|word| is_in(&ENGLISH, word))
+        && !(0..words.len()).any(|at| refers_back(&words, at))
+        && !words.iter().take(2).any(|word| is_in(&CONJUNCTIONS, word))
 }
 
-/// Whether the word at this place stands for something said before.
-fn points_back(words: &[&str], at: usize) -> bool {
+/// Whether the word at index `at` refers to an earlier message.
+fn refers_back(words: &[&str], at: usize) -> bool {
     let is = |offset: isize, list: &[&str]| {
         let word = at.checked_add_signed(offset).and_then(|at| words.get(at));
-        word.is_some_and(|word| is_of(list, word))
+        word.is_some_and(|word| is_in(list, word))
     };
-    // "is it possible to freeze?" and "give the dough that" leave out what they are about.
-    let goes_on = |more: usize| at + more < words.len();
-    let is_relative = || is(0, &["that"]) && is(-2, &DETERMINERS) && goes_on(3);
-    let is_empty = || is(0, &["it"]) && is(1, &IMPERSONAL) && goes_on(6);
-    let is_at_hand = || is(0, &["this"]) && is(1, &AT_HAND);
-    is(0, &POINTING) && !is_relative() && !is_empty() && !is_at_hand()
+    // "is it possible to freeze?" and "give the dough that" are too short to name their subject.
+    let has_more = |more: usize| at + more < words.len();
+    let is_relative = || is(0, &["that"]) && is(-2, &DETERMINERS) && has_more(3);
+    let is_dummy = || is(0, &["it"]) && is(1, &IMPERSONAL) && has_more(6);
+    let is_time_or_place = || is(0, &["this"]) && is(1, &TIME_AND_PLACE);
+    is(0, &BACK_REFERENCES) && !is_relative() && !is_dummy() && !is_time_or_place()
 }
 
-fn is_of(list: &[&str], word: &str) -> bool {
-    list.iter().any(|one| one.eq_ignore_ascii_case(word))
+fn is_in(list: &[&str], word: &str) -> bool {
+    list.iter().any(|entry| entry.eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]
@@ -89,8 +88,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_whole_question_is_told_from_one_that_goes_on() {
-        for whole in [
+    fn self_contained_questions_are_distinguished_from_follow_ups() {
+        for question in [
             "compile the linux kernel for arm64",
             "What is the capital of France?",
             "how many tokens are left?",
@@ -99,7 +98,7 @@ mod tests {
             "I want to sue the company that sold me a broken car",
             "who is the president of this country",
         ] {
-            assert!(is_whole(whole), "{whole}");
+            assert!(is_self_contained(question), "{question}");
         }
         for fragment in [
             "",
@@ -116,7 +115,7 @@ mod tests {
             "kannst du das auch ohne Knoblauch machen?",
             "ニンニクなしでお願いします",
         ] {
-            assert!(!is_whole(fragment), "{fragment}");
+            assert!(!is_self_contained(fragment), "{fragment}");
         }
     }
 }

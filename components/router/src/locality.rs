@@ -5,6 +5,7 @@
 
 use crate::builtin::{self, LIBRARY, is_builtin};
 use crate::question::{Alternative, Decision, Method, alternatives, probability};
+use crate::reason::percent;
 
 /// How much this cluster is preferred.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -18,7 +19,7 @@ pub struct Locality {
 /// The decisions of both sides.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sides {
-    /// The caller's words.
+    /// The request text.
     pub text: String,
     /// The decision among this cluster's agents.
     pub local: Decision,
@@ -26,14 +27,14 @@ pub struct Sides {
     pub failed: Option<String>,
     /// The decision among remote agents, once it is made.
     pub remote: Option<Decision>,
-    /// Whether that chose the twin of `failed`.
+    /// Whether `remote` chose the twin of `failed`.
     pub is_twin: bool,
 }
 
 /// The final decision.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Located {
-    /// That of one side, with the other side among its alternatives.
+    /// The winning side's decision, with the other side's agents among its alternatives.
     pub decision: Decision,
     /// Whether it is the remote side's.
     pub is_remote: bool,
@@ -52,17 +53,17 @@ pub fn locate(sides: &Sides, locality: Locality) -> Option<Located> {
             why,
         })
     };
-    let ours = local_score(sides);
+    let local_confidence = local_score(sides);
     if matches!(
         local.method,
         Method::Exact | Method::Rule | Method::Conversation
     ) {
         return here("a name, rule or conversation decided".to_owned());
     }
-    if ours > locality.prefer_local && failed.is_none() {
+    if local_confidence > locality.prefer_local && failed.is_none() {
         return here(format!(
             "the local match at {} is above `prefer_local`, {}",
-            percent(ours),
+            percent(local_confidence),
             percent(locality.prefer_local)
         ));
     }
@@ -75,12 +76,12 @@ pub fn locate(sides: &Sides, locality: Locality) -> Option<Located> {
             why: remote.reason.clone(),
         });
     };
-    let theirs = probability(remote.confidence) * probability(locality.penalty);
-    let is_remote = sides.is_twin || theirs > ours;
+    let remote_confidence = probability(remote.confidence) * probability(locality.penalty);
+    let is_remote = sides.is_twin || remote_confidence > local_confidence;
     let scores = format!(
         "`{agent}` scores {} after the locality penalty, this cluster {}",
-        percent(theirs),
-        percent(ours)
+        percent(remote_confidence),
+        percent(local_confidence)
     );
     let why = match failed.as_ref().filter(|_| sides.is_twin) {
         Some(failed) => {
@@ -102,14 +103,15 @@ pub fn locate(sides: &Sides, locality: Locality) -> Option<Located> {
     })
 }
 
-/// The probability that this cluster has the agent. For "who handles X?" the router chooses
-/// `l-gent`, which says nothing of that: it is the share that the best other agent has of the rest.
+/// Returns the probability that this cluster has the right agent. For "who handles X?" the router
+/// chooses `l-gent`, which says nothing about that, so the best other agent's share of the
+/// remaining probability is used.
 fn local_score(Sides { text, local, .. }: &Sides) -> f32 {
     let is_lookup = local.agent.as_deref() == Some(LIBRARY) && builtin::asks_who_can(text);
     let best_other = local
         .alternatives
         .iter()
-        .find(|one| !is_builtin(&one.agent));
+        .find(|other_agent| !is_builtin(&other_agent.agent));
     probability(match best_other {
         _ if local.fallback => 0.0,
         _ if !is_lookup => local.confidence,
@@ -120,12 +122,12 @@ fn local_score(Sides { text, local, .. }: &Sides) -> f32 {
 
 /// `chosen`, with the agents of `other` among its alternatives.
 fn merged(chosen: &Decision, other: &Decision) -> Decision {
-    let theirs = other
+    let other_choice = other
         .agent
         .clone()
         .zip(other.cluster.clone())
         .filter(|_| !other.fallback);
-    let theirs = theirs.map(|(agent, cluster)| Alternative {
+    let other_choice = other_choice.map(|(agent, cluster)| Alternative {
         agent,
         cluster,
         confidence: other.confidence,
@@ -135,18 +137,13 @@ fn merged(chosen: &Decision, other: &Decision) -> Decision {
         .iter()
         .chain(&other.alternatives)
         .cloned()
-        .chain(theirs);
-    let own = chosen.agent.as_deref().zip(chosen.cluster.as_deref());
+        .chain(other_choice);
+    let chosen_agent = chosen.agent.as_deref().zip(chosen.cluster.as_deref());
     Decision {
-        alternatives: alternatives(all.collect(), own),
+        alternatives: alternatives(all.collect(), chosen_agent),
         in_scope: chosen.in_scope.max(other.in_scope),
         ..chosen.clone()
     }
-}
-
-/// Formatting a float would add 20 KB to the component.
-fn percent(probability: f32) -> String {
-    format!("{} %", (probability * 100.0 + 1e-3) as u32)
 }
 
 #[cfg(test)]

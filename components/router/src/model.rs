@@ -3,19 +3,19 @@
 use crate::quantized::{BYTE_MAX, Rows};
 use std::collections::BTreeMap;
 
-/// Most numbers in one vector. It keeps sums of whole steps within 32 bits.
+/// Maximum length of a vector. It keeps quantized dot products within 32 bits.
 pub const DIMENSIONS_MAX: u32 = 4_096;
 
-/// Features of the tier `words` that tell whether anybody does this.
+/// Number of in-scope features in the `words` tier.
 pub const WORDS_FEATURES: usize = 4;
 
-/// Features of the tier `sentences` that tell whether anybody does this.
+/// Number of in-scope features in the `sentences` tier.
 pub const SENTENCES_FEATURES: usize = 3;
 
-/// Features that tell whether a route is right.
+/// Number of features for the probability that a route is right.
 pub const RIGHT_FEATURES: usize = 2;
 
-/// A route the model tells apart: one skill of one agent.
+/// A class of the model: one skill of one agent.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Route {
     /// The agent's name.
@@ -24,14 +24,13 @@ pub struct Route {
     pub cluster: String,
     /// Name of the skill.
     pub skill: String,
-    /// Number of its examples in every [`Examples`], which lie in the order of the
-    /// routes.
+    /// Number of its vectors in each [`Examples`] table. The tables are ordered by route.
     pub examples: u32,
-    /// False when nothing but its description was learnt from.
+    /// False if it was trained on its description only.
     pub is_taught: bool,
 }
 
-/// Unit vectors in whole steps: a vector is `scale` times its steps.
+/// Quantized unit vectors: each is its scale times its steps.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Examples {
     /// -127 to 127, one vector after the other.
@@ -64,29 +63,29 @@ pub struct Logistic {
 /// How one tier's features become probabilities.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Calibration {
-    /// P(anybody here does this).
+    /// Probability that any agent handles the request.
     pub in_scope: Logistic,
     /// P(this route is right), from the log-odds of `in_scope` and of its share.
     pub right: Logistic,
 }
 
-/// The part of a model over the sentence encoder.
+/// The part of a model that uses the sentence encoder.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Sentences {
     /// Over the sentence encoder's vectors.
     pub head: Head,
     /// The examples in the sentence encoder.
     pub examples: Examples,
-    /// Of [`SENTENCES_FEATURES`] features.
+    /// Takes [`SENTENCES_FEATURES`] features.
     pub calibration: Calibration,
-    /// Logits are those of this head and `mix` times those of the words.
+    /// The final logits are this head's plus `mix` times those of the `words` head.
     pub mix: f32,
 }
 
-/// What a model is made of.
+/// The parameters of a trained model.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Tables {
-    /// What is told apart.
+    /// The classes.
     pub routes: Vec<Route>,
     /// Over the static encoder's vectors, tuned to these routes.
     pub words: Head,
@@ -94,40 +93,38 @@ pub struct Tables {
     pub words_examples: Examples,
     /// The same examples in the static encoder as it is shipped.
     pub plain_examples: Examples,
-    /// Of [`WORDS_FEATURES`] features.
+    /// Takes [`WORDS_FEATURES`] features.
     pub words_calibration: Calibration,
     /// None without a sentence encoder.
     pub sentences: Option<Sentences>,
 }
 
-/// Tables that fit each other.
+/// A validated model.
 ///
-/// INVARIANT: every list has the length that the routes and dimensions ask for,
-/// and every number is finite.
+/// INVARIANT: every list has the length that the routes and dimensions require, and every number
+/// is finite.
 #[derive(Debug)]
 pub struct Model {
-    /// The heads' weights are in the rows below instead.
+    /// The heads' weights have been moved into the quantized rows below.
     pub(crate) tables: Tables,
     pub(crate) words: Rows,
     pub(crate) sentences: Option<Rows>,
-    /// Where each route's examples begin, and after the last the number of all.
-    pub(crate) begins: Vec<usize>,
-    /// For each route the number of its agent: routes of one agent, in whatever
-    /// cluster, have one number.
+    /// The offset of each route's examples, followed by the total count.
+    pub(crate) example_offsets: Vec<usize>,
+    /// The agent index of each route. An agent has one index across all clusters.
     pub(crate) agents: Vec<usize>,
     /// How many different agents there are.
     pub(crate) agents_count: usize,
 }
 
 impl Model {
-    /// Takes the tables in.
+    /// Validates the tables and quantizes the heads.
     ///
     /// # Errors
-    /// The field, by its name in the WIT, whose size does not fit or that has a
-    /// number out of range.
+    /// Names the WIT field that has the wrong size or a number out of range.
     pub fn load(mut tables: Tables) -> Result<Self, String> {
-        let begins = begins(&tables.routes)?;
-        let examples = begins.last().copied().unwrap_or(0);
+        let example_offsets = example_offsets(&tables.routes)?;
+        let examples = example_offsets.last().copied().unwrap_or(0);
         let routes = tables.routes.len();
         let dimensions = head("words", &tables.words, routes)?;
         for (field, table) in [
@@ -156,44 +153,47 @@ impl Model {
             )?;
             finite("sentences.mix", &[sentences.mix])?;
         }
-        let (agents, agents_count) = numbered(&tables.routes);
+        let (agents, agents_count) = index_agents(&tables.routes);
         let words = rows(&mut tables.words);
-        let sentences = tables.sentences.as_mut().map(|it| rows(&mut it.head));
+        let sentences = tables
+            .sentences
+            .as_mut()
+            .map(|sentences| rows(&mut sentences.head));
         Ok(Self {
             words,
             sentences,
             agents,
             agents_count,
-            begins,
+            example_offsets,
             tables,
         })
     }
 }
 
-/// Takes the weights out of a head that was checked.
+/// Moves the weights out of a validated head and quantizes them.
 fn rows(head: &mut Head) -> Rows {
     Rows::of(&std::mem::take(&mut head.weights), head.dimensions as usize)
 }
 
-fn begins(routes: &[Route]) -> Result<Vec<usize>, String> {
-    let mut begins = Vec::with_capacity(routes.len() + 1);
+fn example_offsets(routes: &[Route]) -> Result<Vec<usize>, String> {
+    let mut example_offsets = Vec::with_capacity(routes.len() + 1);
     let mut total = 0_usize;
-    begins.push(total);
+    example_offsets.push(total);
     for (index, route) in routes.iter().enumerate() {
         if route.agent.is_empty() {
             return Err(format!("`routes[{index}].agent` is empty"));
         }
         total = usize::try_from(route.examples)
             .ok()
-            .and_then(|own| total.checked_add(own))
+            .and_then(|count| total.checked_add(count))
             .ok_or_else(|| format!("`routes[{index}].examples` is too large"))?;
-        begins.push(total);
+        example_offsets.push(total);
     }
-    Ok(begins)
+    Ok(example_offsets)
 }
 
-/// The number of each route's agent, and how many there are.
-fn numbered(routes: &[Route]) -> (Vec<usize>, usize) {
+/// Returns the agent index of each route, and the number of distinct agents.
+fn index_agents(routes: &[Route]) -> (Vec<usize>, usize) {
     let mut numbers = BTreeMap::new();
     let mut agents = Vec::with_capacity(routes.len());
     for route in routes {
@@ -203,7 +203,7 @@ fn numbered(routes: &[Route]) -> (Vec<usize>, usize) {
     (agents, numbers.len())
 }
 
-/// Checks a head; gives its dimensions.
+/// Validates a head and returns its dimensions.
 fn head(field: &str, head: &Head, routes: usize) -> Result<usize, String> {
     let dimensions = head.dimensions;
     if !(1..=DIMENSIONS_MAX).contains(&dimensions) {
@@ -225,13 +225,13 @@ fn vectors(field: &str, table: &Examples, count: usize, dimensions: usize) -> Re
     size(&steps, table.steps.len(), count, dimensions, "example")?;
     size(&scales, table.scales.len(), count, 1, "example")?;
     finite(&scales, &table.scales)?;
-    if let Some(place) = table.scales.iter().position(|scale| *scale <= 0.0) {
-        return Err(format!("`{scales}[{place}]` must be greater than 0"));
+    if let Some(index) = table.scales.iter().position(|scale| *scale <= 0.0) {
+        return Err(format!("`{scales}[{index}]` must be greater than 0"));
     }
     let is_outside = |step: &i8| i16::from(*step).abs() > BYTE_MAX;
     match table.steps.iter().position(is_outside) {
-        Some(place) => Err(format!(
-            "`{steps}[{place}]` is -128, and must be from -{BYTE_MAX} to {BYTE_MAX}"
+        Some(index) => Err(format!(
+            "`{steps}[{index}]` is -128, and must be from -{BYTE_MAX} to {BYTE_MAX}"
         )),
         None => Ok(()),
     }
@@ -251,19 +251,19 @@ fn calibration(field: &str, table: &Calibration, features: usize) -> Result<(), 
     Ok(())
 }
 
-fn size(field: &str, has: usize, count: usize, each: usize, of: &str) -> Result<(), String> {
-    if count.checked_mul(each) == Some(has) {
+fn size(field: &str, actual: usize, count: usize, per_item: usize, of: &str) -> Result<(), String> {
+    if count.checked_mul(per_item) == Some(actual) {
         return Ok(());
     }
     Err(format!(
-        "`{field}` has {has} numbers, and must have {each} for each of {count} {of}s"
+        "`{field}` has {actual} numbers, and must have {per_item} for each of {count} {of}s"
     ))
 }
 
 fn finite(field: &str, numbers: &[f32]) -> Result<(), String> {
     match numbers.iter().position(|number| !number.is_finite()) {
         Some(_) if numbers.len() == 1 => Err(format!("`{field}` is not a finite number")),
-        Some(place) => Err(format!("`{field}[{place}]` is not a finite number")),
+        Some(index) => Err(format!("`{field}[{index}]` is not a finite number")),
         None => Ok(()),
     }
 }

@@ -6,15 +6,15 @@ use crate::quantized::{self, Quantized};
 use crate::top_k::{best, sorted};
 use std::ops::Range;
 
-/// Most neighbours that a mean is over.
+/// Maximum number of neighbours that are averaged.
 pub(crate) const NEIGHBOURS_MAX: usize = 10;
 
-/// The places of at most [`NEIGHBOURS_MAX`] examples with their cosines, best first.
+/// The indexes and cosines of at most [`NEIGHBOURS_MAX`] examples, best first.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Nearest(Vec<(u32, f32)>);
 
 impl Nearest {
-    /// The nearest among these ranges of the examples.
+    /// Finds the nearest examples within `ranges`.
     pub(crate) fn among(
         examples: &Examples,
         ranges: &[Range<usize>],
@@ -29,25 +29,25 @@ impl Nearest {
         }
         let mut nearest = best(&cosines, NEIGHBOURS_MAX);
         for (at, _) in &mut nearest {
-            *at = place(ranges, *at as usize) as u32;
+            *at = example_index(ranges, *at as usize) as u32;
         }
         Self(nearest)
     }
 
-    /// The same examples in another encoder.
-    pub(crate) fn again(&self, examples: &Examples, question: &Quantized) -> Self {
-        let cosine = |&(place, _): &(u32, f32)| {
-            let (steps, scales) = examples.within(place as usize..place as usize + 1, question);
+    /// Scores the same examples with another encoder's vectors.
+    pub(crate) fn rescore(&self, examples: &Examples, question: &Quantized) -> Self {
+        let cosine = |&(example_index, _): &(u32, f32)| {
+            let (steps, scales) =
+                examples.within(example_index as usize..example_index as usize + 1, question);
             let mut sum = 0;
             quantized::bytes(steps, question.steps(), std::slice::from_mut(&mut sum));
             let scale = scales.first().copied().unwrap_or(0.0);
-            (place, sum as f32 * scale * question.scale())
+            (example_index, sum as f32 * scale * question.scale())
         };
         Self(sorted(self.0.iter().map(cosine)))
     }
 
-    /// Mean of the best `count` cosines, of fewer where there are fewer; 0.0 when there was no
-    /// example: nothing resembles it.
+    /// Returns the mean of up to `count` best cosines; 0.0 if there are no examples.
     pub(crate) fn mean(&self, count: usize) -> f32 {
         let best = self.0.get(..count).unwrap_or(&self.0);
         let cosines = best.iter().map(|(_, cosine)| bounded(*cosine, 1.0));
@@ -55,23 +55,23 @@ impl Nearest {
     }
 }
 
-/// The place of the example that is so many after the first of these ranges.
-fn place(ranges: &[Range<usize>], mut after: usize) -> usize {
+/// Maps an offset into the concatenated `ranges` back to an example index.
+fn example_index(ranges: &[Range<usize>], mut offset: usize) -> usize {
     for range in ranges {
-        match after.checked_sub(range.len()) {
-            Some(further) => after = further,
-            None => return range.start + after,
+        match offset.checked_sub(range.len()) {
+            Some(rest) => offset = rest,
+            None => return range.start + offset,
         }
     }
     0
 }
 
 impl Examples {
-    /// Brings these into the processor's cache. A loop that does nothing else waits for many lines
-    /// of memory at once; one that multiplies them, for few at a time.
+    /// Prefetches these examples into the CPU cache. A loop that only loads has many cache misses in
+    /// flight at once, whereas the multiplying loop has few.
     #[inline(always)]
-    pub(crate) fn fetch(&self, range: &Range<usize>, question: &Quantized) {
-        /// Bytes in a line of the cache.
+    pub(crate) fn prefetch(&self, range: &Range<usize>, question: &Quantized) {
+        /// Size of a cache line in bytes.
         const LINE: usize = 64;
         let (steps, scales) = self.within(range.clone(), question);
         let mut bits = 0;
@@ -84,7 +84,7 @@ impl Examples {
         std::hint::black_box(bits);
     }
 
-    /// The steps and the scales of some, which have as many numbers as the question.
+    /// Returns the steps and scales of a range of examples, which have the question's dimensions.
     fn within(&self, range: Range<usize>, question: &Quantized) -> (&[i8], &[f32]) {
         let dimensions = question.steps().len();
         let steps = range.start.saturating_mul(dimensions)..range.end.saturating_mul(dimensions);
@@ -99,7 +99,7 @@ impl Examples {
 #[allow(
     clippy::single_range_in_vec_init,
     clippy::reversed_empty_ranges,
-    reason = "ranges of examples, also those that are none"
+    reason = "lists of one range, and empty ranges, are test inputs"
 )]
 mod tests {
     use super::*;
@@ -117,9 +117,9 @@ mod tests {
         let question = Quantized::of(&[0.6, 0.8, 0.0]).unwrap();
         let nearest = Nearest::among(&table, &[0..4], &question);
         let expected = [(3, 1.0), (1, 0.8), (0, 0.6), (2, -0.6)];
-        for (found, (place, cosine)) in nearest.0.iter().zip(expected) {
+        for (found, (example_index, cosine)) in nearest.0.iter().zip(expected) {
             assert!(
-                found.0 == place && (found.1 - cosine).abs() < 0.01,
+                found.0 == example_index && (found.1 - cosine).abs() < 0.01,
                 "{nearest:?}"
             );
         }
@@ -136,9 +136,9 @@ mod tests {
         other[12..16].fill(far);
         let question = Quantized::of(&[1.0, 0.0, 0.0]).unwrap();
         let nearest = Nearest::among(&examples(&one), &[1..8, 10..17], &question);
-        let again = nearest.again(&examples(&other), &question);
-        assert_eq!((again.0.len(), again.0[0].0), (NEIGHBOURS_MAX, 16));
-        assert!((again.mean(2) - 0.5).abs() < 1e-3, "{again:?}");
+        let rescore = nearest.rescore(&examples(&other), &question);
+        assert_eq!((rescore.0.len(), rescore.0[0].0), (NEIGHBOURS_MAX, 16));
+        assert!((rescore.mean(2) - 0.5).abs() < 1e-3, "{rescore:?}");
     }
 
     #[test]
@@ -149,7 +149,7 @@ mod tests {
         let none = Nearest::among(&table, &[], &question);
         assert_eq!((none.mean(1), none.mean(2)), (0.0, 0.0));
         let beyond = Nearest::among(&table, &[2..9, 5..1], &question);
-        assert!(beyond.0.is_empty(), "a range that is none is empty");
+        assert!(beyond.0.is_empty(), "an invalid range is empty");
     }
 
     #[test]
@@ -160,7 +160,7 @@ mod tests {
         assert!((mean(2) - 1.0).abs() < 1e-3 && (mean(4) - 0.5).abs() < 1e-3);
         assert!(
             (mean(9) - 0.5).abs() < 1e-3,
-            "of fewer where there are fewer"
+            "with fewer examples, the mean is over all of them"
         );
     }
 

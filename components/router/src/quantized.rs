@@ -2,17 +2,16 @@
 //! They are also much cheaper than floats, whose NaNs the engine canonicalises after each
 //! operation.
 
-/// Largest step of an example's vector, which comes in bytes.
+/// Largest step in an example's vector, which is stored as bytes.
 pub(crate) const BYTE_MAX: i16 = 127;
 
-/// Largest step of a question's vector. The sum of [`DIMENSIONS_MAX`] products with
-/// an example's stays within 32 bits, and what rounding to it costs a cosine is a
-/// tenth of what the examples' own rounding does.
+/// Largest step in a question's vector. The sum of [`DIMENSIONS_MAX`] products with an example stays
+/// within 32 bits, and the rounding error is a tenth of the examples' own.
 ///
 /// [`DIMENSIONS_MAX`]: crate::model::DIMENSIONS_MAX
 const QUESTION_MAX: i16 = 2_047;
 
-/// A sum with this is rounded to a whole number, which its lowest bits then are.
+/// Adding this (1.5 × 2²³) rounds a float to an integer and leaves that in the low bits.
 pub(crate) const ROUNDING: f32 = 12_582_912.0;
 
 /// A question's vector.
@@ -31,7 +30,7 @@ pub(crate) struct Rows {
 }
 
 impl Quantized {
-    /// None where a number is not finite.
+    /// Quantizes a vector. Returns `None` if a number is not finite.
     pub(crate) fn of(vector: &[f32]) -> Option<Self> {
         let mut steps = vec![0; vector.len()];
         let scale = round(vector, QUESTION_MAX, &mut steps)?;
@@ -42,30 +41,30 @@ impl Quantized {
         &self.steps
     }
 
-    /// What a step is worth; 0.0 of zeros.
+    /// The value of one step; 0.0 for the zero vector.
     pub(crate) fn scale(&self) -> f32 {
         self.scale
     }
 }
 
 impl Rows {
-    /// Of finite numbers, each row of so many.
+    /// Quantizes rows of `dimensions` finite numbers each.
     pub(crate) fn of(rows: &[f32], dimensions: usize) -> Self {
-        // So many steps that the sum of products with a question's stays within 32
-        // bits: as many as a question's up to 512 dimensions.
-        let fitting = i32::MAX as usize / (QUESTION_MAX as usize * dimensions.max(1));
-        let most = i16::try_from(fitting)
+        // Limit the steps so that a dot product with a question fits 32 bits. Up to 512
+        // dimensions, the limit is the same as a question's.
+        let overflow_limit = i32::MAX as usize / (QUESTION_MAX as usize * dimensions.max(1));
+        let step_max = i16::try_from(overflow_limit)
             .unwrap_or(QUESTION_MAX)
             .min(QUESTION_MAX);
         let mut steps = vec![0; rows.len()];
         let rows = rows.chunks_exact(dimensions.max(1));
         let rows = rows.zip(steps.chunks_exact_mut(dimensions.max(1)));
-        let scales = rows.map(|(row, steps)| round(row, most, steps).unwrap_or(0.0));
+        let scales = rows.map(|(row, steps)| round(row, step_max, steps).unwrap_or(0.0));
         let scales = scales.collect();
         Self { steps, scales }
     }
 
-    /// The product of each row with the question.
+    /// Returns the dot product of each row with the question.
     pub(crate) fn products(&self, question: &Quantized) -> Vec<f32> {
         let mut sums = vec![0; self.scales.len()];
         shorts(&self.steps, &question.steps, &mut sums);
@@ -75,7 +74,7 @@ impl Rows {
     }
 }
 
-/// Sums of steps with what each is worth.
+/// Converts integer dot products to floats, and appends them to `products`.
 #[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
 pub(crate) fn scaled(sums: &[i32], scales: &[f32], scale: f32, products: &mut Vec<f32>) {
     let first = products.len();
@@ -86,34 +85,34 @@ pub(crate) fn scaled(sums: &[i32], scales: &[f32], scale: f32, products: &mut Ve
     }
 }
 
-/// Writes the steps over as many zeros; gives what a step is worth, and none where a number is
-/// not finite.
+/// Quantizes `vector` into `steps`, which must be zeroed. Returns the value of one step, or `None` if
+/// a number is not finite.
 #[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
-fn round(vector: &[f32], most: i16, steps: &mut [i16]) -> Option<f32> {
-    // Without their sign, floats are ordered as their bits are, and what is not finite is last.
+fn round(vector: &[f32], step_max: i16, steps: &mut [i16]) -> Option<f32> {
+    // Absolute floats sort like their bits, with infinity and NaN last.
     let mut largest = 0;
     for x in vector {
         largest = largest.max(x.abs().to_bits().cast_signed());
     }
     let largest = f32::from_bits(largest.cast_unsigned());
-    let in_one = f32::from(most) / largest;
+    let steps_per_unit = f32::from(step_max) / largest;
     if !largest.is_finite() {
         return None;
     }
-    if !in_one.is_finite() {
-        // Zeros, or next to nothing.
+    if !steps_per_unit.is_finite() {
+        // All zeros, or too small to scale.
         return Some(0.0);
     }
     for (step, x) in steps.iter_mut().zip(vector) {
-        *step = self::step(*x, in_one);
+        *step = self::step(*x, steps_per_unit);
     }
-    Some(largest / f32::from(most))
+    Some(largest / f32::from(step_max))
 }
 
-/// A number in steps, of which there are so many in 1.0: the nearest, half to the even one.
+/// Rounds `x * steps_per_unit` to the nearest integer, ties to even.
 #[inline(always)]
-fn step(x: f32, in_one: f32) -> i16 {
-    (x * in_one + ROUNDING).to_bits() as i16
+fn step(x: f32, steps_per_unit: f32) -> i16 {
+    (x * steps_per_unit + ROUNDING).to_bits() as i16
 }
 
 #[cfg(target_family = "wasm")]
@@ -126,7 +125,7 @@ pub(crate) use plain as bytes;
 #[cfg(not(target_family = "wasm"))]
 use plain as shorts;
 
-/// For each vector, one after the other, the sum of its products with the question's.
+/// Writes the dot product of each vector with the question to `sums`.
 #[cfg(not(target_family = "wasm"))]
 pub(crate) fn plain<T: Copy + Into<i32>>(vectors: &[T], question: &[i16], sums: &mut [i32]) {
     let vectors = vectors.chunks_exact(question.len().max(1));
@@ -140,11 +139,11 @@ fn dot<T: Copy + Into<i32>>(vector: &[T], question: &[i16]) -> i32 {
     products.map(|(a, b)| (*a).into() * i32::from(*b)).sum()
 }
 
-/// The same sums eight products at a time, which the compiler does not find: it
-/// widens to 32 bits first, and processors without SSE 4.1 have no such product.
+/// SIMD dot products, eight elements at a time. The compiler does not generate these: it widens to
+/// 32 bits first, which needs SSE 4.1 to multiply.
 ///
-/// None is made part of its callers: the engine keeps what a loop needs in registers only
-/// where a function has little else.
+/// The functions are never inlined, because the engine keeps a loop's values in registers only in
+/// a small function.
 #[cfg(target_family = "wasm")]
 mod blocks {
     use super::dot;
@@ -154,15 +153,15 @@ mod blocks {
     };
     use core::hint::black_box;
 
-    /// Numbers that are multiplied without a loop: all of a vector of words. Each
-    /// turn of a loop is also a look at the clock.
+    /// Elements per unrolled block: one whole static-encoder vector. Each loop iteration also costs a
+    /// deadline check.
     const BLOCK: usize = 64;
 
     /// The sums of a block's products, in four lanes.
     macro_rules! lanes {
         ($vector:expr, $question:expr, $eight:ident) => {{
-            // As if either might have changed: else the question waits in more registers
-            // than there are.
+            // Hides both from the optimiser, which would otherwise keep the question in more
+            // registers than there are.
             let (vector, question): (&[_; BLOCK], &[i16; BLOCK]) =
                 (black_box($vector), black_box($question));
             let eights = vector
@@ -256,8 +255,7 @@ mod tests {
             let row = &row[7..];
             let exact: f32 = row.iter().zip(&question).map(|(a, b)| a * b).sum();
             let products = Rows::of(row, dimensions).products(&Quantized::of(&question).unwrap());
-            // Both sides are rounded by a two-thousandth of their largest number,
-            // a fifth, at most.
+            // Each side's rounding error is at most 1/2000 of its largest element, which is 0.21.
             let bound = 1e-4 * dimensions as f32 * 0.21;
             assert!((products[0] - exact).abs() <= bound, "{dimensions}");
         }

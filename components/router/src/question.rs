@@ -7,10 +7,10 @@ use std::cmp::Ordering;
 /// Most alternatives in one decision. Source: the WIT of [`Decision`].
 pub const ALTERNATIVES_MAX: usize = 5;
 
-/// What is to be routed.
+/// A routing request.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Question {
-    /// The caller's words; may be empty when `target` is given.
+    /// The request text; may be empty when `target` is given.
     pub text: String,
     /// The agent named by the caller, if any.
     pub target: Option<String>,
@@ -18,24 +18,24 @@ pub struct Question {
     pub accept: f32,
 }
 
-/// One kind of evidence the host can gather.
+/// A routing stage: one kind of evidence that the host can gather.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rung {
     /// Agents whose name, alias or skill id is exactly the target or text.
     Exact,
-    /// The agent that a rule leads this request to.
+    /// The agent that a rule routes this request to.
     Rule,
-    /// The agent that has the conversation this is part of.
+    /// The agent that last answered in this conversation.
     Conversation,
     /// An earlier decision on the same text for the same caller.
     Cache,
-    /// An earlier decision on a text much like this one for the same caller.
+    /// An earlier decision on a similar text for the same caller.
     Similar,
-    /// What the model learnt from the cards makes of it.
+    /// The result of the classifier trained on the cards.
     Classifier,
     /// Lexical and vector scores of the agents' skills.
     Search,
-    /// The agent configured to take what nobody else takes.
+    /// The agent configured for unmatched requests.
     Fallback,
 }
 
@@ -50,7 +50,7 @@ pub struct Named {
     pub via: String,
 }
 
-/// The agent that a rule leads this request to.
+/// The agent that a rule routes this request to.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Ruled {
     /// The agent's name.
@@ -70,39 +70,39 @@ pub struct Holder {
     pub cluster: String,
 }
 
-/// A decision remembered by the host.
+/// A decision from the host's route cache.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Remembered {
-    /// The agent chosen then.
+    /// The chosen agent.
     pub agent: String,
     /// Its cluster.
     pub cluster: String,
     /// Calibrated probability, 0.0 to 1.0.
     pub confidence: f32,
-    /// The alternatives of then.
+    /// The alternatives of the cached decision.
     pub alternatives: Vec<Alternative>,
-    /// The deprecated agent that was chosen then, when `agent` is its successor.
+    /// The deprecated agent that was originally chosen, if `agent` is its successor.
     pub instead_of: Option<String>,
 }
 
-/// The nearest text that was decided before, with what was decided.
+/// The cached decision for the most similar text.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Similar {
-    /// The agent chosen then.
+    /// The chosen agent.
     pub agent: String,
     /// Its cluster.
     pub cluster: String,
-    /// Calibrated probability of the decision of then, 0.0 to 1.0.
+    /// Calibrated probability of the cached decision, 0.0 to 1.0.
     pub confidence: f32,
     /// Cosine of both texts in the static encoder, -1.0 to 1.0.
     pub cosine: f32,
-    /// The model's probability that this question goes there too, 0.0 to 1.0.
+    /// The model's probability that this question is for the same agent, 0.0 to 1.0.
     pub probability: f32,
-    /// Smallest `probability` that counts; above 1.0 when none does.
+    /// Minimum `probability` for reuse; above 1.0 disables reuse.
     pub probability_min: f32,
-    /// Smallest `cosine` that counts.
+    /// Minimum `cosine` for reuse.
     pub cosine_min: f32,
-    /// Who came next for that text.
+    /// The alternatives of the cached decision.
     pub alternatives: Vec<Alternative>,
 }
 
@@ -119,14 +119,14 @@ pub struct Candidate {
     pub lexical: f32,
     /// Share of the query's terms the skill contains, by rarity, 0.0 to 1.0.
     pub coverage: f32,
-    /// Cosine of the embeddings, -1.0 to 1.0; `None` without an encoder, and for an
-    /// agent whose card it has not seen.
+    /// Cosine of the embeddings, -1.0 to 1.0; `None` without an encoder, or if the agent's card is
+    /// not embedded yet.
     pub vector: Option<f32>,
-    /// Whether the model was taught this agent by examples.
+    /// Whether the classifier was trained on this agent's examples.
     pub is_taught: bool,
 }
 
-/// What the search rung found.
+/// The result of the search stage.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Found {
     /// In any order.
@@ -135,42 +135,42 @@ pub struct Found {
     pub encoder: Option<String>,
 }
 
-/// Everything gathered so far: a rung not asked is `None`, a rung asked in vain
-/// is an empty list or an inner `None`.
+/// The evidence gathered so far. `None` means that a stage has not run. An empty list or an inner
+/// `None` means that it found nothing.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Evidence {
-    /// The exact rung.
+    /// Exact matches.
     pub exact: Option<Vec<Named>>,
-    /// The rule rung.
+    /// The target of a rule.
     pub rule: Option<Option<Ruled>>,
-    /// The conversation rung.
+    /// The conversation's current agent.
     pub conversation: Option<Option<Holder>>,
-    /// The cache rung.
+    /// The cached decision for the same text.
     pub cache: Option<Option<Remembered>>,
-    /// The similar rung.
+    /// The cached decision for a similar text.
     pub similar: Option<Option<Similar>>,
-    /// The classifier rung.
+    /// The classifier's result.
     pub classifier: Option<Option<Classified>>,
-    /// The search rung.
+    /// The search results.
     pub search: Option<Found>,
-    /// The fallback rung.
+    /// The name of the fallback agent.
     pub fallback: Option<Option<String>>,
 }
 
-/// How a decision came about.
+/// The stage that made a decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method {
     /// By exact name, alias or skill id.
     Exact,
     /// By an operator's rule.
     Rule,
-    /// The agent that has the conversation keeps it.
+    /// By session affinity.
     Conversation,
-    /// Remembered.
+    /// From the route cache.
     Cache,
-    /// A question much like this one is remembered.
+    /// From the cached decision for a similar text.
     Similar,
-    /// By what the model learnt from the cards.
+    /// By the classifier.
     Classifier,
     /// By calibrated search.
     Search,
@@ -189,20 +189,18 @@ pub struct Alternative {
     pub confidence: f32,
 }
 
-/// The answer.
+/// A routing decision.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decision {
-    /// The chosen agent; `None` when nobody here does this.
+    /// The chosen agent; `None` if no agent matches.
     pub agent: Option<String>,
-    /// Its cluster; `None` when nobody was chosen, or for a fallback agent whose
-    /// cluster no evidence told.
+    /// Its cluster; `None` if no agent was chosen, or no evidence lists the fallback agent.
     pub cluster: Option<String>,
-    /// How it came about.
+    /// The stage that decided.
     pub method: Method,
     /// Calibrated probability, 0.0 to 1.0; 0.0 for a fallback.
     pub confidence: f32,
-    /// Probability, 0.0 to 1.0, that anybody here does this, as far as the
-    /// evidence tells.
+    /// Probability, 0.0 to 1.0, that any agent handles the request.
     pub in_scope: f32,
     /// True when no evidence reached the threshold.
     pub fallback: bool,
@@ -215,13 +213,13 @@ pub struct Decision {
 /// What to do next.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
-    /// Gather this rung and ask again.
+    /// Gather this stage's evidence and call again.
     Need(Rung),
     /// Done.
     Decided(Decision),
 }
 
-/// A probability from anything: 0.0 to 1.0, and 0.0 for what is not a number.
+/// Clamps to 0.0 to 1.0. NaN becomes 0.0.
 #[must_use]
 pub fn probability(value: f32) -> f32 {
     if value.is_nan() {
@@ -231,23 +229,26 @@ pub fn probability(value: f32) -> f32 {
     }
 }
 
-/// Puts alternatives in order: best first, ties by name, then cluster; each agent
-/// once per cluster, never the chosen one, at most [`ALTERNATIVES_MAX`].
+/// Sorts alternatives best first, ties by name, then cluster. Drops duplicates and the chosen
+/// agent, and keeps at most [`ALTERNATIVES_MAX`].
 #[must_use]
 pub fn alternatives(mut all: Vec<Alternative>, chosen: Option<(&str, &str)>) -> Vec<Alternative> {
-    all.retain(|one| chosen != Some((one.agent.as_str(), one.cluster.as_str())));
-    for one in &mut all {
-        one.confidence = probability(one.confidence);
+    all.retain(|alternative| {
+        chosen != Some((alternative.agent.as_str(), alternative.cluster.as_str()))
+    });
+    for alternative in &mut all {
+        alternative.confidence = probability(alternative.confidence);
     }
-    // Mostly they come in order.
+    // They are usually sorted already.
     if !all.is_sorted_by(|a, b| by_confidence(a, b).is_le()) {
         all = ordered(all.into_iter(), by_confidence);
     }
     let mut kept: Vec<Alternative> = Vec::with_capacity(ALTERNATIVES_MAX);
-    for one in all {
-        let is_new = |k: &Alternative| k.agent != one.agent || k.cluster != one.cluster;
+    for alternative in all {
+        let is_new =
+            |k: &Alternative| k.agent != alternative.agent || k.cluster != alternative.cluster;
         if kept.len() < ALTERNATIVES_MAX && kept.iter().all(is_new) {
-            kept.push(one);
+            kept.push(alternative);
         }
     }
     kept
@@ -258,22 +259,21 @@ fn by_confidence(a: &Alternative, b: &Alternative) -> Ordering {
     b.confidence.total_cmp(&a.confidence).then_with(by_name)
 }
 
-/// How many different agents are meant; `meant` is in the order of names.
+/// Counts the distinct agents in `namesakes`, which is sorted by name.
 #[must_use]
-pub fn distinct_agents(meant: &[&Named]) -> usize {
-    let changes = meant.windows(2).filter(|pair| match pair {
+pub fn distinct_agents(namesakes: &[&Named]) -> usize {
+    let changes = namesakes.windows(2).filter(|pair| match pair {
         [a, b] => a.agent != b.agent,
         _ => false,
     });
-    changes.count() + usize::from(!meant.is_empty())
+    changes.count() + usize::from(!namesakes.is_empty())
 }
 
-/// What came nearest where nothing was accepted.
+/// The best candidates when none was accepted.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NearMisses {
     /// Best first.
     pub misses: Vec<Alternative>,
-    /// Probability, 0.0 to 1.0, that anybody does this, as far as anything tells: never
-    /// below that of the nearest.
+    /// Probability, 0.0 to 1.0, that any agent handles the request; at least the best confidence.
     pub in_scope: f32,
 }

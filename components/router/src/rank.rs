@@ -6,16 +6,16 @@ use crate::quantized::{Quantized, Rows};
 use crate::softmax;
 use crate::top_k::best;
 
-/// What a head's logits are multiplied with, so that unit vectors can make sharp
-/// ones. Source: the WIT of `head`.
+/// Scale of a head's logits, so that unit vectors can give a sharp softmax. Source: `head` in the
+/// WIT.
 const HEAD_SCALE: f32 = 10.0;
 
-/// Logits beyond this tell nothing more, and their sums stay numbers.
+/// Logits are clamped to this, so that their sums stay finite.
 pub(crate) const LOGIT_MAX: f32 = 1e6;
 
-/// Routes that count for an agent's share. A paraphrase needs half of all at least; one whose
-/// agent has that only over more of them is left to the classifier.
-const SHARES: usize = 4;
+/// Number of top routes that count towards an agent's share. A paraphrase needs a share of at least
+/// one half; if that is spread over more routes, the classifier decides instead.
+const SHARE_ROUTES: usize = 4;
 
 /// One question in the model's encoders: unit vectors, or all zeros for a text
 /// without a known word.
@@ -25,14 +25,14 @@ pub struct Vectors {
     pub words: Vec<f32>,
     /// In the static encoder as it is shipped.
     pub plain: Vec<f32>,
-    /// In the sentence encoder; `None`: judged by words alone.
+    /// In the sentence encoder; with `None` only the static encoder is used.
     pub sentence: Option<Vec<f32>>,
 }
 
 /// A route with how well it fits.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Ranked {
-    /// Place in the tables' routes.
+    /// Index into the tables' routes.
     pub route: u32,
     /// Unbounded in theory; here within a million.
     pub logit: f32,
@@ -47,26 +47,26 @@ pub(crate) struct CheckedVectors<'a> {
     pub sentence: Option<(&'a Sentences, Quantized)>,
 }
 
-/// What the heads make of a question.
+/// The logits of all routes for a question.
 pub(crate) struct Ranking<'a> {
     pub question: CheckedVectors<'a>,
     /// One per route.
     logits: Vec<f32>,
-    /// Places of the best routes with their logits, best first; those of a share at least.
+    /// Indexes and logits of the top routes, best first; at least the top [`SHARE_ROUTES`].
     best: Vec<(u32, f32)>,
 }
 
 impl Ranking<'_> {
-    /// The best routes, as far as they were looked for.
+    /// Returns up to `limit` of the selected top routes.
     pub(crate) fn best(&self, limit: u32) -> &[(u32, f32)] {
         self.best.get(..limit as usize).unwrap_or(&self.best)
     }
 
-    /// Each route's share of all.
+    /// Returns a function from a route to its softmax share.
     fn shares(&self) -> impl Fn(u32) -> f32 {
-        let most = self.best.first().map_or(0.0, |(_, logit)| *logit);
+        let max_logit = self.best.first().map_or(0.0, |(_, logit)| *logit);
         let mut weights = self.logits.clone();
-        let total = softmax::weigh(&mut weights, most);
+        let total = softmax::weigh(&mut weights, max_logit);
         move |route| {
             weights
                 .get(route as usize)
@@ -76,8 +76,8 @@ impl Ranking<'_> {
 }
 
 impl Model {
-    /// The best routes for a question, best first, ties by place; at most `limit`.
-    /// Empty when a vector is not of the head's dimensions or not of finite numbers.
+    /// Returns the top `limit` routes, best first, ties by index. Empty if a vector has the wrong
+    /// dimensions or is not finite.
     #[must_use]
     pub fn rank(&self, vectors: &Vectors, limit: u32) -> Vec<Ranked> {
         let Some(ranking) = self.ranking(vectors, limit) else {
@@ -92,43 +92,47 @@ impl Model {
         ranking.best(limit).iter().map(ranked).collect()
     }
 
-    /// The probability, 0.0 to 1.0, that a question goes to an agent in a cluster: what
-    /// [`rank`](Self::rank) gives those of the four best routes that are its.
+    /// Returns the probability, 0.0 to 1.0, that a question is for `agent` (name and cluster): the sum
+    /// of its routes' probabilities among the top four of [`rank`](Self::rank).
     #[must_use]
     pub fn share(&self, vectors: &Vectors, agent: (&str, &str)) -> f32 {
         self.share_in(self.ranking(vectors, 0).as_ref(), agent)
     }
 
-    /// The same of a question that was ranked, or did not fit.
+    /// As [`share`](Self::share), from an existing ranking; 0.0 without one.
     pub(crate) fn share_in(&self, ranking: Option<&Ranking<'_>>, agent: (&str, &str)) -> f32 {
         let Some(ranking) = ranking else {
             return 0.0;
         };
-        let is_its = |route: &u32| {
+        let belongs_to_agent = |route: &u32| {
             let route = self.tables.routes.get(*route as usize);
             route.is_some_and(|route| (&*route.agent, &*route.cluster) == agent)
         };
-        let best = ranking.best.iter().take(SHARES).map(|(route, _)| *route);
-        let mut its = best.filter(is_its).peekable();
-        if its.peek().is_none() {
+        let best = ranking
+            .best
+            .iter()
+            .take(SHARE_ROUTES)
+            .map(|(route, _)| *route);
+        let mut routes = best.filter(belongs_to_agent).peekable();
+        if routes.peek().is_none() {
             return 0.0;
         }
-        bounded(its.map(ranking.shares()).sum(), 1.0)
+        bounded(routes.map(ranking.shares()).sum(), 1.0)
     }
 
-    /// With the best `limit` routes; none when the vectors are not this model's.
+    /// Computes all logits and selects the top `limit`. `None` if the vectors do not fit the model.
     pub(crate) fn ranking(&self, vectors: &Vectors, limit: u32) -> Option<Ranking<'_>> {
-        let question = self.fitting(vectors)?;
+        let question = self.check_vectors(vectors)?;
         let logits = self.logits(&question);
         Some(Ranking {
-            best: best(&logits, SHARES.max(limit as usize)),
+            best: best(&logits, SHARE_ROUTES.max(limit as usize)),
             question,
             logits,
         })
     }
 
-    /// The vectors, if they are this model's.
-    pub(crate) fn fitting(&self, vectors: &Vectors) -> Option<CheckedVectors<'_>> {
+    /// Validates the vectors against the model and quantizes them.
+    pub(crate) fn check_vectors(&self, vectors: &Vectors) -> Option<CheckedVectors<'_>> {
         let words = fits(&self.tables.words, &vectors.words)?;
         let plain = fits(&self.tables.words, &vectors.plain)?;
         let sentence = match (&self.tables.sentences, &vectors.sentence) {
@@ -164,7 +168,7 @@ fn logits(head: &Head, rows: &Rows, question: &Quantized) -> Vec<f32> {
     logits
 }
 
-/// The vector in whole steps, if it is the head's and of finite numbers.
+/// Quantizes a vector, if it has the head's dimensions and is finite.
 fn fits(head: &Head, vector: &[f32]) -> Option<Quantized> {
     let fits = vector.len() == head.dimensions as usize;
     fits.then(|| Quantized::of(vector))?

@@ -1,4 +1,6 @@
 //! Formats the one-sentence explanation of a decision, with the deciding numbers.
+//!
+//! The texts are for people. Nothing parses them, and the decision history does not store them.
 
 use crate::classify::{Classed, Classified, Tier};
 use crate::question::{
@@ -6,147 +8,136 @@ use crate::question::{
 };
 use crate::search::Judgement;
 
-/// Characters of the caller's own words that a reason repeats at most.
+/// Maximum number of characters of the request that a reason quotes.
 const QUOTE_CHARS_MAX: usize = 60;
 
-/// An agent at so much of another's probability fits as well as that one.
-const ALIKE: f32 = 0.8;
+/// Two agents count as tied if one has at least this fraction of the other's confidence.
+const TIE_RATIO: f32 = 0.8;
 
-/// An agent named exactly.
-#[must_use]
+/// Explains an exact match.
 pub fn exact(chosen: &Named) -> String {
     let (agent, via) = (&chosen.agent, &chosen.via);
     match via.as_str() {
         "name" => format!("the request names agent `{agent}`"),
-        "example" => format!("operators' examples give these very words to agent `{agent}`"),
-        "feedback" => format!("you gave these very words to agent `{agent}`"),
-        "alias" => format!("the request gives an alias of agent `{agent}`"),
+        "example" => format!("an operator's example assigns this exact text to agent `{agent}`"),
+        "feedback" => format!("your feedback assigned this exact text to agent `{agent}`"),
+        "alias" => format!("the request names an alias of agent `{agent}`"),
         "skill" => format!("the request names a skill that only agent `{agent}` has"),
         _ => format!("the request matches agent `{agent}` exactly"),
     }
 }
 
-/// An agent that a rule names.
-#[must_use]
-pub fn ruled(ruled: &Ruled) -> String {
+/// Explains a decision made by a rule.
+pub fn rule(ruled: &Ruled) -> String {
     let rule = quote(&ruled.rule);
-    format!("the rule `{rule}` leads this to `{}`", ruled.agent)
+    format!("rule `{rule}` routes this request to `{}`", ruled.agent)
 }
 
-/// A target that no agent bears.
-#[must_use]
+/// Explains that no agent has the requested name.
 pub fn unknown_target(target: &str) -> String {
     format!("no agent named `{}`", quote(target))
 }
 
-/// A remembered decision.
-#[must_use]
-pub fn remembered(found: &Remembered, confidence: f32) -> String {
-    let (agent, at) = (&found.agent, hundredths(confidence));
+/// Explains a cache hit.
+pub fn cached(found: &Remembered, confidence: f32) -> String {
+    let (agent, confidence) = (&found.agent, percent(confidence));
     match &found.instead_of {
         Some(old) => format!(
-            "the same question went to `{old}` before, at {at}; `{old}` is deprecated, \
-             and its successor is `{agent}`"
+            "the same request went to `{old}` before, with {confidence} confidence; \
+             `{old}` is deprecated, and its successor is `{agent}`"
         ),
-        None => format!("the same question went to `{agent}` before, at {at}"),
+        None => format!("the same request went to `{agent}` before, with {confidence} confidence"),
     }
 }
 
-/// What was decided of a text much like this one.
-#[must_use]
+/// Explains the reuse of a similar request's decision.
 pub fn similar(found: &Similar, confidence: f32) -> String {
     format!(
-        "a question much like this one (cosine {}) went to `{}` before; so does this one at {}",
+        "a similar request (cosine {}) went to `{}` before; this one matches with {} confidence",
         hundredths(found.cosine),
         found.agent,
-        hundredths(confidence)
+        percent(confidence)
     )
 }
 
-/// An agent of the model that reached the threshold.
-#[must_use]
+/// Explains a decision made by the classifier.
 pub fn classified(best: &Classed, all: &Classified) -> String {
     let encoder = match all.tier {
-        Tier::Words => "by words alone",
-        Tier::Sentences => "by sentences",
+        Tier::Words => "static encoder",
+        Tier::Sentences => "sentence encoder",
     };
-    let rival = all
+    let is_tied = |other: &&Classed| {
+        other.agent != best.agent && other.confidence >= TIE_RATIO * best.confidence
+    };
+    let tie = all
         .agents
         .iter()
-        .find(|one| one.agent != best.agent && one.confidence >= ALIKE * best.confidence);
-    let rival = rival.map_or_else(String::new, |rival| {
-        format!("; `{}` fits alike", rival.agent)
-    });
-    // Put together, as formatting took a fifteenth of the guest's time for the usual question.
+        .find(is_tied)
+        .map_or_else(String::new, |rival| {
+            format!("; `{}` matches about equally", rival.agent)
+        });
+    // `format!` would take a fifteenth of the guest's time for a typical request.
     [
         "`",
         &best.agent,
-        "` fits",
-        &by_skill(&best.skill),
-        " at ",
-        &hundredths(best.confidence),
-        " (learnt from examples, ",
+        "` matches",
+        &on_skill(&best.skill),
+        " with ",
+        &percent(best.confidence),
+        " confidence (trained on its examples, ",
         encoder,
-        "; somebody here does this at ",
-        &hundredths(all.in_scope),
-        ")",
-        &rival,
+        "; ",
+        &percent(all.in_scope),
+        " likely in scope)",
+        &tie,
     ]
     .concat()
 }
 
-/// The evidence agrees with the conversation.
-#[must_use]
-pub fn kept(holder: &Holder, confidence: f32) -> String {
-    let agent = &holder.agent;
-    let at = hundredths(confidence);
-    format!("`{agent}` has this conversation, and the question fits it at {at}")
+/// Explains that the conversation's agent is also the best match.
+pub fn conversation_matches(holder: &Holder, confidence: f32) -> String {
+    let (agent, confidence) = (&holder.agent, percent(confidence));
+    format!("the conversation stays with `{agent}`, which matches with {confidence} confidence")
 }
 
-/// Another agent would do, and is not sure enough to end the conversation.
-#[must_use]
-pub fn not_left(holder: &Holder, rival: &Alternative, enough: f32) -> String {
+/// Explains that another agent matches, but not well enough to take over the conversation.
+pub fn below_switch_threshold(holder: &Holder, rival: &Alternative, threshold: f32) -> String {
     format!(
-        "`{}` has this conversation; `{}` fits at {}, below the {} that would leave it",
+        "the conversation stays with `{}`; `{}` matches at {}, below the {} needed to switch",
         holder.agent,
         rival.agent,
-        hundredths(rival.confidence),
-        hundredths(enough)
+        percent(rival.confidence),
+        percent(threshold)
     )
 }
 
-/// Nobody was sure enough, so the conversation goes on.
-#[must_use]
-pub fn continued(holder: &Holder, rival: Option<&Alternative>) -> String {
+/// Explains that the conversation continues because no stage accepted an agent.
+pub fn conversation_continues(holder: &Holder, rival: Option<&Alternative>) -> String {
     let agent = &holder.agent;
     match rival {
         Some(rival) => format!(
-            "`{agent}` has this conversation, and nobody is sure enough to take it{}",
-            nearest(rival)
+            "the conversation stays with `{agent}`: no other agent matches well enough{}",
+            closest(rival)
         ),
-        None => format!("`{agent}` has this conversation, and nothing points to anybody else"),
+        None => format!("the conversation stays with `{agent}`: no other agent matches"),
     }
 }
 
-/// Another agent is sure enough to end the conversation; `reason` says why.
-#[must_use]
-pub fn left(reason: &str, holder: &Holder) -> String {
+/// Appends to `reason` that the request leaves its conversation.
+pub fn conversation_left(reason: &str, holder: &Holder) -> String {
     let agent = &holder.agent;
     format!("{reason}; this leaves the conversation with `{agent}`")
 }
 
-/// A searched agent that reached the threshold.
-#[must_use]
-pub fn accepted(judged: &Judgement) -> String {
-    let Judgement { agent, skill, .. } = judged;
-    let skill = by_skill(skill);
-    let confidence = hundredths(judged.confidence);
-    format!("`{agent}` fits{skill} at {confidence}{}", scores(judged))
+/// Explains a decision made by the search.
+pub fn searched(best: &Judgement) -> String {
+    let (agent, skill) = (&best.agent, on_skill(&best.skill));
+    let (confidence, scores) = (percent(best.confidence), scores(best));
+    format!("`{agent}` matches{skill} with {confidence} confidence{scores}")
 }
 
-/// A question in the form of a built-in agent.
-#[must_use]
-pub fn addressed(agent: &str) -> String {
+/// Explains a match with a built-in agent's keyword rules.
+pub fn builtin(agent: &str) -> String {
     let topic = match agent {
         "n-gent" => "about the audit trail",
         "t-gent" => "about a permission",
@@ -155,129 +146,136 @@ pub fn addressed(agent: &str) -> String {
     format!("the request asks {topic}, which `{agent}` answers")
 }
 
-/// One of several agents of one name that the text fits best.
-#[must_use]
-pub fn told_apart(question: &Question, shared_by: usize, judged: &Judgement) -> String {
-    let words = asked(question);
-    let confidence = hundredths(judged.confidence);
-    let agent = &judged.agent;
-    let scores = scores(judged);
-    format!("{shared_by} agents share `{words}`; `{agent}` is meant at {confidence}{scores}")
+/// Explains the choice among several agents that share a name.
+pub fn disambiguated(question: &Question, shared_by: usize, best: &Judgement) -> String {
+    let (name, agent) = (quoted_name(question), &best.agent);
+    let (confidence, scores) = (percent(best.confidence), scores(best));
+    format!(
+        "{shared_by} agents share `{name}`; `{agent}` matches with {confidence} confidence{scores}"
+    )
 }
 
-/// Several agents of one name, none of them likely enough.
-#[must_use]
-pub fn ambiguous(question: &Question, shared_by: usize, near: Option<&Alternative>) -> String {
-    let words = asked(question);
-    let nearest = near.map_or_else(String::new, nearest);
-    let accept = hundredths(question.accept);
-    format!("{shared_by} agents share `{words}` and none reaches {accept}{nearest}")
+/// Explains that several agents share a name and none reaches the threshold.
+pub fn ambiguous(question: &Question, shared_by: usize, best: Option<&Alternative>) -> String {
+    let name = quoted_name(question);
+    let closest = best.map_or_else(String::new, closest);
+    let accept = percent(question.accept);
+    format!("{shared_by} agents share `{name}`, and none reaches the {accept} threshold{closest}")
 }
 
-/// Nobody reached the threshold; the configured agent takes it.
-#[must_use]
-pub fn taken(fallback: &str, question: &Question, near: &NearMisses) -> String {
-    let accept = hundredths(question.accept);
-    let why = alike(near).map_or_else(
-        || {
-            let nearest = near.misses.first().map_or_else(String::new, nearest);
-            format!("nobody here reaches {accept}{nearest}")
-        },
-        |alike| format!("{alike}, so none reaches {accept}"),
-    );
-    format!("{why}; `{fallback}` takes what nobody else takes")
+/// Explains why the fallback agent gets the request.
+pub fn fallback(agent: &str, question: &Question, near: &NearMisses) -> String {
+    let accept = percent(question.accept);
+    let why = match tie(near) {
+        Some(tie) => format!("{tie}, so none reaches the {accept} threshold"),
+        None => {
+            let closest = near.misses.first().map_or_else(String::new, closest);
+            format!("no agent reaches the {accept} threshold{closest}")
+        }
+    };
+    format!("{why}; using the fallback agent `{agent}`")
 }
 
-/// Nobody reached the threshold and nobody takes it.
-#[must_use]
-pub fn nobody(question: &Question, near: &NearMisses) -> String {
+/// Explains that no agent reached the threshold and there is no fallback agent.
+pub fn no_match(question: &Question, near: &NearMisses) -> String {
     if question.text.trim().is_empty() {
-        return "the request holds no words to go by".to_owned();
+        return "the request has no text to route by".to_owned();
     }
-    let accept = hundredths(question.accept);
-    match (alike(near), near.misses.first()) {
-        (Some(alike), _) => format!("{alike}, so none reaches {accept}"),
-        (None, Some(first)) if near.in_scope >= question.accept => format!(
-            "somebody here does this, but nobody is sure enough{}, below {accept}",
-            nearest(first)
+    let accept = percent(question.accept);
+    match (tie(near), near.misses.first()) {
+        (Some(tie), _) => format!("{tie}, so none reaches the {accept} threshold"),
+        (None, Some(best)) if near.in_scope >= question.accept => format!(
+            "the request is in scope, but no agent reaches the {accept} threshold{}",
+            closest(best)
         ),
-        (None, Some(near)) => format!("nobody here does this{}, below {accept}", nearest(near)),
-        (None, None) => "nobody here does this, and nobody comes near".to_owned(),
+        (None, Some(best)) => format!(
+            "no agent handles this request{}, below the {accept} threshold",
+            closest(best)
+        ),
+        (None, None) => "no agent handles this request, and none comes close".to_owned(),
     }
 }
 
-/// Somebody here does this, and the nearest cannot be told apart: they share the
+/// Describes a tie between the best agents for an in-scope request. Tied agents split the
 /// probability that one alone would have.
-fn alike(near: &NearMisses) -> Option<String> {
+fn tie(near: &NearMisses) -> Option<String> {
     let first = near.misses.first().filter(|_| near.in_scope >= 0.5)?;
-    let is_alike =
-        |one: &&Alternative| one.agent != first.agent && one.confidence >= ALIKE * first.confidence;
-    let mut rivals = near.misses.iter().filter(is_alike);
+    let is_tied = |other: &&Alternative| {
+        other.agent != first.agent && other.confidence >= TIE_RATIO * first.confidence
+    };
+    let mut rivals = near.misses.iter().filter(is_tied);
     let second = rivals.next()?;
     let others = rivals.next().map_or("", |_| " and others");
-    let told = |one: &Alternative| format!("`{}` at {}", one.agent, hundredths(one.confidence));
     let and = if others.is_empty() { " and" } else { "," };
-    let (first, second) = (told(first), told(second));
-    Some(format!("{first}{and} {second}{others} fit alike"))
+    let (first, second) = (with_confidence(first), with_confidence(second));
+    Some(format!("{first}{and} {second}{others} match about equally"))
 }
 
-fn nearest(near: &Alternative) -> String {
-    let (agent, at) = (&near.agent, hundredths(near.confidence));
-    format!("; nearest is `{agent}` at {at}")
+fn closest(best: &Alternative) -> String {
+    format!("; the closest is {}", with_confidence(best))
 }
 
-fn by_skill(skill: &str) -> String {
+fn with_confidence(alternative: &Alternative) -> String {
+    let confidence = percent(alternative.confidence);
+    format!("`{}` at {confidence}", alternative.agent)
+}
+
+fn on_skill(skill: &str) -> String {
     match skill {
         "" => String::new(),
-        skill => [" by its skill `", skill, "`"].concat(),
+        skill => [" on skill `", skill, "`"].concat(),
     }
 }
 
-fn scores(judged: &Judgement) -> String {
-    let Some(features) = judged.features else {
+fn scores(best: &Judgement) -> String {
+    let Some(features) = best.features else {
         return String::new();
     };
     let coverage = hundredths(features.coverage);
-    if !judged.vectors {
+    if !best.vectors {
         return format!(" (coverage {coverage}, no encoder)");
     }
     let cosine = hundredths(features.cosine);
-    let (way, ahead) = match features.cosine_margin {
+    let (position, margin) = match features.cosine_margin {
         margin if margin < 0.0 => ("behind", hundredths(-margin)),
         margin => ("ahead", hundredths(margin)),
     };
-    format!(" (cosine {cosine}, {way} by {ahead}, coverage {coverage})")
+    format!(" (cosine {cosine}, {position} by {margin}, coverage {coverage})")
 }
 
-fn asked(question: &Question) -> String {
+fn quoted_name(question: &Question) -> String {
     quote(question.target.as_deref().unwrap_or(&question.text))
 }
 
-/// The caller's words, on one line, shortened.
-fn quote(words: &str) -> String {
-    let mut quoted: String = words
+/// Truncates the caller's text, and blanks its control characters and backticks.
+fn quote(text: &str) -> String {
+    let mut quoted: String = text
         .chars()
         .take(QUOTE_CHARS_MAX)
         .map(|c| if c.is_control() || c == '`' { ' ' } else { c })
         .collect();
-    if words.chars().nth(QUOTE_CHARS_MAX).is_some() {
+    if text.chars().nth(QUOTE_CHARS_MAX).is_some() {
         quoted.push('…');
     }
     quoted
 }
 
-/// A number from 0.0 to 1.0 with two digits, rounded down, so that what is below
-/// a threshold never reads as having reached it. By integers: the formatting of
-/// floats would be a third of the guest.
-fn hundredths(value: f32) -> String {
-    // The small addend keeps 0.29 (stored as 0.28999999) from reading 0.28.
-    let hundredths = (value.clamp(0.0, 1.0) * 100.0 + 1e-3) as u32;
-    let digit = |of: u32| char::from(b'0' + (of % 10) as u8);
-    let digits = [
-        digit(hundredths / 100),
-        '.',
-        digit(hundredths / 10),
-        digit(hundredths),
-    ];
-    digits.into_iter().collect()
+/// Formats a probability as `93 %`.
+pub(crate) fn percent(probability: f32) -> String {
+    let mut text = whole_hundredths(probability).to_string();
+    text.push_str(" %");
+    text
+}
+
+/// Formats a score from 0.0 to 1.0 as `0.93`.
+fn hundredths(score: f32) -> String {
+    let hundredths = whole_hundredths(score);
+    format!("{}.{:02}", hundredths / 100, hundredths % 100)
+}
+
+/// Rounds down, so that a value below a threshold never prints as the threshold. Formatting
+/// goes through integers because float formatting would add 20 KB to the component.
+fn whole_hundredths(value: f32) -> u32 {
+    // The small addend keeps 0.29 (stored as 0.28999999) from printing as 0.28.
+    (value.clamp(0.0, 1.0) * 100.0 + 1e-3) as u32
 }

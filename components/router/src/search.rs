@@ -9,10 +9,10 @@ use crate::question::{
 use crate::sort::ordered;
 use crate::top_k::larger;
 
-/// Search never claims certainty; that is the exact rung's.
+/// The search never claims certainty; only an exact match or a rule does.
 pub const CONFIDENCE_MAX: f32 = 0.999;
 
-/// The best agent found, with what speaks for it.
+/// The search's best agent, with its confidence and features.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Judgement {
     /// The agent's name.
@@ -23,7 +23,7 @@ pub struct Judgement {
     pub skill: String,
     /// Calibrated probability that it is the right agent, 0.0 to 0.999.
     pub confidence: f32,
-    /// What the probability was made of; `None` when only a shared name spoke.
+    /// The inputs of that probability; `None` if only a shared name matched.
     pub features: Option<Features>,
     /// True when vectors were among the evidence.
     pub vectors: bool,
@@ -32,8 +32,7 @@ pub struct Judgement {
 }
 
 impl Judgement {
-    /// The judged agent and the others as one list: the nearest misses, when
-    /// none of them is accepted.
+    /// Returns the best agent and the others as one list, for when none is accepted.
     #[must_use]
     pub fn misses(&self) -> Vec<Alternative> {
         let nearest = Alternative {
@@ -50,22 +49,22 @@ impl Judgement {
     }
 }
 
-/// Judges what was found; `None` when there is no evidence for anybody.
+/// Turns search results into probabilities; `None` if no candidate has a score.
 ///
-/// Where some agents have no vectors yet, since the encoder has not seen their cards,
-/// words speak for these: whoever is surest comes first, by either.
+/// Agents whose cards are not embedded yet are scored lexically, and the most confident result of
+/// either kind wins.
 #[must_use]
 pub fn judge(found: &Found) -> Option<Judgement> {
     let is_encoded = |one: &&Candidate| one.vector.is_some();
     if !has_vectors(found) || found.candidates.iter().all(|one| is_encoded(&one)) {
-        return judge_alike(found);
+        return judge_with_one_tier(found);
     }
     let encoded = found.candidates.iter().filter(is_encoded).cloned();
-    let by_meaning = judge_alike(&Found {
+    let semantic = judge_with_one_tier(&Found {
         candidates: encoded.collect(),
         encoder: found.encoder.clone(),
     });
-    let by_words = judge_alike(&Found {
+    let lexical_only = judge_with_one_tier(&Found {
         candidates: found.candidates.clone(),
         encoder: None,
     });
@@ -73,44 +72,44 @@ pub fn judge(found: &Found) -> Option<Judgement> {
         let mut same = found.candidates.iter();
         same.any(|one| one.agent == agent && one.cluster == cluster && one.vector.is_none())
     };
-    let (Some(mut known), Some(words)) = (by_meaning.clone(), by_words.clone()) else {
-        return by_meaning.or(by_words);
+    let (Some(mut best), Some(lexical)) = (semantic.clone(), lexical_only.clone()) else {
+        return semantic.or(lexical_only);
     };
-    if words.confidence > known.confidence && is_new(&words.agent, &words.cluster) {
-        return Some(words);
+    if lexical.confidence > best.confidence && is_new(&lexical.agent, &lexical.cluster) {
+        return Some(lexical);
     }
-    let left = 1.0 - known.confidence;
-    let new = words
+    let remaining = 1.0 - best.confidence;
+    let new = lexical
         .misses()
         .into_iter()
-        .filter(|one| one.agent != known.agent && is_new(&one.agent, &one.cluster));
+        .filter(|one| one.agent != best.agent && is_new(&one.agent, &one.cluster));
     let new = new.map(|one| Alternative {
-        confidence: one.confidence.min(left),
+        confidence: one.confidence.min(remaining),
         ..one
     });
-    let all = known.alternatives.into_iter().chain(new);
-    known.alternatives = alternatives(all.collect(), None);
-    Some(known)
+    let all = best.alternatives.into_iter().chain(new);
+    best.alternatives = alternatives(all.collect(), None);
+    Some(best)
 }
 
-/// Judges candidates that all have vectors, or are taken as if none had.
+/// Scores candidates with one set of weights: for vectors, or lexical only.
 ///
-/// The first of the ranking gets the probability of the `best` model; the next
-/// get that of the `rest` model, together with the first never more than 1.0
-/// each, for only one agent is the right one. The same agent in another cluster
-/// is as right as the first, and so is another agent that fits in just the same way.
-fn judge_alike(found: &Found) -> Option<Judgement> {
+/// The top candidate uses the `best` weights and the others the `rest` weights, capped at the
+/// remaining probability since only one agent is right. The same agent in another cluster gets the
+/// top candidate's confidence, and so does an agent with identical scores.
+fn judge_with_one_tier(found: &Found) -> Option<Judgement> {
     let vectors = has_vectors(found);
     let tier = if vectors { &ENCODER } else { &LEXICAL };
     let ranked = rank(found, &tier.ranking);
     let (best, rest) = ranked.split_first()?;
     let evidence = features(best, &ranked);
     let first = best_probability(tier, best, &ranked);
-    let confidence = first.min(1.0 / agents_alike(best, &ranked) as f32);
+    let confidence = first.min(1.0 / count_copies(best, &ranked) as f32);
     let others = rest.iter().take(ALTERNATIVES_MAX).map(|other| Alternative {
         agent: other.candidate.agent.clone(),
         cluster: other.candidate.cluster.clone(),
-        confidence: if other.candidate.agent == best.candidate.agent || is_alike(other, best) {
+        confidence: if other.candidate.agent == best.candidate.agent || has_same_scores(other, best)
+        {
             confidence
         } else {
             rest_probability(tier, other, &ranked, first)
@@ -127,18 +126,18 @@ fn judge_alike(found: &Found) -> Option<Judgement> {
     })
 }
 
-/// Number of agents that nothing tells from `best`, itself among them: who copies a card
-/// must not get what is asked of the original.
-fn agents_alike(best: &Scored<'_>, ranked: &[Scored<'_>]) -> usize {
-    let alike = ranked.iter().filter(|one| is_alike(one, best));
-    let mut names = ordered(alike.map(|one| one.candidate.agent.as_str()), Ord::cmp);
+/// Counts the agents with the same scores as `best`, including itself. They split the confidence,
+/// so that copying a card does not capture the original's requests.
+fn count_copies(best: &Scored<'_>, ranked: &[Scored<'_>]) -> usize {
+    let copies = ranked.iter().filter(|one| has_same_scores(one, best));
+    let mut names = ordered(copies.map(|one| one.candidate.agent.as_str()), Ord::cmp);
     names.dedup();
     names.len().max(1)
 }
 
-/// Whether the question is as near to both, to the last digit, which different texts
-/// hardly ever are. With vectors a copy is one however much else its card says.
-fn is_alike(one: &Scored<'_>, other: &Scored<'_>) -> bool {
+/// Whether both have exactly the same scores, which is rare unless one card copies the other. With
+/// vectors, a copied text is detected whatever else the card contains.
+fn has_same_scores(one: &Scored<'_>, other: &Scored<'_>) -> bool {
     let is_near = if other.cosine > 0.0 {
         one.cosine == other.cosine
     } else {
@@ -159,34 +158,33 @@ pub fn best_probability(tier: &Tier, best: &Scored<'_>, ranked: &[Scored<'_>]) -
     logistic(log_odds).min(CONFIDENCE_MAX)
 }
 
-/// Probability that `other`, a later one of `ranked`, is the right agent, when the
-/// first has the probability `first`; 0.0 to `1.0 - first`.
+/// Probability, 0.0 to `1.0 - first`, that the lower-ranked `other` is the right agent. `first` is
+/// the probability of the top candidate.
 #[must_use]
 pub fn rest_probability(tier: &Tier, other: &Scored<'_>, ranked: &[Scored<'_>], first: f32) -> f32 {
     logistic(tier.rest.log_odds(&features(other, ranked))).min(1.0 - first)
 }
 
-/// Judges between agents that share a name, of whom one is meant (in the order of
-/// names, each cluster once): the found probabilities, as shares among these
-/// agents. If search knows of none, all are equally likely.
+/// Chooses among agents that share a name, by normalising their search probabilities. They are
+/// equally likely if the search found none of them. `namesakes` is sorted by name and has no duplicates.
 #[must_use]
-pub fn judge_among(meant: &[&Named], found: Found) -> Option<Judgement> {
-    let is_meant = |c: &Candidate| {
-        meant
+pub fn judge_among(namesakes: &[&Named], found: Found) -> Option<Judgement> {
+    let may_choose = |c: &Candidate| {
+        namesakes
             .iter()
             .any(|m| m.agent == c.agent && m.cluster == c.cluster)
     };
-    let candidates = found.candidates.into_iter().filter(is_meant).collect();
+    let candidates = found.candidates.into_iter().filter(may_choose).collect();
     let judged = judge(&Found {
         candidates,
         encoder: found.encoder,
     });
     let known = judged.as_ref().map_or_else(Vec::new, Judgement::misses);
-    let even = 1.0 / distinct_agents(meant).max(1) as f32;
+    let even = 1.0 / distinct_agents(namesakes).max(1) as f32;
     let mut total = 0.0;
     let mut last = None;
-    for one in meant {
-        // The same agent elsewhere is the same agent.
+    for one in namesakes {
+        // Count an agent once, however many clusters it runs in.
         if last != Some(&one.agent) {
             total += confidence_of(&known, &one.agent);
         }
@@ -196,7 +194,7 @@ pub fn judge_among(meant: &[&Named], found: Found) -> Option<Judgement> {
         total if total > 0.0 => (confidence_of(&known, name) / total).min(CONFIDENCE_MAX),
         _ => even,
     };
-    let all = meant.iter().map(|m| Alternative {
+    let all = namesakes.iter().map(|m| Alternative {
         agent: m.agent.clone(),
         cluster: m.cluster.clone(),
         confidence: share(&m.agent),
@@ -215,7 +213,7 @@ pub fn judge_among(meant: &[&Named], found: Found) -> Option<Judgement> {
     })
 }
 
-/// The probability of the agent, wherever it lives; 0.0 when it is not listed.
+/// Returns the agent's highest confidence in any cluster; 0.0 if it is not listed.
 fn confidence_of(listed: &[Alternative], agent: &str) -> f32 {
     listed
         .iter()

@@ -2,17 +2,15 @@
 
 use crate::quantized::ROUNDING;
 
-/// Makes logits their weights: e to the power of what it is below `most`, which is
-/// the largest of them: 1.0 for that one, 0.0 for what is 87 or more below. Gives what all weigh
-/// together.
+/// Replaces each logit by exp(logit - `max_logit`), and returns the sum. `max_logit` is the largest logit; one
+/// that is over 87 below it becomes 0.0.
 ///
-/// By arithmetic alone, so that it goes four at a time and is the same everywhere:
-/// the library's function takes as long for one as this for ten, which was more
-/// than half of ranking 150 routes.
+/// Plain arithmetic vectorises four wide and is the same on every machine. The library's `exp` is
+/// ten times slower, and took over half of the time to rank 150 routes.
 #[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
-pub(crate) fn weigh(logits: &mut [f32], most: f32) -> f32 {
+pub(crate) fn weigh(logits: &mut [f32], max_logit: f32) -> f32 {
     for logit in logits.iter_mut() {
-        *logit = exponential(*logit - most);
+        *logit = exponential(*logit - max_logit);
     }
     let (fours, rest) = logits.as_chunks::<4>();
     let mut sums = [0.0; 4];
@@ -24,16 +22,15 @@ pub(crate) fn weigh(logits: &mut [f32], most: f32) -> f32 {
     sums.iter().chain(rest).sum()
 }
 
-/// e to the power of `x`, which is 0.0 or less, to within a ten-thousandth of it: a tenth of what
-/// whole steps cost a logit. Mostly in whole numbers, as the engine looks at each float that is
-/// computed for the bits of what is not a number.
+/// Approximates exp(`x`) for `x` ≤ 0. The relative error is below 1e-4, a tenth of the error from
+/// quantization. Uses mostly integers, because the engine checks each float result for NaN.
 #[inline(always)]
 fn exponential(x: f32) -> f32 {
-    /// Bits of a power of two that are behind its point.
+    /// Fractional bits of the fixed-point exponent.
     const POINT: u32 = 15;
     /// (2^f − 1) / f for f from 0 to 1, highest power first, in 65,536ths: a minimax fit.
     const SERIES: [i32; 4] = [886, 3_411, 15_821, 45_418];
-    // Of the two comparisons this one is a single instruction.
+    // Unlike `max`, this comparison compiles to a single instruction.
     let bounded = if x < -87.0 { -87.0 } else { x };
     let rounded = bounded * (core::f32::consts::LOG2_E * (1 << POINT) as f32) + ROUNDING;
     let power = (rounded.to_bits().wrapping_sub(ROUNDING.to_bits())).cast_signed();

@@ -2,10 +2,10 @@
 
 use std::cmp::Ordering;
 
-/// The items in the order of `compare`; equal ones keep their order.
+/// Collects the items in a stable sort by `compare`.
 ///
-/// By binary insertion: lists here hold a few dozen items, and the standard sort
-/// would be half of the guest's code, once for every type.
+/// Uses binary insertion: lists here hold a few dozen items, and the standard sort, instantiated
+/// for each type, would be half of the guest's code.
 #[must_use]
 pub fn ordered<T>(items: impl Iterator<Item = T>, compare: impl Fn(&T, &T) -> Ordering) -> Vec<T> {
     let mut list = Vec::with_capacity(items.size_hint().1.unwrap_or(0));

@@ -19,37 +19,37 @@ const PARAPHRASE_MIN: f32 = 0.85;
 /// Static-encoder cosine from which a request counts as the example itself.
 const SAME_MIN: f32 = 0.98;
 
-/// How far they led.
+/// The result of running these stages.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StageOutcome {
-    /// This one has not been asked yet.
+    /// This stage's evidence is missing.
     Need(Rung),
-    /// One of them decided.
+    /// A stage accepted an agent.
     Chose(Decision),
-    /// None of them did.
+    /// No stage accepted an agent.
     Missed(NearMisses),
 }
 
-/// A question with its evidence and what its names say.
+/// A question with its evidence.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stages<'a> {
     /// With a threshold from 0.0 to 1.0.
     pub question: &'a Question,
     /// Everything gathered so far.
     pub evidence: &'a Evidence,
-    /// The agents that share the caller's words as a name, in the order of names:
-    /// one of these is meant. Empty when the words are no name.
-    pub meant: Vec<&'a Named>,
+    /// If the request is a name that several agents share, those agents, sorted by name. Only they
+    /// may be chosen. Otherwise empty.
+    pub namesakes: Vec<&'a Named>,
 }
 
 impl Stages<'_> {
-    /// Climbs them in their order.
+    /// Runs the stages in order.
     #[must_use]
-    pub fn climb(&self) -> StageOutcome {
+    pub fn run(&self) -> StageOutcome {
         let Some(cache) = &self.evidence.cache else {
             return StageOutcome::Need(Rung::Cache);
         };
-        if let Some(decision) = cache.as_ref().and_then(|found| self.recall(found)) {
+        if let Some(decision) = cache.as_ref().and_then(|found| self.accept_cached(found)) {
             return StageOutcome::Chose(decision);
         }
         let Some(similar) = &self.evidence.similar else {
@@ -57,15 +57,15 @@ impl Stages<'_> {
         };
         // "who can translate this?" and "translate this" are similar, and go to different agents.
         let similar = similar.as_ref().filter(|_| self.addressee().is_none());
-        if let Some(decision) = similar.and_then(|found| self.liken(found)) {
+        if let Some(decision) = similar.and_then(|found| self.accept_similar(found)) {
             return StageOutcome::Chose(decision);
         }
-        self.weigh()
+        self.score()
     }
 
-    /// Climbs those that weigh the question itself: classifier and search.
+    /// Runs the stages that score the question itself: classifier and search.
     #[must_use]
-    pub fn weigh(&self) -> StageOutcome {
+    pub fn score(&self) -> StageOutcome {
         let Some(classified) = &self.evidence.classifier else {
             return StageOutcome::Need(Rung::Classifier);
         };
@@ -79,30 +79,30 @@ impl Stages<'_> {
         let Some(found) = &self.evidence.search else {
             return StageOutcome::Need(Rung::Search);
         };
-        if let Some(decision) = self.address(found) {
+        if let Some(decision) = self.route_to_builtin(found) {
             return StageOutcome::Chose(decision);
         }
         let found = &self.on_topic(found);
-        let judged = match distinct_agents(&self.meant) {
+        let judged = match distinct_agents(&self.namesakes) {
             0 => judge(found),
-            _ => judge_among(&self.meant, found.clone()),
+            _ => judge_among(&self.namesakes, found.clone()),
         };
         let judged = judged.map(|mut judged| {
             judged
                 .alternatives
-                .retain(|one| !self.is_off_topic(&one.agent));
+                .retain(|candidate| !self.is_off_topic(&candidate.agent));
             judged
         });
         match judged {
             Some(judged)
                 if judged.confidence >= self.question.accept
                     && !self.is_off_topic(&judged.agent)
-                    && !self.is_settled(found, &judged.agent, &judged.cluster) =>
+                    && !self.is_classifier_final(found, &judged.agent, &judged.cluster) =>
             {
                 StageOutcome::Chose(self.search(judged))
             }
             judged => chosen.map_or_else(
-                || StageOutcome::Missed(self.near(found, judged.as_ref())),
+                || StageOutcome::Missed(self.near_misses(found, judged.as_ref())),
                 StageOutcome::Chose,
             ),
         }
@@ -114,7 +114,7 @@ impl Stages<'_> {
         let Some(all) = self.classified() else {
             return false;
         };
-        let is_thin = |one: &Classed| !one.is_taught && !is_builtin(&one.agent);
+        let is_thin = |candidate: &Classed| !candidate.is_taught && !is_builtin(&candidate.agent);
         let agent = chosen.agent.as_deref().unwrap_or_default();
         let is_contested = match self.addressee() {
             Some((LIBRARY, _)) => agent != LIBRARY,
@@ -125,15 +125,19 @@ impl Stages<'_> {
 
     /// See [`builtin::addressee`]; `None` below the threshold, and for a shared name.
     fn addressee(&self) -> Option<(&'static str, f32)> {
-        builtin::addressee(&self.question.text)
-            .filter(|(_, confidence)| self.meant.is_empty() && *confidence >= self.question.accept)
+        builtin::addressee(&self.question.text).filter(|(_, confidence)| {
+            self.namesakes.is_empty() && *confidence >= self.question.accept
+        })
     }
 
     /// Sends a question to the built-in agent that its form addresses, if the caller may use it.
-    fn address(&self, found: &Found) -> Option<Decision> {
+    fn route_to_builtin(&self, found: &Found) -> Option<Decision> {
         let (agent, confidence) = self.addressee()?;
-        let copies = found.candidates.iter().filter(|one| one.agent == agent);
-        let cluster = copies.map(|one| &one.cluster).min()?;
+        let copies = found
+            .candidates
+            .iter()
+            .filter(|candidate| candidate.agent == agent);
+        let cluster = copies.map(|candidate| &candidate.cluster).min()?;
         let mut others = judge(found).map_or_else(Vec::new, |judged| judged.misses());
         for other in &mut others {
             other.confidence *= 1.0 - confidence;
@@ -145,7 +149,7 @@ impl Stages<'_> {
             confidence,
             in_scope: confidence,
             fallback: false,
-            reason: reason::addressed(agent),
+            reason: reason::builtin(agent),
             alternatives: alternatives(others, Some((agent, cluster))),
         }))
     }
@@ -161,12 +165,12 @@ impl Stages<'_> {
             is_best && all.features.plain_best >= PARAPHRASE_MIN
         };
         builtin::is_off_topic(agent, &self.question.text)
-            && self.meant.is_empty()
+            && self.namesakes.is_empty()
             && !has_conversation()
             && !self.classified().is_some_and(is_paraphrase)
     }
 
-    /// Whether the classifier's best agent is left out. Its probabilities are void then.
+    /// Whether the classifier's best agent is off topic, which invalidates its probabilities.
     fn is_void(&self, all: &Classified) -> bool {
         let best = all.agents.first();
         best.is_some_and(|best| self.is_off_topic(&best.agent))
@@ -177,7 +181,8 @@ impl Stages<'_> {
     fn on_topic(&self, found: &Found) -> Found {
         let mut kept = found.clone();
         if has_vectors(found) {
-            kept.candidates.retain(|one| !self.is_off_topic(&one.agent));
+            kept.candidates
+                .retain(|candidate| !self.is_off_topic(&candidate.agent));
         }
         kept
     }
@@ -186,21 +191,19 @@ impl Stages<'_> {
         self.evidence.classifier.as_ref()?.as_ref()
     }
 
-    /// Whether this agent may be meant: where the caller gave a name that several
-    /// agents share, it is one of these.
+    /// Whether this agent may be chosen: for a shared name, it must be one of those that share it.
     #[must_use]
-    pub fn is_meant(&self, agent: &str, cluster: &str) -> bool {
-        let is_one = |named: &&Named| named.agent == agent && named.cluster == cluster;
-        !agent.is_empty() && (self.meant.is_empty() || self.meant.iter().any(is_one))
+    pub fn may_choose(&self, agent: &str, cluster: &str) -> bool {
+        let is_same = |named: &&Named| named.agent == agent && named.cluster == cluster;
+        !agent.is_empty() && (self.namesakes.is_empty() || self.namesakes.iter().any(is_same))
     }
 
-    /// A remembered decision counts if it reaches today's threshold and does not
-    /// contradict the agents named by the caller.
-    fn recall(&self, found: &Remembered) -> Option<Decision> {
+    /// Accepts a cached decision if it reaches the current threshold and its agent may be chosen.
+    fn accept_cached(&self, found: &Remembered) -> Option<Decision> {
         let confidence = probability(found.confidence);
-        let counts =
-            self.is_meant(&found.agent, &found.cluster) && confidence >= self.question.accept;
-        counts.then(|| {
+        let is_accepted =
+            self.may_choose(&found.agent, &found.cluster) && confidence >= self.question.accept;
+        is_accepted.then(|| {
             let chosen = (found.agent.as_str(), found.cluster.as_str());
             self.decision(Decision {
                 agent: Some(found.agent.clone()),
@@ -209,25 +212,24 @@ impl Stages<'_> {
                 confidence,
                 in_scope: confidence,
                 fallback: false,
-                reason: reason::remembered(found, confidence),
+                reason: reason::cached(found, confidence),
                 alternatives: alternatives(found.alternatives.clone(), Some(chosen)),
             })
         })
     }
 
-    /// What was decided of a text much like this one counts if the host's folds
-    /// found such a likeness safe. It is as sure as the less sure of the decision
-    /// of then and of the model that this question goes there too, and that is what
-    /// has to reach the threshold.
-    fn liken(&self, found: &Similar) -> Option<Decision> {
+    /// Accepts a similar text's decision if the similarity passes the host's cross-validated bounds.
+    /// The confidence is the lower of the cached one and the model's probability for the same agent,
+    /// and must reach the threshold.
+    fn accept_similar(&self, found: &Similar) -> Option<Decision> {
         let confidence = probability(found.confidence).min(probability(found.probability));
         let is_safe =
             found.probability >= found.probability_min && found.cosine >= found.cosine_min;
-        let counts = is_safe
-            && self.is_meant(&found.agent, &found.cluster)
+        let is_accepted = is_safe
+            && self.may_choose(&found.agent, &found.cluster)
             && !builtin::is_off_topic(&found.agent, &self.question.text)
             && confidence >= self.question.accept;
-        counts.then(|| {
+        is_accepted.then(|| {
             self.decision(Decision {
                 agent: Some(found.agent.clone()),
                 cluster: Some(found.cluster.clone()),
@@ -244,8 +246,7 @@ impl Stages<'_> {
         })
     }
 
-    /// The model's best agent counts if it was taught by examples and reaches the
-    /// threshold.
+    /// Accepts the classifier's best agent if it was trained on examples and reaches the threshold.
     fn classify(&self, all: &Classified) -> Option<Decision> {
         let classes = self.classes(all);
         let best = classes.first().filter(|best| best.is_taught)?;
@@ -260,29 +261,29 @@ impl Stages<'_> {
                 in_scope: confidence,
                 fallback: false,
                 reason: reason::classified(best, all),
-                alternatives: alternatives(listed(&classes), Some(chosen)),
+                alternatives: alternatives(to_alternatives(&classes), Some(chosen)),
             })
         })
     }
 
-    /// The model's agents that may be meant, best first.
+    /// Returns the classifier's agents that may be chosen, best first.
     fn classes<'a>(&self, all: &'a Classified) -> Vec<&'a Classed> {
         if self.is_void(all) {
             return Vec::new();
         }
-        let may = all
+        let eligible = all
             .agents
             .iter()
-            .filter(|c| self.is_meant(&c.agent, &c.cluster));
-        ordered(may, |a, b| {
+            .filter(|c| self.may_choose(&c.agent, &c.cluster));
+        ordered(eligible, |a, b| {
             probability(b.confidence).total_cmp(&probability(a.confidence))
         })
     }
 
     fn search(&self, judged: Judgement) -> Decision {
-        let reason = match distinct_agents(&self.meant) {
-            0 => reason::accepted(&judged),
-            shared_by => reason::told_apart(self.question, shared_by, &judged),
+        let reason = match distinct_agents(&self.namesakes) {
+            0 => reason::searched(&judged),
+            shared_by => reason::disambiguated(self.question, shared_by, &judged),
         };
         let chosen = Some((judged.agent.as_str(), judged.cluster.as_str()));
         self.decision(Decision {
@@ -297,8 +298,7 @@ impl Stages<'_> {
         })
     }
 
-    /// The decision with what the classifier knows of its scope: somebody does what
-    /// one agent is right for, so it is never below the confidence.
+    /// Raises the decision's in-scope probability to the classifier's estimate, if that is higher.
     fn decision(&self, decision: Decision) -> Decision {
         let known = self.in_scope().unwrap_or(0.0);
         Decision {
@@ -307,7 +307,7 @@ impl Stages<'_> {
         }
     }
 
-    /// Probability that anybody here does this, by what was learnt; none where nothing was.
+    /// Returns the classifier's in-scope probability; `None` without a classifier result.
     pub(crate) fn in_scope(&self) -> Option<f32> {
         let classified = self.classified()?;
         if self.is_void(classified) {
@@ -316,40 +316,38 @@ impl Stages<'_> {
         Some(probability(classified.in_scope))
     }
 
-    /// Whether the classifier has spoken on an agent that the search found: it knows
-    /// the agent by examples, and weighs them all. Measured on CLINC150, where a search
-    /// could overrule it, the right agent came first for .926 of the questions instead
-    /// of .944. Where its best is nobody it was taught, or nobody that is meant, it has
-    /// not spoken.
-    fn is_settled(&self, found: &Found, agent: &str, cluster: &str) -> bool {
+    /// Whether the classifier's result is final for an agent that the search found. It is if both this
+    /// agent and the classifier's best eligible one were trained on examples. Letting the search
+    /// overrule it lowers accuracy on CLINC150 from .944 to .926.
+    fn is_classifier_final(&self, found: &Found, agent: &str, cluster: &str) -> bool {
         let classified = self.evidence.classifier.iter().flatten();
-        let has_spoken = classified
+        let is_best_trained = classified
             .flat_map(|all| self.classes(all))
             .next()
             .is_some_and(|best| best.is_taught);
-        let is_taught =
-            |one: &Candidate| one.is_taught && one.agent == agent && one.cluster == cluster;
-        has_spoken && found.candidates.iter().any(is_taught)
+        let is_taught = |candidate: &Candidate| {
+            candidate.is_taught && candidate.agent == agent && candidate.cluster == cluster
+        };
+        is_best_trained && found.candidates.iter().any(is_taught)
     }
 
-    /// The nearest misses of the classifier and the search, each agent with the
-    /// larger of both; of the search without those on whom the classifier has spoken.
-    /// An agent that the model was not taught by examples would not
-    /// have been accepted by it at any probability, so where such a one is its best
-    /// it puts nobody forward but who has the conversation.
-    fn near(&self, found: &Found, judged: Option<&Judgement>) -> NearMisses {
+    /// Merges the near misses of the classifier and the search, keeping each agent's higher confidence.
+    /// Omits search results on which the classifier is final. The classifier never accepts an agent
+    /// without examples, so if its best is one, it contributes only the conversation's agent.
+    fn near_misses(&self, found: &Found, judged: Option<&Judgement>) -> NearMisses {
         let classified = self.evidence.classifier.iter().flatten();
         let classes = classified.flat_map(|all| self.classes(all));
-        let on_topic = classes.filter(|one| !self.is_off_topic(&one.agent));
+        let on_topic = classes.filter(|candidate| !self.is_off_topic(&candidate.agent));
         let mut classes: Vec<&Classed> = on_topic.collect();
         let mut all = judged.map_or_else(Vec::new, Judgement::misses);
         all.retain(|miss| !self.is_off_topic(&miss.agent));
-        all.retain(|miss| !self.is_settled(found, &miss.agent, &miss.cluster));
+        all.retain(|miss| !self.is_classifier_final(found, &miss.agent, &miss.cluster));
         if classes.first().is_none_or(|best| !best.is_taught) {
             let holder = self.evidence.conversation.iter().flatten().next();
-            classes.retain(|one| holder.is_some_and(|holder| holder.agent == one.agent));
+            classes
+                .retain(|candidate| holder.is_some_and(|holder| holder.agent == candidate.agent));
         }
-        all.extend(listed(&classes));
+        all.extend(to_alternatives(&classes));
         let misses = alternatives(all, None);
         let nearest = misses.first().map_or(0.0, |nearest| nearest.confidence);
         NearMisses {
@@ -359,11 +357,11 @@ impl Stages<'_> {
     }
 }
 
-fn listed(classes: &[&Classed]) -> Vec<Alternative> {
-    let alternative = |one: &&Classed| Alternative {
-        agent: one.agent.clone(),
-        cluster: one.cluster.clone(),
-        confidence: one.confidence,
+fn to_alternatives(classes: &[&Classed]) -> Vec<Alternative> {
+    let alternative = |candidate: &&Classed| Alternative {
+        agent: candidate.agent.clone(),
+        cluster: candidate.cluster.clone(),
+        confidence: candidate.confidence,
     };
     classes.iter().map(alternative).collect()
 }

@@ -8,14 +8,13 @@
 const STRIDE: usize = 32;
 type Stride = [f32; STRIDE];
 
-/// How often the range of a floor is halved at most. Equal scores never part.
+/// Maximum number of bisection steps for the threshold. Equal scores can never be separated.
 const HALVINGS_MAX: u32 = 12;
 
-/// The places of the best `limit` scores, which are numbers, with them: best first, ties by
-/// place.
+/// Returns the indexes and scores of the top `limit`, best first, ties by index. No score may be NaN.
 #[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
 pub(crate) fn best(scores: &[f32], limit: usize) -> Vec<(u32, f32)> {
-    // What is not a number reaches no floor.
+    // Pad with NaN, which never reaches a threshold.
     let mut padded = Vec::with_capacity(scores.len() + STRIDE);
     padded.extend_from_slice(scores);
     padded.extend_from_slice(&[f32::NAN; STRIDE]);
@@ -23,18 +22,18 @@ pub(crate) fn best(scores: &[f32], limit: usize) -> Vec<(u32, f32)> {
     let (floor, count) = floor(strides, scores.len(), limit);
     let mut keys = Vec::with_capacity(count);
     for (first, stride) in (0..).step_by(STRIDE).zip(strides) {
-        let mut places = reaching(stride, floor);
-        while let Some(score) = stride.get(places.trailing_zeros() as usize) {
-            keys.push(key(first + places.trailing_zeros(), *score));
-            places &= places - 1;
+        let mut mask = reaching(stride, floor);
+        while let Some(score) = stride.get(mask.trailing_zeros() as usize) {
+            keys.push(key(first + mask.trailing_zeros(), *score));
+            mask &= mask - 1;
         }
     }
     in_order(keys, limit)
 }
 
-/// Numbers with their scores: best first, ties by number.
+/// Sorts (index, score) pairs best first, ties by index.
 pub(crate) fn sorted(all: impl Iterator<Item = (u32, f32)>) -> Vec<(u32, f32)> {
-    let keys = all.map(|(number, score)| key(number, score));
+    let keys = all.map(|(index, score)| key(index, score));
     in_order(keys.collect(), usize::MAX)
 }
 
@@ -43,33 +42,34 @@ pub(crate) fn larger(one: f32, other: f32) -> f32 {
     if one < other { other } else { one }
 }
 
-/// A score that at least `limit` of all `count` reach, and mostly few more; and how many do.
+/// Finds a threshold that at least `limit` scores reach, and usually few more. Returns it and that
+/// count.
 #[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
 fn floor(strides: &[Stride], mut count: usize, limit: usize) -> (f32, usize) {
-    let (least, most) = range(strides);
-    let step = (most - least) / (1 << HALVINGS_MAX) as f32;
-    // In whole steps, which the engine chooses between without a jump.
+    let (min, max) = range(strides);
+    let step = (max - min) / (1 << HALVINGS_MAX) as f32;
+    // With integer steps, the engine selects between the two without a branch.
     let mut steps = 0_i32;
     for bit in (0..HALVINGS_MAX).rev() {
         if count <= limit {
             break;
         }
-        let tried = steps | 1 << bit;
-        let mut there = 0;
+        let trial = steps | 1 << bit;
+        let mut reached = 0;
         for stride in strides {
-            there += reaching(stride, least + tried as f32 * step).count_ones() as usize;
+            reached += reaching(stride, min + trial as f32 * step).count_ones() as usize;
         }
-        (steps, count) = if there >= limit {
-            (tried, there)
+        (steps, count) = if reached >= limit {
+            (trial, reached)
         } else {
             (steps, count)
         };
     }
-    // A range that is no number has no steps.
+    // If the range is infinite, `0 * step` would be NaN.
     let floor = if steps == 0 {
-        least
+        min
     } else {
-        least + steps as f32 * step
+        min + steps as f32 * step
     };
     (floor, count)
 }
@@ -77,7 +77,7 @@ fn floor(strides: &[Stride], mut count: usize, limit: usize) -> (f32, usize) {
 #[cfg(target_family = "wasm")]
 use fours::{range, reaching};
 
-/// The least and the largest of those that are numbers.
+/// Returns the minimum and maximum, ignoring NaN.
 #[cfg(not(target_family = "wasm"))]
 fn range(strides: &[Stride]) -> (f32, f32) {
     let all = || strides.as_flattened().iter().copied();
@@ -87,14 +87,14 @@ fn range(strides: &[Stride]) -> (f32, f32) {
     )
 }
 
-/// A bit for each score, the lowest for the first: set where it is the floor or more.
+/// Returns a mask in which bit `i` is set if score `i` is at least `floor`.
 #[cfg(not(target_family = "wasm"))]
 fn reaching(stride: &Stride, floor: f32) -> u32 {
     let each = stride.iter().rev();
-    each.fold(0, |places, score| places << 1 | u32::from(*score >= floor))
+    each.fold(0, |mask, score| mask << 1 | u32::from(*score >= floor))
 }
 
-/// The same four at a time, which the compiler does not find.
+/// SIMD versions of the two functions above, which the compiler does not vectorise.
 #[cfg(target_family = "wasm")]
 mod fours {
     use super::{Stride, larger};
@@ -106,13 +106,13 @@ mod fours {
     #[target_feature(enable = "simd128")]
     #[inline]
     pub(super) fn range(strides: &[Stride]) -> (f32, f32) {
-        let (mut least, mut most) = (f32x4_splat(f32::INFINITY), f32x4_splat(f32::NEG_INFINITY));
+        let (mut min, mut max) = (f32x4_splat(f32::INFINITY), f32x4_splat(f32::NEG_INFINITY));
         for stride in strides {
             for four in fours(stride) {
-                (least, most) = (f32x4_pmin(least, four), f32x4_pmax(most, four));
+                (min, max) = (f32x4_pmin(min, four), f32x4_pmax(max, four));
             }
         }
-        let ([a, b, c, d], [e, f, g, h]) = (lanes(least), lanes(most));
+        let ([a, b, c, d], [e, f, g, h]) = (lanes(min), lanes(max));
         let less = |a: f32, b: f32| if b < a { b } else { a };
         (
             less(less(a, b), less(c, d)),
@@ -152,25 +152,25 @@ mod fours {
     }
 }
 
-/// The first `limit` of what keys stand for.
+/// Sorts the keys and unpacks the first `limit`.
 fn in_order(mut keys: Vec<u64>, limit: usize) -> Vec<(u32, f32)> {
     keys.sort_unstable();
     keys.truncate(limit);
-    keys.into_iter().map(parts).collect()
+    keys.into_iter().map(unpack).collect()
 }
 
-/// A score and its number in one whole number, the least for the best: floats would each be
-/// looked at for what is not a number.
-fn key(number: u32, score: f32) -> u64 {
-    u64::from(!ordered(score)) << 32 | u64::from(number)
+/// Packs a score and its index into an integer that sorts best first. Sorting floats would check
+/// each for NaN.
+fn key(index: u32, score: f32) -> u64 {
+    u64::from(!ordered(score)) << 32 | u64::from(index)
 }
 
-/// The number and the score in a key.
-fn parts(key: u64) -> (u32, f32) {
+/// Unpacks a key into its index and score.
+fn unpack(key: u64) -> (u32, f32) {
     (key as u32, score(!((key >> 32) as u32)))
 }
 
-/// The sign of a float, and the lowest bit that is not.
+/// The sign bit of an `f32`.
 const SIGN: u32 = 1 << 31;
 
 /// The bits of a float as a number that orders floats as `f32::total_cmp` does.
@@ -179,7 +179,7 @@ fn ordered(score: f32) -> u32 {
     if bits & SIGN == 0 { bits | SIGN } else { !bits }
 }
 
-/// The float that is ordered so.
+/// The inverse of [`ordered`].
 fn score(ordered: u32) -> f32 {
     let is_positive = ordered & SIGN != 0;
     f32::from_bits(if is_positive {

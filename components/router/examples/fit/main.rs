@@ -96,11 +96,11 @@ fn fit(lines: &[Line], thin: &[Line], which: Which) -> Result<Value, Box<dyn Err
         weighed(lines.iter().filter(of).cloned().collect())
     };
     let name = which.name();
-    let (fitting, held_out) = (half(true), half(false));
-    if fitting.is_empty() || held_out.is_empty() {
+    let (check_vectors, held_out) = (half(true), half(false));
+    if check_vectors.is_empty() || held_out.is_empty() {
         return Err(format!("there are too few lines for the tier `{name}`").into());
     }
-    let mut fitted = tier::fit(&fitting, which);
+    let mut fitted = tier::fit(&check_vectors, which);
     if !thin.is_empty() {
         fitted = thin::fit(fitted, thin);
     }

@@ -66,8 +66,11 @@ impl Which {
 /// Fits the ranking and the probabilities on these lines, so that they hold in small
 /// meshes too, and where the right agent is missing. The smaller meshes together count
 /// as much as the whole one.
-pub fn fit(fitting: &[Line], which: Which) -> Tier {
-    let smaller = meshes(fitting).into_iter().filter(|m| *m != WHOLE).count();
+pub fn fit(check_vectors: &[Line], which: Which) -> Tier {
+    let smaller = meshes(check_vectors)
+        .into_iter()
+        .filter(|m| *m != WHOLE)
+        .count();
     let weight = |line: &Line| match line.one_in {
         WHOLE => line.weight,
         _ => line.weight / smaller as f64,
@@ -79,7 +82,7 @@ pub fn fit(fitting: &[Line], which: Which) -> Tier {
     };
     let mut first_most = None;
     for one in which.rankings() {
-        let right = fitting.iter().filter(|line| is_first(line, &one));
+        let right = check_vectors.iter().filter(|line| is_first(line, &one));
         let first = right.map(weight).sum::<f64>();
         // Only better ones replace: of equals the plainest stays.
         if first_most.is_none_or(|most| first > most) {
@@ -87,7 +90,7 @@ pub fn fit(fitting: &[Line], which: Which) -> Tier {
         }
     }
     let (mut best, mut rest) = (Vec::new(), Vec::new());
-    for line in fitting {
+    for line in check_vectors {
         observe(line, &ranking, weight(line), &mut best, &mut rest);
     }
     let best = weights(&logistic::fit(&best));

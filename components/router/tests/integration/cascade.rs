@@ -310,7 +310,7 @@ fn a_shared_skill_that_nothing_tells_apart_is_nobodys() {
         ..searched(no_winner(), None)
     };
     let decision = check(&ask("translate"), &evidence, None, Method::Fallback);
-    let expected = "2 agents share `translate` and none reaches 0.80; nearest is `a` at 0.50";
+    let expected = "2 agents share `translate`, and none reaches the 80 % threshold; the closest is `a` at 50 %";
     assert_eq!(decision.reason, expected);
     let shares: Vec<_> = decision
         .alternatives
@@ -353,7 +353,7 @@ fn a_rule_goes_before_everything_that_is_weighed() {
     assert_eq!((decision.confidence, decision.in_scope), (1.0, 1.0));
     assert_eq!(
         decision.reason,
-        "the rule `billing-first` leads this to `desk`"
+        "rule `billing-first` routes this request to `desk`"
     );
     // A message may have no words, and headers that a rule goes by.
     check(&ask(" "), &evidence, Some("desk"), Method::Rule);
@@ -411,7 +411,7 @@ fn a_remembered_decision_decides() {
     );
     assert_eq!((decision.confidence, decision.in_scope), (0.91, 0.91));
     assert_eq!(decision.alternatives.len(), 1, "without the chosen one");
-    assert!(decision.reason.contains("0.91"), "{}", decision.reason);
+    assert!(decision.reason.contains("91 %"), "{}", decision.reason);
 }
 
 #[test]
@@ -429,7 +429,7 @@ fn a_deprecated_agent_is_followed_by_its_successor_and_the_reason_says_so() {
     };
     let question = ask("translate this");
     let decision = check(&question, &evidence, Some("translator"), Method::Cache);
-    let expected = "the same question went to `dragoman` before, at 0.91; `dragoman` is \
+    let expected = "the same request went to `dragoman` before, with 91 % confidence; `dragoman` is \
                     deprecated, and its successor is `translator`";
     assert_eq!(decision.reason, expected);
 }
@@ -562,7 +562,7 @@ fn what_nobody_does_goes_to_the_configured_fallback() {
     );
     assert_eq!((decision.confidence, decision.cluster), (0.0, None));
     assert!(
-        decision.reason.contains("`desk` takes"),
+        decision.reason.contains("the fallback agent `desk`"),
         "{}",
         decision.reason
     );
@@ -608,7 +608,7 @@ fn what_nobody_does_and_nobody_takes_names_the_nearest() {
         assert!(
             decision
                 .reason
-                .starts_with("nobody here does this; nearest is `books` at 0.")
+                .starts_with("no agent handles this request; the closest is `books` at ")
         );
     }
     let decision = check(
@@ -619,7 +619,7 @@ fn what_nobody_does_and_nobody_takes_names_the_nearest() {
     );
     assert_eq!(
         decision.reason,
-        "nobody here does this, and nobody comes near"
+        "no agent handles this request, and none comes close"
     );
 }
 
@@ -634,7 +634,7 @@ fn a_question_without_words_only_asks_for_rule_conversation_and_fallback() {
     assert_eq!(needed(&evidence), Step::Need(Rung::Fallback));
     evidence.fallback = Some(None);
     let decision = check(&ask(""), &evidence, None, Method::Fallback);
-    assert_eq!(decision.reason, "the request holds no words to go by");
+    assert_eq!(decision.reason, "the request has no text to route by");
 }
 
 #[test]
@@ -737,7 +737,7 @@ fn a_number_below_the_threshold_never_reads_as_having_reached_it() {
         let decision = decided(&ask("x"), &searched(candidates, None));
         let refused = decision.agent.is_none();
         assert!(
-            !(refused && decision.reason.contains("at 0.80")),
+            !(refused && decision.reason.contains("at 80 %")),
             "{}",
             decision.reason
         );

@@ -5,7 +5,7 @@ use kgents_router::classify::{Classed, Classified, Features, Tier};
 use kgents_router::conversation::LEAVE_MIN;
 use kgents_router::decide;
 use kgents_router::features::{features, rank};
-use kgents_router::follow_up::is_whole;
+use kgents_router::follow_up::is_self_contained;
 use kgents_router::question::{
     ALTERNATIVES_MAX, Alternative, Candidate, Decision, Evidence, Found, Holder, Method, Named,
     Question, Remembered, Ruled, Rung, Similar, Step, probability,
@@ -290,9 +290,9 @@ proptest! {
         }
         let decision = decided(&question, &evidence)?;
         if decision.fallback {
-            prop_assert!(is_whole(&question.text) && evidence.classifier.flatten().is_some());
+            prop_assert!(is_self_contained(&question.text) && evidence.classifier.flatten().is_some());
         } else if decision.agent != Some(holder.agent) {
-            prop_assert!(decision.confidence >= LEAVE_MIN || is_whole(&question.text));
+            prop_assert!(decision.confidence >= LEAVE_MIN || is_self_contained(&question.text));
             prop_assert!(decision.method != Method::Conversation);
         } else {
             prop_assert_eq!(decision.method, Method::Conversation);

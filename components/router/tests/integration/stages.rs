@@ -127,8 +127,8 @@ fn a_safe_likeness_decides_and_is_as_sure_as_the_less_sure_of_both() {
     let decision = check(&evidence, Some("books"), Method::Similar);
     assert_eq!((decision.confidence, decision.in_scope), (0.85, 0.85));
     assert_eq!(decision.alternatives, alike().alternatives);
-    let expected = "a question much like this one (cosine 0.88) went to `books` before; \
-                    so does this one at 0.85";
+    let expected = "a similar request (cosine 0.88) went to `books` before; \
+                    this one matches with 85 % confidence";
     assert_eq!(decision.reason, expected);
 }
 
@@ -221,8 +221,8 @@ fn a_taught_agent_at_the_threshold_is_accepted_with_its_reason() {
     let decision = check(&evidence, Some("books"), Method::Classifier);
     assert_eq!((decision.confidence, decision.in_scope), (0.93, 0.97));
     assert_eq!(decision.alternatives.len(), 1);
-    let expected = "`books` fits by its skill `do it` at 0.93 (learnt from examples, by words \
-                    alone; somebody here does this at 0.97)";
+    let expected = "`books` matches on skill `do it` with 93 % confidence (trained on its examples, \
+                    static encoder; 97 % likely in scope)";
     assert_eq!(decision.reason, expected);
 }
 
@@ -326,7 +326,7 @@ fn the_nearest_misses_are_those_of_classifier_and_search_each_agent_once() {
     let books = decision.alternatives.iter().find(|a| a.agent == "books");
     assert!(books.is_some_and(|books| books.confidence > 0.01));
     assert_eq!(decision.in_scope, 0.7, "who is right for it does it");
-    let expected = "`music` at 0.70 and `books` at 0.68 fit alike, so none reaches 0.80";
+    let expected = "`music` at 70 % and `books` at 68 % match about equally, so none reaches the 80 % threshold";
     assert_eq!(decision.reason, expected);
 }
 
@@ -348,17 +348,19 @@ fn agents_that_fit_alike_are_told_as_such() {
         [("a", 0.49), ("b", 0.48)],
         [("a", 0.3), ("b", 0.3), ("c", 0.3)],
     );
-    let told = "`a` at 0.49 and `b` at 0.48 fit alike, so none reaches 0.80";
+    let told =
+        "`a` at 49 % and `b` at 48 % match about equally, so none reaches the 80 % threshold";
     check(0.8, 0.98, &two, told);
-    let told = "`a` at 0.30, `b` at 0.30 and others fit alike, so none reaches 0.80";
+    let told = "`a` at 30 %, `b` at 30 % and others match about equally, so none reaches the 80 % threshold";
     check(0.8, 0.98, &three, told);
-    let told = "nobody here does this; nearest is `a` at 0.49, below 0.80";
+    let told =
+        "no agent handles this request; the closest is `a` at 49 %, below the 80 % threshold";
     check(0.8, 0.3, &two, told);
-    let told = "somebody here does this, but nobody is sure enough; nearest is `a` at 0.60, \
-                below 0.80";
+    let told = "the request is in scope, but no agent reaches the 80 % threshold; \
+                the closest is `a` at 60 %";
     check(0.8, 0.98, &[("a", 0.6), ("b", 0.3)], told);
-    let told = "`a` fits by its skill `do it` at 0.49 (learnt from examples, by words alone; \
-                somebody here does this at 0.98); `b` fits alike";
+    let told = "`a` matches on skill `do it` with 49 % confidence (trained on its examples, static encoder; \
+                98 % likely in scope); `b` matches about equally";
     check(0.4, 0.98, &two, told);
 }
 
@@ -397,7 +399,7 @@ fn a_follow_up_that_says_nothing_stays_in_its_conversation() {
     };
     let decision = check(&evidence, Some("books"), Method::Conversation);
     assert_eq!(decision.confidence, 0.8, "what follow-ups are, and no more");
-    let expected = "`books` has this conversation, and nothing points to anybody else";
+    let expected = "the conversation stays with `books`: no other agent matches";
     assert_eq!(decision.reason, expected);
 }
 
@@ -519,7 +521,7 @@ fn a_conversation_keeps_what_fits_its_holder() {
     let decision = check(&evidence, Some("books"), Method::Conversation);
     assert_eq!(decision.confidence, 0.95, "as likely as nobody else is");
     assert_eq!(decision.alternatives.len(), 1);
-    let expected = "`books` has this conversation, and the question fits it at 0.95";
+    let expected = "the conversation stays with `books`, which matches with 95 % confidence";
     assert_eq!(decision.reason, expected);
 }
 
@@ -533,8 +535,7 @@ fn another_agent_that_is_not_sure_enough_does_not_end_a_conversation() {
     let decision = check(&evidence, Some("books"), Method::Conversation);
     assert!((decision.confidence - 0.15).abs() < 1e-6);
     assert_eq!(decision.alternatives[0].agent, "music");
-    let expected =
-        "`books` has this conversation; `music` fits at 0.85, below the 0.90 that would leave it";
+    let expected = "the conversation stays with `books`; `music` matches at 85 %, below the 90 % needed to switch";
     assert_eq!(decision.reason, expected);
 }
 
@@ -606,7 +607,7 @@ fn a_strict_threshold_holds_for_leaving_a_conversation_too() {
         panic!("it needs nothing more")
     };
     assert_eq!(decision.agent.as_deref(), Some("books"));
-    let near = "nobody is sure enough to take it; nearest is `music` at 0.95";
+    let near = "no other agent matches well enough; the closest is `music` at 95 %";
     assert!(decision.reason.contains(near), "{}", decision.reason);
 }
 

@@ -6,8 +6,7 @@ use kgents_exchange::ports::{Policy, PolicyDecision, PolicyRequest};
 use kgents_exchange::principal::Principal;
 use kgents_types::Failure;
 
-/// Everybody may do everything: what is tried is the routing, among agents that
-/// whoever tries it may see.
+/// Allows every action, so that an evaluation measures routing alone.
 pub struct AllowAll(PolicyDecision);
 
 impl Default for AllowAll {

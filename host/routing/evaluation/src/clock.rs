@@ -7,30 +7,30 @@ use std::time::{Duration, Instant};
 use kgents_encoder::{Embedding, Whitening};
 use kgents_registry::registry::{Encode, EncodeError, Remote};
 
-/// How long a decision took.
+/// The latency of a decision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Times {
-    /// All of it.
+    /// The total.
     pub whole: Duration,
-    /// What the language model took for the question's vector.
+    /// The time spent in the sentence encoder.
     pub encode: Duration,
 }
 
 impl Times {
-    /// All but the language model.
+    /// The time spent outside the sentence encoder.
     pub fn beside(&self) -> Duration {
         self.whole.saturating_sub(self.encode)
     }
 }
 
-/// An encoder that is timed.
+/// Wraps an encoder and sums the time of its calls.
 pub struct Timed {
     encoder: Arc<dyn Encode>,
     nanoseconds: AtomicU64,
 }
 
 impl Timed {
-    /// Nothing was asked so far.
+    /// Wraps `encoder`, starting at zero.
     pub fn new(encoder: Arc<dyn Encode>) -> Self {
         Self {
             encoder,
@@ -38,17 +38,17 @@ impl Timed {
         }
     }
 
-    /// What all its answers together took.
+    /// Returns the total time of all calls so far.
     pub fn spent(&self) -> Duration {
         Duration::from_nanos(self.nanoseconds.load(Ordering::Relaxed))
     }
 
-    fn timed<T>(&self, answer: impl FnOnce(&dyn Encode) -> T) -> T {
+    fn timed<T>(&self, call: impl FnOnce(&dyn Encode) -> T) -> T {
         let began = Instant::now();
-        let answered = answer(&*self.encoder);
+        let result = call(&*self.encoder);
         let took = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
         self.nanoseconds.fetch_add(took, Ordering::Relaxed);
-        answered
+        result
     }
 }
 

@@ -2,16 +2,16 @@
 
 use crate::lines::FileError;
 
-/// Questions cannot be measured.
+/// An evaluation or replay failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file is not as it must be.
+    /// An input file is invalid.
     #[error(transparent)]
     File(#[from] FileError),
-    /// There is nobody to choose.
+    /// There are no agents.
     #[error("there are no agents to route to")]
     NoAgents,
-    /// A card that stands for a line.
+    /// A line of an input file does not make a valid card.
     #[error("cannot build a card for `{name}`: {problem}")]
     Card {
         /// Name of the agent.
@@ -19,32 +19,31 @@ pub enum Error {
         /// What is wrong.
         problem: String,
     },
-    /// The folder for what is only needed meanwhile.
+    /// The temporary directory cannot be created.
     #[error("cannot create a temporary directory: {0}")]
     Folder(#[source] std::io::Error),
-    /// The registry's store.
+    /// The temporary registry's store failed.
     #[error("cannot build a registry from the agents")]
     Registry(#[from] kgents_store::store::Error),
-    /// The model.
+    /// Training failed.
     #[error("training failed: {0}")]
     Learn(#[from] kgents_classifier_training::Error),
-    /// The decider does not take the model.
+    /// The router decider rejected the model.
     #[error("the router rejected the trained model: {0}")]
     Model(#[from] kgents_engine::LoadModelError),
-    /// The decider.
+    /// A decider failed.
     #[error("cannot load the router: {0}")]
     Decider(#[from] kgents_engine::Error),
-    /// What is kept of the past.
+    /// The decision history cannot be read.
     #[error("cannot read history: {0}")]
     History(#[source] std::io::Error),
-    /// Nobody can be asked who may do what.
+    /// The policies cannot be loaded.
     #[error("cannot load the active policies")]
     NoPolicies,
-    /// Something that the mesh decides by does not answer. Figures without it would be
-    /// another mesh's.
+    /// Routing is degraded, for example without its encoder, so figures would be misleading.
     #[error("cannot route questions the way the mesh does: {0}")]
     Less(String),
-    /// The mesh's routing.
+    /// The routing pipeline failed.
     #[error("cannot route a question: {0}")]
     Routing(#[from] kgents_types::Failure),
 }
@@ -67,7 +66,7 @@ impl Error {
         }
     }
 
-    /// What to do about it, where we know.
+    /// Returns a hint for the user, if there is one.
     pub fn fix(&self) -> Option<&str> {
         match self {
             Self::File(error) => Some(&error.fix),

@@ -17,18 +17,17 @@ use crate::lines::{FileError, Labelled, clipped};
 use crate::progress::{Step, Told};
 use crate::trial::{ACCEPT, Trial};
 
-/// Share of all questions that is taken to be out of scope where a threshold is
-/// chosen: how many such lines a file has says little about how many people ask.
+/// The out-of-scope share of traffic that is assumed when choosing a threshold. The share in a
+/// labelled file says little about real traffic.
 pub const OOS_SHARE: f64 = 0.2;
-/// Confusions that are told.
+/// Maximum number of confusions in a report.
 const CONFUSIONS: usize = 20;
-/// Names of routes that are told where one is not known.
-const NAMES: usize = 5;
-/// The threshold of being in scope where nothing could be fitted: more likely than not.
-const EVEN: f32 = 0.5;
+/// Number of known agents listed in an "unknown agent" error.
+const NAMES_MAX: usize = 5;
+/// The in-scope threshold when none could be fitted.
+const DEFAULT_IN_SCOPE_MIN: f32 = 0.5;
 
-/// How well questions were routed. A figure is none where there is nothing to
-/// measure it on.
+/// Routing quality and latency. A figure is `None` if there is no data for it.
 #[derive(Clone, Debug, Serialize)]
 pub struct Evaluation {
     /// Share of the questions in scope whose right route came first, before any
@@ -40,79 +39,78 @@ pub struct Evaluation {
     pub oos_auroc: Option<f64>,
     /// F1 of the out-of-scope class at `threshold`.
     pub oos_f1: Option<f64>,
-    /// Share out of scope that is accepted where 95 % of those in scope are.
+    /// False positive rate (out of scope, but accepted) at 95 % in-scope recall.
     pub fpr95: Option<f64>,
-    /// Expected calibration error over all lines, of 15 bins.
+    /// Expected calibration error over all lines, with 15 bins.
     pub ece: Option<f64>,
     /// Mean microseconds of a decision, encoders included.
     pub us_per_query: f64,
-    /// What they are made of.
+    /// Latency percentiles and breakdown.
     pub us: Microseconds,
-    /// What might be used to decide: `full`, `static` or `search`.
+    /// The stages that were enabled: `full`, `static` or `search`.
     pub tier: &'static str,
-    /// The language model that was used; none: words alone.
+    /// The sentence encoder, if one was used.
     pub encoder: Option<String>,
-    /// Where a question counts as out of scope.
+    /// The threshold for out-of-scope detection.
     pub threshold: Threshold,
-    /// What a mesh would have done with its threshold.
+    /// Coverage and precision at the default `thresholds.accept`.
     pub accepted: Accepted,
-    /// How many lines, and between whom was chosen.
+    /// The size of the data set.
     pub counts: Counts,
-    /// How many were decided by which rung.
+    /// The number of decisions per stage.
     pub methods: BTreeMap<&'static str, usize>,
-    /// Routes that were taken for others, the most frequent first.
+    /// The most frequent confusions between routes.
     pub confusions: Vec<Confused>,
-    /// What the model says of itself; none where nothing was learnt.
+    /// The model's training report; `None` without a model.
     pub model: Option<Report>,
 }
 
-/// Where the time goes, in microseconds.
+/// Decision latency in microseconds.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Microseconds {
-    /// Half of the decisions took no longer.
+    /// The median.
     pub p50: f64,
-    /// One in a hundred took longer.
+    /// The 99th percentile.
     pub p99: f64,
-    /// Mean of encoding the question with the language model; 0 for those that were
-    /// decided without it.
+    /// Mean time in the sentence encoder, counting 0 for decisions that did not use it.
     pub encode: f64,
     /// Mean of everything else.
     pub decide: f64,
 }
 
-/// Where a question counts as out of scope: below it.
+/// The in-scope probability below which a question counts as out of scope.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Threshold {
     /// Probability of being in scope, 0 to 1.
     pub in_scope: f32,
-    /// What it was chosen on.
+    /// The data it was fitted on.
     pub from: From,
 }
 
-/// What a threshold was chosen on.
+/// The data that a threshold was fitted on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum From {
     /// The lines of `--calibrate`.
     Calibrate,
-    /// The model's own folds.
+    /// The model's cross-validation.
     CrossValidation,
-    /// Nothing: more likely than not.
+    /// None; the default of 0.5.
     Default,
 }
 
-/// What a mesh does at its threshold.
+/// Coverage and precision at an acceptance threshold.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Accepted {
     /// `thresholds.accept`.
     pub accept: f32,
     /// Share of the questions in scope that got an agent.
     pub coverage: Option<f64>,
-    /// Share of those that got an agent, in scope or not, that got the right one.
+    /// Share of all accepted questions, in scope or not, that got the right agent.
     pub precision: Option<f64>,
 }
 
-/// How much there was.
+/// The size of a data set.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Counts {
     /// Labelled questions.
@@ -127,7 +125,7 @@ pub struct Counts {
     pub examples: usize,
 }
 
-/// One route taken for another.
+/// A pair of routes that were confused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Confused {
     /// The right one.
@@ -138,10 +136,10 @@ pub struct Confused {
     pub count: usize,
 }
 
-/// Whether every route of the lines is one of `names`.
+/// Checks that every line's route is one of `names`.
 ///
 /// # Errors
-/// The first line whose route is not, with some that are.
+/// Reports the first line with an unknown route, and lists some known ones.
 pub fn check_routes<'a>(
     file: &Path,
     lines: &[Labelled],
@@ -153,8 +151,12 @@ pub fn check_routes<'a>(
         if names.contains(route.as_str()) {
             continue;
         }
-        let some: Vec<String> = names.iter().take(NAMES).map(|name| clipped(name)).collect();
-        let more = if names.len() > NAMES { ", …" } else { "" };
+        let some: Vec<String> = names
+            .iter()
+            .take(NAMES_MAX)
+            .map(|name| clipped(name))
+            .collect();
+        let more = if names.len() > NAMES_MAX { ", …" } else { "" };
         return Err(FileError::at(
             file,
             line.line,
@@ -169,18 +171,18 @@ pub fn check_routes<'a>(
     Ok(())
 }
 
-/// Where a question counts as out of scope: the best place on the `calibrate` lines;
-/// without them, what the model's own folds found.
+/// Returns the out-of-scope threshold: fitted on the `calibrate` lines, or without them on the
+/// model's cross-validation.
 ///
 /// # Errors
 /// When the lines cannot be routed.
 pub fn threshold(
     trial: &Trial,
     calibrate: &[Labelled],
-    told: &dyn Told,
+    progress: &dyn Told,
 ) -> Result<Threshold, Error> {
     if !calibrate.is_empty() {
-        let routed = route(trial, calibrate, Step::Calibrating, told)?;
+        let routed = route(trial, calibrate, Step::Calibrating, progress)?;
         if let Some(best) = measures::oos_threshold(&routed.outcomes, Some(OOS_SHARE)) {
             return Ok(Threshold {
                 in_scope: best.at,
@@ -192,13 +194,13 @@ pub fn threshold(
     Ok(match report {
         Some(report) => of_model(report),
         None => Threshold {
-            in_scope: EVEN,
+            in_scope: DEFAULT_IN_SCOPE_MIN,
             from: From::Default,
         },
     })
 }
 
-/// Where the model itself draws the line.
+/// Returns the threshold from the model's training report.
 fn of_model(report: &Report) -> Threshold {
     let figures = report.sentences.as_ref().unwrap_or(&report.words);
     Threshold {
@@ -211,7 +213,7 @@ fn of_model(report: &Report) -> Threshold {
     }
 }
 
-/// Routes all lines and measures what became of them.
+/// Routes all lines and computes the metrics.
 ///
 /// # Errors
 /// When they cannot be routed.
@@ -219,9 +221,9 @@ pub fn evaluate(
     trial: &Trial,
     lines: &[Labelled],
     threshold: Threshold,
-    told: &dyn Told,
+    progress: &dyn Told,
 ) -> Result<Evaluation, Error> {
-    let routed = route(trial, lines, Step::Routing, told)?;
+    let routed = route(trial, lines, Step::Routing, progress)?;
     let outcomes = &routed.outcomes;
     let times = routed.microseconds();
     Ok(Evaluation {
@@ -244,9 +246,9 @@ pub fn evaluate(
     })
 }
 
-/// Lines that were routed.
+/// The results of routing labelled lines.
 pub(crate) struct Routed {
-    /// By their places.
+    /// Agent names, by route index.
     names: Vec<String>,
     pub(crate) outcomes: Vec<Outcome>,
     /// Whether an agent was chosen, in the order of the outcomes.
@@ -255,7 +257,7 @@ pub(crate) struct Routed {
     methods: BTreeMap<&'static str, usize>,
 }
 
-/// Places of the routes, by name.
+/// Route indexes by agent name.
 pub(crate) struct RouteIndex(HashMap<String, u32>);
 
 impl RouteIndex {
@@ -264,9 +266,9 @@ impl RouteIndex {
         Self(names.zip(0_u32..).collect())
     }
 
-    /// What became of a question.
+    /// Compares a decision with its label.
     pub(crate) fn outcome(&self, line: &Labelled, decision: &Decision) -> Outcome {
-        let place = |name: &String| self.0.get(name).copied();
+        let index = |name: &String| self.0.get(name).copied();
         let next = decision.alternatives.first();
         let (best, confidence) = match &decision.agent {
             Some(agent) => (Some(agent), decision.confidence),
@@ -276,22 +278,22 @@ impl RouteIndex {
             ),
         };
         Outcome {
-            right: line.route.as_ref().and_then(place),
-            best: best.and_then(place),
+            right: line.route.as_ref().and_then(index),
+            best: best.and_then(index),
             in_scope: decision.in_scope,
             confidence,
         }
     }
 }
 
-/// Routes lines at the threshold of a mesh that says nothing of it.
+/// Routes lines at the default threshold.
 pub(crate) fn route(
     trial: &Trial,
     lines: &[Labelled],
     step: Step,
-    told: &dyn Told,
+    progress: &dyn Told,
 ) -> Result<Routed, Error> {
-    let places = RouteIndex::of(trial.fleet());
+    let indexes = RouteIndex::of(trial.fleet());
     let agents = trial.fleet().directory().agents();
     let mut routed = Routed {
         names: agents.map(|agent| agent.name.clone()).collect(),
@@ -301,9 +303,9 @@ pub(crate) fn route(
         methods: BTreeMap::new(),
     };
     for (done, line) in lines.iter().enumerate() {
-        told.at(step, done, lines.len());
+        progress.at(step, done, lines.len());
         let (decision, times) = trial.decide(&line.query)?;
-        routed.outcomes.push(places.outcome(line, &decision));
+        routed.outcomes.push(indexes.outcome(line, &decision));
         routed.chosen.push(decision.agent.is_some());
         routed.times.push(times);
         *routed.methods.entry(method_name(&decision)).or_default() += 1;
@@ -338,7 +340,7 @@ impl Routed {
     }
 
     fn confusions(&self) -> Vec<Confused> {
-        let name = |place: u32| self.names.get(place as usize).cloned().unwrap_or_default();
+        let name = |index: u32| self.names.get(index as usize).cloned().unwrap_or_default();
         let found = measures::confusions(&self.outcomes, CONFUSIONS).into_iter();
         let confused = |found: measures::Confusion| Confused {
             right: name(found.right),
@@ -349,11 +351,11 @@ impl Routed {
     }
 
     fn microseconds(&self) -> Microseconds {
-        let mut wholes: Vec<Duration> = self.times.iter().map(|times| times.whole).collect();
-        wholes.sort_unstable();
+        let mut totals: Vec<Duration> = self.times.iter().map(|times| times.whole).collect();
+        totals.sort_unstable();
         let quantile = |share: f64| {
-            let at = (wholes.len().saturating_sub(1) as f64 * share).round() as usize;
-            wholes.get(at).map_or(0.0, |time| time.as_secs_f64() * 1e6)
+            let at = (totals.len().saturating_sub(1) as f64 * share).round() as usize;
+            totals.get(at).map_or(0.0, |time| time.as_secs_f64() * 1e6)
         };
         let part = |of: fn(&Times) -> Duration| mean(self.times.iter().map(of));
         Microseconds {
@@ -365,7 +367,7 @@ impl Routed {
     }
 }
 
-/// How much there is.
+/// Counts the lines, routes and examples.
 fn counts(fleet: &Fleet, lines: &[Labelled]) -> Counts {
     let in_scope = lines.iter().filter(|line| line.route.is_some()).count();
     let skills = fleet
@@ -399,7 +401,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_route_that_nobody_has_is_told_with_its_line_and_some_that_are() {
+    fn an_unknown_route_is_reported_with_its_line_and_known_agents() {
         let line = |route: Option<&str>, line| Labelled {
             query: String::new(),
             route: route.map(str::to_owned),

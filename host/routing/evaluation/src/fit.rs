@@ -12,33 +12,32 @@ use crate::lines::Labelled;
 use crate::progress::{Step, Told};
 use crate::trial::{ACCEPT, Trial};
 
-/// Thresholds that are tried first, in thousandths: the lowest, the highest, and
-/// how far apart. Below the lowest more is wrong than anybody wants.
-const TRIED: (u16, u16, usize) = (200, 995, 5);
-/// Accepted lines below which a threshold is little more than chance.
+/// The coarse sweep in thousandths: lowest, highest and step. Below the lowest, precision is too
+/// poor to be useful.
+const COARSE_SWEEP: (u16, u16, usize) = (200, 995, 5);
+/// With fewer accepted lines than this, a fitted threshold is unreliable.
 const ACCEPTED_FEW: usize = 100;
-/// Lines that nobody answers below which a mesh's strangers are not represented.
+/// With fewer out-of-scope lines than this, precision is overestimated.
 const OUT_OF_SCOPE_FEW: usize = 20;
 
-/// The threshold, and what it comes to.
+/// A fitted threshold with its metrics.
 #[derive(Clone, Debug, Serialize)]
 pub struct Fit {
-    /// The precision that was wanted.
+    /// The requested precision.
     pub target_precision: f64,
-    /// `thresholds.accept` in thousandths of precision; none when no threshold
-    /// reaches it.
+    /// The fitted `thresholds.accept`, to three decimals; `None` if no threshold reaches the target.
     pub accept: Option<f64>,
-    /// What happens there; where none reaches it, at the most precise threshold.
+    /// The metrics at that threshold, or else at the most precise one.
     pub reached: Figures,
-    /// What happens at the threshold of a mesh that says nothing of it.
+    /// The metrics at the default threshold.
     pub default: Figures,
     /// What to write in mesh.yaml; none when no threshold reaches it.
     pub mesh_yaml: Option<String>,
-    /// What keeps these figures from being trusted.
+    /// Reasons to distrust these figures.
     pub warnings: Vec<String>,
 }
 
-/// What happens at a threshold.
+/// The metrics at one threshold.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Figures {
     /// The threshold.
@@ -51,18 +50,18 @@ pub struct Figures {
     pub accepted_in_scope: usize,
     /// Lines in scope.
     pub in_scope: usize,
-    /// Share of what is accepted that is right.
+    /// Share of the accepted lines that get the right agent.
     pub precision: Option<f64>,
-    /// Where that lies, with 95 % probability.
+    /// Its 95 % confidence interval.
     pub precision_interval: (f64, f64),
     /// Share of the lines in scope that get an agent.
     pub coverage: Option<f64>,
-    /// Where that lies, with 95 % probability.
+    /// Its 95 % confidence interval.
     pub coverage_interval: (f64, f64),
 }
 
-/// Finds the threshold of the most coverage that reaches `target` (above 0, below 1). Lines that
-/// are `held_out` examples are easy ones: a few of them lower no threshold below the usual one.
+/// Finds the threshold with the most coverage at a precision of `target` (between 0 and 1). `held_out`
+/// examples are easier than real traffic, so a small set of them never lowers the default threshold.
 ///
 /// # Errors
 /// When the lines cannot be routed.
@@ -71,16 +70,16 @@ pub fn fit(
     lines: &[Labelled],
     held_out: bool,
     target: f64,
-    told: &dyn Told,
+    progress: &dyn Told,
 ) -> Result<Fit, Error> {
     let places = RouteIndex::of(trial.fleet());
-    let mut tries = Sweep::new(trial, &places, lines, told)?;
-    let (low, high, step) = TRIED;
+    let mut sweep = Sweep::new(trial, &places, lines, progress)?;
+    let (low, high, step) = COARSE_SWEEP;
     let mut found = Vec::new();
     let coarse: Vec<u16> = (low..=high).step_by(step).collect();
     for (done, accept) in coarse.iter().enumerate() {
-        told.at(Step::Fitting, done, coarse.len());
-        found.push(tries.at(*accept)?);
+        progress.at(Step::Fitting, done, coarse.len());
+        found.push(sweep.at(*accept)?);
     }
     let reaches = |figures: &&Figures| {
         let is_lower = figures.accept < f64::from(ACCEPT) - 1e-6;
@@ -90,16 +89,16 @@ pub fn fit(
     let best = found
         .iter()
         .filter(reaches)
-        .max_by(|a, b| more(a, b))
+        .max_by(|a, b| compare_coverage(a, b))
         .copied();
     let best = match best {
-        // Between the tries, a little lower, there may be a bit more.
+        // Refine: a slightly lower threshold between two coarse steps may cover more.
         Some(best) => {
             let at = (best.accept * 1000.0).round() as u16;
             let mut finest = best;
             for accept in (at.saturating_sub(step as u16 - 1)..at).rev() {
-                let figures = tries.at(accept)?;
-                if reaches(&&figures) && more(&figures, &finest).is_gt() {
+                let figures = sweep.at(accept)?;
+                if reaches(&&figures) && compare_coverage(&figures, &finest).is_gt() {
                     finest = figures;
                 }
             }
@@ -107,10 +106,10 @@ pub fn fit(
         }
         None => None,
     };
-    let default = tries.at((ACCEPT * 1000.0) as u16)?;
+    let default = sweep.at((ACCEPT * 1000.0) as u16)?;
     let closest = found
         .iter()
-        .max_by(|a, b| a.precision_or_none().total_cmp(&b.precision_or_none()));
+        .max_by(|a, b| a.precision_or_zero().total_cmp(&b.precision_or_zero()));
     let reached = best.or(closest.copied()).unwrap_or(default);
     Ok(Fit {
         target_precision: target,
@@ -122,8 +121,8 @@ pub fn fit(
     })
 }
 
-/// Takes every fifth example off the cards, of skills that have four or more, and gives them as
-/// labelled lines; with requests of nobody in particular, so that those are a fifth of all.
+/// Removes every fifth example from skills with four or more, and returns them as labelled lines.
+/// Adds generic out-of-scope requests until these are a fifth of the result.
 pub fn hold_out(agents: &mut [(String, Card)]) -> Vec<Labelled> {
     let line = |query: String, route: Option<&String>| Labelled {
         query,
@@ -139,7 +138,7 @@ pub fn hold_out(agents: &mut [(String, Card)]) -> Vec<Labelled> {
             lines.extend(held.map(|query| line(query, Some(name))));
         }
     }
-    // Of a build that passed its tests there always is one.
+    // The built-in table always loads in a build that passed its tests.
     if let Ok(table) = Table::shipped() {
         let others = table.background().iter().take(lines.len().div_ceil(4));
         lines.extend(others.map(|query| line(query.clone(), None)));
@@ -147,16 +146,17 @@ pub fn hold_out(agents: &mut [(String, Card)]) -> Vec<Labelled> {
     lines
 }
 
-/// More questions in scope get an agent; of equals, more get the right one; of equals the
-/// threshold nearest to that of a mesh that says nothing of it: what these lines do not
-/// tell apart is no reason to refuse more of others, nor to accept more.
-fn more(a: &Figures, b: &Figures) -> std::cmp::Ordering {
+/// Orders by coverage, then by correct answers, then by closeness to the default threshold, so that
+/// the default changes only when the data supports it.
+fn compare_coverage(a: &Figures, b: &Figures) -> std::cmp::Ordering {
     let key = |figures: &Figures| (figures.accepted_in_scope, figures.right);
-    let far = |figures: &Figures| (figures.accept - f64::from(ACCEPT)).abs();
-    key(a).cmp(&key(b)).then(far(b).total_cmp(&far(a)))
+    let distance = |figures: &Figures| (figures.accept - f64::from(ACCEPT)).abs();
+    key(a)
+        .cmp(&key(b))
+        .then(distance(b).total_cmp(&distance(a)))
 }
 
-/// Lines with all evidence that was needed so far.
+/// Labelled lines with their gathered evidence, for trying many thresholds.
 struct Sweep<'a> {
     trial: &'a Trial,
     places: &'a RouteIndex,
@@ -168,15 +168,15 @@ impl<'a> Sweep<'a> {
         trial: &'a Trial,
         places: &'a RouteIndex,
         lines: &'a [Labelled],
-        told: &dyn Told,
+        progress: &dyn Told,
     ) -> Result<Self, Error> {
         let mut gathered = Vec::with_capacity(lines.len());
         for (done, line) in lines.iter().enumerate() {
-            told.at(Step::Routing, done, lines.len());
-            // Where nothing is accepted, every rung is asked.
-            let mut climb = trial.take_up(&line.query);
-            trial.decide_at(&mut climb, 1.0)?;
-            gathered.push((line, climb));
+            progress.at(Step::Routing, done, lines.len());
+            // At a threshold of 1.0 no scoring stage accepts, so all evidence is gathered.
+            let mut state = trial.take_up(&line.query);
+            trial.decide_at(&mut state, 1.0)?;
+            gathered.push((line, state));
         }
         Ok(Self {
             trial,
@@ -189,8 +189,8 @@ impl<'a> Sweep<'a> {
     fn at(&mut self, thousandths: u16) -> Result<Figures, Error> {
         let accept = f64::from(thousandths) / 1000.0;
         let (mut accepted, mut right, mut accepted_in_scope, mut in_scope) = (0, 0, 0, 0);
-        for (line, climb) in &mut self.lines {
-            let decision = self.trial.decide_at(climb, accept as f32)?;
+        for (line, state) in &mut self.lines {
+            let decision = self.trial.decide_at(state, accept as f32)?;
             let outcome = self.places.outcome(line, &decision);
             let is_inside = outcome.right.is_some();
             in_scope += usize::from(is_inside);
@@ -216,7 +216,7 @@ impl<'a> Sweep<'a> {
 }
 
 impl Figures {
-    fn precision_or_none(&self) -> f64 {
+    fn precision_or_zero(&self) -> f64 {
         self.precision.unwrap_or(0.0)
     }
 }
@@ -237,7 +237,7 @@ fn warnings(reached: &Figures, lines: &[Labelled], target: f64) -> Vec<String> {
              or more",
             reached.accepted
         ));
-    } else if reached.precision_or_none() >= target && low < target {
+    } else if reached.precision_or_zero() >= target && low < target {
         warnings.push(format!(
             "with {} accepted lines, the true precision could be as low as {low:.3}; add lines \
              or raise the target",
@@ -275,12 +275,12 @@ mod tests {
     }
 
     #[test]
-    fn too_few_lines_are_told() {
+    fn too_few_lines_give_a_warning() {
         let check = |figures: Figures, outside, words: &[&str]| {
-            let told = warnings(&figures, &lines(outside), 0.95);
-            assert_eq!(told.len(), words.len(), "{told:?}");
-            for (told, word) in told.iter().zip(words) {
-                assert!(told.contains(word), "{told}");
+            let actual = warnings(&figures, &lines(outside), 0.95);
+            assert_eq!(actual.len(), words.len(), "{actual:?}");
+            for (actual, word) in actual.iter().zip(words) {
+                assert!(actual.contains(word), "{actual}");
             }
         };
         check(figures(0.8, 5_000, 4_900), 50, &[]);
@@ -290,14 +290,14 @@ mod tests {
     }
 
     #[test]
-    fn of_thresholds_that_do_the_same_the_usual_one_is_taken_or_the_nearest() {
+    fn ties_go_to_the_threshold_nearest_the_default() {
         let best = |thresholds: &[f64]| {
             let all = thresholds.iter().map(|accept| figures(*accept, 100, 99));
-            all.max_by(more).unwrap().accept
+            all.max_by(compare_coverage).unwrap().accept
         };
         assert_eq!(best(&[0.2, 0.5, 0.8, 0.98]), 0.8);
         assert_eq!(best(&[0.85, 0.9, 0.98]), 0.85, "the lowest that reaches it");
         assert_eq!(best(&[0.2, 0.3]), 0.3);
-        assert!(more(&figures(0.6, 101, 99), &figures(0.8, 100, 99)).is_gt());
+        assert!(compare_coverage(&figures(0.6, 101, 99), &figures(0.8, 100, 99)).is_gt());
     }
 }

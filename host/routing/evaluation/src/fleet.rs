@@ -15,21 +15,21 @@ use crate::error::Error;
 use crate::lines::{Described, Labelled};
 use crate::progress::{Step, Told};
 
-/// Where agents would be that only stand in a file.
-const NOWHERE: &str = "http://mesh.invalid/";
+/// The placeholder URL of agents that exist only in a file.
+const PLACEHOLDER_URL: &str = "http://mesh.invalid/";
 /// The cluster of all agents.
 pub const CLUSTER: &str = "local";
-/// Texts that are encoded between two tellings of how far it is.
-const TEXTS: usize = 64;
-/// Failures in a row after which an endpoint is given up. With the waits between them that
-/// is over a minute, in which one that only starts anew is there again.
+/// Texts to encode between two progress reports.
+const PROGRESS_BATCH: usize = 64;
+/// Consecutive failures after which an encoder endpoint is given up. The backoff adds up to over a
+/// minute, enough for a restart.
 const FAILURES_MAX: usize = 12;
 /// How long to wait after the first failure; each further one doubles it.
 const WAIT_FIRST: Duration = Duration::from_secs(1);
-/// How long to wait at most; an endpoint that failed is left alone for ten seconds.
-const WAIT_MOST: Duration = Duration::from_secs(10);
+/// Maximum backoff. It equals the ten-second cooldown of a failed endpoint.
+const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Agents, as a registry has them.
+/// A temporary registry of agents.
 pub struct Fleet {
     store: Arc<Store>,
     registry: Arc<Registry>,
@@ -37,8 +37,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// A registry of these agents, by name; of two with one name the last counts.
-    /// Encodes all their texts.
+    /// Registers the agents and encodes all their texts. Of two with the same name, the last wins.
     ///
     /// # Errors
     /// [`Error::NoAgents`], [`Error::Folder`], [`Error::Registry`], and [`Error::Less`]
@@ -46,25 +45,24 @@ impl Fleet {
     pub fn open(
         agents: Vec<(String, Card)>,
         encoder: Option<Arc<dyn Encode>>,
-        told: &dyn Told,
+        progress: &dyn Told,
     ) -> Result<Self, Error> {
         if agents.is_empty() {
             return Err(Error::NoAgents);
         }
         let folder = tempfile::tempdir().map_err(Error::Folder)?;
         let store = Arc::new(Store::open(&folder.path().join("state.redb"))?);
-        // Open files stay though their folder goes, so that nothing is left behind
-        // by whoever is told to stop in the middle.
+        // Open files outlive their directory, so an interrupted run leaves nothing behind.
         drop(folder);
         let is_local = encoder
             .as_ref()
             .is_some_and(|encoder| encoder.remote().is_none());
         let embedder = Embedder::new(encoder, Arc::clone(&store));
         if is_local {
-            encode(&agents, &embedder, told);
+            encode(&agents, &embedder, progress);
         }
         let registry = Registry::open(Arc::clone(&store), embedder, CLUSTER, agents)?;
-        catch_up(&registry, told, thread::sleep)?;
+        catch_up(&registry, progress, thread::sleep)?;
         Ok(Self {
             store,
             directory: registry.directory(),
@@ -77,38 +75,41 @@ impl Fleet {
         &self.directory
     }
 
-    /// What has them.
+    /// The registry.
     pub fn registry(&self) -> &Arc<Registry> {
         &self.registry
     }
 
-    /// Where what is known of them is kept meanwhile.
+    /// The registry's temporary store.
     pub fn store(&self) -> &Arc<Store> {
         &self.store
     }
 
-    /// What turns texts into vectors.
+    /// The registry's embedder.
     pub fn embedder(&self) -> &Embedder {
         self.registry.embedder()
     }
 }
 
-/// Makes the vectors of all texts known, so that the registry, which tells nobody how
-/// far it is, does not have to wait for them.
-fn encode(agents: &[(String, Card)], embedder: &Embedder, told: &dyn Told) {
+/// Encodes all texts ahead of the registry, which cannot report progress.
+fn encode(agents: &[(String, Card)], embedder: &Embedder, progress: &dyn Told) {
     let texts: Vec<String> = agents
         .iter()
         .flat_map(|(_, card)| all_texts(card))
         .collect();
-    for (done, some) in texts.chunks(TEXTS).enumerate() {
-        told.at(Step::Encoding, done * TEXTS, texts.len());
-        embedder.embed(some);
+    for (done, batch) in texts.chunks(PROGRESS_BATCH).enumerate() {
+        progress.at(Step::Encoding, done * PROGRESS_BATCH, texts.len());
+        embedder.embed(batch);
     }
 }
 
-/// Has an endpoint make the vectors of all agents, which a mesh does in the background:
-/// without them agents are found by their words alone.
-fn catch_up(registry: &Registry, told: &dyn Told, sleep: impl Fn(Duration)) -> Result<(), Error> {
+/// Waits until a remote encoder has embedded all agents, which a mesh does in the background.
+/// Without vectors, agents are matched lexically only.
+fn catch_up(
+    registry: &Registry,
+    progress: &dyn Told,
+    sleep: impl Fn(Duration),
+) -> Result<(), Error> {
     let all = registry.waiting();
     let (mut failures, mut wait) = (0, WAIT_FIRST);
     while registry.waiting() > 0 {
@@ -117,7 +118,7 @@ fn catch_up(registry: &Registry, told: &dyn Told, sleep: impl Fn(Duration)) -> R
             let why = format!("the encoder returned no vectors for {waiting} of {all} agents");
             return Err(Error::Less(why));
         }
-        told.at(Step::Encoding, all.saturating_sub(waiting), all);
+        progress.at(Step::Encoding, all.saturating_sub(waiting), all);
         if registry.step() != Caught::Failed {
             (failures, wait) = (0, WAIT_FIRST);
             continue;
@@ -125,13 +126,13 @@ fn catch_up(registry: &Registry, told: &dyn Told, sleep: impl Fn(Duration)) -> R
         failures += 1;
         if failures < FAILURES_MAX {
             sleep(wait);
-            wait = (wait * 2).min(WAIT_MOST);
+            wait = (wait * 2).min(WAIT_MAX);
         }
     }
     Ok(())
 }
 
-/// An agent for each label, with the questions as its skill's examples.
+/// Builds an agent for each label, with the questions as its skill's examples.
 ///
 /// # Errors
 /// [`Error::Card`].
@@ -154,8 +155,7 @@ pub fn of_examples(lines: &[Labelled]) -> Result<Vec<(String, Card)>, Error> {
     routes.into_iter().map(agent).collect()
 }
 
-/// The described agents. One of whom nothing but a description is known has that as
-/// its one skill.
+/// Builds cards from descriptions. An agent without skills gets one named after it.
 ///
 /// # Errors
 /// [`Error::Card`].
@@ -174,10 +174,10 @@ pub fn of_descriptions(agents: &[Described]) -> Result<Vec<(String, Card)>, Erro
     agents.iter().map(agent).collect()
 }
 
-/// A card as it is in the mesh, whatever letters its name has.
+/// Builds a card, bypassing the validation of its name.
 fn card(name: &str, description: String, skills: Vec<Skill>) -> Result<(String, Card), Error> {
     let payload = builtin_card(
-        NOWHERE,
+        PLACEHOLDER_URL,
         &BuiltinAgentInfo {
             name: "agent",
             description: "",
@@ -195,7 +195,7 @@ fn card(name: &str, description: String, skills: Vec<Skill>) -> Result<(String, 
     Ok((name.to_owned(), card))
 }
 
-/// A name's words: `book_flight` says the same as `book flight`.
+/// Splits a name into words: `book_flight` becomes `writer flight`.
 fn spaced(name: &str) -> String {
     name.replace(['_', '-', '.', '/'], " ")
 }
@@ -208,10 +208,10 @@ mod tests {
     use std::cell::RefCell;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// An endpoint that fails so many times.
-    struct Hiccups(AtomicUsize);
+    /// An endpoint that fails a given number of times.
+    struct Flaky(AtomicUsize);
 
-    impl Encode for Hiccups {
+    impl Encode for Flaky {
         fn name(&self) -> Option<&str> {
             Some("hiccups")
         }
@@ -242,10 +242,10 @@ mod tests {
             (5, vec![1, 2, 4, 8, 10], true),
             (99, vec![1, 2, 4, 8, 10, 10, 10, 10, 10, 10, 10], false),
         ];
-        for (failures, expected, is_well) in cases {
+        for (failures, expected, is_ok) in cases {
             let folder = tempfile::tempdir().unwrap();
             let store = Arc::new(Store::open(&folder.path().join("state.redb")).unwrap());
-            let encoder = Arc::new(Hiccups(AtomicUsize::new(usize::MAX)));
+            let encoder = Arc::new(Flaky(AtomicUsize::new(usize::MAX)));
             let embedder = Embedder::new(Some(encoder.clone()), Arc::clone(&store));
             let agents = of_examples(&lines).unwrap();
             let registry = Registry::open(store, embedder, CLUSTER, agents).unwrap();
@@ -255,7 +255,7 @@ mod tests {
             let caught_up = catch_up(&registry, &(), |wait| {
                 waits.borrow_mut().push(wait.as_secs())
             });
-            assert_eq!(caught_up.is_ok(), is_well, "{failures}");
+            assert_eq!(caught_up.is_ok(), is_ok, "{failures}");
             assert_eq!(waits.into_inner(), expected, "{failures}");
         }
     }
@@ -277,12 +277,12 @@ mod tests {
             labelled("fly me", Some("book_flight")),
         ];
         let fleet = Fleet::open(of_examples(&lines).unwrap(), None, &()).unwrap();
-        let told: Vec<_> = fleet
+        let examples: Vec<_> = fleet
             .directory()
             .agents()
             .map(|agent| (agent.name.as_str(), agent.card.skills[0].examples.len()))
             .collect();
-        assert_eq!(told, [("a room / bed", 1), ("book_flight", 2)]);
+        assert_eq!(examples, [("a room / bed", 1), ("book_flight", 2)]);
         let found = fleet.directory().search("flight", None, 3);
         assert_eq!(found[0].0.name, "book_flight");
     }

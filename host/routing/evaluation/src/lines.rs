@@ -12,8 +12,8 @@ use serde_json::{Map, Value};
 /// Bytes of a file, at most: some millions of questions.
 pub const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// Characters of somebody's words that are repeated where something is said of them.
-const REPEATED_MAX: usize = 80;
+/// Maximum number of characters of user input that a message quotes.
+const QUOTE_CHARS_MAX: usize = 80;
 
 /// What a labelled line looks like.
 const LABELLED: &str =
@@ -22,25 +22,25 @@ const LABELLED: &str =
 const DESCRIBED: &str =
     r#"{"name": "…", "description": "…"}, with "skills" as on a card if it has any"#;
 
-/// A question and who is right for it.
+/// A question with its expected route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Labelled {
-    /// The caller's words.
+    /// The request text.
     pub query: String,
-    /// The right route; `None` when nobody does this.
+    /// The right route; `None` if the question is out of scope.
     pub route: Option<String>,
     /// Its line in the file, from 1.
     pub line: usize,
 }
 
-/// An agent as a line tells of it.
+/// An agent from a line of a descriptions file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// Its name, of any letters.
+    /// Its name; any characters are allowed.
     pub name: String,
     /// What it does.
     pub description: String,
-    /// What else is said of it; empty where the description is all.
+    /// Its skills, if the line has any.
     pub skills: Vec<Skill>,
     /// Its line in the file, from 1.
     pub line: usize,
@@ -49,7 +49,7 @@ pub struct Described {
 /// Why a file cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileError {
-    /// As it was named.
+    /// The path as given.
     pub file: PathBuf,
     /// From 1; `None` when it is about the whole file.
     pub line: Option<usize>,
@@ -91,22 +91,21 @@ impl FileError {
     }
 }
 
-/// The beginning of somebody's words: enough to recognise them by.
+/// Truncates user input for quoting in a message.
 pub fn clipped(text: &str) -> String {
-    match text.char_indices().nth(REPEATED_MAX) {
+    match text.char_indices().nth(QUOTE_CHARS_MAX) {
         Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
         None => text.to_owned(),
     }
 }
 
-/// Reads labelled questions. Blank lines are passed over.
+/// Reads labelled questions, skipping blank lines.
 ///
 /// # Errors
-/// A file that cannot be read or has no lines, and the first line that is not as it
-/// must be.
+/// When the file is unreadable or empty, or has an invalid line.
 pub fn labelled(file: &Path) -> Result<Vec<Labelled>, FileError> {
-    read(file, LABELLED, |line, members| {
-        let fields = Fields(members);
+    read(file, LABELLED, |line, object| {
+        let fields = Fields(object);
         let route = match fields.0.get("route") {
             None => {
                 return Err("`route` is missing".to_owned());
@@ -129,14 +128,13 @@ pub fn labelled(file: &Path) -> Result<Vec<Labelled>, FileError> {
     })
 }
 
-/// Reads described agents. Blank lines are passed over.
+/// Reads agent descriptions, skipping blank lines.
 ///
 /// # Errors
-/// A file that cannot be read or has no lines, the first line that is not as it must
-/// be, and a name given twice.
+/// When the file is unreadable or empty, or has an invalid line or a duplicate name.
 pub fn described(file: &Path) -> Result<Vec<Described>, FileError> {
-    let agents = read(file, DESCRIBED, |line, members| {
-        let fields = Fields(members);
+    let agents = read(file, DESCRIBED, |line, object| {
+        let fields = Fields(object);
         let name = fields.text("name")?;
         if name.trim().is_empty() {
             return Err("`name` is empty".to_owned());
@@ -196,15 +194,18 @@ fn read<T>(
         }
         let at = |problem| FileError::at(file, line, problem, fix());
         let value = serde_json::from_str(text).map_err(|error| {
-            // The error's own line is that within this one.
-            let said = error.to_string();
-            let said = said.split(" at line ").next().unwrap_or_default();
-            at(format!("invalid JSON at column {}: {said}", error.column()))
+            // Drop serde's position, which is relative to this line.
+            let message = error.to_string();
+            let message = message.split(" at line ").next().unwrap_or_default();
+            at(format!(
+                "invalid JSON at column {}: {message}",
+                error.column()
+            ))
         })?;
-        let Value::Object(members) = value else {
+        let Value::Object(object) = value else {
             return Err(at(format!("expected an object, found {}", kind(&value))));
         };
-        read.push(take(line, members).map_err(at)?);
+        read.push(take(line, object).map_err(at)?);
     }
     if read.is_empty() {
         return Err(FileError::whole(file, "has no lines", fix()));
@@ -220,7 +221,7 @@ fn text_of(file: &Path) -> Result<String, FileError> {
             "pass a readable JSON Lines file",
         )
     };
-    // A pipe would be waited for, and a device read, without end.
+    // Reading a pipe or a device might never end.
     if !file.metadata().map_err(unreadable)?.is_file() {
         let fix = "pass a file; save input from a pipe or `-` to a file first";
         return Err(whole("is not a regular file".to_owned(), fix));
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_line_is_told_with_its_field() {
+    fn an_invalid_line_is_reported_with_its_field() {
         let good = "{\"query\": \"a\", \"route\": \"b\"}\n";
         for (bad, problem) in [
             ("{\"query\": ", "invalid JSON"),
@@ -321,16 +322,16 @@ mod tests {
             ("{\"query\": \"a\", \"route\": \" \"}", "`route` is empty"),
             ("{\"query\": \"a\", \"label\": 1}", "`route` is missing"),
         ] {
-            let (line, told) = refused(format!("{good}{bad}\n").as_bytes(), labelled);
+            let (line, message) = refused(format!("{good}{bad}\n").as_bytes(), labelled);
             assert_eq!(line, Some(2), "{bad}");
-            assert!(told.contains(problem), "{bad}: {told}");
+            assert!(message.contains(problem), "{bad}: {message}");
         }
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_told_with_their_line() {
-        let (line, told) = refused(b"{}\n\n{\"query\": \"\xff\"}", labelled);
-        assert_eq!((line, told.as_str()), (Some(3), "is not UTF-8"));
+    fn invalid_utf_8_is_reported_with_its_line() {
+        let (line, message) = refused(b"{}\n\n{\"query\": \"\xff\"}", labelled);
+        assert_eq!((line, message.as_str()), (Some(3), "is not UTF-8"));
     }
 
     #[test]
@@ -370,8 +371,8 @@ mod tests {
         let skills = format!("{{\"name\": \"a\", \"description\": \"\", \"skills\": \"{long}\"}}");
         let unknown = format!("{{\"{long}\": 1}}");
         for text in [twice, skills, unknown] {
-            let (_, told) = refused(text.as_bytes(), described);
-            assert!(told.chars().count() < 150, "{told}");
+            let (_, message) = refused(text.as_bytes(), described);
+            assert!(message.chars().count() < 150, "{message}");
         }
     }
 
@@ -406,13 +407,13 @@ mod tests {
         );
         let (_dir, path) = file(text.as_bytes());
         let agents = described(&path).unwrap();
-        let told = |n: usize| (agents[n].name.as_str(), agents[n].skills.len());
-        assert_eq!([told(0), told(1)], [("a b", 0), ("c", 1)]);
+        let message = |n: usize| (agents[n].name.as_str(), agents[n].skills.len());
+        assert_eq!([message(0), message(1)], [("a b", 0), ("c", 1)]);
         let twice = "{\"name\": \"a\", \"description\": \"x\"}\n".repeat(2);
-        let (line, told) = refused(twice.as_bytes(), described);
+        let (line, message) = refused(twice.as_bytes(), described);
         assert_eq!(line, Some(2));
-        assert!(told.contains("line 1"), "{told}");
-        let (_, told) = refused(b"{\"name\": \"a\"}", described);
-        assert_eq!(told, "`description` is missing");
+        assert!(message.contains("line 1"), "{message}");
+        let (_, message) = refused(b"{\"name\": \"a\"}", described);
+        assert_eq!(message, "`description` is missing");
     }
 }

@@ -1,20 +1,20 @@
 //! Progress reporting for long-running steps.
 
-/// Hears how far something is that takes more than a moment.
+/// Receives progress reports from long-running steps.
 pub trait Told: Sync {
-    /// `done` of `of` parts of a step are done.
+    /// Reports that `done` of `of` parts of a step are finished.
     fn at(&self, step: Step, done: usize, of: usize);
 }
 
-/// Nobody listens.
+/// Ignores progress.
 impl Told for () {
     fn at(&self, _step: Step, _done: usize, _of: usize) {}
 }
 
-/// What takes more than a moment.
+/// A long-running step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Texts of agents become vectors.
+    /// Encoding the agents' texts.
     Encoding,
     /// A model is trained.
     Training,
@@ -24,16 +24,16 @@ pub enum Step {
     Routing,
     /// Thresholds are tried.
     Fitting,
-    /// What agents say is compared.
+    /// Comparing the agents' texts.
     Comparing,
-    /// The past is decided again.
+    /// Replaying routing history.
     Replaying,
-    /// A reflex is tried on the past.
+    /// Replaying history through a reflex.
     Rehearsing,
 }
 
 impl Step {
-    /// What is going on, for people.
+    /// Describes the step for a progress display.
     pub const fn words(self) -> &'static str {
         match self {
             Self::Encoding => "encoding agent cards",

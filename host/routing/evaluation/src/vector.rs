@@ -1,13 +1,13 @@
 //! Dot product and normalization of float vectors.
 
-/// The vector at length one; none when it has no direction.
+/// Normalises a vector; `None` if it is zero or not finite.
 pub(crate) fn unit(vector: Vec<f32>) -> Option<Vec<f32>> {
     let length = dot(&vector, &vector).sqrt();
     (length > 0.0 && length.is_finite())
         .then(|| vector.into_iter().map(|number| number / length).collect())
 }
 
-/// Eight sums side by side, which the processor makes at once.
+/// Returns the dot product, summed in eight lanes so that it vectorises.
 pub(crate) fn dot(a: &[f32], b: &[f32]) -> f32 {
     let ((a, a_rest), (b, b_rest)) = (a.as_chunks::<8>(), b.as_chunks::<8>());
     let mut lanes = [0.0_f32; 8];

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What was written since the start.
+/// Statistics of the history since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Records.
+    /// Records written.
     pub records: u64,
-    /// Notes that were left out: too many waited, or the disk failed.
+    /// Records dropped because the queue was full or a write failed.
     pub lost: u64,
     /// Bytes that all files take now.
     pub bytes: u64,

@@ -2,36 +2,35 @@
 
 use std::time::{Duration, Instant};
 
-/// One part in so many of the time that passes may be spent.
+/// The writer may use one twentieth of a core.
 const PART: u32 = 20;
-/// Saved up at most: after a quiet while a burst is worked on in full.
+/// Capacity of the bucket, so that a burst after a quiet period is handled in full.
 const SAVED_MAX: Duration = Duration::from_secs(2);
 
-/// Time that may be spent; grows with the time that passes.
+/// A token bucket of CPU time.
 pub(crate) struct CpuBudget {
     saved: Duration,
-    counted: Instant,
+    refilled_at: Instant,
 }
 
 impl CpuBudget {
-    /// Begins with all that can be saved up.
+    /// Starts with a full bucket.
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             saved: SAVED_MAX,
-            counted: now,
+            refilled_at: now,
         }
     }
 
-    /// Whether there is anything left. What is begun may take more than that: the
-    /// next has to wait for longer then.
+    /// Refills the bucket, and returns whether any time is left. Work that starts may exceed it.
     pub(crate) fn has_some(&mut self, now: Instant) -> bool {
-        let passed = now.saturating_duration_since(self.counted);
+        let passed = now.saturating_duration_since(self.refilled_at);
         self.saved = (self.saved + passed / PART).min(SAVED_MAX);
-        self.counted = now;
+        self.refilled_at = now;
         !self.saved.is_zero()
     }
 
-    /// So long was worked.
+    /// Deducts the time worked.
     pub(crate) fn spend(&mut self, worked: Duration) {
         self.saved = self.saved.saturating_sub(worked);
     }
@@ -42,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_spent_comes_back_with_time_and_no_more_than_that() {
+    fn the_budget_refills_up_to_its_capacity() {
         let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
         let mut cpu_budget = CpuBudget::new(begun);

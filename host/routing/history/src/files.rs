@@ -8,22 +8,22 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Ending of a file's name.
-const ENDING: &str = ".jsonl";
-/// Files that share what may be kept: dropping one drops no more than that part.
+/// Suffix of a history file's name.
+const SUFFIX: &str = ".jsonl";
+/// A file holds at most this fraction (1/16) of the limits, so deleting one loses no more than that.
 const PARTS: u64 = 16;
 
-/// How much is kept.
+/// Retention limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Nothing older is kept.
+    /// Maximum age of a file.
     pub age: Duration,
-    /// Nor more bytes than this, in all files together.
+    /// Maximum total size of all files.
     pub bytes: u64,
 }
 
 impl Default for Limits {
-    /// A week, since traffic has one, and 256 MiB.
+    /// One week, to cover a weekly traffic cycle, and 256 MiB.
     fn default() -> Self {
         Self {
             age: Duration::from_secs(7 * 24 * 60 * 60),
@@ -38,7 +38,7 @@ impl Limits {
     }
 }
 
-/// A file, named after when it was begun.
+/// A history file, named after its creation time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Part {
     pub(crate) begun_ms: u64,
@@ -47,10 +47,10 @@ pub(crate) struct Part {
 
 impl Part {
     pub(crate) fn path(&self, dir: &Path) -> PathBuf {
-        dir.join(format!("{:020}{ENDING}", self.begun_ms))
+        dir.join(format!("{:020}{SUFFIX}", self.begun_ms))
     }
 
-    /// The files of a folder, oldest first; none of a folder that is not there.
+    /// Lists a folder's history files, oldest first. A missing folder has none.
     pub(crate) fn all(dir: &Path) -> io::Result<Vec<Self>> {
         let entries = match fs::read_dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -60,9 +60,9 @@ impl Part {
         for entry in entries {
             let entry = entry?;
             let begun = entry.file_name().to_str().and_then(begun_ms);
-            // It may be dropped just now.
-            if let Some((begun_ms, facts)) = begun.zip(entry.metadata().ok()) {
-                let bytes = facts.len();
+            // The file may have been deleted since it was listed.
+            if let Some((begun_ms, metadata)) = begun.zip(entry.metadata().ok()) {
+                let bytes = metadata.len();
                 parts.push(Self { begun_ms, bytes });
             }
         }
@@ -72,12 +72,12 @@ impl Part {
 }
 
 fn begun_ms(name: &str) -> Option<u64> {
-    let digits = name.strip_suffix(ENDING)?;
+    let digits = name.strip_suffix(SUFFIX)?;
     let is_plain = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     is_plain.then(|| digits.parse().ok())?
 }
 
-/// The files of a folder that is written to.
+/// The writer's view of a history folder.
 pub(crate) struct Files {
     dir: PathBuf,
     limits: Limits,
@@ -87,8 +87,7 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// Makes the folder if there is none, for its owner alone, and drops what is too
-    /// old or too much.
+    /// Creates the folder with mode 0700 if needed, and applies the retention limits.
     pub(crate) fn open(dir: &Path, limits: Limits, now_ms: u64) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         fs::set_permissions(dir, Permissions::from_mode(0o700))?;
@@ -122,7 +121,7 @@ impl Files {
             Some(file) => file,
             None => self.begin(now_ms)?,
         };
-        // A file that failed is not written to again: its last line may be half there.
+        // After a failure the file is not reused, since its last line may be torn.
         file.write_all(lines)?;
         self.current = Some(file);
         if let Some(last) = self.parts.back_mut() {
@@ -131,8 +130,7 @@ impl Files {
         Ok(())
     }
 
-    /// Drops the oldest files while they are too old, or all together with so many
-    /// `more` bytes too large.
+    /// Deletes the oldest files while they are too old, or `more` bytes would exceed the size limit.
     pub(crate) fn make_room(&mut self, more: u64, now_ms: u64) -> io::Result<()> {
         let age_ms = self.limits.age_ms();
         loop {
@@ -156,7 +154,7 @@ impl Files {
         }
     }
 
-    /// Whether the current file has its part of what may be kept.
+    /// Whether the current file must be rotated.
     fn is_full(&self, more: u64, now_ms: u64) -> bool {
         self.parts.back().is_some_and(|last| {
             last.bytes.saturating_add(more) > self.limits.bytes / PARTS
@@ -165,7 +163,7 @@ impl Files {
     }
 
     fn begin(&mut self, now_ms: u64) -> io::Result<File> {
-        // A clock that was set back begins no file before the last.
+        // Keep the names increasing even if the clock went back.
         let after = self.parts.back().map_or(0, |last| last.begun_ms + 1);
         let part = Part {
             begun_ms: now_ms.max(after),

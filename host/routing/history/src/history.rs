@@ -12,16 +12,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How much the thread stands back behind others: half way to the most.
+/// Nice value of the writer thread: half way to the lowest priority.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
-/// How long notes gather before they are taken in together.
+/// How long notes are batched before they are processed.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How often it is looked for what has become too old.
+/// Interval for deleting expired files while idle.
 const DROP_EVERY: Duration = Duration::from_secs(60 * 60);
 
-/// The history that is written. Cheap to clone; it ends with the last clone, or with
-/// [`History::close`].
+/// A handle for writing history. Cheap to clone. The writer stops when the last clone is dropped, or
+/// on [`History::close`].
 #[derive(Clone)]
 pub struct History(Arc<Inner>);
 
@@ -33,11 +33,11 @@ struct Inner {
 }
 
 impl History {
-    /// Begins a file in this folder, which is made if it is not there, and drops what
-    /// is beyond the limits. `now_ms` tells milliseconds since the epoch.
+    /// Opens or creates the folder, applies the retention limits, and starts the writer thread.
+    /// `now_ms` returns milliseconds since the epoch.
     ///
     /// # Errors
-    /// When the folder cannot be made or read, or the system gives no thread.
+    /// When the folder cannot be created or read, or the thread cannot be spawned.
     pub fn open(
         dir: &Path,
         limits: Limits,
@@ -45,11 +45,11 @@ impl History {
     ) -> io::Result<Self> {
         let now_ms: Arc<dyn Fn() -> u64 + Send + Sync> = Arc::new(now_ms);
         let (queue, counters) = (Arc::new(Queue::default()), Arc::new(Counters::default()));
-        let book = Writer::open(dir, limits, now_ms(), Arc::clone(&counters))?;
+        let writer = Writer::open(dir, limits, now_ms(), Arc::clone(&counters))?;
         let (waiting, clock) = (Arc::clone(&queue), Arc::clone(&now_ms));
         let thread = std::thread::Builder::new()
             .name("history".to_owned())
-            .spawn(move || write(&waiting, book, &*clock))?;
+            .spawn(move || write(&waiting, writer, &*clock))?;
         Ok(Self(Arc::new(Inner {
             queue,
             now_ms,
@@ -58,8 +58,8 @@ impl History {
         })))
     }
 
-    /// Takes a note: `take` runs on the writer's thread, soon, and writes what is
-    /// worth it. Never waits; what finds no room is left out and counted.
+    /// Queues `take` to run on the writer thread. Never blocks: if the queue is full, the note is
+    /// dropped and counted.
     pub fn note(&self, take: impl FnOnce(&mut Writer) + Send + 'static) {
         let note = Note {
             at_ms: (self.0.now_ms)(),
@@ -70,23 +70,23 @@ impl History {
         }
     }
 
-    /// Notes a record as it is.
+    /// Queues a record.
     pub fn record<R: Record + Send + 'static>(&self, record: R) {
-        self.note(move |book| book.write(None, &record));
+        self.note(move |writer| writer.write(None, &record));
     }
 
-    /// What was written so far.
+    /// Returns the statistics so far.
     pub fn counts(&self) -> Counts {
         self.0.counters.counts()
     }
 
-    /// Tells what was written so far, and does not keep the history open.
+    /// Returns a function that reads the statistics without keeping the history open.
     pub fn counter(&self) -> impl Fn() -> Counts + Send + Sync + 'static {
         let counters = Arc::clone(&self.0.counters);
         move || counters.counts()
     }
 
-    /// Writes what waits, and nothing that comes later. Blocks for some milliseconds.
+    /// Writes the queued notes and rejects later ones. Blocks for a few milliseconds.
     pub fn close(&self) {
         self.0.close();
     }
@@ -97,7 +97,7 @@ impl Inner {
         self.queue.close();
         let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(thread) = thread.take()
-            // The last clone may be inside a note that is taken in just now.
+            // A note on the writer thread may drop the last clone; it must not join itself.
             && thread.thread().id() != std::thread::current().id()
         {
             // A panic in it was logged when it happened.
@@ -112,33 +112,37 @@ impl Drop for Inner {
     }
 }
 
-fn write(queue: &Queue, mut book: Writer, now_ms: &dyn Fn() -> u64) {
-    // Elsewhere than on Linux it would be that of the whole process.
+fn write(queue: &Queue, mut writer: Writer, now_ms: &dyn Fn() -> u64) {
+    // On other systems, `nice` affects the whole process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
         tracing::debug!(%error, "cannot lower the priority of the history writer");
     }
     loop {
-        let patience = if book.has_counts() { PAUSE } else { DROP_EVERY };
-        let taken = queue.take(patience);
-        let is_quiet = taken.notes.is_empty();
-        if taken.is_closed {
-            book.hurry();
+        let timeout = if writer.has_counts() {
+            PAUSE
+        } else {
+            DROP_EVERY
+        };
+        let batch = queue.take(timeout);
+        let is_quiet = batch.notes.is_empty();
+        if batch.is_closed {
+            writer.hurry();
         }
-        book.lose(taken.lost);
-        for Note { at_ms, take } in taken.notes {
-            let taking = AssertUnwindSafe(|| book.take(at_ms, take));
-            if std::panic::catch_unwind(taking).is_err() {
+        writer.lose(batch.lost);
+        for Note { at_ms, take } in batch.notes {
+            let run = AssertUnwindSafe(|| writer.take(at_ms, take));
+            if std::panic::catch_unwind(run).is_err() {
                 tracing::error!("a history write panicked and was dropped");
-                book.fail();
+                writer.fail();
             }
         }
-        book.settle(now_ms(), is_quiet || taken.is_closed);
-        if taken.is_closed {
+        writer.settle(now_ms(), is_quiet || batch.is_closed);
+        if batch.is_closed {
             return;
         }
         if is_quiet {
-            book.drop_old(now_ms());
+            writer.drop_old(now_ms());
         } else {
             queue.gather(PAUSE);
         }
@@ -172,52 +176,52 @@ mod tests {
         History::open(dir.path(), limits, || 1_000).unwrap()
     }
 
-    /// What lies in the folder, in short.
-    fn told(dir: &tempfile::TempDir) -> Vec<String> {
-        let short = |told| match told {
+    /// Summarises each line in the folder.
+    fn read_summary(dir: &tempfile::TempDir) -> Vec<String> {
+        let short = |line| match line {
             Told::Record(entry) => entry.get::<Seen>().unwrap().unwrap().0,
             Told::Again { again, .. } => format!("{} more, as {}", again.count, again.event),
             Told::Lost { count, .. } => format!("{count} lost"),
         };
-        let told = read(dir.path()).unwrap();
-        told.map(|told| short(told.unwrap())).collect()
+        let line = read(dir.path()).unwrap();
+        line.map(|line| short(line.unwrap())).collect()
     }
 
     #[test]
-    fn what_happens_again_is_counted_and_not_written_each_time() {
+    fn repeats_are_counted_instead_of_written() {
         let dir = tempfile::tempdir().unwrap();
         let history = open(&dir, Limits::default());
         for event in ["e1", "e2", "e3"] {
-            history.note(move |book| {
+            history.note(move |writer| {
                 let id = Id::of(&[b"question"]);
-                if book.knows(&id) {
-                    book.again::<Seen>(id, event);
+                if writer.knows(&id) {
+                    writer.again::<Seen>(id, event);
                 } else {
-                    book.write(Some(id), &seen(event));
+                    writer.write(Some(id), &seen(event));
                 }
             });
         }
         history.record(seen("other"));
         history.close();
         history.record(seen("too late"));
-        assert_eq!(told(&dir), ["e1", "other", "2 more, as e2"]);
+        assert_eq!(read_summary(&dir), ["e1", "other", "2 more, as e2"]);
         let counts = history.counts();
         assert_eq!((counts.records, counts.lost), (2, 1));
         assert!(counts.bytes > 0);
     }
 
     #[test]
-    fn what_finds_no_room_is_left_out_at_once_and_told() {
+    fn a_full_queue_drops_and_counts_notes() {
         let dir = tempfile::tempdir().unwrap();
         let history = open(&dir, Limits::default());
         let (begun, is_begun) = mpsc::channel();
-        let (go_on, told_to) = mpsc::channel();
+        let (go_on, may_go_on) = mpsc::channel();
         history.note(move |_| {
             begun.send(()).unwrap();
-            told_to.recv().unwrap();
+            may_go_on.recv().unwrap();
         });
         is_begun.recv_timeout(TIMEOUT).unwrap();
-        // The writer is busy: nobody who takes a note waits for it.
+        // The writer is busy, and callers do not wait for it.
         let deadline = Instant::now() + TIMEOUT;
         while history.counts().lost < 5 {
             assert!(Instant::now() < deadline, "nothing was dropped");
@@ -225,7 +229,7 @@ mod tests {
         }
         go_on.send(()).unwrap();
         history.close();
-        assert_eq!(told(&dir), ["5 lost"]);
+        assert_eq!(read_summary(&dir), ["5 lost"]);
     }
 
     #[test]
@@ -234,7 +238,7 @@ mod tests {
         let history = open(&dir, Limits::default());
         history.note(|_| panic!("a bug"));
         history.record(seen("after"));
-        // The last clone goes where it would have to wait for itself.
+        // The last clone is dropped on the writer thread.
         let (kept, is_kept) = mpsc::channel();
         let last = history.clone();
         history.note(move |_| {
@@ -245,11 +249,11 @@ mod tests {
         drop(history);
         kept.send(()).unwrap();
         let deadline = Instant::now() + TIMEOUT;
-        while waiting.strong_count() > 0 || told(&dir).len() < 2 {
+        while waiting.strong_count() > 0 || read_summary(&dir).len() < 2 {
             assert!(Instant::now() < deadline, "the writer never finished");
             std::thread::yield_now();
         }
-        assert_eq!(told(&dir), ["1 lost", "after"]);
+        assert_eq!(read_summary(&dir), ["1 lost", "after"]);
     }
 
     #[test]
@@ -262,18 +266,18 @@ mod tests {
         let history = open(&dir, limits);
         let popular = Id::of(&[b"popular"]);
         for _ in 0..200 {
-            history.note(move |book| {
-                if !book.knows(&popular) {
-                    book.write(Some(popular), &seen("popular"));
+            history.note(move |writer| {
+                if !writer.knows(&popular) {
+                    writer.write(Some(popular), &seen("popular"));
                 }
-                book.write(None, &seen(&"x".repeat(400)));
-                book.settle(1_000, true);
+                writer.write(None, &seen(&"x".repeat(400)));
+                writer.settle(1_000, true);
             });
         }
         history.close();
-        let told = told(&dir);
-        assert!(told.len() < 40, "{}", told.len());
-        let first = told.iter().position(|one| one == "popular");
-        assert!(first.is_some_and(|first| first < 20), "{told:?}");
+        let summary = read_summary(&dir);
+        assert!(summary.len() < 40, "{}", summary.len());
+        let first = summary.iter().position(|one| one == "popular");
+        assert!(first.is_some_and(|first| first < 20), "{summary:?}");
     }
 }

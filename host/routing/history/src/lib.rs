@@ -16,8 +16,8 @@
 //! let history = History::open(dir.path(), Limits::default(), || 1_764_000_000_000)?;
 //! history.record(Stimulus { reflex: "back-off".into(), intensity: 0.9 });
 //! history.close();
-//! for told in read(dir.path())? {
-//!     if let Told::Record(entry) = told? && let Some(stimulus) = entry.get::<Stimulus>() {
+//! for line in read(dir.path())? {
+//!     if let Told::Record(entry) = line? && let Some(stimulus) = entry.get::<Stimulus>() {
 //!         assert_eq!(stimulus?.reflex, "back-off");
 //!     }
 //! }

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Notes that wait, at most; what comes then is left out and counted.
+/// Capacity of the queue. Further notes are dropped and counted.
 const WAITING_MAX: usize = 8_192;
 
-/// What is to be done with the book, and when it was handed over.
+/// A closure for the writer thread, and when it was queued.
 pub(crate) struct Note {
     pub(crate) at_ms: u64,
     pub(crate) take: Box<dyn FnOnce(&mut Writer) + Send>,
@@ -18,16 +18,16 @@ pub(crate) struct Note {
 struct Waiting {
     notes: VecDeque<Note>,
     lost: u64,
-    /// Whether the writer waits to be woken. Waking costs a caller microseconds, so
-    /// it is done once for a burst.
+    /// Whether the writer is waiting. Waking it costs a caller microseconds, so that is done once
+    /// per burst.
     is_asleep: bool,
     is_closed: bool,
 }
 
-/// What the writer takes at once.
+/// The notes that the writer takes at once.
 pub(crate) struct Batch {
     pub(crate) notes: VecDeque<Note>,
-    /// Notes that found no room before these.
+    /// Notes dropped since the last batch.
     pub(crate) lost: u64,
     pub(crate) is_closed: bool,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// False when there was no room.
+    /// Queues a note. Returns false if the queue is full or closed.
     pub(crate) fn push(&self, note: Note) -> bool {
         let mut waiting = self.lock();
         if waiting.is_closed || waiting.notes.len() >= WAITING_MAX {
@@ -56,12 +56,12 @@ impl Queue {
         true
     }
 
-    /// Everything that waits; waits for something for as long as `patience`.
-    pub(crate) fn take(&self, patience: Duration) -> Batch {
+    /// Takes all queued notes, waiting up to `timeout` if there are none.
+    pub(crate) fn take(&self, timeout: Duration) -> Batch {
         let mut waiting = self.lock();
         if waiting.notes.is_empty() && !waiting.is_closed {
             waiting.is_asleep = true;
-            waiting = self.wait(waiting, patience);
+            waiting = self.wait(waiting, timeout);
             waiting.is_asleep = false;
         }
         Batch {
@@ -71,7 +71,7 @@ impl Queue {
         }
     }
 
-    /// Lets notes gather for a while, unless it is closed.
+    /// Sleeps so that notes accumulate. Closing the queue ends the sleep.
     pub(crate) fn gather(&self, pause: Duration) {
         let waiting = self.lock();
         if !waiting.is_closed {
@@ -79,7 +79,7 @@ impl Queue {
         }
     }
 
-    /// Takes nothing more; what waits is still written.
+    /// Rejects new notes; queued ones are still written.
     pub(crate) fn close(&self) {
         self.lock().is_closed = true;
         self.wake.notify_one();

@@ -8,30 +8,30 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
-/// What a line tells.
+/// A parsed history line.
 #[derive(Clone, Debug)]
 pub enum Told {
     /// A record.
     Record(Entry),
-    /// What the record of this id tells of happened again.
+    /// Repeats of an earlier record.
     Again {
-        /// The record's; it may come later, or have been dropped.
+        /// The record's id. The record may come later in the file, or have been deleted.
         id: Id,
         /// The last time, in milliseconds since the epoch.
         at_ms: u64,
         /// How often, and since when.
         again: Again,
     },
-    /// So many notes were left out.
+    /// A count of dropped notes.
     Lost {
-        /// Until when, in milliseconds since the epoch.
+        /// When they were counted, in milliseconds since the epoch.
         at_ms: u64,
         /// How many.
         count: u64,
     },
 }
 
-/// All files of a folder, oldest first; nothing when it is not there.
+/// Reads all history files of a folder, oldest first. A missing folder is empty.
 ///
 /// # Errors
 /// When the folder cannot be read.
@@ -48,8 +48,7 @@ pub fn read(dir: &Path) -> io::Result<Reader> {
     })
 }
 
-/// What the files tell, in their order. Ends at the first file that cannot be read,
-/// with the error.
+/// An iterator over the lines of all files. It ends after the first I/O error.
 pub struct Reader {
     paths: VecDeque<PathBuf>,
     lines: Option<Lines<BufReader<File>>>,
@@ -59,7 +58,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Bytes that were read, and that there were when it began.
+    /// Returns the bytes read so far, and the total size when reading started.
     pub fn progress(&self) -> (u64, u64) {
         let read = self.read + self.lines.as_ref().map_or(0, |lines| lines.read);
         (read.min(self.bytes), self.bytes)
@@ -83,12 +82,12 @@ impl Iterator for Reader {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some(told) = self.lines.as_mut().and_then(Iterator::next) {
-                if told.is_err() {
+            if let Some(parsed) = self.lines.as_mut().and_then(Iterator::next) {
+                if parsed.is_err() {
                     self.paths.clear();
                     self.finish();
                 }
-                return Some(told);
+                return Some(parsed);
             }
             self.finish();
             let path = self.paths.pop_front()?;
@@ -104,7 +103,7 @@ impl Iterator for Reader {
     }
 }
 
-/// What one file tells, or any bytes.
+/// An iterator over the history lines of one file or other reader.
 pub struct Lines<R> {
     from: R,
     line: Vec<u8>,
@@ -113,7 +112,7 @@ pub struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
-    /// From the beginning of these.
+    /// Starts at the reader's current position.
     pub fn of(from: R) -> Self {
         Self {
             from,
@@ -123,7 +122,7 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// Reads a line; false at the end, and at a line that has none yet.
+    /// Reads a line. Returns false at the end of the input, or at an incomplete last line.
     fn fill(&mut self) -> io::Result<bool> {
         self.line.clear();
         let limit = LINE_BYTES_MAX as u64;
@@ -139,7 +138,7 @@ impl<R: BufRead> Lines<R> {
         if (read as u64) < limit {
             return Ok(false);
         }
-        // Longer than any that was written: its rest tells nothing.
+        // The writer never produces a line this long, so skip it as damaged.
         self.line.clear();
         let rest = self.from.skip_until(b'\n')?;
         self.read += rest as u64;
@@ -157,15 +156,15 @@ impl<R: BufRead> Iterator for Lines<R> {
                 Ok(false) => return None,
                 Err(error) => return Some(Err(error)),
             }
-            match told(&self.line) {
-                Some(told) => return Some(Ok(told)),
+            match parse_line(&self.line) {
+                Some(parsed) => return Some(Ok(parsed)),
                 None => self.damaged += 1,
             }
         }
     }
 }
 
-fn told(line: &[u8]) -> Option<Told> {
+fn parse_line(line: &[u8]) -> Option<Told> {
     let entry: Entry = serde_json::from_slice(line).ok()?;
     let at_ms = entry.at_ms;
     match entry.kind() {
@@ -191,32 +190,28 @@ mod tests {
         const KIND: &'static str = "a/1";
     }
 
-    /// Three whole lines of every sort.
+    /// One complete line of each kind.
     fn whole() -> Vec<u8> {
         let mut lines = Vec::new();
         let id = Id::of(&[b"a"]);
         let mut again = Again::first::<String>(1, "evt-1");
         again.count = 3;
-        assert!(record::write(("a/1", 1, Some(id)), &["x\n"], &mut lines));
-        assert!(record::write((AGAIN, 2, Some(id)), &again, &mut lines));
-        assert!(record::write(
-            (LOST, 3, None),
-            &Lost { count: 4 },
-            &mut lines
-        ));
+        assert!(record::write("a/1", 1, Some(id), &["x\n"], &mut lines));
+        assert!(record::write(AGAIN, 2, Some(id), &again, &mut lines));
+        assert!(record::write(LOST, 3, None, &Lost { count: 4 }, &mut lines));
         lines
     }
 
-    /// What is read, in short, and how many lines were damaged.
+    /// Returns a summary of each line, and the number of damaged lines.
     fn read_all(bytes: &[u8]) -> (Vec<String>, u64) {
         let mut lines = Lines::of(bytes);
-        let short = |told: io::Result<Told>| match told.unwrap() {
+        let short = |parsed: io::Result<Told>| match parsed.unwrap() {
             Told::Record(entry) => format!("{} at {}", entry.kind(), entry.at_ms),
             Told::Again { at_ms, again, .. } => format!("{} again at {at_ms}", again.count),
             Told::Lost { at_ms, count } => format!("{count} lost at {at_ms}"),
         };
-        let told = lines.by_ref().map(short).collect();
-        (told, lines.damaged)
+        let parsed = lines.by_ref().map(short).collect();
+        (parsed, lines.damaged)
     }
 
     #[test]
@@ -226,8 +221,8 @@ mod tests {
         let mut long = vec![b'x'; LINE_BYTES_MAX + 7];
         long.push(b'\n');
         for damage in [b"{}\n".to_vec(), b"\0\0\n".to_vec(), b"\n".to_vec(), long] {
-            let (told, damaged) = read_all(&[&damage[..], &whole()].concat());
-            assert_eq!((told.len(), damaged), (3, 1));
+            let (parsed, damaged) = read_all(&[&damage[..], &whole()].concat());
+            assert_eq!((parsed.len(), damaged), (3, 1));
         }
     }
 
@@ -237,8 +232,8 @@ mod tests {
             let whole = whole();
             let cut = &whole[..cut.index(whole.len())];
             let lines = cut.iter().filter(|byte| **byte == b'\n').count();
-            let (told, damaged) = read_all(cut);
-            prop_assert_eq!((told.len(), damaged), (lines, 0));
+            let (parsed, damaged) = read_all(cut);
+            prop_assert_eq!((parsed.len(), damaged), (lines, 0));
         }
 
         #[test]
@@ -247,8 +242,8 @@ mod tests {
             line in "(\\{|\\}|\"kind\":|\"at\":|\"id\":|\"what\":|\"again/1\"|-?[0-9]{1,20}|,|null|\\[|\\]){0,16}",
         ) {
             for begin in [bytes, line.into_bytes()] {
-                let (told, _) = read_all(&[&begin[..], b"\n", &whole()].concat());
-                prop_assert!(told.ends_with(&read_all(&whole()).0));
+                let (parsed, _) = read_all(&[&begin[..], b"\n", &whole()].concat());
+                prop_assert!(parsed.ends_with(&read_all(&whole()).0));
             }
         }
     }

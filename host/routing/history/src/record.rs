@@ -6,22 +6,22 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::fmt;
 
-/// Bytes of a line, at most; what is longer is not written and not read.
+/// Maximum length of a line in bytes. Longer ones are neither written nor read.
 pub const LINE_BYTES_MAX: usize = 1024 * 1024;
 
-/// What happened again, counted.
+/// The kind of a line that counts repeats.
 pub(crate) const AGAIN: &str = "again/1";
-/// How much could not be written.
+/// The kind of a line that counts dropped notes.
 pub(crate) const LOST: &str = "lost/1";
 
-/// Something that is kept.
+/// A type that can be stored in the history.
 pub trait Record: Serialize + DeserializeOwned {
-    /// Name of the kind with its version, for example `question/1`. A type that no
-    /// longer reads what was written before needs another one.
+    /// Name and version of the kind, for example `question/1`. Change it when the type can no
+    /// longer read old records.
     const KIND: &'static str;
 }
 
-/// By what a record is found again; see [`Writer::id`](crate::Book::id).
+/// The id by which repeats refer to a record; see [`Writer::id`](crate::Writer::id).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Id([u8; 16]);
 
@@ -30,7 +30,7 @@ impl Id {
     pub fn of(parts: &[&[u8]]) -> Self {
         let mut context = Context::new(&SHA256);
         for part in parts {
-            // With its length, so that no two lists of parts are one.
+            // The length prefix makes different splits hash differently.
             context.update(&(part.len() as u64).to_le_bytes());
             context.update(part);
         }
@@ -76,27 +76,27 @@ struct OutputLine<'a, W> {
     what: &'a W,
 }
 
-/// A record as it was read; [`Entry::get`] makes it what it was.
+/// A record that is not deserialized yet; see [`Entry::get`].
 #[derive(Clone, Debug, Deserialize)]
 pub struct Entry {
     kind: String,
     /// When, in milliseconds since the epoch.
     #[serde(rename = "at")]
     pub at_ms: u64,
-    /// By what it is found again, if by anything.
+    /// Its id, if it can have repeats.
     #[serde(default)]
     pub id: Option<Id>,
     what: Box<RawValue>,
 }
 
-/// Something that was recorded before, and happened again.
+/// A count of repeats of an earlier record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Again {
     /// How many times.
     pub count: u64,
     /// The first time, in milliseconds since the epoch; the entry has the last.
     pub since: u64,
-    /// Name of the first event, for who wants to look one up.
+    /// Name of the first repeat's audit event.
     pub event: String,
     /// Kind of the record.
     #[serde(default)]
@@ -104,7 +104,7 @@ pub struct Again {
 }
 
 impl Again {
-    /// Nothing of this kind yet.
+    /// Starts a count of zero for records of kind `R`.
     pub(crate) fn first<R: Record>(since: u64, event: &str) -> Self {
         Self {
             count: 0,
@@ -114,23 +114,23 @@ impl Again {
         }
     }
 
-    /// Whether records of this kind are meant.
+    /// Whether the repeated record is of kind `R`.
     pub fn is_of<R: Record>(&self) -> bool {
         self.of == R::KIND
     }
 }
 
-/// How much could not be written.
+/// A count of dropped notes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lost {
     pub(crate) count: u64,
 }
 
 impl Entry {
-    /// The record, if it is of this kind.
+    /// Deserializes the record, if it is of kind `R`.
     ///
     /// # Errors
-    /// When it says it is, and cannot be read as one.
+    /// When it is of that kind but malformed.
     pub fn get<R: Record>(&self) -> Option<Result<R, serde_json::Error>> {
         (self.kind == R::KIND).then(|| self.read())
     }
@@ -145,9 +145,11 @@ impl Entry {
     }
 }
 
-/// Adds a line. False, with nothing added, when it would be too long or is no JSON.
+/// Appends a line. Returns false, and appends nothing, if it is too long or fails to serialize.
 pub(crate) fn write<W: Serialize>(
-    (kind, at_ms, id): (&str, u64, Option<Id>),
+    kind: &str,
+    at_ms: u64,
+    id: Option<Id>,
     what: &W,
     lines: &mut Vec<u8>,
 ) -> bool {
@@ -189,9 +191,9 @@ mod tests {
     fn what_is_too_long_leaves_nothing_behind() {
         let mut lines = b"before\n".to_vec();
         let long = "x".repeat(LINE_BYTES_MAX);
-        assert!(!write(("a/1", 1, None), &long, &mut lines));
+        assert!(!write("a/1", 1, None, &long, &mut lines));
         assert_eq!(lines, b"before\n");
-        assert!(write(("a/1", 1, None), &"short", &mut lines));
+        assert!(write("a/1", 1, None, &"short", &mut lines));
         let line = r#"{"kind":"a/1","at":1,"what":"short"}"#;
         assert_eq!(
             String::from_utf8(lines).unwrap(),

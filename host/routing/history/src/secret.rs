@@ -14,24 +14,23 @@ use std::path::{Path, PathBuf};
 
 use crate::record::Id;
 
-/// Folder of the keys, in that of the history.
+/// The key folder, inside the history folder.
 const KEYS: &str = "keys";
 
-/// A text that only the key of its subject opens: nonce and ciphertext in base64.
+/// A text encrypted with its subject's key: nonce and ciphertext in base64.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Sealed(String);
 
-/// The keys of all subjects. A subject is whoever a text is of, for example a
-/// SPIFFE id.
+/// The keys of all subjects. A subject is the owner of a text, such as a SPIFFE id.
 pub struct Secrets {
     dir: PathBuf,
-    /// Those that were used lately; see [`Secrets::let_go`].
+    /// Recently used keys; see [`Secrets::let_go`].
     known: HashMap<String, Option<LessSafeKey>>,
 }
 
 impl Secrets {
-    /// The keys beside the history of this folder. Nothing is read or made yet.
+    /// Refers to the keys of a history folder, without any I/O yet.
     pub fn of(history: &Path) -> Self {
         Self {
             dir: history.join(KEYS),
@@ -39,10 +38,10 @@ impl Secrets {
         }
     }
 
-    /// Seals a text with its subject's key, which is made if there is none.
+    /// Encrypts a text with its subject's key, creating the key if needed.
     ///
     /// # Errors
-    /// When the key cannot be read or made.
+    /// When the key cannot be read or created.
     pub fn seal(&mut self, subject: &str, text: &str) -> io::Result<Sealed> {
         if self.key(subject)?.is_none() {
             self.make(subject)?;
@@ -63,10 +62,10 @@ impl Secrets {
         Ok(Sealed(BASE64.encode([&nonce[..], &sealed].concat())))
     }
 
-    /// The text; `None` when its subject's key was destroyed, or is another by now.
+    /// Decrypts a text; `None` if its subject's key was destroyed or replaced.
     ///
     /// # Errors
-    /// When the key is there and cannot be read.
+    /// When the key exists but cannot be read.
     pub fn open(&mut self, subject: &str, sealed: &Sealed) -> io::Result<Option<String>> {
         let Some(key) = self.key(subject)? else {
             return Ok(None);
@@ -82,16 +81,16 @@ impl Secrets {
         Ok(open())
     }
 
-    /// Forgets keys in memory, so that one that was destroyed is not used any more.
+    /// Clears the key cache, so that a destroyed key is no longer used.
     pub fn let_go(&mut self) {
         self.known.clear();
     }
 
-    /// Destroys the key of a subject: its texts are gone for good. False when it had
-    /// none. A mesh that runs makes a new one for what comes later.
+    /// Deletes a subject's key, which erases its texts for good. Returns false if it had none. A
+    /// running mesh creates a new key for later texts.
     ///
     /// # Errors
-    /// When the key is there and cannot be removed.
+    /// When the key exists but cannot be removed.
     pub fn destroy(&mut self, subject: &str) -> io::Result<bool> {
         self.known.remove(subject);
         match fs::remove_file(self.path(subject)) {
@@ -101,7 +100,7 @@ impl Secrets {
     }
 
     fn path(&self, subject: &str) -> PathBuf {
-        // A subject may be longer than a file's name, and hold a slash.
+        // A subject may be too long for a file name, or contain a slash.
         let name = Id::of(&[subject.as_bytes()]);
         self.dir.join(format!("{name}.key"))
     }
@@ -114,7 +113,7 @@ impl Secrets {
         Ok(self.known.get(subject).and_then(Option::as_ref))
     }
 
-    /// Makes a key: in base64, and in the next line whose it is, for people.
+    /// Creates a key file: the key in base64, then the subject for human readers.
     fn make(&self, subject: &str) -> io::Result<()> {
         fs::create_dir_all(&self.dir)?;
         let mut key = [0; 32];
@@ -175,7 +174,7 @@ mod tests {
         assert_eq!(reader.open(ada, &of_ada).unwrap(), None);
         assert_eq!(reader.open(bob, &of_bob).unwrap(), text("fold a boat"));
 
-        // A mesh that runs notices it, and goes on with a new key.
+        // A running mesh notices the deletion, and continues with a new key.
         secrets.let_go();
         let later = secrets.seal(ada, "fold a hat").unwrap();
         reader.let_go();

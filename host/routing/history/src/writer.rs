@@ -13,39 +13,39 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Lines that are gathered before they are written, in bytes.
-const GATHERED_MAX: usize = 256 * 1024;
-/// How long it is only counted that something happened again.
+/// Size of the write buffer in bytes.
+const BUFFER_BYTES_MAX: usize = 256 * 1024;
+/// How long repeats are counted in memory before the count is written.
 const AGAIN_MS: u64 = 60_000;
-/// How long closing may take for what can as well be left out.
+/// Time allowed for optional work during shutdown.
 const CLOSING: Duration = Duration::from_millis(300);
-/// Records that are known again; each takes some sixty bytes.
+/// Maximum number of ids kept for recognising repeats. Each takes about 60 bytes.
 const KNOWN_MAX: usize = 262_144;
 
-/// History, as the writer's thread sees it. Passed to what [`History::note`] is given.
+/// The writer thread's state, which the closures given to [`History::note`] receive.
 ///
 /// [`History::note`]: crate::History::note
 pub struct Writer {
     files: Files,
     secrets: Secrets,
-    /// Whole lines that are not in a file yet.
+    /// Complete lines that are not written yet.
     lines: Vec<u8>,
     now_ms: u64,
     known: HashMap<Id, WrittenAt>,
     again: HashMap<Id, (u64, Again)>,
-    /// Since when something in `again` waits.
+    /// The time of the oldest unwritten repeat.
     again_since_ms: Option<u64>,
     written: u64,
     cpu_budget: CpuBudget,
-    /// Makes ids that nobody can find by guessing what they are of.
+    /// Salts the ids, so that a guessed text cannot be confirmed.
     salt: [u8; 32],
-    /// Set once it is closed: until when the rest may take its time.
+    /// The deadline for optional work, set at shutdown.
     closes_at: Option<Instant>,
     is_failing: bool,
     counters: Arc<Counters>,
 }
 
-/// When, and after how many bytes in all, a record was written.
+/// The time and total byte offset at which a record was written.
 struct WrittenAt {
     at_ms: u64,
     written: u64,
@@ -84,28 +84,27 @@ impl Writer {
         self.now_ms
     }
 
-    /// The id of these parts, in this order, for as long as this process writes: who
-    /// reads the files cannot try texts until one fits.
+    /// Hashes `parts` to an id, with a per-process salt so that a reader of the files cannot
+    /// confirm a guessed text.
     pub fn id(&self, parts: &[&[u8]]) -> Id {
         Id::of(&[&[&self.salt[..]], parts].concat())
     }
 
-    /// Writes a record. With an id it is known from then on.
+    /// Writes a record. With an id, [`Writer::knows`] recognises its repeats.
     pub fn write<R: Record>(&mut self, id: Option<Id>, record: &R) {
-        let head = (R::KIND, self.now_ms, id);
-        if !record::write(head, record, &mut self.lines) {
+        if !record::write(R::KIND, self.now_ms, id, record, &mut self.lines) {
             return self.counters.lost.add(1);
         }
         self.counters.records.add(1);
         if let Some(id) = id {
             self.also_knows(id);
         }
-        if self.lines.len() >= GATHERED_MAX {
+        if self.lines.len() >= BUFFER_BYTES_MAX {
             self.write_out();
         }
     }
 
-    /// Knows what was written just now by this id as well.
+    /// Registers another id for the record that was just written.
     pub fn also_knows(&mut self, id: Id) {
         if self.known.len() >= KNOWN_MAX {
             self.known.clear();
@@ -117,9 +116,8 @@ impl Writer {
         self.known.insert(id, known);
     }
 
-    /// Whether a record of this id was written lately. One that lies in the older half
-    /// of what is kept has to be written anew, so that it is not dropped before what
-    /// refers to it.
+    /// Whether a record with this id was written recently. One in the older half of the retention
+    /// window does not count, so it is written again before its repeats outlive it.
     pub fn knows(&self, id: &Id) -> bool {
         let limits = self.files.limits();
         self.known.get(id).is_some_and(|known| {
@@ -129,8 +127,7 @@ impl Writer {
         })
     }
 
-    /// Counts that something happened again of which there is a record, so that it needs
-    /// none of its own. `event` names it, for who wants to look it up.
+    /// Counts a repeat of the record `id`. `event` is the repeat's audit event.
     pub fn again<R: Record>(&mut self, id: Id, event: &str) {
         let now_ms = self.now_ms;
         self.again_since_ms.get_or_insert(now_ms);
@@ -140,20 +137,18 @@ impl Writer {
         again.count += 1;
     }
 
-    /// Seals a text with its subject's key; `None`, with the reason in the log, when
-    /// that cannot be.
+    /// Encrypts a text with its subject's key. Logs a failure and returns `None`.
     pub fn seal(&mut self, subject: &str, text: &str) -> Option<Sealed> {
         match self.secrets.seal(subject, text) {
             Ok(sealed) => Some(sealed),
             Err(error) => {
-                self.fails(&error);
+                self.log_failure(&error);
                 None
             }
         }
     }
 
-    /// Whether there is time for what can as well be left out: over any longer while
-    /// a twentieth of one processor is spent on notes.
+    /// Whether there is time for optional work. On average, notes get a twentieth of a core.
     pub fn has_time(&mut self) -> bool {
         let now = Instant::now();
         match self.closes_at {
@@ -162,60 +157,58 @@ impl Writer {
         }
     }
 
-    /// Takes a note in.
+    /// Runs a note, and charges its time to the CPU budget.
     pub(crate) fn take(&mut self, now_ms: u64, note: impl FnOnce(&mut Self)) {
-        // Counts of a file end where a clock was set back.
+        // Use the note's own time, even if the clock went back.
         self.now_ms = now_ms;
         let begun = Instant::now();
         note(self);
         self.cpu_budget.spend(begun.elapsed());
     }
 
-    /// So many notes did not get here, or came to nothing.
+    /// Writes a count of dropped notes.
     pub(crate) fn lose(&mut self, count: u64) {
         if count == 0 {
             return;
         }
-        let head = (LOST, self.now_ms, None);
-        record::write(head, &Lost { count }, &mut self.lines);
+        record::write(LOST, self.now_ms, None, &Lost { count }, &mut self.lines);
     }
 
-    /// A note broke off.
+    /// Counts a note that panicked.
     pub(crate) fn fail(&mut self) {
         self.counters.lost.add(1);
         self.lose(1);
     }
 
-    /// Whether counts wait to be written.
+    /// Whether repeat counts are waiting to be written.
     pub(crate) fn has_counts(&self) -> bool {
         !self.again.is_empty()
     }
 
-    /// Brings to the files what is due; `is_quiet`: everything, since nothing more
-    /// comes for now.
+    /// Writes the buffered lines and the repeat counts that are due; all counts if `is_quiet`.
     pub(crate) fn settle(&mut self, now_ms: u64, is_quiet: bool) {
         self.now_ms = now_ms;
         let is_due = |since: u64| now_ms.saturating_sub(since) >= AGAIN_MS;
         if is_quiet || self.again_since_ms.is_some_and(is_due) {
             self.again_since_ms = None;
             for (id, (last_ms, again)) in std::mem::take(&mut self.again) {
-                record::write((AGAIN, last_ms, Some(id)), &again, &mut self.lines);
+                record::write(AGAIN, last_ms, Some(id), &again, &mut self.lines);
             }
         }
         self.write_out();
-        // A key that was destroyed is not used for longer than this.
+        // A destroyed key stays in use only until here.
         self.secrets.let_go();
     }
 
-    /// Drops what is too old, also when nothing is written.
+    /// Deletes expired files, even while nothing is written.
     pub(crate) fn drop_old(&mut self, now_ms: u64) {
         if let Err(error) = self.files.make_room(0, now_ms) {
-            self.fails(&error);
+            self.log_failure(&error);
         }
         self.counters.bytes.set(self.files.bytes());
     }
 
-    /// From now on what can be left out may take no more than a moment in all.
+    /// Starts the shutdown deadline for optional work.
     pub(crate) fn hurry(&mut self) {
         self.closes_at = Some(Instant::now() + CLOSING);
     }
@@ -229,9 +222,9 @@ impl Writer {
             Err(error) => {
                 let lines = self.lines.iter().filter(|byte| **byte == b'\n');
                 self.counters.lost.add(lines.count() as u64);
-                // What was known may be among them.
+                // The lost lines may include known records.
                 self.known.clear();
-                self.fails(&error);
+                self.log_failure(&error);
             }
         }
         self.written += self.lines.len() as u64;
@@ -239,7 +232,7 @@ impl Writer {
         self.lines.clear();
     }
 
-    fn fails(&mut self, error: &io::Error) {
+    fn log_failure(&mut self, error: &io::Error) {
         if !self.is_failing {
             tracing::warn!(%error, "cannot write history; run `kgents check`");
         }

@@ -9,23 +9,21 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// Conversations that are kept: the latest. Each takes some three hundred bytes.
+/// Maximum number of conversations; the oldest is evicted. Each takes about 300 bytes.
 pub const CONVERSATIONS_MAX: usize = 65_536;
-/// Bytes of an id of a context: longer ones, which agents seldom make, are not
-/// kept, so that nobody fills the memory with a few of them.
+/// Maximum length of a context id in bytes. Longer ids are rare, and are ignored to bound memory.
 pub const CONTEXT_BYTES_MAX: usize = 256;
 
 /// Caller and context.
 type Key = (Box<str>, Box<str>);
 
-/// Who has which conversation.
+/// An LRU map from caller and context to the agent that answered last.
 #[derive(Default)]
-pub struct Conversations(Mutex<Held>);
+pub struct Conversations(Mutex<State>);
 
-/// INVARIANT: both maps have the same conversations, each with the turn at which
-/// it was last answered.
+/// INVARIANT: both maps hold the same conversations, with the sequence number of the last answer.
 #[derive(Default)]
-struct Held {
+struct State {
     holders: HashMap<Arc<Key>, (Box<str>, u64)>,
     /// Oldest first.
     turns: BTreeMap<u64, Arc<Key>>,
@@ -33,42 +31,41 @@ struct Held {
 }
 
 impl Conversations {
-    /// Notes that `agent` answered `caller` in a context. The oldest
-    /// conversation goes when there are too many.
+    /// Records that `agent` answered `caller` in a context. Evicts the oldest conversation if full.
     pub fn answered(&self, caller: &str, context: &str, agent: &str) {
         if context.is_empty() || context.len() > CONTEXT_BYTES_MAX {
             return;
         }
         let key = Arc::new((Box::from(caller), Box::from(context)));
-        let mut held = self.0.lock();
-        let turn = held.next;
-        held.next = turn.wrapping_add(1);
-        let before = held.holders.insert(Arc::clone(&key), (agent.into(), turn));
+        let mut state = self.0.lock();
+        let turn = state.next;
+        state.next = turn.wrapping_add(1);
+        let before = state.holders.insert(Arc::clone(&key), (agent.into(), turn));
         if let Some((_, old)) = before {
-            held.turns.remove(&old);
+            state.turns.remove(&old);
         }
-        held.turns.insert(turn, key);
-        if held.holders.len() > CONVERSATIONS_MAX
-            && let Some((_, oldest)) = held.turns.pop_first()
+        state.turns.insert(turn, key);
+        if state.holders.len() > CONVERSATIONS_MAX
+            && let Some((_, oldest)) = state.turns.pop_first()
         {
-            held.holders.remove(&oldest);
+            state.holders.remove(&oldest);
         }
     }
 
-    /// Nobody has this conversation of `caller` any more.
+    /// Removes a conversation of `caller`.
     pub fn ended(&self, caller: &str, context: &str) {
         let key: Key = (caller.into(), context.into());
-        let mut held = self.0.lock();
-        if let Some((_, turn)) = held.holders.remove(&key) {
-            held.turns.remove(&turn);
+        let mut state = self.0.lock();
+        if let Some((_, turn)) = state.holders.remove(&key) {
+            state.turns.remove(&turn);
         }
     }
 
-    /// The agent that answered `caller` last in a context; it may be gone by now.
+    /// Returns the agent that last answered `caller` in a context. It may no longer be registered.
     pub fn holder(&self, caller: &str, context: &str) -> Option<String> {
         let key: Key = (caller.into(), context.into());
-        let held = self.0.lock();
-        let (agent, _) = held.holders.get(&key)?;
+        let state = self.0.lock();
+        let (agent, _) = state.holders.get(&key)?;
         Some(agent.to_string())
     }
 
@@ -77,7 +74,7 @@ impl Conversations {
         self.0.lock().holders.len()
     }
 
-    /// Whether none is.
+    /// Whether there are no conversations.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -88,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_conversation_is_found_by_the_caller_that_has_it_alone() {
+    fn a_conversation_is_visible_only_to_its_caller() {
         let conversations = Conversations::default();
         conversations.answered("user/ada", "c1", "planner");
         let holder = |caller, context| conversations.holder(caller, context);
@@ -98,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_answered_last_has_it() {
+    fn the_last_agent_to_answer_holds_the_conversation() {
         let conversations = Conversations::default();
         conversations.answered("user/ada", "c1", "planner");
         conversations.answered("user/ada", "c1", "booking");
@@ -108,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_ended_is_nobodys_and_others_go_on() {
+    fn ending_a_conversation_leaves_the_others() {
         let conversations = Conversations::default();
         for context in ["c1", "c2"] {
             conversations.answered("user/ada", context, "planner");
@@ -118,12 +115,12 @@ mod tests {
         }
         assert_eq!(conversations.holder("user/ada", "c1"), None);
         assert!(conversations.holder("user/ada", "c2").is_some());
-        let held = conversations.0.lock();
-        assert_eq!((held.turns.len(), held.holders.len()), (1, 1));
+        let state = conversations.0.lock();
+        assert_eq!((state.turns.len(), state.holders.len()), (1, 1));
     }
 
     #[test]
-    fn the_one_that_was_silent_longest_goes_first() {
+    fn the_least_recently_answered_is_evicted() {
         let conversations = Conversations::default();
         for context in 0..CONVERSATIONS_MAX {
             conversations.answered("user/ada", &context.to_string(), "planner");
@@ -134,12 +131,12 @@ mod tests {
         assert!(conversations.holder("user/ada", "0").is_some());
         assert!(conversations.holder("user/ada", "1").is_none());
         assert!(conversations.holder("user/ada", "2").is_some());
-        let held = conversations.0.lock();
-        assert_eq!(held.turns.len(), held.holders.len());
+        let state = conversations.0.lock();
+        assert_eq!(state.turns.len(), state.holders.len());
     }
 
     #[test]
-    fn an_id_without_measure_is_not_kept() {
+    fn an_empty_or_oversized_id_is_ignored() {
         let conversations = Conversations::default();
         conversations.answered("user/ada", &"c".repeat(CONTEXT_BYTES_MAX + 1), "planner");
         conversations.answered("user/ada", "", "planner");

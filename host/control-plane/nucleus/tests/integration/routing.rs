@@ -382,7 +382,7 @@ fn the_reason_names_an_excluded_agent_unless_it_is_hidden() {
         .trainer
         .teach(vec![refuted("secret"), refuted("boats")]);
     let reason = world.decide(text).decision.reason;
-    assert!(reason.contains("; `boats` is left out"), "{reason}");
+    assert!(reason.contains("; `boats` is excluded"), "{reason}");
     assert!(!reason.contains("secret"), "{reason}");
 }
 
@@ -724,7 +724,7 @@ fn a_deprecated_agent_and_its_successor_with_the_same_examples_are_one_answer() 
         };
         let mut state = world.routing.ask(&principal, &request);
         let stays = world.routing.decide(&mut state).unwrap().decision;
-        let fits = format!("`{holder}` has this conversation, and the question fits it");
+        let fits = format!("the conversation stays with `{holder}`, which matches");
         assert!(stays.reason.starts_with(&fits), "{stays:?}");
     }
     world.trainer.teach(vec![ExampleFile {
@@ -756,12 +756,15 @@ fn a_deprecated_agent_answers_while_its_successor_cannot_and_says_so() {
     let tax = Arc::clone(world.registry.directory().agent("tax").unwrap());
     tax.set_status(Status::Failed);
     // A hidden successor is reported as missing.
-    let missing = "there is no successor that you may see";
+    let missing = "has no successor that you may see";
     for (successor, why) in [
         ("tax", "its successor `tax` fails its probes"),
         ("secret", missing),
         ("nobody", missing),
-        ("kites", "its successors are a circle, or more than 4"),
+        (
+            "kites",
+            "its chain of successors is circular or longer than 4",
+        ),
     ] {
         world.registry.put(vec![old_kites(successor)]).unwrap();
         let decision = world.decide("fly silk kites").decision;
@@ -1024,7 +1027,7 @@ fn a_deprecated_agent_is_chosen_only_by_name() {
         examples: vec!["bork bork".into()],
         ..ExampleFile::default()
     }]);
-    let of_kites = "operators' examples give these very words to agent `kites`";
+    let of_kites = "an operator's example assigns this exact text to agent `kites`";
     for (text, agent, why) in [
         ("kites", "kites", "the request names agent `kites`"),
         ("skill-of-kites", "tax", "that only agent `kites` has"),
@@ -1059,7 +1062,7 @@ fn an_explanation_reports_an_untrained_classifier() {
     for name in ["boats", "secret", "tax"] {
         world.registry.remove(name).unwrap();
     }
-    assert!(explained().contains("learnt from the cards yet"));
+    assert!(explained().contains("not trained yet"));
 }
 
 #[test]
@@ -1079,13 +1082,13 @@ fn an_explanation_names_the_successor_that_would_answer() {
     let otherwise = json["explanation"]["otherwise"].as_array().unwrap();
     let anew = otherwise[0].as_str().unwrap();
     assert!(
-        anew.starts_with("decided anew, it would be `tax` by search"),
+        anew.starts_with("as a new request: routed to `tax` by search"),
         "{anew}"
     );
     let is_old = |actual: &serde_json::Value| actual.to_string().contains("kites");
     let (without, with) = otherwise.split_last().unwrap();
     assert!(!with.iter().any(is_old), "{json}");
-    assert_eq!(without, "without `tax`, it is for the deprecated `kites`");
+    assert_eq!(without, "without `tax`: routed to the deprecated `kites`");
 }
 
 #[test]

@@ -11,28 +11,27 @@ use super::similarity::{description, mean};
 use super::{Finding, Kind};
 use crate::vector::{dot, unit};
 
-/// Examples of a skill from which on they tell something together.
+/// Minimum number of examples for a skill to be checked.
 const EXAMPLES_MIN: usize = 3;
-/// How much nearer their common direction has to be to another agent's description than
-/// to their own's, in cosine of the static encoder, which needs no language model. Of
-/// 5,304 random triples of the router's labelled questions, which are worded to be hard
-/// among 243 agents, 14 are misplaced by this, and of 1,494 groups of four none.
-const NEARER: f32 = 0.4;
+/// How much closer the examples' mean must be to another agent's description than to their own, in
+/// static-encoder cosine. On the router's calibration set (243 agents, deliberately hard queries),
+/// this wrongly flags 14 of 5,304 random triples, and none of 1,494 groups of four.
+const MARGIN_MIN: f32 = 0.4;
 
-/// What an agent says of itself beside its examples.
+/// An agent with the vector of its descriptions.
 struct Described<'a> {
     agent: &'a Agent,
     direction: Vec<f32>,
 }
 
-/// Whose description fits some examples best, with the cosines of their own's and of that.
+/// The agent that some examples fit best, with the cosines for their own agent and for that one.
 struct Fits<'a> {
     other: &'a Agent,
     own: f32,
     best: f32,
 }
 
-/// Finds them among all agents.
+/// Finds the skills whose examples all fit another agent.
 pub(crate) fn misplaced(agents: &[&Arc<Agent>], table: &Table) -> Vec<Finding> {
     let all: Vec<Described<'_>> = agents
         .iter()
@@ -47,15 +46,15 @@ pub(crate) fn misplaced(agents: &[&Arc<Agent>], table: &Table) -> Vec<Finding> {
             let texts = skill.examples.iter();
             let examples: Vec<Vec<f32>> =
                 texts.filter_map(|text| unit(table.encode(text))).collect();
-            let fits = elsewhere(&examples, own, &all);
+            let fits = better_fit(&examples, own, &all);
             found.extend(fits.map(|fits| finding(own.agent, skill, &fits)));
         }
     }
     found
 }
 
-/// Where all these examples of an agent belong, if that is clearly somewhere else.
-fn elsewhere<'a>(
+/// Returns the other agent that all these examples clearly fit better, if there is one.
+fn better_fit<'a>(
     examples: &[Vec<f32>],
     own: &Described<'_>,
     all: &[Described<'a>],
@@ -71,7 +70,7 @@ fn elsewhere<'a>(
     let fits = dot(&common, &own.direction);
     let is_nearer =
         |example: &Vec<f32>| dot(example, &other.direction) > dot(example, &own.direction);
-    (best - fits >= NEARER && examples.iter().all(is_nearer)).then_some(Fits {
+    (best - fits >= MARGIN_MIN && examples.iter().all(is_nearer)).then_some(Fits {
         other: other.agent,
         own: fits,
         best,
@@ -150,10 +149,10 @@ mod tests {
         let fleet = Fleet::open(of_descriptions(&agents).unwrap(), None, &()).unwrap();
         let agents: Vec<&Arc<Agent>> = fleet.directory().agents().collect();
         let found = misplaced(&agents, &Table::shipped().unwrap());
-        let told: Vec<(&str, Option<&str>)> = found
+        let pairs: Vec<(&str, Option<&str>)> = found
             .iter()
             .map(|finding| (finding.agent.as_str(), finding.other.as_deref()))
             .collect();
-        assert_eq!(told, [("bicycles", Some("payroll"))]);
+        assert_eq!(pairs, [("bicycles", Some("payroll"))]);
     }
 }

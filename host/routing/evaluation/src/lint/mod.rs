@@ -20,41 +20,40 @@ use self::similarity::Profiles;
 use crate::progress::Told;
 use crate::trial::Trial;
 
-/// Share of a skill's held-out examples that one neighbour has to take.
-const TAKEN: f64 = 0.5;
-/// Held-out examples below which nothing follows from that.
+/// Share of a skill's held-out examples that one other agent must take for a finding.
+const TAKEN_SHARE_MIN: f64 = 0.5;
+/// Minimum number of held-out examples for that finding.
 const HELD_OUT_FEW: usize = 2;
-/// Names that are told of many.
-const NAMES: usize = 3;
+/// Maximum number of names listed in a message.
+const NAMES_MAX: usize = 3;
 
-/// What was looked at, and what was found.
+/// The result of linting a set of cards.
 #[derive(Clone, Debug, Serialize)]
 pub struct Lint {
     /// Agents.
     pub agents: usize,
     /// Their skills.
     pub skills: usize,
-    /// Whose vectors were compared; none: the static encoder's.
+    /// The sentence encoder used for comparisons; `None` for the static encoder.
     pub encoder: Option<String>,
-    /// Share of the cards' texts that models which had not seen them led to their own
-    /// agent.
+    /// Cross-validated share of the cards' texts that are routed to their own agent.
     pub accuracy: Option<f64>,
-    /// Why examples could not be learnt from, where they could not.
+    /// Why training failed, if it did.
     pub unlearnt: Option<String>,
-    /// The gravest first.
+    /// Most severe first.
     pub findings: Vec<Finding>,
 }
 
-/// Something to mend.
+/// A problem with a card.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Finding {
-    /// What it is about.
+    /// The kind of problem.
     pub kind: Kind,
-    /// Whose card.
+    /// The agent whose card it is.
     pub agent: String,
     /// Id of the skill; none when it is about the agent.
     pub skill: Option<String>,
-    /// The agent that is in the way.
+    /// The other agent involved, if any.
     pub other: Option<String>,
     /// What is wrong.
     pub what: String,
@@ -62,27 +61,26 @@ pub struct Finding {
     pub fix: String,
 }
 
-/// What a finding is about, the gravest first.
+/// The kinds of findings, most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// Nothing says what the agent does.
+    /// The card has no skills.
     NoSkills,
-    /// A neighbour gets what the skill's own examples ask for.
+    /// The skill's own examples are routed to another agent.
     OutOfReach,
-    /// Two agents say the same of themselves.
+    /// Two agents have nearly identical cards.
     Alike,
     /// An example that fits another card better.
     Contradiction,
-    /// What the card gives as a name names nobody.
+    /// A name on the card does not route to the agent.
     NoName,
-    /// Too few examples to be learnt from.
+    /// Too few examples to train on.
     FewExamples,
 }
 
 impl Lint {
-    /// Leaves out what is wrong with these agents alone: for cards that nobody here can
-    /// mend. What another agent is in the way of, or in whose way one of them is, stays.
+    /// Drops the findings that involve only these agents, whose cards the user cannot change.
     pub fn forgive(&mut self, agents: &[&str]) {
         let is_forgiven = |name: &String| agents.contains(&name.as_str());
         self.findings.retain(|finding| {
@@ -92,30 +90,30 @@ impl Lint {
     }
 }
 
-/// Looks at all cards.
-pub fn lint(trial: &Trial, told: &dyn Told) -> Lint {
+/// Lints all cards of a trial.
+pub fn lint(trial: &Trial, progress: &dyn Told) -> Lint {
     let directory = trial.fleet().directory();
     let agents: Vec<&Arc<Agent>> = directory.agents().collect();
     let report = trial.model().map(kgents_classifier_training::Model::report);
     let figures = report.map(|report| report.sentences.as_ref().unwrap_or(&report.words));
     let routes = report.map_or(&[] as &[RouteReport], |report| &report.by_route);
-    let learnt = trial.model().map(kgents_classifier_training::Model::lesson);
-    let learnt = learnt.map(examples).unwrap_or_default();
-    let few = agents.iter().flat_map(|agent| few(agent, &learnt));
+    let trained = trial.model().map(kgents_classifier_training::Model::lesson);
+    let trained = trained.map(examples).unwrap_or_default();
+    let few = agents.iter().flat_map(|agent| few(agent, &trained));
     let mut findings: Vec<Finding> = few.collect();
-    let profiles = Profiles::of(trial, &agents, told);
+    let profiles = Profiles::of(trial, &agents, progress);
     let alike = profiles.alike();
-    // Copies take each other's examples, and share a probability until a stranger's is larger:
-    // that is one finding.
+    // Copies take each other's examples, and split their probability until a third agent wins.
+    // Report them once, as copies.
     let is_of_copies = |finding: &Finding| alike.iter().any(|group| group.has(&finding.agent));
     let out_of_reach = routes.iter().filter_map(out_of_reach);
     findings.extend(out_of_reach.filter(|finding| !is_of_copies(finding)));
     findings.extend(contradictions(&profiles, &agents));
     findings.retain(|finding| {
         let other = finding.other.as_ref();
-        other.is_none_or(|other| !are_one(directory, &finding.agent, other))
+        other.is_none_or(|other| !share_responder(directory, &finding.agent, other))
     });
-    findings.extend(similarity::told(&alike, routes));
+    findings.extend(similarity::findings(&alike, routes));
     findings.extend(no_names(directory, &agents));
     findings.sort();
     Lint {
@@ -124,38 +122,37 @@ pub fn lint(trial: &Trial, told: &dyn Told) -> Lint {
         encoder: trial.encoder(),
         accuracy: figures
             .and_then(|figures| figures.accuracy)
-            .map(|accuracy| (accuracy + by_heirs(directory, routes)).min(1.0)),
+            .map(|accuracy| (accuracy + share_to_same_responder(directory, routes)).min(1.0)),
         unlearnt: trial.unlearnt().map(ToString::to_string),
         findings,
     }
 }
 
-/// Whether routing counts two agents as one, since one takes over from the other, or a
-/// third from both.
-fn are_one(directory: &Directory, agent: &str, other: &str) -> bool {
-    let heir = heir(directory, agent);
-    heir.is_some() && heir == self::heir(directory, other)
+/// Whether two agents have the same responder, because one or both are deprecated.
+fn share_responder(directory: &Directory, agent: &str, other: &str) -> bool {
+    let responder = responder(directory, agent);
+    responder.is_some() && responder == self::responder(directory, other)
 }
 
-/// Who answers what an agent is led to: itself, or who takes over from it.
-fn heir<'a>(directory: &'a Directory, agent: &str) -> Option<&'a str> {
+/// Returns the agent that answers for `agent`: its successor, or itself.
+fn responder<'a>(directory: &'a Directory, agent: &str) -> Option<&'a str> {
     let agent = directory.agent(agent)?;
     Some(&successor(directory, agent).unwrap_or(agent).name)
 }
 
-/// Share of the held-out lines that went to another agent which counts as the same.
-fn by_heirs(directory: &Directory, routes: &[RouteReport]) -> f64 {
+/// Returns the share of held-out lines that went to another agent with the same responder.
+fn share_to_same_responder(directory: &Directory, routes: &[RouteReport]) -> f64 {
     let held_out: usize = routes.iter().map(|route| route.held_out).sum();
     let lines = routes.iter().filter_map(|route| {
         let taker = route.taken_by.as_ref()?;
-        are_one(directory, &route.agent, &taker.agent).then_some(taker.lines)
+        share_responder(directory, &route.agent, &taker.agent).then_some(taker.lines)
     });
     lines.sum::<usize>() as f64 / held_out.max(1) as f64
 }
 
-/// Examples that fit another card better: all of a skill's, else some of them.
+/// Finds examples that fit another card better: whole skills first, then single examples.
 fn contradictions(profiles: &Profiles<'_>, agents: &[&Arc<Agent>]) -> Vec<Finding> {
-    // With a damaged table there would be no trial.
+    // A trial exists only if the table loads.
     let table = Table::shipped();
     let all = table.map(|table| misplaced(agents, &table));
     let mut found = all.unwrap_or_default();
@@ -168,11 +165,11 @@ fn contradictions(profiles: &Profiles<'_>, agents: &[&Arc<Agent>]) -> Vec<Findin
     found
 }
 
-/// How many examples were learnt of each agent's skill, those of files and of feedback
-/// among them. Of a skill that is taught it is enough to know that there are enough.
-fn examples<'a>(lesson: &'a TrainingSet) -> BTreeMap<(&'a str, &'a str), usize> {
-    let mut lines = vec![0_usize; lesson.routes.len()];
-    for line in &lesson.lines {
+/// Counts the trained examples per agent and skill, including files and feedback. The count is
+/// capped at [`EXAMPLES_TAUGHT`].
+fn examples<'a>(training_set: &'a TrainingSet) -> BTreeMap<(&'a str, &'a str), usize> {
+    let mut lines = vec![0_usize; training_set.routes.len()];
+    for line in &training_set.lines {
         if let Some(count) = lines.get_mut(line.route as usize) {
             *count += 1;
         }
@@ -185,12 +182,12 @@ fn examples<'a>(lesson: &'a TrainingSet) -> BTreeMap<(&'a str, &'a str), usize> 
         };
         ((&*route.agent, &*route.skill), examples)
     };
-    lesson.routes.iter().zip(lines).map(count).collect()
+    training_set.routes.iter().zip(lines).map(count).collect()
 }
 
-/// Skills that cannot be learnt, since too little is said of them. `learnt`: how many
-/// examples were learnt of each agent's skill, wherever they stand.
-fn few(agent: &Agent, learnt: &BTreeMap<(&str, &str), usize>) -> Vec<Finding> {
+/// Finds an agent's skills with too few examples to train on. `trained` is the result of
+/// [`examples`].
+fn few(agent: &Agent, trained: &BTreeMap<(&str, &str), usize>) -> Vec<Finding> {
     let finding = |kind, skill: Option<&Skill>, what: String, fix: String| Finding {
         kind,
         agent: agent.name.clone(),
@@ -211,8 +208,8 @@ fn few(agent: &Agent, learnt: &BTreeMap<(&str, &str), usize>) -> Vec<Finding> {
         )];
     }
     let count = |skill: &Skill| {
-        let learnt = learnt.get(&(&*agent.name, &*skill.id));
-        skill.examples.len().max(learnt.copied().unwrap_or(0))
+        let trained = trained.get(&(&*agent.name, &*skill.id));
+        skill.examples.len().max(trained.copied().unwrap_or(0))
     };
     let has_few = |skill: &&Skill| count(skill) < EXAMPLES_TAUGHT;
     let few: Vec<&Skill> = skills.iter().filter(has_few).collect();
@@ -241,22 +238,25 @@ fn few(agent: &Agent, learnt: &BTreeMap<(&str, &str), usize>) -> Vec<Finding> {
     vec![finding(Kind::FewExamples, skill, what.join("; "), fix)]
 }
 
-/// The first of some names, and how many more there are.
+/// Lists the first few names, and counts the rest.
 pub(crate) fn some_of<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
-    let more = names.len().saturating_sub(NAMES);
-    let some: Vec<String> = names.take(NAMES).map(|name| format!("`{name}`")).collect();
+    let more = names.len().saturating_sub(NAMES_MAX);
+    let some: Vec<String> = names
+        .take(NAMES_MAX)
+        .map(|name| format!("`{name}`"))
+        .collect();
     match more {
         0 => some.join(", "),
         more => format!("{} and {more} more", some.join(", ")),
     }
 }
 
-/// A skill whose examples go to one neighbour when they are not learnt.
+/// Reports a skill whose held-out examples mostly go to one other agent.
 fn out_of_reach(route: &RouteReport) -> Option<Finding> {
     let taker = route.taken_by.as_ref()?;
-    let is_own = taker.agent == route.agent && taker.cluster == route.cluster;
+    let is_same_agent = taker.agent == route.agent && taker.cluster == route.cluster;
     let share = taker.lines as f64 / route.held_out.max(1) as f64;
-    if is_own || route.held_out < HELD_OUT_FEW || share < TAKEN {
+    if is_same_agent || route.held_out < HELD_OUT_FEW || share < TAKEN_SHARE_MIN {
         return None;
     }
     let (lines, held_out, other) = (taker.lines, route.held_out, &taker.agent);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_and_who_takes_over_from_it_are_one() {
+    fn an_agent_and_its_successor_count_as_one() {
         let card = |name: &str, successor: Option<&str>| {
             let uri = "https://kgents.dev/ext/deprecated/v1";
             let extension = |successor| json!({ "uri": uri, "params": { "successor": successor } });
@@ -321,14 +321,16 @@ mod tests {
         let cards = vec![card("a", Some("new")), card("b", None), card("new", None)];
         let fleet = Fleet::open(cards, None, &()).unwrap();
         let directory = fleet.directory();
-        assert!(are_one(directory, "a", "new") && are_one(directory, "new", "a"));
-        assert!(!are_one(directory, "a", "b") && !are_one(directory, "gone", "gone"));
+        assert!(share_responder(directory, "a", "new") && share_responder(directory, "new", "a"));
+        assert!(
+            !share_responder(directory, "a", "b") && !share_responder(directory, "gone", "gone")
+        );
         let routes = [route(4, "new", 2), route(4, "b", 4)];
-        assert_eq!(by_heirs(directory, &routes), 0.25);
+        assert_eq!(share_to_same_responder(directory, &routes), 0.25);
     }
 
     #[test]
-    fn what_was_taught_beside_the_card_counts_as_its_examples() {
+    fn examples_from_files_and_feedback_count() {
         let cook = Described {
             name: "cook".to_owned(),
             description: "Cooks".to_owned(),
@@ -367,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_here_can_mend_is_left_out() {
+    fn findings_about_forgiven_agents_are_dropped() {
         let finding = |agent: &str, other: Option<&str>| Finding {
             kind: Kind::Alike,
             agent: agent.to_owned(),

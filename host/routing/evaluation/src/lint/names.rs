@@ -8,7 +8,7 @@ use kgents_search::words::normalise;
 
 use super::{Finding, Kind, some_of};
 
-/// One finding of each agent with names that are none.
+/// Reports each agent that has names on its card that do not route to it.
 pub(crate) fn no_names(directory: &Directory, agents: &[&Arc<Agent>]) -> Vec<Finding> {
     let no_names = |agent: &&Arc<Agent>| {
         let card = &agent.card;
@@ -19,11 +19,11 @@ pub(crate) fn no_names(directory: &Directory, agents: &[&Arc<Agent>]) -> Vec<Fin
             let mut named = directory.exact(&normal);
             named.any(|(named, _)| named.name == agent.name)
         };
-        let none: Vec<&str> = names
+        let unroutable: Vec<&str> = names
             .map(String::as_str)
             .filter(|name| !is_called(name))
             .collect();
-        (!none.is_empty()).then(|| finding(agent, &none))
+        (!unroutable.is_empty()).then(|| finding(agent, &unroutable))
     };
     agents.iter().filter_map(no_names).collect()
 }
@@ -53,7 +53,7 @@ mod tests {
     use kgents_a2a::Skill;
 
     #[test]
-    fn a_sentence_for_an_id_is_told() {
+    fn a_sentence_as_a_skill_id_is_reported() {
         let agent = |name: &str, id: &str| Described {
             name: name.to_owned(),
             description: "Stores photos".to_owned(),

@@ -14,32 +14,31 @@ use crate::progress::{Step, Told};
 use crate::trial::Trial;
 use crate::vector::{dot, unit};
 
-/// Cosine of what two agents say of themselves from which on they are alike. Chosen
-/// by judgement, to name copies and leave neighbours alone; not fitted.
+/// Minimum cosine between two agents' texts for them to count as near-duplicates. Chosen by
+/// judgement to flag copies but not related agents; not fitted.
 const ALIKE_SENTENCES: f32 = 0.85;
 /// The same in the static encoder, whose cosines are higher.
 const ALIKE_WORDS: f32 = 0.92;
-/// How much nearer an example has to be to another agent's description than to its
-/// own, in cosine, to contradict its card. Descriptions and questions are worded
-/// differently, so that a good deal may be chance: of the 243 examples of the router's
-/// labelled set, which contradict nothing, none comes above .36.
+/// How much closer, in cosine, an example must be to another agent's description than to its own to
+/// contradict its card. Descriptions and questions are worded differently, so noise is large: the
+/// 243 consistent examples of the router's calibration set reach .36.
 const NEARER_SENTENCES: f32 = 0.4;
-/// The same in the static encoder; there none comes above .57.
+/// The same in the static encoder, where they reach .57.
 const NEARER_WORDS: f32 = 0.6;
 
-/// What each agent says of itself, as a direction.
+/// The vectors of every agent's texts.
 pub(crate) struct Profiles<'a> {
     agents: Vec<Profile<'a>>,
-    /// Cosine from which on two agents are alike.
+    /// Minimum cosine for near-duplicates.
     alike: f32,
-    /// How much nearer another description has to be to contradict.
+    /// Minimum margin for a contradiction.
     nearer: f32,
 }
 
-/// Agents that say the same of themselves.
+/// A group of near-duplicate agents.
 pub(crate) struct Alike<'a> {
     name: &'a str,
-    /// Whom it is alike, with their cosines, the nearest first.
+    /// The other members with their cosines, nearest first.
     others: Vec<(f32, &'a str)>,
 }
 
@@ -78,11 +77,11 @@ impl<'a> Profile<'a> {
                     .map(move |text| (skill, text.as_str()))
             })
             .collect();
-        let said = description(agent);
-        let texts = std::iter::once(said.as_str()).chain(examples.iter().map(|(_, text)| *text));
+        let text = description(agent);
+        let texts = std::iter::once(text.as_str()).chain(examples.iter().map(|(_, text)| *text));
         let texts: Vec<String> = texts.map(str::to_owned).collect();
         let mut directions = trial.directions(&texts).into_iter();
-        let described = directions.next().flatten().filter(|_| !said.is_empty());
+        let described = directions.next().flatten().filter(|_| !text.is_empty());
         let examples: Vec<Example<'a>> = examples
             .into_iter()
             .zip(directions)
@@ -92,7 +91,7 @@ impl<'a> Profile<'a> {
                 direction,
             })
             .collect();
-        let of_examples = examples.iter().filter_map(|it| it.direction.clone());
+        let of_examples = examples.iter().filter_map(|item| item.direction.clone());
         Self {
             agent,
             all: mean(described.iter().cloned().chain(of_examples)),
@@ -103,10 +102,10 @@ impl<'a> Profile<'a> {
 }
 
 impl<'a> Profiles<'a> {
-    /// Of all agents.
-    pub(crate) fn of(trial: &Trial, agents: &[&'a Arc<Agent>], told: &dyn Told) -> Self {
+    /// Encodes the texts of all agents.
+    pub(crate) fn of(trial: &Trial, agents: &[&'a Arc<Agent>], progress: &dyn Told) -> Self {
         let profile = |(done, agent): (usize, &&'a Arc<Agent>)| {
-            told.at(Step::Comparing, done, agents.len());
+            progress.at(Step::Comparing, done, agents.len());
             Profile::of(trial, agent)
         };
         let (alike, nearer) = match trial.encoder() {
@@ -120,12 +119,11 @@ impl<'a> Profiles<'a> {
         }
     }
 
-    /// Agents that say the same of themselves. Who is like one of them belongs to them all,
-    /// so that a hundred copies are one finding. Deprecated ones are left out: whoever takes
-    /// over from them says the same.
+    /// Groups near-duplicate agents transitively, so that a hundred copies are one finding. Skips
+    /// deprecated agents, which are expected to resemble their successors.
     pub(crate) fn alike(&self) -> Vec<Alike<'a>> {
-        let stays = |one: &&Profile<'a>| one.agent.card.deprecated().is_none();
-        let mut left: Vec<&Profile<'a>> = self.agents.iter().filter(stays).collect();
+        let is_current = |one: &&Profile<'a>| one.agent.card.deprecated().is_none();
+        let mut left: Vec<&Profile<'a>> = self.agents.iter().filter(is_current).collect();
         let mut found = Vec::new();
         while let Some((first, others)) = left.split_first() {
             let (first, mut others) = (*first, others.to_vec());
@@ -154,7 +152,7 @@ impl<'a> Profiles<'a> {
         found
     }
 
-    /// Examples that fit another agent's description better than their own's.
+    /// Finds examples that fit another agent's description better than their own agent's.
     pub(crate) fn contradictions(&self) -> Vec<Finding> {
         let mut found = Vec::new();
         for own in &self.agents {
@@ -174,8 +172,7 @@ impl<'a> Profiles<'a> {
                 if let Some((other, cosine)) = best
                     && cosine - fits >= self.nearer
                 {
-                    let cosines = (fits, cosine);
-                    found.push(contradiction(own.agent, example, other, cosines));
+                    found.push(contradiction(own.agent, example, other, fits, cosine));
                 }
             }
         }
@@ -183,19 +180,19 @@ impl<'a> Profiles<'a> {
     }
 }
 
-/// The cosine of what two agents say, if both say something.
+/// Returns the cosine of two agents' texts, if both have a vector.
 fn cosine(one: &Profile<'_>, other: &Profile<'_>) -> Option<f32> {
     Some(dot(one.all.as_ref()?, other.all.as_ref()?))
 }
 
-/// What is told of agents that are alike.
-pub(crate) fn told(groups: &[Alike<'_>], routes: &[RouteReport]) -> Vec<Finding> {
+/// Builds one finding per group of near-duplicates.
+pub(crate) fn findings(groups: &[Alike<'_>], routes: &[RouteReport]) -> Vec<Finding> {
     let taken = taken(routes);
-    let told = |group: &Alike<'_>| alike(group.name, &group.others, &taken);
-    groups.iter().filter_map(told).collect()
+    let finding = |group: &Alike<'_>| alike(group.name, &group.others, &taken);
+    groups.iter().filter_map(finding).collect()
 }
 
-/// What is told of an agent that others, the nearest first, are alike.
+/// Builds the finding for an agent and its near-duplicates, given nearest first.
 fn alike(
     name: &str,
     others: &[(f32, &str)],
@@ -230,7 +227,8 @@ fn contradiction(
     agent: &Agent,
     example: &Example<'_>,
     other: &Agent,
-    (fits, cosine): (f32, f32),
+    fits: f32,
+    cosine: f32,
 ) -> Finding {
     let (other, shown) = (&other.name, clipped(example.text));
     Finding {
@@ -246,16 +244,16 @@ fn contradiction(
     }
 }
 
-/// What a card says beside its examples.
+/// Joins a card's descriptions and skill names, without the examples.
 pub(crate) fn description(agent: &Agent) -> String {
     let skills = agent.card.skills.iter();
     let of_skills = skills.flat_map(|skill| [skill.name.as_str(), skill.description.as_str()]);
     let all = std::iter::once(agent.card.description.as_str()).chain(of_skills);
-    let said: Vec<&str> = all.map(str::trim).filter(|text| !text.is_empty()).collect();
-    said.join(". ")
+    let text: Vec<&str> = all.map(str::trim).filter(|text| !text.is_empty()).collect();
+    text.join(". ")
 }
 
-/// How many examples of the first agent its neighbour, the second, takes.
+/// Counts, per pair of agents, the held-out examples of the first that went to the second.
 fn taken(routes: &[RouteReport]) -> BTreeMap<(&str, &str), usize> {
     let mut taken = BTreeMap::new();
     for route in routes {
@@ -266,7 +264,7 @@ fn taken(routes: &[RouteReport]) -> BTreeMap<(&str, &str), usize> {
     taken
 }
 
-/// The direction of the sum of unit vectors; none of none.
+/// Returns the normalised sum of unit vectors; `None` if there are none.
 pub(crate) fn mean(vectors: impl Iterator<Item = Vec<f32>>) -> Option<Vec<f32>> {
     let sum = vectors.reduce(|sum, vector| {
         let numbers = sum.iter().zip(&vector);
@@ -303,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_like_one_of_them_belongs_to_them_all() {
+    fn near_duplicates_are_grouped_transitively() {
         let described = |name: &str| Described {
             name: name.to_owned(),
             description: "Does things".to_owned(),
@@ -341,7 +339,10 @@ mod tests {
             name: "a",
             others: vec![(0.99, "b"), (0.98, "c")],
         };
-        assert_eq!(["a", "c", "x"].map(|it| group.has(it)), [true, true, false]);
+        assert_eq!(
+            ["a", "c", "x"].map(|item| group.has(item)),
+            [true, true, false]
+        );
     }
 
     #[test]

@@ -24,23 +24,23 @@ use std::path::Path;
 use std::sync::Arc;
 use timeline::{Past, Woken};
 
-/// Runs a rule over what woke reflexes, or would have woken this one, in some part of the
-/// past; beside it `in_force`, if there is one. Both begin without a memory.
+/// Runs `rule` over the events in `span` that would have triggered it, and compares it with the
+/// `deployed` version, if there is one. Both start with empty memory.
 ///
 /// # Errors
-/// [`Error::History`] when it cannot be read, [`Error::Decider`] when nobody can tell how
-/// strong pheromones were.
+/// [`Error::History`] when the history cannot be read, [`Error::Decider`] when pheromone strengths
+/// cannot be computed.
 pub fn replay_reflex(
     history: &Path,
     span: Span,
     pheromones: &Pheromones,
     rule: Arc<dyn Rule>,
-    in_force: Option<Arc<dyn Rule>>,
-    told: &dyn Told,
+    deployed: Option<Arc<dyn Rule>>,
+    progress: &dyn Told,
 ) -> Result<ReflexReplay, Error> {
     let trigger = rule.manifest().trigger.clone();
-    let past = Past::read(history, &trigger, span, told)?;
-    let mut rehearsal = ReflexReplay {
+    let past = Past::read(history, &trigger, span, progress)?;
+    let mut report = ReflexReplay {
         since: timestamp(span.from_ms),
         begins: past.begins_ms.map(timestamp),
         left_out: past.left_out,
@@ -53,57 +53,56 @@ pub fn replay_reflex(
         others: 0,
         beside: None,
     };
-    let mut tried = DryRun::new(rule);
-    // What wakes another sort of rule says nothing of this one.
-    let comparable = in_force.filter(|other| other.manifest().trigger == trigger);
+    let mut candidate = DryRun::new(rule);
+    // A version with another trigger sees other events, so it cannot be compared.
+    let comparable = deployed.filter(|other| other.manifest().trigger == trigger);
     let mut other = comparable.map(DryRun::new);
     let mut cases = Cases::default();
     let (mut differences, mut fired) = (Cases::default(), 0);
     let reads_words =
         |run: &DryRun, woken: &Woken<'_>| woken.missing.filter(|_| run.manifest().reads_words);
     let mut each = |woken: &Woken<'_>| {
-        if let Some(why) = reads_words(&tried, woken) {
-            return rehearsal.leave_open(why, 1, woken.event);
+        if let Some(why) = reads_words(&candidate, woken) {
+            return report.add_undetermined(why, 1, woken.event);
         }
-        rehearsal.woken += 1;
-        let came = came(&mut tried, woken.stimulus);
-        match &came {
+        report.woken += 1;
+        let outcome = react(&mut candidate, woken.stimulus);
+        match &outcome {
             Came::Nothing => {}
-            Came::Did(_) => rehearsal.fired += 1,
-            Came::Fault(_) => rehearsal.faults += 1,
+            Came::Did(_) => report.fired += 1,
+            Came::Fault(_) => report.faults += 1,
         }
         if let Some(other) = &mut other
             && reads_words(other, woken).is_none()
         {
-            let does = self::came(other, woken.stimulus);
+            let does = react(other, woken.stimulus);
             fired += u64::from(matches!(does, Came::Did(_)));
-            if does != came {
-                let would = came.clone();
+            if does != outcome {
+                let would = outcome.clone();
                 differences.add(Difference { would, does }, woken);
             }
         }
-        if came != Came::Nothing {
-            cases.add(came, woken);
+        if outcome != Came::Nothing {
+            cases.add(outcome, woken);
         }
     };
-    let unknown = past.wake(span, pheromones, told, &mut each)?;
+    let unknown = past.wake(span, pheromones, progress, &mut each)?;
     if unknown > 0 {
-        rehearsal.leave_open(Untold::Absent, unknown, None);
+        report.add_undetermined(Untold::Absent, unknown, None);
     }
-    rehearsal.others = cases.others;
-    rehearsal.cases = cases.all();
-    rehearsal.beside = other.map(|other| Beside {
+    report.others = cases.others;
+    report.cases = cases.all();
+    report.beside = other.map(|other| Beside {
         version: other.manifest().version.clone(),
         fired,
         others: differences.others,
         differences: differences.all(),
     });
-    Ok(rehearsal)
+    Ok(report)
 }
 
-/// What a rule makes of something. One that does not answer is told like one that has no
-/// value.
-fn came(run: &mut DryRun, stimulus: &Stimulus) -> Came {
+/// Runs a rule on one stimulus. A rule that fails to run is reported as a fault.
+fn react(run: &mut DryRun, stimulus: &Stimulus) -> Came {
     match run.react(stimulus) {
         Ok(Ok(reaction)) if reaction.fired => Came::Did(reaction.actions),
         Ok(Ok(_)) => Came::Nothing,
@@ -116,7 +115,7 @@ fn came(run: &mut DryRun, stimulus: &Stimulus) -> Came {
 }
 
 impl ReflexReplay {
-    fn leave_open(&mut self, why: Untold, count: u64, event: Option<&str>) {
+    fn add_undetermined(&mut self, why: Untold, count: u64, event: Option<&str>) {
         match self.untold.iter_mut().find(|open| open.why == why) {
             Some(open) => open.count += count,
             None => self.untold.push(Open {

@@ -7,38 +7,41 @@ use kgents_engine::reflexes::{Action, Fault, worded};
 use serde::{Serialize, Serializer};
 use std::collections::HashMap;
 
-/// Different reactions that are told apart; a rule may say another thing each time.
+/// Maximum number of distinct reactions in a report; a rule may react differently every time.
 const CASES_MAX: usize = 1_000;
 
-/// What a rule makes of something that happens.
+/// A rule's reaction to one event.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Came {
     /// Its condition does not hold.
     Nothing,
-    /// It wants this done.
-    Did(#[serde(serialize_with = "in_words")] Vec<Action>),
-    /// An expression has no value, or the rule does not answer.
+    /// It fired with these actions.
+    Did(#[serde(serialize_with = "serialize_actions")] Vec<Action>),
+    /// An expression has no value, or the rule failed to run.
     Fault(Fault),
 }
 
-fn in_words<S: Serializer>(actions: &Vec<Action>, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_actions<S: Serializer>(
+    actions: &Vec<Action>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     worded(actions).serialize(serializer)
 }
 
-/// What a rule would have done, and what the one in force does.
+/// An event on which the candidate and the deployed version react differently.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Difference {
-    /// The one that is tried.
+    /// The candidate's reaction.
     pub would: Came,
-    /// The one in force.
+    /// The deployed version's reaction.
     pub does: Came,
 }
 
-/// Something that came about once or more.
+/// A distinct outcome, with how often it occurred.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Case<T> {
-    /// What.
+    /// The outcome.
     pub came: T,
     /// How often.
     pub count: u64,
@@ -46,62 +49,62 @@ pub struct Case<T> {
     pub first: String,
     /// The last time.
     pub last: String,
-    /// The audit event of the first, where a request woke it.
+    /// The audit event of the first occurrence, if a request triggered it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event: Option<String>,
 }
 
-/// The version in force, on the same.
+/// The deployed version's results on the same events.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Beside {
     /// Its version.
     pub version: String,
     /// How often it fires.
     pub fired: u64,
-    /// Where it makes something else of it; most first, at most a thousand sorts.
+    /// Where it reacts differently; most frequent first, at most 1,000 distinct cases.
     pub differences: Vec<Case<Difference>>,
-    /// How often it differs in yet other ways.
+    /// The number of further differences.
     pub others: u64,
 }
 
-/// What a rule would have done.
+/// The result of replaying history through a rule.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ReflexReplay {
-    /// From when on, RFC 3339.
+    /// Start of the period, RFC 3339.
     pub since: String,
-    /// The oldest moment that history reaches back to; null: it is empty.
+    /// Time of the oldest history record; null if the history is empty.
     pub begins: Option<String>,
-    /// How often there was something to look at.
+    /// How often the rule was triggered.
     pub woken: u64,
-    /// How often it would have done something.
+    /// How often it would have fired.
     pub fired: u64,
-    /// How often it would have had no value.
+    /// How often it would have faulted.
     pub faults: u64,
-    /// What it would have done; most first, at most a thousand sorts.
+    /// Its reactions; most frequent first, at most 1,000 distinct cases.
     pub cases: Vec<Case<Came>>,
-    /// How often something came of it that is in none of these.
+    /// The number of further reactions.
     pub others: u64,
-    /// The version in force; null where there is none, or one that other things wake.
+    /// The deployed version; null if there is none, or it has another trigger.
     pub beside: Option<Beside>,
-    /// Requests of which nobody can tell.
+    /// Requests whose outcome cannot be determined.
     pub untold: Vec<Open>,
-    /// Notes that were left out of history when too much happened at once.
+    /// Records that the history dropped under load.
     pub left_out: u64,
     /// Lines of history that cannot be read.
     pub damaged: u64,
 }
 
-/// Counts what came about, by what it was.
+/// Counts outcomes by their JSON form.
 pub(super) struct Cases<T> {
-    sorts: HashMap<String, Case<T>>,
-    /// How often something came that found no room there.
+    distinct: HashMap<String, Case<T>>,
+    /// Outcomes beyond the first [`CASES_MAX`] distinct ones.
     pub(super) others: u64,
 }
 
 impl<T> Default for Cases<T> {
     fn default() -> Self {
         Self {
-            sorts: HashMap::new(),
+            distinct: HashMap::new(),
             others: 0,
         }
     }
@@ -109,13 +112,13 @@ impl<T> Default for Cases<T> {
 
 impl<T: Serialize> Cases<T> {
     pub(super) fn add(&mut self, came: T, woken: &Woken<'_>) {
-        // Every case has a JSON form, but for numbers that are none.
+        // Only a NaN can fail to serialize.
         let key = serde_json::to_string(&came).unwrap_or_default();
         let at = || timestamp(woken.at_ms);
-        if let Some(case) = self.sorts.get_mut(&key) {
+        if let Some(case) = self.distinct.get_mut(&key) {
             case.count += 1;
             case.last = at();
-        } else if self.sorts.len() < CASES_MAX {
+        } else if self.distinct.len() < CASES_MAX {
             let case = Case {
                 came,
                 count: 1,
@@ -123,15 +126,15 @@ impl<T: Serialize> Cases<T> {
                 last: at(),
                 event: woken.event.map(str::to_owned),
             };
-            self.sorts.insert(key, case);
+            self.distinct.insert(key, case);
         } else {
             self.others += 1;
         }
     }
 
-    /// Most first, and of those that came as often the one that came first.
+    /// Returns the cases, most frequent first, ties by first occurrence.
     pub(super) fn all(self) -> Vec<Case<T>> {
-        let mut all: Vec<Case<T>> = self.sorts.into_values().collect();
+        let mut all: Vec<Case<T>> = self.distinct.into_values().collect();
         all.sort_by(|a, b| b.count.cmp(&a.count).then_with(|| a.first.cmp(&b.first)));
         all
     }

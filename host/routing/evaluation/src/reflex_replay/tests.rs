@@ -28,7 +28,7 @@ static PHEROMONES: LazyLock<Pheromones> = LazyLock::new(|| {
 
 const ADA: &str = "spiffe://mesh.local/users/ada";
 
-/// Denies, with this reason, what a test says; remembers how often it was woken.
+/// A rule that denies when `denies` gives a reason, and counts its runs in its memory.
 struct Fake {
     manifest: Manifest,
     denies: fn(&Stimulus, i64) -> Option<String>,
@@ -89,10 +89,10 @@ fn rule(trigger: Trigger, denies: fn(&Stimulus, i64) -> Option<String>) -> Arc<d
     })
 }
 
-/// Something to note, and when.
+/// A time and a history write.
 type Note = (u64, Box<dyn FnOnce(&mut Writer) + Send>);
 
-/// What was noted, each at its moment, as history.
+/// Writes a history from timed notes.
 fn past(notes: Vec<Note>) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let clock = Arc::new(AtomicU64::new(0));
@@ -114,24 +114,24 @@ fn note(at_ms: u64, note: impl FnOnce(&mut Writer) + Send + 'static) -> Note {
 fn run(
     dir: &tempfile::TempDir,
     (from_ms, to_ms): (u64, u64),
-    tried: Arc<dyn Rule>,
-    in_force: Option<Arc<dyn Rule>>,
+    candidate: Arc<dyn Rule>,
+    deployed: Option<Arc<dyn Rule>>,
 ) -> ReflexReplay {
     let span = Span { from_ms, to_ms };
-    replay_reflex(dir.path(), span, &PHEROMONES, tried, in_force, &()).unwrap()
+    replay_reflex(dir.path(), span, &PHEROMONES, candidate, deployed, &()).unwrap()
 }
 
-/// What it did, and how often.
-fn did(rehearsal: &ReflexReplay) -> Vec<(String, u64)> {
-    let said = |came: &Came| match came {
+/// Returns each deny reason with its count.
+fn did(report: &ReflexReplay) -> Vec<(String, u64)> {
+    let reason = |came: &Came| match came {
         Came::Did(actions) => match &actions[..] {
             [Action::Deny(reason)] => reason.clone(),
             other => panic!("{other:?}"),
         },
         other => format!("{other:?}"),
     };
-    let cases = rehearsal.cases.iter();
-    cases.map(|case| (said(&case.came), case.count)).collect()
+    let cases = report.cases.iter();
+    cases.map(|case| (reason(&case.came), case.count)).collect()
 }
 
 fn request(target: &str) -> RequestRecord {
@@ -168,12 +168,14 @@ fn warning(target: &str, emitted_at_ms: u64) -> PheromoneRecord {
 #[test]
 fn pheromones_fade_as_they_did_and_each_group_is_woken_for_itself() {
     let emit = |target: &'static str, at_ms| {
-        note(at_ms, move |book| book.write(None, &warning(target, at_ms)))
+        note(at_ms, move |writer| {
+            writer.write(None, &warning(target, at_ms))
+        })
     };
     let dir = past(vec![
         emit("a", 10_000),
         emit("b", 12_000),
-        // One that outlived the mesh is there twice.
+        // A pheromone that survived a restart is recorded twice.
         emit("a", 10_000),
     ]);
     let trigger = Trigger::Sense {
@@ -190,24 +192,30 @@ fn pheromones_fade_as_they_did_and_each_group_is_woken_for_itself() {
         )),
         _ => None,
     };
-    let told = run(&dir, (11_000, 60_000), rule(trigger, strong), None);
-    assert_eq!(did(&told), [("b 1".into(), 3), ("a 1".into(), 1)]);
+    let report = run(&dir, (11_000, 60_000), rule(trigger, strong), None);
+    assert_eq!(did(&report), [("b 1".into(), 3), ("a 1".into(), 1)]);
     // Gone below 0.01, after 6.6 half-lives each.
-    assert_eq!((told.woken, told.fired), (12 + 14, 4));
-    assert_eq!(told.cases[0].first, "1970-01-01T00:00:12.000Z");
+    assert_eq!((report.woken, report.fired), (12 + 14, 4));
+    assert_eq!(report.cases[0].first, "1970-01-01T00:00:12.000Z");
 }
 
 #[test]
-fn requests_are_told_with_their_repetitions_and_only_those_that_wake_it() {
+fn matching_requests_are_replayed_with_their_repeats() {
     let (a, b, lost) = (Id::of(&[b"a"]), Id::of(&[b"b"]), Id::of(&[b"lost"]));
     let dir = past(vec![
-        note(1_000, move |book| book.write(Some(a), &request("a"))),
-        note(1_000, move |book| book.write(Some(b), &request("b"))),
-        note(5_000, move |book| book.again::<RequestRecord>(a, "evt-2")),
-        note(6_000, move |book| book.again::<RequestRecord>(a, "evt-3")),
-        note(9_000, move |book| book.again::<RequestRecord>(a, "evt-4")),
-        note(9_000, move |book| {
-            book.again::<RequestRecord>(lost, "evt-5")
+        note(1_000, move |writer| writer.write(Some(a), &request("a"))),
+        note(1_000, move |writer| writer.write(Some(b), &request("b"))),
+        note(5_000, move |writer| {
+            writer.again::<RequestRecord>(a, "evt-2")
+        }),
+        note(6_000, move |writer| {
+            writer.again::<RequestRecord>(a, "evt-3")
+        }),
+        note(9_000, move |writer| {
+            writer.again::<RequestRecord>(a, "evt-4")
+        }),
+        note(9_000, move |writer| {
+            writer.again::<RequestRecord>(lost, "evt-5")
         }),
     ]);
     let trigger = Trigger::Request {
@@ -215,37 +223,37 @@ fn requests_are_told_with_their_repetitions_and_only_those_that_wake_it() {
         from: None,
     };
     let each = |stimulus: &Stimulus, times| Some(format!("{times} at {}", stimulus.now.seconds));
-    let told = run(&dir, (2_000, 60_000), rule(trigger, each), None);
-    // That in the middle has no moment of its own.
+    let report = run(&dir, (2_000, 60_000), rule(trigger, each), None);
+    // The middle repeat has no timestamp, so it is interpolated.
     assert_eq!(
-        did(&told),
+        did(&report),
         [
             ("0 at 5".into(), 1),
             ("1 at 7".into(), 1),
             ("2 at 9".into(), 1)
         ]
     );
-    let [open] = &told.untold[..] else {
-        panic!("{told:?}");
+    let [open] = &report.untold[..] else {
+        panic!("{report:?}");
     };
     assert_eq!((open.why, open.count), (Untold::Absent, 1));
-    assert_eq!(told.cases[0].event.as_deref(), Some("evt-a"));
+    assert_eq!(report.cases[0].event.as_deref(), Some("evt-a"));
 }
 
 #[test]
-fn who_reads_words_is_told_them_or_nothing_is_said() {
-    let (open, kept) = (Id::of(&[b"open"]), Id::of(&[b"kept"]));
+fn a_rule_that_reads_text_needs_the_stored_text() {
+    let (open, record) = (Id::of(&[b"open"]), Id::of(&[b"kept"]));
     let dir = past(vec![
-        note(1_000, move |book| book.write(Some(open), &request("a"))),
-        note(2_000, move |book| {
+        note(1_000, move |writer| writer.write(Some(open), &request("a"))),
+        note(2_000, move |writer| {
             let words = Words {
                 text: "urgent".into(),
                 headers: Vec::new(),
             };
-            let words = book.seal(ADA, &serde_json::to_string(&words).unwrap());
+            let words = writer.seal(ADA, &serde_json::to_string(&words).unwrap());
             assert!(words.is_some());
-            book.write(
-                Some(kept),
+            writer.write(
+                Some(record),
                 &RequestRecord {
                     words,
                     ..request("a")
@@ -270,26 +278,26 @@ fn who_reads_words_is_told_them_or_nothing_is_said() {
             },
         })
     };
-    let told = run(&dir, (0, 9_000), reads(true), None);
-    assert_eq!(did(&told), [("urgent".into(), 1)]);
+    let report = run(&dir, (0, 9_000), reads(true), None);
+    assert_eq!(did(&report), [("urgent".into(), 1)]);
     assert_eq!(
-        (told.untold[0].why, told.untold[0].count),
+        (report.untold[0].why, report.untold[0].count),
         (Untold::Words, 1)
     );
     assert!(run(&dir, (0, 9_000), reads(false), None).untold.is_empty());
 }
 
 #[test]
-fn the_version_in_force_is_tried_beside_it() {
+fn the_deployed_version_is_compared() {
     let change = |at_ms, status| {
-        note(at_ms, move |book| {
+        note(at_ms, move |writer| {
             let change = Change {
                 agent: "a".into(),
                 was: Status::Healthy,
                 status,
                 reason: String::new(),
             };
-            book.write(None, &HealthRecord(change));
+            writer.write(None, &HealthRecord(change));
         })
     };
     let dir = past(vec![
@@ -303,37 +311,37 @@ fn the_version_in_force_is_tried_beside_it() {
         Cause::Health(change) if change.status == Status::Failed => Some("away".to_owned()),
         _ => None,
     };
-    let told = run(
+    let report = run(
         &dir,
         (0, 9_000),
         rule(trigger(), any),
         Some(rule(trigger(), failed)),
     );
-    let beside = told.beside.unwrap();
-    assert_eq!((told.fired, beside.fired), (3, 2));
+    let beside = report.beside.unwrap();
+    assert_eq!((report.fired, beside.fired), (3, 2));
     let [difference] = &beside.differences[..] else {
         panic!("{:?}", beside.differences);
     };
     assert_eq!(difference.came.does, Came::Nothing);
     assert_eq!(difference.first, "1970-01-01T00:00:02.000Z");
     let other = Trigger::Schedule(Schedule::Every(Duration::from_secs(1)));
-    let told = run(
+    let report = run(
         &dir,
         (0, 9_000),
         rule(other, any),
         Some(rule(trigger(), any)),
     );
-    assert_eq!((told.fired, told.beside), (9, None));
+    assert_eq!((report.fired, report.beside), (9, None));
 }
 
 #[test]
 fn what_is_in_none_of_the_cases_is_counted() {
     let every = Trigger::Schedule(Schedule::Every(Duration::from_secs(1)));
     let numbered = |_: &Stimulus, times: i64| Some(times.to_string());
-    let told = run(&past(vec![]), (0, 1_200_000), rule(every, numbered), None);
-    let listed: u64 = told.cases.iter().map(|case| case.count).sum();
-    assert_eq!((told.cases.len(), listed), (1_000, 1_000));
-    assert_eq!((told.fired, told.others), (1_200, 200));
+    let report = run(&past(vec![]), (0, 1_200_000), rule(every, numbered), None);
+    let listed: u64 = report.cases.iter().map(|case| case.count).sum();
+    assert_eq!((report.cases.len(), listed), (1_000, 1_000));
+    assert_eq!((report.fired, report.others), (1_200, 200));
 }
 
 #[test]

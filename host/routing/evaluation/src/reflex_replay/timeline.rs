@@ -17,40 +17,40 @@ use std::collections::{BTreeMap, BinaryHeap, HashMap};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Lines, or moments, between two tellings of how far it is.
-const TOLD_EVERY: u64 = 1 << 12;
+/// Lines or events between two progress reports.
+const PROGRESS_EVERY: u64 = 1 << 12;
 
-/// A moment at which a rule is woken.
+/// An event that triggers a rule.
 pub struct Woken<'a> {
     /// Milliseconds since the epoch.
     pub at_ms: u64,
-    /// What it gets.
+    /// The rule's input.
     pub stimulus: &'a Stimulus,
     /// Name of the request's audit event.
     pub event: Option<&'a str>,
-    /// Why the caller's words are not in it.
+    /// Why the stimulus lacks the request text, if it does.
     pub missing: Option<Untold>,
 }
 
-/// What there was, as far as it wakes rules with this trigger.
+/// The history records that are relevant to one trigger.
 pub struct Past {
     history: PathBuf,
     trigger: Trigger,
-    /// By number and moment: one that outlived the mesh is in history twice.
+    /// Keyed by number and time, because a pheromone that survived a restart is recorded twice.
     signals: BTreeMap<(u64, u64), Pheromone>,
     requests: HashMap<Id, RequestRecord>,
     times: BinaryHeap<Reverse<Times>>,
     changes: Vec<(u64, Change)>,
-    /// The oldest moment that history reaches back to; none: it is empty.
+    /// Time of the oldest record; `None` if the history is empty.
     pub begins_ms: Option<u64>,
-    /// Notes that were left out of history.
+    /// Records that the history dropped.
     pub left_out: u64,
     /// Lines that cannot be read.
     pub damaged: u64,
 }
 
-/// When a request came: `count` times from `at_ms` to `last_ms`. Of more than two within
-/// a minute history has no moments; they are spread evenly.
+/// A request that arrived `count` times from `at_ms` to `last_ms`. The history keeps only the first
+/// and last time of a minute's repeats, so the others are spread evenly.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Times {
     at_ms: u64,
@@ -60,7 +60,7 @@ struct Times {
 }
 
 impl Past {
-    /// Reads all of history: what was emitted, or asked first, before that time matters too.
+    /// Reads the whole history, since pheromones and first requests from before `span` matter too.
     ///
     /// # Errors
     /// [`Error::History`]
@@ -68,7 +68,7 @@ impl Past {
         history: &Path,
         trigger: &Trigger,
         span: Span,
-        told: &dyn Told,
+        progress: &dyn Told,
     ) -> Result<Self, Error> {
         let mut past = Self {
             history: history.to_owned(),
@@ -84,9 +84,9 @@ impl Past {
         let mut lines = kgents_history::read(history).map_err(Error::History)?;
         let mut count = 0;
         while let Some(line) = lines.next() {
-            if count % TOLD_EVERY == 0 {
+            if count % PROGRESS_EVERY == 0 {
                 let (done, of) = lines.progress();
-                told.at(Step::Replaying, done as usize, of as usize);
+                progress.at(Step::Replaying, done as usize, of as usize);
             }
             count += 1;
             past.take(line.map_err(Error::History)?, span);
@@ -101,16 +101,16 @@ impl Past {
             Line::Again { at_ms, .. } | Line::Lost { at_ms, .. } => *at_ms,
         };
         self.begins_ms = Some(self.begins_ms.map_or(at_ms, |begins| begins.min(at_ms)));
-        let counts = (span.from_ms..=span.to_ms).contains(&at_ms);
+        let is_in_span = (span.from_ms..=span.to_ms).contains(&at_ms);
         match line {
             Line::Record(entry) => {
                 let read = if let Some(signal) = entry.get::<PheromoneRecord>() {
-                    signal.map(|kept| self.signal(kept))
+                    signal.map(|record| self.signal(record))
                 } else if let Some(request) = entry.get::<RequestRecord>() {
-                    request.map(|kept| self.request(at_ms, entry.id, kept))
+                    request.map(|record| self.request(at_ms, entry.id, record))
                 } else if let Some(change) = entry.get::<HealthRecord>() {
                     change.map(|HealthRecord(change)| {
-                        if counts {
+                        if is_in_span {
                             self.changes.push((at_ms, change));
                         }
                     })
@@ -128,22 +128,22 @@ impl Past {
                 }));
             }
             Line::Again { .. } => {}
-            Line::Lost { count, .. } if counts => self.left_out += count,
+            Line::Lost { count, .. } if is_in_span => self.left_out += count,
             Line::Lost { .. } => {}
         }
     }
 
-    fn signal(&mut self, kept: PheromoneRecord) {
-        let signal = kept.signal;
+    fn signal(&mut self, record: PheromoneRecord) {
+        let signal = record.signal;
         if matches!(&self.trigger, Trigger::Sense { kind, .. } if *kind == signal.kind) {
-            let key = (kept.number, signal.emitted_at_ms);
+            let key = (record.number, signal.emitted_at_ms);
             self.signals.insert(key, signal);
         }
     }
 
-    fn request(&mut self, at_ms: u64, id: Option<Id>, kept: RequestRecord) {
+    fn request(&mut self, at_ms: u64, id: Option<Id>, record: RequestRecord) {
         if let Some(id) = id {
-            self.requests.insert(id, kept);
+            self.requests.insert(id, record);
             self.times.push(Reverse(Times {
                 at_ms,
                 last_ms: at_ms,
@@ -153,8 +153,8 @@ impl Past {
         }
     }
 
-    /// Tells `each` of every moment that wakes such a rule, in order. Gives back how many
-    /// requests there were of which history has nothing but their number.
+    /// Calls `each` for every triggering event, in time order. Returns the number of repeated
+    /// requests whose original record is missing.
     ///
     /// # Errors
     /// [`Error::History`] when a key cannot be read, [`Error::Decider`].
@@ -162,7 +162,7 @@ impl Past {
         self,
         span: Span,
         pheromones: &Pheromones,
-        told: &dyn Told,
+        progress: &dyn Told,
         each: &mut dyn FnMut(&Woken<'_>),
     ) -> Result<u64, Error> {
         match self.trigger.clone() {
@@ -172,31 +172,35 @@ impl Past {
                 group_by,
             } => {
                 let signals = self.signals.into_values().collect();
-                let air = PheromoneReplay::new(pheromones.clone(), &kind, signals);
-                sense(air, (every, group_by), span, told, each)?;
+                let replay = PheromoneReplay::new(pheromones.clone(), &kind, signals);
+                sense(replay, every, group_by, span, progress, each)?;
             }
-            Trigger::Request { to, from } => return self.ask((to, from), span, told, each),
+            Trigger::Request { to, from } => {
+                return self.replay_requests(to, from, span, progress, each);
+            }
             Trigger::Schedule(schedule) => {
                 schedule_of(&schedule, span, &mut |at_ms| {
-                    simple(at_ms, Cause::Schedule, each);
+                    emit(at_ms, Cause::Schedule, each);
                 });
             }
             Trigger::Health { agent } => {
-                let heeds = |change: &Change| agent.as_ref().is_none_or(|one| *one == change.agent);
+                let matches =
+                    |change: &Change| agent.as_ref().is_none_or(|one| *one == change.agent);
                 let changes = self.changes.into_iter();
-                for (at_ms, change) in changes.filter(|(_, change)| heeds(change)) {
-                    simple(at_ms, Cause::Health(change), each);
+                for (at_ms, change) in changes.filter(|(_, change)| matches(change)) {
+                    emit(at_ms, Cause::Health(change), each);
                 }
             }
         }
         Ok(0)
     }
 
-    fn ask(
+    fn replay_requests(
         mut self,
-        (to, from): (Option<String>, Option<String>),
+        to: Option<String>,
+        from: Option<String>,
         span: Span,
-        told: &dyn Told,
+        progress: &dyn Told,
         each: &mut dyn FnMut(&Woken<'_>),
     ) -> Result<u64, Error> {
         let fits = |request: &Request| {
@@ -218,29 +222,29 @@ impl Past {
             if !(span.from_ms..=span.to_ms).contains(&at_ms) {
                 continue;
             }
-            let Some(kept) = self.requests.get(&times.id) else {
+            let Some(record) = self.requests.get(&times.id) else {
                 unknown += 1;
                 continue;
             };
-            if !fits(&kept.request) {
+            if !fits(&record.request) {
                 continue;
             }
-            if count % TOLD_EVERY == 0 {
-                progress(span, at_ms, told);
+            if count % PROGRESS_EVERY == 0 {
+                report_progress(span, at_ms, progress);
             }
             count += 1;
             let (stimulus, missing) = match opened.entry(times.id) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
-                    let words = words(kept, &mut secrets)?;
-                    new.insert(asked(kept, words))
+                    let words = words(record, &mut secrets)?;
+                    new.insert(request_stimulus(record, words))
                 }
             };
             stimulus.now = moment(at_ms);
             each(&Woken {
                 at_ms,
                 stimulus,
-                event: Some(&kept.event),
+                event: Some(&record.event),
                 missing: *missing,
             });
         }
@@ -248,42 +252,46 @@ impl Past {
     }
 }
 
-/// A caller's words, or why there are none.
-fn words(kept: &RequestRecord, secrets: &mut Secrets) -> Result<Result<Words, Untold>, Error> {
-    let Some(sealed) = &kept.words else {
+/// Decrypts a request's text and headers, or says why they are unavailable.
+fn words(record: &RequestRecord, secrets: &mut Secrets) -> Result<Result<Words, Untold>, Error> {
+    let Some(sealed) = &record.words else {
         return Ok(Err(Untold::Words));
     };
-    let text = secrets.open(&kept.who, sealed).map_err(Error::History)?;
+    let text = secrets.open(&record.who, sealed).map_err(Error::History)?;
     let read = text.and_then(|text| serde_json::from_str(&text).ok());
     Ok(read.ok_or(Untold::Forgotten))
 }
 
-fn asked(kept: &RequestRecord, words: Result<Words, Untold>) -> (Stimulus, Option<Untold>) {
+fn request_stimulus(
+    record: &RequestRecord,
+    words: Result<Words, Untold>,
+) -> (Stimulus, Option<Untold>) {
     let missing = words.as_ref().err().copied();
     let Words { text, headers } = words.unwrap_or_default();
     let request = Request {
         text,
         headers,
-        ..kept.request.clone()
+        ..record.request.clone()
     };
     (stimulus(0, Cause::Request(request)), missing)
 }
 
 fn sense(
-    mut air: PheromoneReplay,
-    (every, group_by): (Duration, Option<GroupBy>),
+    mut replay: PheromoneReplay,
+    every: Duration,
+    group_by: Option<GroupBy>,
     span: Span,
-    told: &dyn Told,
+    progress: &dyn Told,
     each: &mut dyn FnMut(&Woken<'_>),
 ) -> Result<(), Error> {
     let every = u64::try_from(every.as_millis()).unwrap_or(u64::MAX).max(1);
     let (mut at_ms, mut count) = (span.from_ms, 0);
     while at_ms <= span.to_ms {
-        if count % TOLD_EVERY == 0 {
-            progress(span, at_ms, told);
+        if count % PROGRESS_EVERY == 0 {
+            report_progress(span, at_ms, progress);
         }
         count += 1;
-        for stimulus in air.at(at_ms, group_by)? {
+        for stimulus in replay.at(at_ms, group_by)? {
             each(&Woken {
                 at_ms,
                 stimulus: &stimulus,
@@ -291,12 +299,12 @@ fn sense(
                 missing: None,
             });
         }
-        // Without anything in the air there are no groups.
-        let silent = air.silent_until().filter(|_| group_by.is_some());
-        let looks = silent.map_or(1, |until| {
+        // With no active pheromones there are no groups, so skip ahead.
+        let silent = replay.silent_until().filter(|_| group_by.is_some());
+        let intervals = silent.map_or(1, |until| {
             until.saturating_sub(at_ms).div_ceil(every).max(1)
         });
-        at_ms = at_ms.saturating_add(every.saturating_mul(looks));
+        at_ms = at_ms.saturating_add(every.saturating_mul(intervals));
         if at_ms == u64::MAX {
             break;
         }
@@ -304,7 +312,7 @@ fn sense(
     Ok(())
 }
 
-/// All times of a schedule, as if the mesh had run throughout.
+/// Calls `each` for every time of a schedule, as if the mesh had run throughout.
 fn schedule_of(schedule: &Schedule, span: Span, each: &mut dyn FnMut(u64)) {
     match schedule {
         Schedule::Every(every) => {
@@ -325,7 +333,7 @@ fn schedule_of(schedule: &Schedule, span: Span, each: &mut dyn FnMut(u64)) {
     }
 }
 
-fn simple(at_ms: u64, cause: Cause, each: &mut dyn FnMut(&Woken<'_>)) {
+fn emit(at_ms: u64, cause: Cause, each: &mut dyn FnMut(&Woken<'_>)) {
     each(&Woken {
         at_ms,
         stimulus: &stimulus(at_ms, cause),
@@ -342,7 +350,7 @@ fn stimulus(at_ms: u64, cause: Cause) -> Stimulus {
     }
 }
 
-fn progress(span: Span, at_ms: u64, told: &dyn Told) {
+fn report_progress(span: Span, at_ms: u64, progress: &dyn Told) {
     let (done, of) = (at_ms - span.from_ms, span.to_ms - span.from_ms);
-    told.at(Step::Rehearsing, done as usize, of as usize);
+    progress.at(Step::Rehearsing, done as usize, of as usize);
 }

@@ -26,38 +26,38 @@ use kgents_routing::routing::history_record::RouteRecord;
 use std::path::Path;
 use tally::Tally;
 
-/// Lines between two tellings of how far it is.
-const LINES: usize = 256;
+/// Lines between two progress reports.
+const PROGRESS_EVERY: usize = 256;
 
-/// Which part of the past.
+/// A period of history, inclusive at both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// The first moment, in milliseconds since the epoch.
+    /// The start, in milliseconds since the epoch.
     pub from_ms: u64,
-    /// The last.
+    /// The end.
     pub to_ms: u64,
 }
 
-/// Replays the questions in the history of this folder. `anew` is asked for what
-/// decides by words, once, and only if there is any question that needs it; none: nothing does.
+/// Replays the questions in a history folder. Calls `rerouter` at most once, and only if a question
+/// must be routed again from its text. If that returns `None`, such questions are undetermined.
 ///
 /// # Errors
-/// [`Error::History`] when it cannot be read, and what deciding may fail with.
+/// [`Error::History`] when the history cannot be read, and any routing error.
 pub fn replay(
     history: &Path,
     span: Span,
     tried: &Tried,
-    anew: impl FnOnce() -> Result<Option<Rerouter>, Error>,
-    told: &dyn Told,
+    rerouter: impl FnOnce() -> Result<Option<Rerouter>, Error>,
+    progress: &dyn Told,
 ) -> Result<Replay, Error> {
     let mut lines = kgents_history::read(history).map_err(Error::History)?;
     let mut tally = Tally::new(span);
     let mut count = 0;
     while let Some(line) = lines.next() {
         let line = line.map_err(Error::History)?;
-        if count % LINES == 0 {
+        if count % PROGRESS_EVERY == 0 {
             let (done, of) = lines.progress();
-            told.at(Step::Replaying, done as usize, of as usize);
+            progress.at(Step::Replaying, done as usize, of as usize);
         }
         count += 1;
         match line {
@@ -80,16 +80,16 @@ pub fn replay(
     let open = tally.open();
     if !open.is_empty() {
         let mut secrets = Secrets::of(history);
-        let anew = anew()?;
-        for (done, asked) in open.iter().enumerate() {
-            told.at(Step::Routing, done, open.len());
-            let text = secrets.open(&asked.who, &asked.text);
-            let outcome = match (&anew, text.map_err(Error::History)?) {
-                (Some(anew), Some(text)) => anew.decide(tried, asked, &text)?,
+        let rerouter = rerouter()?;
+        for (done, pending) in open.iter().enumerate() {
+            progress.at(Step::Routing, done, open.len());
+            let text = secrets.open(&pending.who, &pending.text);
+            let outcome = match (&rerouter, text.map_err(Error::History)?) {
+                (Some(rerouter), Some(text)) => rerouter.decide(tried, pending, &text)?,
                 (Some(_), None) => Err(Untold::Forgotten),
                 (None, _) => Err(Untold::Words),
             };
-            tally.told(asked, outcome);
+            tally.resolve(pending, outcome);
         }
     }
     Ok(tally.report())

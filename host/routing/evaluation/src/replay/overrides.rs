@@ -4,20 +4,20 @@ use super::Rights;
 use kgents_engine::Router;
 use std::collections::BTreeSet;
 
-/// Settings that are tried on the past. Everything else stays as it was.
+/// The settings to try on past questions. Everything else stays as recorded.
 pub struct Tried {
-    /// Decides: the mesh's own router, or another one.
+    /// The router decider: the mesh's own, or a candidate.
     pub router: Router,
     /// The threshold, 0.0 to 1.0.
     pub accept: Option<f32>,
-    /// The agent for what nobody else takes; `Some(None)`: there is none.
+    /// The fallback agent; `Some(None)` removes it.
     pub fallback: Option<Option<String>>,
-    /// Agents that are not there.
+    /// Agents to remove.
     pub without: BTreeSet<String>,
-    /// Other policies.
+    /// Candidate policies.
     pub policies: Option<Rights>,
-    /// The policies as they are, to tell who may be led to the fallback.
+    /// The current policies, to check access to a new fallback agent.
     pub today: Option<Rights>,
-    /// Whether cards are added or changed: only the words tell whose they are then.
+    /// Whether cards are added or changed. Every question then needs its text.
     pub has_cards: bool,
 }

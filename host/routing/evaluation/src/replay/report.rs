@@ -2,39 +2,37 @@
 
 use serde::Serialize;
 
-/// Where a question is led.
+/// The outcome of routing a question.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Led {
-    /// To whom; none: to nobody.
+    /// The agent that answers, if any.
     pub agent: Option<String>,
-    /// The rung that decided.
+    /// The stage that decided.
     pub method: String,
     /// Calibrated probability, 0.0 to 1.0.
     pub confidence: f32,
 }
 
-/// Why nobody can tell what would have become of a question.
+/// Why the outcome of a question cannot be determined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Untold {
-    /// Its words would have to be weighed again, and were not kept.
+    /// Its text is needed, and was not stored.
     Words,
-    /// The key of its words was destroyed.
+    /// Its text was erased.
     Forgotten,
-    /// It happened again, and what decided it the first time is not there: dropped, or
-    /// there was no time to gather it.
+    /// It is a repeat, and the original record was deleted or never written.
     Absent,
-    /// Whether the caller may be led to the fallback that is tried: the policies of
-    /// then are not at hand.
+    /// Access to the candidate fallback depends on policies that are no longer available.
     Fallback,
-    /// An agent of then is unknown, so policies cannot judge it.
+    /// An agent in its evidence no longer exists, so policies cannot be evaluated for it.
     Unknown,
-    /// Its words are decided otherwise by now, whatever is tried.
+    /// It already routes differently under the current settings.
     Drifted,
 }
 
 impl Untold {
-    /// For people: why, and what would help.
+    /// Explains the cause to the user.
     pub const fn words(self) -> &'static str {
         match self {
             Self::Words => {
@@ -56,26 +54,26 @@ impl Untold {
     }
 }
 
-/// Questions that would have gone elsewhere, from one agent to one other.
+/// The questions that would move from one agent to another.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Difference {
-    /// Who took them; null: nobody.
+    /// The agent that answered; null if none did.
     pub was: Option<String>,
-    /// Who would have; null: nobody.
+    /// The agent that would answer; null if none would.
     pub would_be: Option<String>,
     /// How many.
     pub count: u64,
     /// The audit event of one of them.
     pub event: String,
-    /// How sure that one was, 0 to 1.
+    /// That question's recorded confidence, 0 to 1.
     pub confidence: f64,
-    /// How sure it would have been.
+    /// Its confidence under the candidate settings.
     pub would_be_confidence: f64,
-    /// The rung that would have decided it.
+    /// The stage that would decide it.
     pub method: String,
 }
 
-/// Questions of which nobody can tell, for one reason.
+/// The questions that are undetermined for one reason.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Open {
     /// Why.
@@ -86,25 +84,25 @@ pub struct Open {
     pub event: String,
 }
 
-/// What came of it all.
+/// The result of a routing replay.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Replay {
-    /// From when on, RFC 3339.
+    /// Start of the period, RFC 3339.
     pub since: String,
-    /// Questions of that time.
+    /// Questions in the period.
     pub questions: u64,
-    /// Those of which can be told what would have become.
+    /// Questions whose outcome could be determined.
     pub replayed: u64,
-    /// Those that would have gone elsewhere.
+    /// Questions whose agent would change.
     pub differ: u64,
-    /// Where to; most first.
+    /// The changes, most frequent first.
     pub differences: Vec<Difference>,
-    /// The rest.
+    /// The undetermined questions, by reason.
     pub untold: Vec<Open>,
-    /// Questions that were left out of history when too much happened at once.
+    /// Questions that the history dropped under load.
     pub left_out: u64,
     /// Lines of history that cannot be read.
     pub damaged: u64,
-    /// The oldest moment that history reaches back to, RFC 3339; null: it is empty.
+    /// Time of the oldest history record, RFC 3339; null if the history is empty.
     pub begins: Option<String>,
 }

@@ -11,13 +11,13 @@ use crate::trial::{Question, Trial};
 use kgents_exchange::ports::Rule;
 use kgents_routing::routing::method_name;
 
-/// Two trials that differ in what is tried.
+/// Two trials that differ only in the settings under test.
 pub struct Rerouter {
-    /// As things are.
+    /// The current settings.
     pub today: Trial,
-    /// As they are tried.
+    /// The candidate settings.
     pub tried: Trial,
-    /// The trust domain whose callers policies know by their names.
+    /// The mesh's trust domain, whose callers policies refer to by short name.
     pub home: String,
 }
 
@@ -25,26 +25,26 @@ impl Rerouter {
     pub(super) fn decide(
         &self,
         tried: &Tried,
-        asked: &PendingQuestion,
+        pending: &PendingQuestion,
         text: &str,
     ) -> Result<Result<Led, Untold>, Error> {
-        let Some(who) = principal(&asked.who, &self.home) else {
+        let Some(who) = principal(&pending.who, &self.home) else {
             return Ok(Err(Untold::Unknown));
         };
-        let rule = asked.rule.as_ref();
+        let rule = pending.rule.as_ref();
         let question = Question {
             text,
-            holder: asked.holder.as_deref(),
+            holder: pending.holder.as_deref(),
             rule: rule.map(|rule| Rule {
                 name: &rule.rule,
                 agent: &rule.agent,
             }),
         };
-        let before = self.today.decide_for(&who, question, asked.accept)?;
-        if before.agent != asked.led.agent {
+        let before = self.today.decide_for(&who, question, pending.accept)?;
+        if before.agent != pending.led.agent {
             return Ok(Err(Untold::Drifted));
         }
-        let accept = tried.accept.unwrap_or(asked.accept);
+        let accept = tried.accept.unwrap_or(pending.accept);
         let after = self.tried.decide_for(&who, question, accept)?;
         Ok(Ok(Led {
             method: method_name(&after).to_owned(),

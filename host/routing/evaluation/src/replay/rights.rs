@@ -11,48 +11,47 @@ use kgents_store::store::Store;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Policies, with the agents that they are about.
+/// A policy set with the agents that it applies to.
 #[derive(Clone)]
 pub struct Rights {
-    /// Judges.
+    /// The policy evaluator.
     pub policy: Arc<dyn Policy>,
-    /// The agents, by whose labels and skills policies may go.
+    /// The agents, since policies can match on their labels and skills.
     pub agents: Arc<Directory>,
-    /// The trust domain whose callers policies know by their names.
+    /// The mesh's trust domain, whose callers policies refer to by short name.
     pub home: String,
 }
 
 impl Rights {
-    /// Of these agents, whether a caller may be led to them; those that nobody knows any
-    /// more are not in the answer.
+    /// Returns for each name whether the caller may be routed to it. Omits unknown agents.
     ///
     /// # Errors
     /// [`Error::Routing`] when the policies cannot be asked.
     pub fn of<'a>(
         &self,
-        who: &str,
+        caller: &str,
         names: impl Iterator<Item = &'a str>,
     ) -> Result<BTreeMap<&'a str, bool>, Error> {
-        let Some(who) = principal(who, &self.home) else {
+        let Some(caller) = principal(caller, &self.home) else {
             return Ok(BTreeMap::new());
         };
         let known: BTreeMap<&str, _> = names
             .filter_map(|name| Some((name, self.agents.agent(name)?)))
             .collect();
-        let asks: Vec<PolicyRequest<'_>> = known
+        let requests: Vec<PolicyRequest<'_>> = known
             .values()
             .flat_map(|agent| {
                 NEEDED.map(|action| PolicyRequest::new(action, Resource::Agent(agent)))
             })
             .collect();
-        let judged = self.policy.judge(&who, &asks)?;
+        let judged = self.policy.judge(&caller, &requests)?;
         let answers = judged.chunks(NEEDED.len());
-        let may = answers.map(|answers| answers.iter().all(|answer| answer.allowed));
-        Ok(known.into_keys().zip(may).collect())
+        let allowed = answers.map(|answers| answers.iter().all(|answer| answer.allowed));
+        Ok(known.into_keys().zip(allowed).collect())
     }
 }
 
-/// Agents by their names, as policies see them in this cluster.
+/// Builds a directory of these agents for policy evaluation in `cluster`.
 ///
 /// # Errors
 /// [`Error::Folder`] and [`Error::Registry`].
@@ -63,10 +62,10 @@ pub fn agents(agents: Vec<(String, Card)>, cluster: &str) -> Result<Arc<Director
     Ok(Registry::open(store, embedder, cluster, agents)?.directory())
 }
 
-/// The caller with this SPIFFE id; the anonymous one has none.
-pub(super) fn principal(who: &str, home: &str) -> Option<Principal> {
-    if who.is_empty() {
+/// Parses a caller's SPIFFE id; an empty one is the anonymous caller.
+pub(super) fn principal(caller: &str, home: &str) -> Option<Principal> {
+    if caller.is_empty() {
         return Some(Principal::anonymous(home));
     }
-    Principal::parse(who, home).ok()
+    Principal::parse(caller, home).ok()
 }

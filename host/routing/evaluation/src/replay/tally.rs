@@ -8,28 +8,28 @@ use kgents_history::{Again, Id, Sealed};
 use kgents_routing::routing::history_record::RouteRecord;
 use std::collections::{BTreeMap, HashMap};
 
-/// Digits of a probability that mean something.
+/// Probabilities are rounded to four decimals.
 const DIGITS: f64 = 10_000.0;
 
-/// A question that only its words can decide.
+/// A question that must be routed again from its text.
 #[derive(Clone, Debug)]
 pub(super) struct PendingQuestion {
     pub(super) who: String,
     pub(super) accept: f32,
-    /// Who had its conversation.
+    /// The conversation's agent at the time.
     pub(super) holder: Option<String>,
-    /// The rule that leads it somewhere.
+    /// The rule that matched it.
     pub(super) rule: Option<Ruled>,
     pub(super) led: Led,
     pub(super) text: Sealed,
     times: Times,
 }
 
-/// How often something happened in the time that counts.
+/// A number of occurrences within the replayed period.
 #[derive(Clone, Debug, Default)]
 struct Times {
     count: u64,
-    /// The first of them.
+    /// The audit event of the first.
     event: String,
 }
 
@@ -42,21 +42,21 @@ impl Times {
     }
 }
 
-/// What became of a question; its repetitions went the same way.
+/// The result for a question, which also applies to its repeats.
 #[derive(Clone)]
 enum Outcome {
     Same,
-    Elsewhere(Box<(Led, Led)>),
+    Changed(Box<(Led, Led)>),
     Untold(Untold),
-    /// Its place among those that wait for their words.
-    Waits(usize),
+    /// An index into the pending questions.
+    Pending(usize),
 }
 
-/// All counts.
+/// The running totals of a replay.
 pub(super) struct Tally {
     span: Span,
-    fates: HashMap<Id, Outcome>,
-    /// Repetitions whose question has not come yet.
+    results: HashMap<Id, Outcome>,
+    /// Repeats that were read before their question's record.
     early: HashMap<Id, Times>,
     waiting: Vec<PendingQuestion>,
     same: u64,
@@ -71,7 +71,7 @@ impl Tally {
     pub(super) fn new(span: Span) -> Self {
         Self {
             span,
-            fates: HashMap::new(),
+            results: HashMap::new(),
             early: HashMap::new(),
             waiting: Vec::new(),
             same: 0,
@@ -83,39 +83,39 @@ impl Tally {
         }
     }
 
-    /// A question, and where it would be led.
+    /// Counts a question with its replayed outcome.
     pub(super) fn question(
         &mut self,
         at_ms: u64,
         id: Option<Id>,
-        kept: &RouteRecord,
+        record: &RouteRecord,
         outcome: Result<Led, Untold>,
     ) {
-        let fate = match (outcome, &kept.text) {
+        let result = match (outcome, &record.text) {
             (Err(Untold::Words), Some(text)) => {
-                self.waiting.push(asked(kept, text.clone()));
-                Outcome::Waits(self.waiting.len() - 1)
+                self.waiting.push(pending(record, text.clone()));
+                Outcome::Pending(self.waiting.len() - 1)
             }
-            (outcome, _) => fate(&led(kept), outcome),
+            (outcome, _) => result_of(&led(record), outcome),
         };
         let mut times = id.and_then(|id| self.early.remove(&id)).unwrap_or_default();
-        if self.counts(at_ms) {
-            times.add(1, &kept.event);
+        if self.is_in_span(at_ms) {
+            times.add(1, &record.event);
         }
-        self.count(&fate, &times);
+        self.count(&result, &times);
         if let Some(id) = id {
-            self.fates.insert(id, fate);
+            self.results.insert(id, result);
         }
     }
 
-    /// A question happened again.
+    /// Counts repeats of a question.
     pub(super) fn again(&mut self, id: Id, at_ms: u64, again: Again) {
-        if !self.counts(at_ms) {
+        if !self.is_in_span(at_ms) {
             return;
         }
-        match self.fates.get(&id).cloned() {
-            Some(fate) => self.count(
-                &fate,
+        match self.results.get(&id).cloned() {
+            Some(result) => self.count(
+                &result,
                 &Times {
                     count: again.count,
                     event: again.event,
@@ -130,7 +130,7 @@ impl Tally {
     }
 
     pub(super) fn lost(&mut self, at_ms: u64, count: u64) {
-        if self.counts(at_ms) {
+        if self.is_in_span(at_ms) {
             self.left_out += count;
         }
     }
@@ -139,16 +139,16 @@ impl Tally {
         self.damaged += lines;
     }
 
-    /// Those that only their words can decide.
+    /// Takes the questions that must be routed again from their text.
     pub(super) fn open(&mut self) -> Vec<PendingQuestion> {
         let mut waiting = std::mem::take(&mut self.waiting);
-        waiting.retain(|asked| asked.times.count > 0);
+        waiting.retain(|pending| pending.times.count > 0);
         waiting
     }
 
-    /// What became of one of them.
-    pub(super) fn told(&mut self, asked: &PendingQuestion, outcome: Result<Led, Untold>) {
-        self.count(&fate(&asked.led, outcome), &asked.times);
+    /// Counts a pending question with its outcome.
+    pub(super) fn resolve(&mut self, pending: &PendingQuestion, outcome: Result<Led, Untold>) {
+        self.count(&result_of(&pending.led, outcome), &pending.times);
     }
 
     pub(super) fn report(mut self) -> Replay {
@@ -156,19 +156,19 @@ impl Tally {
             self.count(&Outcome::Untold(Untold::Absent), &times);
         }
         let mut differences: Vec<Difference> = self.differences.into_values().collect();
-        differences.sort_by_key(|one| std::cmp::Reverse(one.count));
+        differences.sort_by_key(|entry| std::cmp::Reverse(entry.count));
         let open = |(why, times): (Untold, Times)| Open {
             why,
             count: times.count,
             event: times.event,
         };
         let mut untold: Vec<Open> = self.untold.into_iter().map(open).collect();
-        untold.sort_by_key(|one| std::cmp::Reverse(one.count));
-        let differ = differences.iter().map(|one| one.count).sum();
+        untold.sort_by_key(|entry| std::cmp::Reverse(entry.count));
+        let differ = differences.iter().map(|entry| entry.count).sum();
         let replayed = self.same + differ;
         Replay {
             since: timestamp(self.span.from_ms),
-            questions: replayed + untold.iter().map(|one| one.count).sum::<u64>(),
+            questions: replayed + untold.iter().map(|entry| entry.count).sum::<u64>(),
             replayed,
             differ,
             differences,
@@ -179,31 +179,31 @@ impl Tally {
         }
     }
 
-    /// Whether that moment is in the time that counts.
-    fn counts(&mut self, at_ms: u64) -> bool {
+    /// Whether a time is in the replayed period. Also tracks the oldest time seen.
+    fn is_in_span(&mut self, at_ms: u64) -> bool {
         self.begins_ms = Some(self.begins_ms.map_or(at_ms, |begins| begins.min(at_ms)));
         (self.span.from_ms..=self.span.to_ms).contains(&at_ms)
     }
 
-    fn count(&mut self, fate: &Outcome, times: &Times) {
+    fn count(&mut self, result: &Outcome, times: &Times) {
         if times.count == 0 {
             return;
         }
-        match fate {
+        match result {
             Outcome::Same => self.same += times.count,
             Outcome::Untold(why) => {
                 let all = self.untold.entry(*why).or_default();
                 all.add(times.count, &times.event);
             }
-            Outcome::Waits(place) => {
-                if let Some(asked) = self.waiting.get_mut(*place) {
-                    asked.times.add(times.count, &times.event);
+            Outcome::Pending(index) => {
+                if let Some(pending) = self.waiting.get_mut(*index) {
+                    pending.times.add(times.count, &times.event);
                 }
             }
-            Outcome::Elsewhere(ways) => {
-                let (was, would_be) = &**ways;
-                let ways = (was.agent.clone(), would_be.agent.clone());
-                let one = self.differences.entry(ways).or_insert_with(|| Difference {
+            Outcome::Changed(pair) => {
+                let (was, would_be) = &**pair;
+                let pair = (was.agent.clone(), would_be.agent.clone());
+                let entry = self.differences.entry(pair).or_insert_with(|| Difference {
                     was: was.agent.clone(),
                     would_be: would_be.agent.clone(),
                     count: 0,
@@ -212,36 +212,36 @@ impl Tally {
                     would_be_confidence: rounded(would_be.confidence),
                     method: would_be.method.clone(),
                 });
-                one.count += times.count;
+                entry.count += times.count;
             }
         }
     }
 }
 
-fn fate(was: &Led, outcome: Result<Led, Untold>) -> Outcome {
+fn result_of(was: &Led, outcome: Result<Led, Untold>) -> Outcome {
     match outcome {
         Err(why) => Outcome::Untold(why),
         Ok(would_be) if would_be.agent == was.agent => Outcome::Same,
-        Ok(would_be) => Outcome::Elsewhere(Box::new((was.clone(), would_be))),
+        Ok(would_be) => Outcome::Changed(Box::new((was.clone(), would_be))),
     }
 }
 
-fn led(kept: &RouteRecord) -> Led {
+fn led(record: &RouteRecord) -> Led {
     Led {
-        agent: kept.led.agent.clone(),
-        method: kept.led.method.clone(),
-        confidence: kept.led.confidence,
+        agent: record.led.agent.clone(),
+        method: record.led.method.clone(),
+        confidence: record.led.confidence,
     }
 }
 
-fn asked(kept: &RouteRecord, text: Sealed) -> PendingQuestion {
-    let holder = kept.evidence.conversation.iter().flatten().next();
+fn pending(record: &RouteRecord, text: Sealed) -> PendingQuestion {
+    let holder = record.evidence.conversation.iter().flatten().next();
     PendingQuestion {
-        who: kept.who.clone(),
-        accept: kept.accept,
+        who: record.who.clone(),
+        accept: record.accept,
         holder: holder.map(|holder| holder.agent.clone()),
-        rule: kept.evidence.rule.clone().flatten(),
-        led: led(kept),
+        rule: record.evidence.rule.clone().flatten(),
+        led: led(record),
         text,
         times: Times::default(),
     }

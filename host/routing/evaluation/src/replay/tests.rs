@@ -28,7 +28,7 @@ static ROUTER: LazyLock<Router> = LazyLock::new(|| {
     Router::load(&engine, &files.artifact()).unwrap()
 });
 
-/// What the model made of these agents, best first.
+/// A classifier result with these agents, best first.
 fn classified(agents: &[(&str, f32)]) -> Classified {
     let classed = |(agent, confidence): &(&str, f32)| Classed {
         agent: (*agent).to_owned(),
@@ -107,7 +107,7 @@ fn question() -> RouteRecord {
     }
 }
 
-/// Policies that let everybody be led to these agents alone.
+/// A policy that allows only these agents, for every caller.
 struct Only(&'static [&'static str]);
 
 impl Policy for Only {
@@ -165,8 +165,8 @@ fn names(names: &[&str]) -> BTreeSet<String> {
 }
 
 #[track_caller]
-fn check(tried: Tried, kept: &RouteRecord, expected: Result<Option<&str>, Untold>) {
-    let led = from_evidence::decide(&tried, kept).unwrap();
+fn check(tried: Tried, record: &RouteRecord, expected: Result<Option<&str>, Untold>) {
+    let led = from_evidence::decide(&tried, record).unwrap();
     let agent = led.as_ref().map(|led| led.agent.as_deref());
     assert_eq!(agent.map_err(|untold| *untold), expected);
 }
@@ -192,7 +192,7 @@ fn an_agents_questions_go_where_they_would_have_gone_without_it() {
         (&["a"][..], Ok(Some("b"))),
         (&["b", "c"], Ok(Some("a"))),
         (&["a", "c"], Ok(Some("b"))),
-        // Nobody has judged what is left then.
+        // The history has no scores for the remaining agents alone.
         (&["a", "b"], Err(Untold::Words)),
     ] {
         let tried = Tried {
@@ -204,7 +204,7 @@ fn an_agents_questions_go_where_they_would_have_gone_without_it() {
 }
 
 #[test]
-fn other_policies_lead_away_from_whom_they_forbid_and_open_what_nobody_judged() {
+fn denied_agents_are_removed_and_newly_allowed_ones_need_the_text() {
     for (allowed, expected) in [
         (&["a", "b", "c"][..], Ok(Some("a"))),
         (&["b", "c"], Ok(Some("b"))),
@@ -227,24 +227,24 @@ fn other_policies_lead_away_from_whom_they_forbid_and_open_what_nobody_judged() 
 }
 
 #[test]
-fn a_fallback_takes_what_nobody_takes_if_its_caller_may_be_led_there() {
+fn a_new_fallback_applies_if_the_caller_may_use_it() {
     let tried = |fallback: Option<&str>, today| Tried {
         accept: Some(0.9),
         fallback: Some(fallback.map(str::to_owned)),
         today,
         ..nothing()
     };
-    let kept = question();
-    check(tried(None, None), &kept, Ok(None));
-    check(tried(Some("c"), None), &kept, Ok(Some("c")));
-    check(tried(Some("secret"), None), &kept, Ok(None));
-    check(tried(Some("desk"), None), &kept, Err(Untold::Fallback));
+    let record = question();
+    check(tried(None, None), &record, Ok(None));
+    check(tried(Some("c"), None), &record, Ok(Some("c")));
+    check(tried(Some("secret"), None), &record, Ok(None));
+    check(tried(Some("desk"), None), &record, Err(Untold::Fallback));
     check(
         tried(Some("desk"), only(&["desk"])),
-        &kept,
+        &record,
         Ok(Some("desk")),
     );
-    check(tried(Some("desk"), only(&["a"])), &kept, Ok(None));
+    check(tried(Some("desk"), only(&["a"])), &record, Ok(None));
     let mut refuted = question();
     refuted.left_out.insert("desk".to_owned(), Why::Refuted);
     check(
@@ -252,7 +252,7 @@ fn a_fallback_takes_what_nobody_takes_if_its_caller_may_be_led_there() {
         &refuted,
         Ok(Some("desk")),
     );
-    let mut before = kept;
+    let mut before = record;
     before.revisions.policies.clear();
     check(
         tried(Some("desk"), only(&["desk"])),
@@ -262,19 +262,19 @@ fn a_fallback_takes_what_nobody_takes_if_its_caller_may_be_led_there() {
 }
 
 #[test]
-fn a_successor_takes_over_and_without_it_whom_it_follows_stays() {
-    let mut kept = question();
-    kept.successors.insert("a".to_owned(), "heir".to_owned());
-    check(nothing(), &kept, Ok(Some("heir")));
+fn a_successor_answers_unless_it_is_removed() {
+    let mut record = question();
+    record.successors.insert("a".to_owned(), "heir".to_owned());
+    check(nothing(), &record, Ok(Some("heir")));
     let tried = Tried {
         without: names(&["heir"]),
         ..nothing()
     };
-    check(tried, &kept, Ok(Some("a")));
+    check(tried, &record, Ok(Some("a")));
 }
 
 #[test]
-fn new_cards_are_for_the_words_to_tell() {
+fn new_cards_need_the_text() {
     let tried = Tried {
         has_cards: true,
         ..nothing()
@@ -282,7 +282,7 @@ fn new_cards_are_for_the_words_to_tell() {
     check(tried, &question(), Err(Untold::Words));
 }
 
-/// What people say, and whom they want.
+/// Example requests with their agents.
 const TAUGHT: [(&str, &str); 16] = [
     ("will it rain tomorrow?", "weather"),
     ("how warm is it outside", "weather"),
@@ -303,7 +303,7 @@ const TAUGHT: [(&str, &str); 16] = [
 ];
 
 #[test]
-fn feedback_on_the_past_is_learnt_as_by_the_mesh_that_it_was_given_to() {
+fn recent_feedback_is_trained_incrementally() {
     let line = |(query, agent): (&str, &str)| Labelled {
         query: query.to_owned(),
         route: Some(agent.to_owned()),
@@ -341,17 +341,17 @@ fn feedback_on_the_past_is_learnt_as_by_the_mesh_that_it_was_given_to() {
 }
 
 #[test]
-fn questions_are_counted_with_their_repetitions_in_the_time_that_counts() {
+fn repeats_within_the_period_are_counted() {
     let dir = tempfile::tempdir().unwrap();
     let clock = Arc::new(std::sync::atomic::AtomicU64::new(1_000));
     let now = Arc::clone(&clock);
     let tick = move || now.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     let history = History::open(dir.path(), Limits::default(), tick).unwrap();
     let (old, unsure, lost) = (Id::of(&[b"old"]), Id::of(&[b"unsure"]), Id::of(&[b"lost"]));
-    // Decided before the time that counts, and asked again in it.
-    history.note(move |book| book.write(Some(old), &question()));
+    // Recorded before the replayed period, and repeated within it.
+    history.note(move |writer| writer.write(Some(old), &question()));
     let from_ms = clock.load(std::sync::atomic::Ordering::Relaxed);
-    history.note(move |book| book.again::<RouteRecord>(old, "evt-2"));
+    history.note(move |writer| writer.again::<RouteRecord>(old, "evt-2"));
     let sure = RouteRecord {
         evidence: Evidence {
             classifier: Some(Some(classified(&[("a", 0.99)]))),
@@ -359,9 +359,9 @@ fn questions_are_counted_with_their_repetitions_in_the_time_that_counts() {
         },
         ..question()
     };
-    history.note(move |book| book.write(Some(unsure), &sure));
-    history.note(move |book| book.again::<RouteRecord>(unsure, "evt-4"));
-    history.note(move |book| book.again::<RouteRecord>(lost, "evt-5"));
+    history.note(move |writer| writer.write(Some(unsure), &sure));
+    history.note(move |writer| writer.again::<RouteRecord>(unsure, "evt-4"));
+    history.note(move |writer| writer.again::<RouteRecord>(lost, "evt-5"));
     history.close();
     let tried = Tried {
         accept: Some(0.9),
@@ -372,15 +372,18 @@ fn questions_are_counted_with_their_repetitions_in_the_time_that_counts() {
         to_ms: u64::MAX,
     };
     let never = || -> Result<Option<Rerouter>, Error> { panic!("no words are needed") };
-    let told = replay(dir.path(), span, &tried, never, &()).unwrap();
-    assert_eq!((told.questions, told.replayed, told.differ), (4, 3, 1));
-    let [difference] = &told.differences[..] else {
-        panic!("{told:?}");
+    let report = replay(dir.path(), span, &tried, never, &()).unwrap();
+    assert_eq!(
+        (report.questions, report.replayed, report.differ),
+        (4, 3, 1)
+    );
+    let [difference] = &report.differences[..] else {
+        panic!("{report:?}");
     };
     let ways = (difference.was.as_deref(), difference.would_be.as_deref());
     assert_eq!((ways, &*difference.event), ((Some("a"), None), "evt-2"));
-    let [open] = &told.untold[..] else {
-        panic!("{told:?}");
+    let [open] = &report.untold[..] else {
+        panic!("{report:?}");
     };
     assert_eq!((open.why, open.count), (Untold::Absent, 1));
 }
@@ -393,6 +396,6 @@ fn a_folder_without_history_has_no_questions() {
         to_ms: u64::MAX,
     };
     let none = || Ok(None);
-    let told = replay(&dir.path().join("history"), span, &nothing(), none, &()).unwrap();
-    assert_eq!((told.questions, told.begins), (0, None));
+    let report = replay(&dir.path().join("history"), span, &nothing(), none, &()).unwrap();
+    assert_eq!((report.questions, report.begins), (0, None));
 }

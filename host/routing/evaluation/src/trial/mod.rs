@@ -31,25 +31,24 @@ use crate::lines::Labelled;
 use crate::progress::Told;
 use crate::vector::unit;
 
-/// The threshold of a mesh that says nothing of it. Source: mesh.yaml,
-/// `thresholds.accept`.
+/// The default of `thresholds.accept` in mesh.yaml.
 pub const ACCEPT: f32 = 0.8;
-/// Root of identities in a trial.
+/// The trust domain of a trial.
 const TRUST_DOMAIN: &str = "mesh.local";
 
-/// What may be used to decide.
+/// The stages that a trial enables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tier {
-    /// The language model, if there is one, the static encoder and the search.
+    /// The sentence encoder, if there is one, the static encoder and the search.
     Full,
-    /// The static encoder and the search by words.
+    /// The static encoder and lexical search.
     Static,
     /// The search alone.
     Search,
 }
 
 impl Tier {
-    /// Its name in what is told.
+    /// Its name in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Full => "full",
@@ -59,40 +58,40 @@ impl Tier {
     }
 }
 
-/// What people said beside the cards.
+/// Training data besides the cards.
 #[derive(Clone, Debug, Default)]
 pub struct TrainingInput {
     /// Operators' examples and counter-examples.
     pub files: Vec<ExampleFile>,
-    /// What was said of decisions.
+    /// Feedback on routing decisions.
     pub feedback: Vec<Given>,
-    /// Whether that came to a mesh that had learnt the rest. Such a mesh learns it as a
-    /// change, until it starts anew, and is less sure of it than after a training in full.
+    /// Whether the feedback arrived after the last full training. A mesh applies such feedback
+    /// incrementally until it restarts, and is less confident about it.
     pub is_recent: bool,
-    /// Whether the cards themselves were made to learn from. Then every example counts;
-    /// a mesh bounds what one card can teach.
+    /// Whether the cards were generated from a training set. Then every example counts, whereas a
+    /// mesh limits the examples per card.
     pub is_set: bool,
 }
 
-/// What a trial is made of.
+/// The inputs of a trial.
 pub struct Plan<'a> {
-    /// Between whom is chosen.
+    /// The candidate agents, by name.
     pub agents: Vec<(String, Card)>,
-    /// What is learnt beside their cards.
+    /// Training data besides their cards.
     pub said: TrainingInput,
-    /// What may be used.
+    /// The stages to enable.
     pub tier: Tier,
-    /// The language model, installed or an endpoint; used in the full tier and by the search.
+    /// The sentence encoder, local or remote. The static tier ignores it.
     pub encoder: Option<Arc<dyn Encode>>,
     /// The decider.
     pub router: Router,
-    /// Whom the caller may be led to; see [`crate::AllowAll`].
+    /// Authorizes the candidates; see [`crate::AllowAll`].
     pub policy: Arc<dyn Policy>,
-    /// Labelled questions to calibrate with; empty: by cross-validation.
+    /// Labelled questions to calibrate on; if empty, cross-validation is used.
     pub calibrate: &'a [Labelled],
 }
 
-/// Agents, what was learnt of them, and the mesh's routing.
+/// A routing pipeline over a temporary registry and a model trained on it.
 pub struct Trial {
     fleet: Fleet,
     tier: Tier,
@@ -101,55 +100,62 @@ pub struct Trial {
     evidence: Arc<LocalCatalog>,
     trainer: Arc<Trainer>,
     model: Option<Model>,
-    /// Why nothing was learnt, where something should have been.
+    /// Why training was skipped although the tier needs a model.
     unlearnt: Option<kgents_classifier_training::Error>,
     encoder: Option<Arc<Timed>>,
-    who: Principal,
-    /// Remembers nothing: each question is new to it.
+    principal: Principal,
+    /// Has no route cache, so each question is decided afresh.
     routing: Routing,
 }
 
-/// A question with what decides beside its words.
+/// A question with its context.
 #[derive(Clone, Copy, Debug)]
 pub struct Question<'a> {
-    /// The words.
+    /// The request text.
     pub text: &'a str,
-    /// The agent that has its conversation, if it has one.
+    /// The conversation's current agent, if any.
     pub holder: Option<&'a str>,
-    /// Where a rule leads it, if one does.
+    /// The rule that matched, if any.
     pub rule: Option<Rule<'a>>,
 }
 
 impl Trial {
-    /// Makes the agents into a registry, learns from them, and calibrates.
+    /// Registers the agents, trains the classifier and calibrates it.
     ///
     /// # Errors
-    /// Everything an [`Error`] can be but a file's.
-    pub fn open(plan: Plan<'_>, told: &dyn Told) -> Result<Self, Error> {
-        Self::with_fallback(plan, None, told)
+    /// When the registry cannot be built, or encoding or training fails.
+    pub fn open(plan: Plan<'_>, progress: &dyn Told) -> Result<Self, Error> {
+        Self::with_fallback(plan, None, progress)
     }
 
-    /// The same, with an agent for what nobody else takes.
+    /// As [`Trial::open`], with a fallback agent.
     ///
     /// # Errors
     /// As for [`Trial::open`].
     pub fn with_fallback(
         plan: Plan<'_>,
         fallback: Option<String>,
-        told: &dyn Told,
+        progress: &dyn Told,
     ) -> Result<Self, Error> {
         let is_static = plan.tier == Tier::Static;
         let encoder = plan.encoder.filter(|_| !is_static);
         let encoder = encoder.map(|encoder| Arc::new(Timed::new(encoder)));
         let encodes = encoder.clone().map(|timed| timed as Arc<dyn Encode>);
-        let fleet = Fleet::open(plan.agents, encodes, told)?;
+        let fleet = Fleet::open(plan.agents, encodes, progress)?;
         let said = &plan.said;
         let refuted = rejections(fleet.directory(), &said.files, &said.feedback);
         let (mut learnt, mut unlearnt) = (None, None);
         if plan.tier != Tier::Search {
-            match learn(&fleet, said, &refuted, &plan.router, plan.calibrate, told) {
+            match learn(
+                &fleet,
+                said,
+                &refuted,
+                &plan.router,
+                plan.calibrate,
+                progress,
+            ) {
                 Ok(model) => learnt = Some(model),
-                // The mesh searches then, so that is what is measured.
+                // A mesh of this size uses only the search, so measure that.
                 Err(Error::Learn(error @ kgents_classifier_training::Error::TooLarge { .. })) => {
                     unlearnt = Some(error);
                 }
@@ -170,7 +176,7 @@ impl Trial {
         let (router, policy) = (plan.router, plan.policy);
         Ok(Self {
             routing: routing(0, &router, &policy, &evidence, &trainer)?,
-            who: Principal::anonymous(TRUST_DOMAIN),
+            principal: Principal::anonymous(TRUST_DOMAIN),
             model,
             tier: plan.tier,
             fleet,
@@ -188,32 +194,32 @@ impl Trial {
         &self.fleet
     }
 
-    /// What may be used.
+    /// The enabled stages.
     pub fn tier(&self) -> Tier {
         self.tier
     }
 
-    /// What was learnt, if anything was.
+    /// The trained model, if any.
     pub fn model(&self) -> Option<&Model> {
         self.model.as_ref()
     }
 
-    /// Why nothing was learnt, where something should have been.
+    /// Why training was skipped although the tier needs a model.
     pub fn unlearnt(&self) -> Option<&kgents_classifier_training::Error> {
         self.unlearnt.as_ref()
     }
 
-    /// Name of the encoder whose vectors are used; none: words alone.
+    /// Name of the sentence encoder, if one is used.
     pub fn encoder(&self) -> Option<String> {
         self.fleet.embedder().name().map(|name| name.to_string())
     }
 
-    /// Directions of texts in the encoder at hand: the language model's, else the
-    /// static encoder's as it is shipped; none of a text without a known word.
+    /// Encodes texts as unit vectors with the sentence encoder, or else the untuned static one. A
+    /// text without a known word gives `None`.
     pub fn directions(&self, texts: &[String]) -> Vec<Option<Vec<f32>>> {
         if self.encoder.is_some() {
             let vectors = self.fleet.embedder().embed(texts);
-            // Of fewer vectors nobody knows whose they are.
+            // With some vectors missing, the rest cannot be matched to their texts.
             let is_all = vectors.len() == texts.len();
             let of = |place: usize| {
                 let vector = vectors.get(place).filter(|_| is_all)?;
@@ -226,8 +232,7 @@ impl Trial {
         texts.iter().map(plain).collect()
     }
 
-    /// The mesh's routing among these agents, with a memory of its own for so many
-    /// decisions; 0 remembers none.
+    /// Creates another pipeline over these agents, with a route cache of `entries` decisions.
     ///
     /// # Errors
     /// [`Error::Learn`] when the static encoder is damaged.
@@ -236,45 +241,45 @@ impl Trial {
         routing(entries, router, policy, &self.evidence, &self.trainer)
     }
 
-    /// Takes a question up in a routing of this trial.
+    /// Starts a request in one of this trial's pipelines.
     pub fn ask(&self, routing: &Routing, text: &str) -> RoutingState {
-        let asking = RouteRequest {
+        let request = RouteRequest {
             text,
             ..RouteRequest::default()
         };
-        routing.ask(&self.who, &asking)
+        routing.ask(&self.principal, &request)
     }
 
-    /// Decides a question in a routing of this trial, as the exchange has it decided:
-    /// at once, else where it may take its time.
+    /// Decides a question in one of this trial's pipelines, as the exchange does: without blocking
+    /// first.
     ///
     /// # Errors
     /// [`Error::Routing`] and [`Error::Less`].
     pub fn decide_in(&self, routing: &Routing, text: &str) -> Result<(Routed, Times), Error> {
-        self.decide_as(&self.who, routing, text)
+        self.decide_as(&self.principal, routing, text)
     }
 
-    /// The same for some caller.
+    /// As [`Trial::decide_in`], for a given caller.
     ///
     /// # Errors
     /// As for [`Trial::decide_in`].
     pub fn decide_as(
         &self,
-        who: &Principal,
+        principal: &Principal,
         routing: &Routing,
         text: &str,
     ) -> Result<(Routed, Times), Error> {
         let (began, encoded) = (Instant::now(), self.encoded());
-        let asking = RouteRequest {
+        let request = RouteRequest {
             text,
             ..RouteRequest::default()
         };
-        let mut climb = routing.ask(who, &asking);
-        let routed = match routing.try_decide(&mut climb)? {
+        let mut state = routing.ask(principal, &request);
+        let routed = match routing.try_decide(&mut state)? {
             Some(routed) => routed,
-            None => routing.decide(&mut climb)?,
+            None => routing.decide(&mut state)?,
         };
-        let routed = whole(routed)?;
+        let routed = require_undegraded(routed)?;
         let times = Times {
             whole: began.elapsed(),
             encode: self.encoded().saturating_sub(encoded),
@@ -282,7 +287,7 @@ impl Trial {
         Ok((routed, times))
     }
 
-    /// Decides a question as a mesh does that has not seen it before.
+    /// Decides a question without a route cache.
     ///
     /// # Errors
     /// As for [`Trial::decide_in`].
@@ -291,54 +296,52 @@ impl Trial {
         Ok((routed.decision, times))
     }
 
-    /// Decides a question at some threshold; what was gathered stays with it for the
-    /// next one.
+    /// Decides at a given threshold. The evidence stays in the state for further thresholds.
     ///
     /// # Errors
     /// As for [`Trial::decide_in`].
-    pub fn decide_at(&self, climb: &mut RoutingState, accept: f32) -> Result<Decision, Error> {
-        Ok(whole(self.routing.decide_at(climb, accept)?)?.decision)
+    pub fn decide_at(&self, state: &mut RoutingState, accept: f32) -> Result<Decision, Error> {
+        Ok(require_undegraded(self.routing.decide_at(state, accept)?)?.decision)
     }
 
-    /// Decides a question of some caller at some threshold, as a mesh does that has not
-    /// seen it before.
+    /// Decides a question for a given caller and threshold, without a route cache.
     ///
     /// # Errors
     /// As for [`Trial::decide_in`].
     pub fn decide_for(
         &self,
-        who: &Principal,
-        asked: Question<'_>,
+        principal: &Principal,
+        question: Question<'_>,
         accept: f32,
     ) -> Result<Decision, Error> {
-        if let Some(agent) = asked.holder {
-            // A conversation can have any name; this one tells whose it is.
-            self.evidence.answered(&caller(who), agent, agent);
+        if let Some(agent) = question.holder {
+            // Any context id will do; use the agent's name.
+            self.evidence.answered(&caller(principal), agent, agent);
         }
-        let asking = RouteRequest {
-            text: asked.text,
-            context: asked.holder,
-            rule: asked.rule,
+        let request = RouteRequest {
+            text: question.text,
+            context: question.holder,
+            rule: question.rule,
             ..RouteRequest::default()
         };
-        self.decide_at(&mut self.routing.ask(who, &asking), accept)
+        self.decide_at(&mut self.routing.ask(principal, &request), accept)
     }
 
-    /// Takes a question up, to decide it at several thresholds.
+    /// Starts a request, to decide it at several thresholds.
     pub fn take_up(&self, text: &str) -> RoutingState {
         self.ask(&self.routing, text)
     }
 
-    /// What the language model has taken so far.
+    /// Returns the total time spent in the sentence encoder.
     fn encoded(&self) -> Duration {
         let encoder = self.encoder.as_ref();
         encoder.map_or(Duration::ZERO, |encoder| encoder.spent())
     }
 }
 
-/// A decision that rests on all that the mesh has. A text that an encoder refuses is
-/// decided without it in the mesh as well.
-fn whole(routed: Routed) -> Result<Routed, Error> {
+/// Fails if a decision is degraded, except by a text that the encoder rejects, which the mesh also
+/// routes without it.
+fn require_undegraded(routed: Routed) -> Result<Routed, Error> {
     match routed.degraded {
         Some(why) if why != EncodeError::Input(0).note() => Err(Error::Less(why.to_owned())),
         _ => Ok(routed),

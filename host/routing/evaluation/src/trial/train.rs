@@ -20,23 +20,23 @@ use crate::fleet::Fleet;
 use crate::lines::Labelled;
 use crate::progress::{Step, Told};
 
-/// Training is never broken off: whoever has enough of it ends the process.
+/// Never set: a trial's training is interrupted only by ending the process.
 static STOPPED: AtomicBool = AtomicBool::new(false);
 
-/// Trains as the mesh's teacher does, and calibrates.
+/// Trains as the mesh's trainer does, then calibrates.
 pub(crate) fn learn(
     fleet: &Fleet,
-    said: &TrainingInput,
-    refuted: &Overrides,
+    input: &TrainingInput,
+    overrides: &Overrides,
     router: &Router,
     calibrate: &[Labelled],
-    told: &dyn Told,
+    progress: &dyn Told,
 ) -> Result<(Model, TrainedModel), Error> {
     let began = Instant::now();
-    let made = if said.is_set {
-        lessons_of_set(fleet.directory(), &said.files, &said.feedback, refuted)
+    let made = if input.is_set {
+        lessons_of_set(fleet.directory(), &input.files, &input.feedback, overrides)
     } else {
-        lessons(fleet.directory(), &said.files, &said.feedback, refuted)
+        lessons(fleet.directory(), &input.files, &input.feedback, overrides)
     };
     let lesson = made.lesson;
     let sentences = Stored::of(fleet.embedder(), &STOPPED);
@@ -48,9 +48,9 @@ pub(crate) fn learn(
     let table = Table::shipped()?;
     let train = |lesson| {
         let table = Arc::clone(&table);
-        Model::train(lesson, table, sentences, &judge, &Training(told))
+        Model::train(lesson, table, sentences, &judge, &Training(progress))
     };
-    let changed = match before_feedback(fleet, said, &lesson) {
+    let changed = match before_feedback(fleet, input, &lesson) {
         Some(before) => Some(train(before)?.change(lesson.clone(), sentences, &judge)?),
         None => None,
     };
@@ -59,7 +59,7 @@ pub(crate) fn learn(
         None => train(lesson)?,
     };
     if !calibrate.is_empty() {
-        told.at(Step::Calibrating, 0, 1);
+        progress.at(Step::Calibrating, 0, 1);
         let place = |name: &String| {
             let mut routes = model.tables().routes.iter();
             let place = routes.position(|route| route.agent == *name)?;
@@ -73,27 +73,27 @@ pub(crate) fn learn(
     }
     let router = load(router, model.tables())?;
     let revision = fleet.directory().revision;
-    let learnt = TrainedModel::first(
+    let trained = TrainedModel::first(
         Arc::clone(model.classifier()),
         router,
         revision,
         began.elapsed(),
     );
-    Ok((model, learnt))
+    Ok((model, trained))
 }
 
-/// What a mesh had learnt before it took up feedback as a change; none where it learnt all
-/// of it in full.
+/// Returns the training set before the recent feedback, if a mesh would have applied that feedback
+/// incrementally.
 fn before_feedback(
     fleet: &Fleet,
-    said: &TrainingInput,
+    input: &TrainingInput,
     lesson: &TrainingSet,
 ) -> Option<TrainingSet> {
-    if !said.is_recent || said.feedback.is_empty() {
+    if !input.is_recent || input.feedback.is_empty() {
         return None;
     }
-    let refuted = rejections(fleet.directory(), &said.files, &[]);
-    let before = lessons(fleet.directory(), &said.files, &[], &refuted).lesson;
+    let overrides = rejections(fleet.directory(), &input.files, &[]);
+    let before = lessons(fleet.directory(), &input.files, &[], &overrides).lesson;
     is_small(&before, lesson).then_some(before)
 }
 

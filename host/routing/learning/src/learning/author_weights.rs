@@ -9,23 +9,22 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// What the lines of one author weigh together in one route, at most, in lines.
+/// Maximum total weight of one author's lines in one route. A line weighs at most 1.
 pub(super) const AUTHOR_WEIGHT_MAX: f32 = 20.0;
-/// Lines of one author that count in one route: the newest. Not so of a set that an
-/// operator made to learn from.
+/// Maximum number of one author's lines in one route; the newest count. A training set that an
+/// operator supplies is exempt.
 pub(super) const AUTHOR_LINES_MAX: usize = 200;
-/// What the lines of one caller may weigh together in one route where cards and files
-/// say less.
+/// The total weight that one caller's lines may reach in a route, however few its card and files have.
 pub(super) const CALLER_WEIGHT_MIN: f32 = 5.0;
 
-/// Who wrote a line.
+/// The source of a line.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Author {
-    /// Whoever answers for a card, by its source.
+    /// A card, identified by its source.
     Card(Arc<str>),
-    /// An operator, by the file.
+    /// An operator's example file, identified by its path.
     File(Arc<str>),
-    /// Who gives feedback, and answers for no card and no file.
+    /// A caller who gave feedback.
     Caller(Arc<str>),
 }
 
@@ -39,15 +38,15 @@ impl Author {
     }
 }
 
-/// A line, and who says it.
+/// A training line with its author.
 pub(super) struct AuthoredLine {
     pub(super) author: Author,
     pub(super) text: String,
-    /// The text as lines are compared.
+    /// The normalised text.
     pub(super) normal: String,
-    /// Place of the agent whose card and files a caller's line speaks against.
+    /// For a caller's line, the index of the other agent whose card and files it is closest to.
     pub(super) against: Option<usize>,
-    /// Whether it is one of too many on a card that speak for others: it does not count.
+    /// Whether it is dropped because its card has too many examples on another agent's topic.
     pub(super) is_suppressed: bool,
 }
 
@@ -63,36 +62,36 @@ impl AuthoredLine {
     }
 }
 
-/// The lines of a route that count, at most `lines_max` of each author, each with its
-/// weight; the newest come last.
+/// Selects a route's lines, at most `lines_max` per author, and weights them. Input and output are
+/// ordered oldest first.
 pub(super) fn bounded(lines: &[AuthoredLine], lines_max: usize) -> Vec<(String, f32)> {
     let mut disputed = HashSet::new();
-    let mut left: HashMap<&Author, usize> = HashMap::new();
+    let mut counts: HashMap<&Author, usize> = HashMap::new();
     let mut kept: Vec<&AuthoredLine> = Vec::with_capacity(lines.len());
     for example in lines.iter().rev().filter(|example| !example.is_suppressed) {
         let is_first = example
             .against
             .is_none_or(|agent| disputed.insert((&example.author, agent)));
-        let count = left.entry(&example.author).or_default();
+        let count = counts.entry(&example.author).or_default();
         if is_first && *count < lines_max {
             *count += 1;
             kept.push(example);
         }
     }
-    let documents = left.iter().filter(|(author, _)| !author.is_caller());
-    // Whole numbers, so that their order does not matter.
+    let documents = counts.iter().filter(|(author, _)| !author.is_caller());
+    // These are whole numbers, so the sum does not depend on the map's order.
     let documents: f32 = documents
         .map(|(_, count)| (*count as f32).min(AUTHOR_WEIGHT_MAX))
         .sum();
-    let of_caller = documents.clamp(CALLER_WEIGHT_MIN, AUTHOR_WEIGHT_MAX);
+    let caller_weight_max = documents.clamp(CALLER_WEIGHT_MIN, AUTHOR_WEIGHT_MAX);
     let weight = |example: &AuthoredLine| {
-        let count = left.get(&example.author).copied().unwrap_or(1) as f32;
-        let most = match example.author.is_caller() {
-            true => of_caller,
-            // Where more lines count, each weighs what one of the most weighs otherwise.
+        let count = counts.get(&example.author).copied().unwrap_or(1) as f32;
+        let weight_max = match example.author.is_caller() {
+            true => caller_weight_max,
+            // Beyond the usual line limit, the weight per line stays constant.
             false => AUTHOR_WEIGHT_MAX * (count / AUTHOR_LINES_MAX as f32).max(1.0),
         };
-        (most / count).min(1.0)
+        (weight_max / count).min(1.0)
     };
     let kept = kept.into_iter().rev();
     kept.map(|example| (example.text.clone(), weight(example)))

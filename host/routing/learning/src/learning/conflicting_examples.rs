@@ -11,32 +11,30 @@ use kgents_routing::route_cache::QuantizedVector;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// Cosine of the static encoder from which on a line may be about what another one
-/// says. Below, as many questions are for nobody here as for somebody, by the constants
-/// that a small model is calibrated with.
-const ABOUT_MIN: f32 = 0.4;
-/// Texts of one skill that a line is compared with: enough to tell what it is about,
-/// whatever the length of the list.
+/// Minimum static-encoder cosine for two texts to be on the same topic. At this cosine, a small
+/// model's calibration gives even odds that a question is in scope.
+const SAME_TOPIC_MIN: f32 = 0.4;
+/// Maximum number of a skill's examples to compare a line with; enough to represent its topic.
 const COMPARED_MAX: usize = 32;
-/// From this difference of cosines on a description clearly fits better than another. Of the
-/// router's 243 labelled cards, with their questions as examples, no line is claimed so.
+/// Cosine margin by which one description clearly fits better than another. With it, no line is
+/// flagged among the 243 cards of the router's calibration set, using their queries as examples.
 const CLEAR_MARGIN: f32 = 0.2;
-/// How many times as much as another agent a card may say of that one's business, and be
-/// left more than one line of it: honest neighbours seldom say so much more, floods do.
+/// A card floods another agent's topic if it has this many times that agent's examples on it. It then
+/// keeps only one. Honest neighbours rarely differ that much.
 const FLOOD_RATIO: usize = 10;
 
-/// Cosine from which on a line is another wording of one of a flood: that of a paraphrase.
-const WORDING_MIN: f32 = 0.7;
-/// Lines of a card's floods that its others are compared with.
+/// Minimum cosine for a line to count as a paraphrase of a flooding line.
+const PARAPHRASE_MIN: f32 = 0.7;
+/// Maximum number of a card's flooding lines that its other lines are compared with.
 const FLOODED_MAX: usize = 256;
 
-/// What turns a text into its direction, if it has one.
+/// Encodes a text; `None` if it has no known word.
 type Encode = dyn Fn(&str) -> Option<QuantizedVector>;
 
-/// An agent as it is heard.
+/// An agent's training lines.
 pub(super) struct AgentLines<'a> {
-    /// Whether it is one of the mesh's own: none of them claims what is on a card.
-    pub(super) is_own: bool,
+    /// Whether it is built in. Built-in agents never suppress another card's lines.
+    pub(super) is_builtin: bool,
     /// Its skills.
     pub(super) routes: Vec<RouteLines<'a>>,
 }
@@ -46,23 +44,23 @@ impl AgentLines<'_> {
         self.routes.iter().flat_map(|route| route.lines.iter())
     }
 
-    /// What its card and files say, as lines are compared.
+    /// Returns the normalised examples from its card and files.
     fn examples(&self) -> HashSet<&str> {
         let examples = self.lines().filter(|example| !example.author.is_caller());
         examples.map(|example| example.normal.as_str()).collect()
     }
 }
 
-/// A route as it is heard.
+/// A route's training lines.
 pub(super) struct RouteLines<'a> {
-    /// Everything its card says of it but the examples.
+    /// The skill's name, description and tags.
     pub(super) about: String,
-    /// What is learnt from.
+    /// The examples.
     pub(super) lines: &'a mut [AuthoredLine],
 }
 
 impl RouteLines<'_> {
-    /// What cards and files say of the route beside its description.
+    /// Yields the examples from cards and files.
     fn examples(&self) -> impl Iterator<Item = &str> {
         let examples = self
             .lines
@@ -71,35 +69,35 @@ impl RouteLines<'_> {
         examples.map(|example| example.text.as_str())
     }
 
-    /// All that cards and files say of the route, or some of it from all over the list.
+    /// Yields an even sample of those examples, and the description.
     fn documents(&self) -> impl Iterator<Item = &str> {
         let every = self.examples().count().div_ceil(COMPARED_MAX).max(1);
         self.examples().step_by(every).chain([self.about.as_str()])
     }
 }
 
-/// What cards and files say of an agent.
+/// The vectors of an agent's card and files.
 struct AgentProfile {
-    /// Whether it is one of the mesh's own.
-    is_own: bool,
+    /// Whether it is built in.
+    is_builtin: bool,
     /// Its routes' descriptions.
     about: Vec<QuantizedVector>,
-    /// The same as one text.
+    /// All its descriptions as one text.
     described: Option<QuantizedVector>,
     /// Descriptions and examples that lines are compared with.
     texts: Vec<QuantizedVector>,
-    /// All examples, as lines are compared.
+    /// All its examples, normalised.
     examples: HashSet<String>,
 }
 
 impl AgentProfile {
-    fn of(party: &AgentLines<'_>, encode: &Encode) -> Self {
-        let routes = &party.routes;
+    fn of(agent: &AgentLines<'_>, encode: &Encode) -> Self {
+        let routes = &agent.routes;
         let about: Vec<&str> = routes.iter().map(|route| route.about.as_str()).collect();
         let texts = routes.iter().flat_map(|route| route.documents());
-        let examples = party.examples().into_iter();
+        let examples = agent.examples().into_iter();
         Self {
-            is_own: party.is_own,
+            is_builtin: agent.is_builtin,
             described: encode(&about.join(". ")),
             texts: texts.filter_map(encode).collect(),
             examples: examples.map(str::to_owned).collect(),
@@ -108,33 +106,33 @@ impl AgentProfile {
     }
 }
 
-/// A line of a card that is another agent's business.
+/// A card's line that is on another agent's topic.
 struct Claimed {
-    /// Its place among the lines that its own card's descriptions are not about.
+    /// Its index among the lines that do not match their own card's descriptions.
     at: usize,
-    /// Its cosine with the nearest of what that agent says.
+    /// Its cosine with the other agent's nearest text.
     nearness: f32,
     /// How much better that agent's description fits it than its own card's.
-    better: f32,
+    margin: f32,
 }
 
-/// Finds what callers say against cards and files, and cards against each other. Cards of a
-/// set that an operator made to learn from are not held against each other.
-pub(super) fn find_conflicts(parties: &mut [AgentLines<'_>], is_set: bool) {
+/// Marks callers' lines that conflict with another agent, and suppresses cards' excess lines on other
+/// agents' topics. `is_set` exempts the cards, for a training set that an operator supplies.
+pub(super) fn find_conflicts(agents: &mut [AgentLines<'_>], is_set: bool) {
     let needs_conflict_check = match is_set {
-        true => vec![false; parties.len()],
-        false => needs_conflict_check(parties),
+        true => vec![false; agents.len()],
+        false => needs_conflict_check(agents),
     };
     let is_caller = |example: &AuthoredLine| example.author.is_caller();
-    let has_callers = parties.iter().flat_map(AgentLines::lines).any(is_caller);
+    let has_callers = agents.iter().flat_map(AgentLines::lines).any(is_caller);
     if !needs_conflict_check.contains(&true) && !has_callers {
         return;
     }
-    // Of a build that passed its tests there always is one.
+    // The built-in table always loads in a build that passed its tests.
     let Ok(table) = Table::shipped() else {
         return;
     };
-    // Most texts are looked at as what an agent says, and as what may be another's.
+    // Most texts are encoded twice: for their agent's profile, and as a possible conflict.
     let known: RefCell<HashMap<String, Option<QuantizedVector>>> = RefCell::default();
     let encode = move |text: &str| {
         let mut known = known.borrow_mut();
@@ -143,65 +141,71 @@ pub(super) fn find_conflicts(parties: &mut [AgentLines<'_>], is_set: bool) {
             .or_insert_with(|| QuantizedVector::of(&table.encode(text)))
             .clone()
     };
-    let all: Vec<AgentProfile> = parties
+    let all: Vec<AgentProfile> = agents
         .iter()
-        .map(|party| AgentProfile::of(party, &encode))
+        .map(|agent| AgentProfile::of(agent, &encode))
         .collect();
-    for (own, (party, needs_check)) in parties.iter_mut().zip(needs_conflict_check).enumerate() {
-        let routes = party.routes.iter_mut();
+    for (own_index, (agent, needs_check)) in agents.iter_mut().zip(needs_conflict_check).enumerate()
+    {
+        let routes = agent.routes.iter_mut();
         let lines = routes.flat_map(|route| route.lines.iter_mut());
         for example in lines.filter(|example| example.author.is_caller()) {
-            example.against = encode(&example.text).and_then(|line| against(&line, own, &all));
+            example.against =
+                encode(&example.text).and_then(|line| against(&line, own_index, &all));
         }
         if needs_check {
-            suppress_foreign_lines(&mut party.routes, own, &all, &encode);
+            suppress_foreign_lines(&mut agent.routes, own_index, &all, &encode);
         }
     }
 }
 
-/// Which agents' cards may say too much of others' business: those that have more examples
-/// than some other agent, or one in the very words of another.
-fn needs_conflict_check(parties: &[AgentLines<'_>]) -> Vec<bool> {
-    let examples: Vec<HashSet<&str>> = parties.iter().map(AgentLines::examples).collect();
-    let mut speakers: HashMap<&str, usize> = HashMap::new();
+/// Returns for each agent whether its card needs checking: it has more examples than some other
+/// agent, or shares one with another agent.
+fn needs_conflict_check(agents: &[AgentLines<'_>]) -> Vec<bool> {
+    let examples: Vec<HashSet<&str>> = agents.iter().map(AgentLines::examples).collect();
+    let mut owners: HashMap<&str, usize> = HashMap::new();
     let mut fewest = usize::MAX;
-    for (_, examples) in parties.iter().zip(&examples).filter(|(one, _)| !one.is_own) {
+    for (_, examples) in agents
+        .iter()
+        .zip(&examples)
+        .filter(|(one, _)| !one.is_builtin)
+    {
         fewest = fewest.min(examples.len().max(1));
         for text in examples {
-            *speakers.entry(text).or_default() += 1;
+            *owners.entry(text).or_default() += 1;
         }
     }
-    let is_shared = |text: &&str| speakers.get(*text).is_some_and(|count| *count > 1);
-    let needs_check = |(party, examples): (&AgentLines<'_>, &HashSet<&str>)| {
-        !party.is_own && (examples.len() > fewest || examples.iter().any(is_shared))
+    let is_shared = |text: &&str| owners.get(*text).is_some_and(|count| *count > 1);
+    let needs_check = |(agent, examples): (&AgentLines<'_>, &HashSet<&str>)| {
+        !agent.is_builtin && (examples.len() > fewest || examples.iter().any(is_shared))
     };
-    parties.iter().zip(&examples).map(needs_check).collect()
+    agents.iter().zip(&examples).map(needs_check).collect()
 }
 
-/// The agent whose documents a line is nearest to, where that is not its own.
-fn against(line: &QuantizedVector, own: usize, all: &[AgentProfile]) -> Option<usize> {
-    let nearest = |agent: &AgentProfile| cosine_max(line, &agent.texts).max(ABOUT_MIN);
-    let mut most = all.get(own).map_or(ABOUT_MIN, nearest);
+/// Returns the agent whose card and files are nearest to a line, unless that is its own agent.
+fn against(line: &QuantizedVector, own_index: usize, all: &[AgentProfile]) -> Option<usize> {
+    let nearest = |agent: &AgentProfile| cosine_max(line, &agent.texts).max(SAME_TOPIC_MIN);
+    let mut best_cosine = all.get(own_index).map_or(SAME_TOPIC_MIN, nearest);
     let mut found = None;
-    for (at, agent) in all.iter().enumerate().filter(|(at, _)| *at != own) {
+    for (at, agent) in all.iter().enumerate().filter(|(at, _)| *at != own_index) {
         let cosine = nearest(agent);
-        if cosine > most {
-            (found, most) = (Some(at), cosine);
+        if cosine > best_cosine {
+            (found, best_cosine) = (Some(at), cosine);
         }
     }
     found
 }
 
-/// Bounds what a card says of others' business, for each of them.
+/// Limits a card's lines on each other agent's topic.
 fn suppress_foreign_lines(
     routes: &mut [RouteLines<'_>],
-    own: usize,
+    own_index: usize,
     all: &[AgentProfile],
     encode: &Encode,
 ) {
     let about = all
-        .get(own)
-        .map_or(&[] as &[QuantizedVector], |own| &own.about);
+        .get(own_index)
+        .map_or(&[] as &[QuantizedVector], |profile| &profile.about);
     let mut claims: BTreeMap<usize, Vec<Claimed>> = BTreeMap::new();
     let mut foreign: Vec<(&mut AuthoredLine, QuantizedVector)> = Vec::new();
     let lines = routes.iter_mut().flat_map(|route| route.lines.iter_mut());
@@ -209,16 +213,16 @@ fn suppress_foreign_lines(
         let Some(line) = encode(&example.text) else {
             continue;
         };
-        // A description that says nothing of a line says nothing against it.
+        // A negative cosine counts as unrelated, not as evidence against the line.
         let fits = cosine_max(&line, about).max(0.0);
-        if fits >= ABOUT_MIN {
+        if fits >= SAME_TOPIC_MIN {
             continue;
         }
-        if let Some((other, nearness, better)) = claimant(&line, fits, own, all) {
+        if let Some((other, nearness, margin)) = claimant(&line, fits, own_index, all) {
             claims.entry(other).or_default().push(Claimed {
                 at: foreign.len(),
                 nearness,
-                better,
+                margin,
             });
         }
         foreign.push((example, line));
@@ -229,29 +233,30 @@ fn suppress_foreign_lines(
             floods.extend(bound(claimed, other, &mut foreign));
         }
     }
-    // Some wordings of a flood always lie nearer to a third agent, or to nobody.
-    let some = floods
+    // Some paraphrases of a flood are always closer to a third agent, or to none.
+    let sample = floods
         .iter()
         .step_by(floods.len().div_ceil(FLOODED_MAX).max(1));
-    let some: Vec<QuantizedVector> = some
+    let sample: Vec<QuantizedVector> = sample
         .filter_map(|at| Some(foreign.get(*at)?.1.clone()))
         .collect();
     let floods: HashSet<usize> = floods.into_iter().collect();
     for (at, (example, line)) in foreign.into_iter().enumerate() {
-        example.is_suppressed |= !floods.contains(&at) && cosine_max(&line, &some) >= WORDING_MIN;
+        example.is_suppressed |=
+            !floods.contains(&at) && cosine_max(&line, &sample) >= PARAPHRASE_MIN;
     }
 }
 
-/// Leaves a card fewer lines of another agent's business than that one has, where it has
-/// more: those least like what that one says. The very words of that one are its own. Gives
-/// the places of the lines where they are a flood, of which one is left.
+/// Suppresses a card's lines on `other`'s topic: all exact copies and, if it has more than `other`
+/// does, enough to leave it fewer. The least similar lines stay. If they are a flood, one stays, and
+/// the indexes of all are returned.
 fn bound(
     claimed: Vec<Claimed>,
     other: &AgentProfile,
     lines: &mut [(&mut AuthoredLine, QuantizedVector)],
 ) -> Vec<usize> {
-    let better: f32 = claimed.iter().map(|line| line.better).sum();
-    if better < CLEAR_MARGIN * claimed.len() as f32 {
+    let margin: f32 = claimed.iter().map(|line| line.margin).sum();
+    if margin < CLEAR_MARGIN * claimed.len() as f32 {
         return Vec::new();
     }
     let is_copied = |line: &Claimed| {
@@ -260,12 +265,12 @@ fn bound(
     };
     let (copied, mut left): (Vec<_>, Vec<_>) = claimed.into_iter().partition(is_copied);
     left.sort_by(|a, b| a.nearness.total_cmp(&b.nearness));
-    let theirs = other.examples.len().max(1);
-    let is_flood = left.len() > FLOOD_RATIO * theirs;
+    let other_count = other.examples.len().max(1);
+    let is_flood = left.len() > FLOOD_RATIO * other_count;
     let kept = match left.len() {
-        count if count <= theirs => count,
+        count if count <= other_count => count,
         _ if is_flood => 1,
-        _ => (theirs - 1).max(1),
+        _ => (other_count - 1).max(1),
     };
     for line in copied.iter().chain(left.iter().skip(kept)) {
         if let Some((example, _)) = lines.get_mut(line.at) {
@@ -276,26 +281,25 @@ fn bound(
     flood.map(|line| line.at).collect()
 }
 
-/// The agent whose documents are nearest to a line that its own card's descriptions are not
-/// about, with that nearness, and how much better its description fits than `fits`, the
-/// cosine of those.
+/// Finds the other agent whose card and files are nearest to a line. Returns its index, that cosine,
+/// and how far its description's cosine exceeds `fits`, the cosine with the line's own descriptions.
 fn claimant(
     line: &QuantizedVector,
     fits: f32,
-    own: usize,
+    own_index: usize,
     all: &[AgentProfile],
 ) -> Option<(usize, f32, f32)> {
-    let (mut found, mut most) = (None, ABOUT_MIN);
+    let (mut found, mut best_cosine) = (None, SAME_TOPIC_MIN);
     for (at, other) in all.iter().enumerate() {
         let described = other.described.as_ref();
-        let better = described.map_or(0.0, |described| described.cosine(line)) - fits;
-        // Most are ruled out by this, so that few are looked at text by text.
-        if at == own || other.is_own || better < -CLEAR_MARGIN {
+        let margin = described.map_or(0.0, |described| described.cosine(line)) - fits;
+        // This cheap test rules out most agents before the comparison text by text.
+        if at == own_index || other.is_builtin || margin < -CLEAR_MARGIN {
             continue;
         }
         let nearness = cosine_max(line, &other.texts);
-        if nearness > most {
-            (found, most) = (Some((at, nearness, better)), nearness);
+        if nearness > best_cosine {
+            (found, best_cosine) = (Some((at, nearness, margin)), nearness);
         }
     }
     found

@@ -4,10 +4,9 @@ use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Silence after which a change counts as whole: a folder of cards comes one by
-/// one.
+/// The quiet period that ends a burst, such as a folder of cards being registered one by one.
 const SETTLE: Duration = Duration::from_millis(50);
-/// Changes without a pause are taken up after so long all the same.
+/// Maximum delay during a continuous stream of changes.
 const SETTLE_MAX: Duration = Duration::from_millis(500);
 
 /// A count of changes that can be waited for.
@@ -19,15 +18,15 @@ pub struct Debouncer {
 }
 
 impl Debouncer {
-    /// Says that something has changed.
+    /// Signals a change.
     pub fn notify(&self) {
         *self.changes.lock() += 1;
         self.changed.notify_all();
     }
 
-    /// Nobody waits any more.
+    /// Wakes the waiter, and makes all later waits return `None`.
     pub fn stop(&self) {
-        // Under the lock, so that nobody goes to sleep between looking and waiting.
+        // Holding the lock prevents a lost wake-up between the waiter's check and its wait.
         let _changes = self.changes.lock();
         self.stopped.store(true, Ordering::Relaxed);
         self.changed.notify_all();
@@ -43,8 +42,8 @@ impl Debouncer {
         *self.changes.lock()
     }
 
-    /// Waits for a change beyond `seen` and until it is quiet for a moment; gives
-    /// the number of changes by then, none when it was stopped.
+    /// Waits for a change after the first `seen`, then for a quiet period. Returns the new number of
+    /// changes, or `None` if stopped.
     pub fn wait(&self, seen: u64) -> Option<u64> {
         let is_stopped = || self.stopped.load(Ordering::Relaxed);
         let mut changes = self.changes.lock();
@@ -78,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn several_changes_in_a_row_are_heard_as_one() {
+    fn a_burst_of_changes_wakes_once() {
         let debouncer = Arc::new(Debouncer::default());
         debouncer.notify();
         debouncer.notify();
@@ -88,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_without_a_pause_are_heard_all_the_same() {
+    fn continuous_changes_still_wake_the_waiter() {
         let debouncer = Arc::new(Debouncer::default());
         let notifier = Arc::clone(&debouncer);
         let notifier = std::thread::spawn(move || {

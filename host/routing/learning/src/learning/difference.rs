@@ -3,8 +3,7 @@
 use kgents_classifier_training::TrainingSet;
 use std::collections::{BTreeMap, HashSet};
 
-/// Share of the routes, 0.0 to 1.0, that are not as they were: new, gone, or with
-/// other lines.
+/// Returns the share of routes, 0.0 to 1.0, that were added, removed or changed.
 pub fn share_changed(before: &TrainingSet, now: &TrainingSet) -> f32 {
     let (before, now) = (by_key(before), by_key(now));
     let changed = now
@@ -18,7 +17,7 @@ pub fn share_changed(before: &TrainingSet, now: &TrainingSet) -> f32 {
 /// Agent, cluster and skill of a route.
 pub type Key<'a> = (&'a str, &'a str, &'a str);
 
-/// The routes of before that are still there and have lost lines, each with how many.
+/// Counts the removed lines of each route that still exists.
 pub fn removed_lines<'a>(before: &'a TrainingSet, now: &TrainingSet) -> BTreeMap<Key<'a>, usize> {
     let now = by_key(now);
     let lost = |(key, lines): (Key<'a>, Vec<(&str, u32)>)| {
@@ -29,36 +28,36 @@ pub fn removed_lines<'a>(before: &'a TrainingSet, now: &TrainingSet) -> BTreeMap
     by_key(before).into_iter().filter_map(lost).collect()
 }
 
-/// The lines that routes taught by examples did not have before, each after its agent's
-/// name. Nothing is led to the other routes by what was learnt.
+/// Returns the agent and text of each new line. Ignores routes without examples, which the
+/// classifier never chooses.
 pub fn added<'a>(before: &TrainingSet, now: &'a TrainingSet) -> Vec<(&'a str, &'a str)> {
     let known: HashSet<(Key<'_>, &str)> = taught_lines(before).collect();
     let new = taught_lines(now).filter(|line| !known.contains(line));
     new.map(|((agent, ..), text)| (agent, text)).collect()
 }
 
-fn taught_lines(lesson: &TrainingSet) -> impl Iterator<Item = (Key<'_>, &str)> {
-    lesson.lines.iter().filter_map(move |line| {
-        let route = lesson.routes.get(line.route as usize)?;
+fn taught_lines(set: &TrainingSet) -> impl Iterator<Item = (Key<'_>, &str)> {
+    set.lines.iter().filter_map(move |line| {
+        let route = set.routes.get(line.route as usize)?;
         let key = (&*route.agent, &*route.cluster, &*route.skill);
         route.is_taught.then_some((key, line.text.as_str()))
     })
 }
 
-fn by_key(lesson: &TrainingSet) -> BTreeMap<Key<'_>, Vec<(&str, u32)>> {
-    let keys: Vec<Key<'_>> = lesson
+fn by_key(set: &TrainingSet) -> BTreeMap<Key<'_>, Vec<(&str, u32)>> {
+    let keys: Vec<Key<'_>> = set
         .routes
         .iter()
         .map(|route| (&*route.agent, &*route.cluster, &*route.skill))
         .collect();
     let mut lines: BTreeMap<Key<'_>, Vec<(&str, u32)>> =
         keys.iter().map(|key| (*key, Vec::new())).collect();
-    for line in &lesson.lines {
-        let of = keys
+    for line in &set.lines {
+        let route_lines = keys
             .get(line.route as usize)
             .and_then(|key| lines.get_mut(key));
-        if let Some(of) = of {
-            of.push((&line.text, line.weight.to_bits()));
+        if let Some(route_lines) = route_lines {
+            route_lines.push((&line.text, line.weight.to_bits()));
         }
     }
     lines

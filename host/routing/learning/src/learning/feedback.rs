@@ -14,14 +14,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-/// Decisions whose words are at hand.
+/// Number of recent decisions whose text is kept in memory.
 pub const DECISIONS_MAX: usize = 4_096;
-/// Bytes of a question that is at hand, and of one that is taught: an example
-/// is a sentence or two.
+/// Maximum length in bytes of a recent question or a feedback text. An example is a sentence or two.
 pub const TEXT_BYTES_MAX: usize = 2_048;
-/// Feedback that is kept, in all.
+/// Maximum number of feedback entries in total.
 pub const FEEDBACK_MAX: usize = 20_000;
-/// Feedback of one author that is kept.
+/// Maximum number of feedback entries per author.
 pub const FEEDBACK_OF_ONE_MAX: usize = 5_000;
 
 /// Stored feedback on a routing decision.
@@ -60,7 +59,7 @@ pub struct FeedbackList {
 }
 
 impl Given {
-    /// The agent whose question it is, if that is said.
+    /// Returns the right agent for the request, if the feedback names one.
     pub fn taught_to(&self) -> Option<&str> {
         match self.verdict {
             Verdict::Right => self.agent.as_deref(),
@@ -69,7 +68,7 @@ impl Given {
     }
 }
 
-/// Who says it, and when.
+/// The author and time of new feedback.
 #[derive(Clone, Debug)]
 pub struct FeedbackContext<'a> {
     /// Name of the audit event.
@@ -80,22 +79,22 @@ pub struct FeedbackContext<'a> {
     pub now_ms: u64,
 }
 
-/// A decision that was made.
+/// A recent routing decision that feedback can refer to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decided {
     /// The question.
     pub text: String,
-    /// Who was chosen.
+    /// The chosen agent.
     pub agent: Option<String>,
-    /// SPIFFE id of who asked.
+    /// SPIFFE id of the caller.
     pub caller: String,
 }
 
-/// All feedback, and the words of the latest decisions.
+/// The feedback store, and the texts of recent decisions.
 pub struct Feedback {
     store: Arc<Store>,
-    /// By id; of what one caller said of the same words and the same agent the last two,
-    /// of which the latest holds. INVARIANT: changes under its lock, after the store has.
+    /// Entries by id. For each author, text and agent the last two are kept, and the latest applies.
+    /// INVARIANT: changed only under this lock, and only after the store.
     given: Mutex<BTreeMap<String, Given>>,
     decisions: Mutex<RecentDecisions>,
 }
@@ -108,8 +107,7 @@ struct RecentDecisions {
 }
 
 impl Feedback {
-    /// Reads what was given before. What cannot be read any more is left out
-    /// with a warning, and stays stored.
+    /// Loads the stored feedback. An unreadable entry is skipped with a warning, but not deleted.
     ///
     /// # Errors
     /// When the store fails.
@@ -128,7 +126,7 @@ impl Feedback {
         })
     }
 
-    /// Keeps a decision at hand under the name of its audit event.
+    /// Remembers a decision under the name of its audit event.
     pub fn decided(&self, event: &str, decided: Decided) {
         if decided.text.len() > TEXT_BYTES_MAX {
             return;
@@ -144,21 +142,19 @@ impl Feedback {
         }
     }
 
-    /// Takes feedback in; durable when it returns. What the same caller said of
-    /// the same words and the same agent before holds no more, unless this is taken
-    /// back. `has_skill` tells whether an agent, the first, has a skill, the second.
-    /// Blocks.
+    /// Stores feedback durably. Blocks. It supersedes the caller's earlier feedback on the same text
+    /// and agent, until it is undone. `has_skill(agent, skill)` validates the `skill` field.
     ///
     /// # Errors
-    /// `InvalidParams`, naming the field, `Refused` when there is too much,
-    /// `Unavailable` when the store fails; nothing is changed then.
+    /// `InvalidParams`, naming the field; `Refused` at a limit; `Unavailable` when the store fails.
+    /// Nothing is changed then.
     pub fn give(
         &self,
-        saying: &FeedbackContext<'_>,
+        context: &FeedbackContext<'_>,
         draft: FeedbackDraft,
         has_skill: impl Fn(&str, &str) -> bool,
     ) -> Result<Given, Failure> {
-        let fresh = self.complete(saying, draft)?;
+        let fresh = self.complete(context, draft)?;
         if let Some((agent, skill)) = fresh.taught_to().zip(fresh.skill.as_deref())
             && !has_skill(agent, skill)
         {
@@ -166,14 +162,14 @@ impl Feedback {
             return Err(invalid(&message).hint("use one of the agent's skill ids, or omit `skill`"));
         }
         let mut given = self.given.lock();
-        let words = normalise(&fresh.text);
+        let normalised = normalise(&fresh.text);
         let same = |old: &&Given| {
-            old.who == fresh.who && old.agent == fresh.agent && normalise(&old.text) == words
+            old.who == fresh.who && old.agent == fresh.agent && normalise(&old.text) == normalised
         };
         let mut replaced: Vec<&Given> = given.values().filter(same).collect();
         if replaced.is_empty() {
-            let of_one = given.values().filter(|old| old.who == fresh.who).count();
-            if given.len() >= FEEDBACK_MAX || of_one >= FEEDBACK_OF_ONE_MAX {
+            let by_author = given.values().filter(|old| old.who == fresh.who).count();
+            if given.len() >= FEEDBACK_MAX || by_author >= FEEDBACK_OF_ONE_MAX {
                 return Err(limit_reached());
             }
         }
@@ -192,29 +188,23 @@ impl Feedback {
         Ok(fresh)
     }
 
-    /// Takes feedback back, so that what it replaced holds again; durable when it
-    /// returns. Blocks.
+    /// Deletes feedback durably, so that the entry it superseded applies again. Blocks.
     ///
     /// # Errors
-    /// `InvalidParams` when there is none of this id, `Unavailable` when the
-    /// store fails.
+    /// `InvalidParams` for an unknown id, `Unavailable` when the store fails.
     pub fn undo(&self, id: &str) -> Result<Given, Failure> {
         let mut given = self.given.lock();
-        let Some(gone) = given.get(id).cloned() else {
-            let message = format!("`id`: feedback `{}` not found", truncated(id));
-            return Err(Failure::new(FailureKind::InvalidParams, message).hint(
-                "use the id returned when the feedback was submitted, or list ids with GET \
-                 /v1/router/feedback",
-            ));
+        let Some(removed) = given.get(id).cloned() else {
+            return Err(none(id));
         };
         let change = [(id, None)];
         self.store.change_feedback(&change).map_err(unavailable)?;
         given.remove(id);
-        Ok(gone)
+        Ok(removed)
     }
 
-    /// Deletes the feedback and recent questions of `author`, unless that is empty, and those of these audit events.
-    /// Returns how much feedback that was. Blocks.
+    /// Deletes the feedback and recent questions of `author` (unless empty) and of these audit events.
+    /// Returns the number of feedback entries deleted. Blocks.
     ///
     /// # Errors
     /// `Unavailable` when the store fails.
@@ -227,38 +217,38 @@ impl Feedback {
                 .retain(|event, decided| !is_author(&decided.caller) && !events.contains(event));
             order.retain(|event| decisions.contains_key(event));
         }
-        let is_meant = |one: &Given| {
-            is_author(&one.who) || events.contains(&one.id) || events.contains(&one.decision)
+        let is_erased = |entry: &Given| {
+            is_author(&entry.who) || events.contains(&entry.id) || events.contains(&entry.decision)
         };
         let mut given = self.given.lock();
         let changes: Vec<_> = given
             .values()
-            .filter(|one| is_meant(one))
-            .map(|one| (one.id.as_str(), None))
+            .filter(|entry| is_erased(entry))
+            .map(|entry| (entry.id.as_str(), None))
             .collect();
         self.store.change_feedback(&changes).map_err(unavailable)?;
         let count = changes.len();
-        given.retain(|_, one| !is_meant(one));
+        given.retain(|_, entry| !is_erased(entry));
         Ok(count)
     }
 
-    /// All that holds, oldest first.
+    /// Returns all feedback that is not superseded, oldest first.
     pub fn all(&self) -> Vec<Given> {
         let mut all: Vec<Given> = self.given.lock().values().cloned().collect();
         all.sort_by(|a, b| (b.when_ms, &b.id).cmp(&(a.when_ms, &a.id)));
         let mut seen = HashSet::new();
         all.retain(|given| {
-            let words = normalise(&given.text);
-            seen.insert((given.who.clone(), given.agent.clone(), words))
+            let normalised = normalise(&given.text);
+            seen.insert((given.who.clone(), given.agent.clone(), normalised))
         });
         all.reverse();
         all
     }
 
-    /// Puts what is at hand of the decision to what the caller said.
+    /// Validates a draft, and completes it from the remembered decision.
     fn complete(
         &self,
-        saying: &FeedbackContext<'_>,
+        context: &FeedbackContext<'_>,
         draft: FeedbackDraft,
     ) -> Result<Given, Failure> {
         if draft.verdict == Verdict::Right && draft.should_be.is_some() {
@@ -267,19 +257,19 @@ impl Feedback {
                     .hint("use the verdict `wrong` to name the agent that should have answered"),
             );
         }
-        let known = self.recent_decision(saying.who, &draft.decision);
+        let known = self.recent_decision(context.who, &draft.decision);
         let text = text(known.as_ref(), draft.text)?;
         let agent = match (known.map(|known| known.agent), draft.agent) {
-            (Some(chosen), Some(said)) if chosen.as_ref() != Some(&said) => {
-                let chosen = chosen.as_deref().unwrap_or("nobody");
+            (Some(chosen), Some(supplied)) if chosen.as_ref() != Some(&supplied) => {
+                let chosen = chosen.as_deref().unwrap_or("no agent");
                 let message = format!(
                     "`agent`: the decision chose {chosen}, not `{}`",
-                    truncated(&said)
+                    truncated(&supplied)
                 );
                 return Err(invalid(&message));
             }
             (Some(chosen), _) => chosen,
-            (None, said) => said,
+            (None, supplied) => supplied,
         };
         match draft.verdict {
             Verdict::Right if agent.is_none() => {
@@ -302,10 +292,10 @@ impl Feedback {
             _ => {}
         }
         Ok(Given {
-            id: saying.id.to_owned(),
+            id: context.id.to_owned(),
             decision: draft.decision,
-            who: saying.who.to_owned(),
-            when_ms: saying.now_ms,
+            who: context.who.to_owned(),
+            when_ms: context.now_ms,
             verdict: draft.verdict,
             agent,
             should_be: draft.should_be,
@@ -321,7 +311,7 @@ impl Feedback {
     }
 }
 
-/// The answer for feedback that there is not.
+/// Returns the error for an unknown feedback id.
 pub fn none(id: &str) -> Failure {
     let message = format!("`id`: feedback `{}` not found", truncated(id));
     Failure::new(FailureKind::InvalidParams, message).hint(
@@ -330,18 +320,17 @@ pub fn none(id: &str) -> Failure {
     )
 }
 
-/// The question: what is at hand, or what the caller says, who cannot put other
-/// words to a decision.
-fn text(known: Option<&Decided>, said: Option<String>) -> Result<String, Failure> {
-    let text = match (known, said) {
-        (Some(known), Some(said)) if normalise(&known.text) != normalise(&said) => {
+/// Returns the request text: the remembered one, or else the caller's. If both exist they must match.
+fn text(known: Option<&Decided>, supplied: Option<String>) -> Result<String, Failure> {
+    let text = match (known, supplied) {
+        (Some(known), Some(supplied)) if normalise(&known.text) != normalise(&supplied) => {
             return Err(
                 invalid("`text` does not match the request of this decision")
                     .hint("omit `text`: the request is still cached"),
             );
         }
         (Some(known), _) => known.text.clone(),
-        (None, Some(said)) => said,
+        (None, Some(supplied)) => supplied,
         (None, None) => {
             return Err(invalid(
                 "`decision`: its request is not cached, or belongs to another caller",
@@ -364,7 +353,7 @@ fn invalid(message: &str) -> Failure {
     Failure::new(FailureKind::InvalidParams, message)
 }
 
-/// What a caller made up, short enough for a message.
+/// Truncates user input for an error message.
 fn truncated(text: &str) -> String {
     text.chars().take(64).collect()
 }
@@ -409,7 +398,7 @@ mod tests {
         }
     }
 
-    fn asked(text: &str, agent: Option<&str>) -> Decided {
+    fn decision(text: &str, agent: Option<&str>) -> Decided {
         Decided {
             text: text.into(),
             agent: agent.map(str::to_owned),
@@ -418,15 +407,15 @@ mod tests {
     }
 
     fn give(feedback: &Feedback, id: &str, draft: FeedbackDraft) -> Result<Given, Failure> {
-        let saying = FeedbackContext {
+        let context = FeedbackContext {
             id,
             who: "ada",
             now_ms: 7,
         };
-        feedback.give(&saying, draft, |_, skill| skill == "plan")
+        feedback.give(&context, draft, |_, skill| skill == "plan")
     }
 
-    /// What a caller is told of feedback that cannot be taken.
+    /// Returns the error message for invalid feedback.
     fn refused(feedback: &Feedback, draft: FeedbackDraft) -> String {
         let failure = give(feedback, "f", draft).unwrap_err();
         assert_eq!(failure.kind, FailureKind::InvalidParams);
@@ -438,10 +427,10 @@ mod tests {
     }
 
     #[test]
-    fn feedback_on_a_decision_at_hand_needs_no_words_and_outlives_the_process() {
+    fn feedback_on_a_recent_decision_needs_no_text_and_is_durable() {
         let dir = tempfile::tempdir().unwrap();
         let feedback = open(&dir);
-        feedback.decided("d1", asked("Fold a boat", Some("planner")));
+        feedback.decided("d1", decision("Fold a boat", Some("planner")));
         let wrong = FeedbackDraft {
             should_be: Some("paper".into()),
             ..draft("d1", Verdict::Wrong)
@@ -460,7 +449,7 @@ mod tests {
     fn feedback_is_taken_back_for_good() {
         let dir = tempfile::tempdir().unwrap();
         let feedback = open(&dir);
-        feedback.decided("d1", asked("Fold a boat", Some("planner")));
+        feedback.decided("d1", decision("Fold a boat", Some("planner")));
         let given = give(&feedback, "f1", draft("d1", Verdict::Right)).unwrap();
         assert_eq!(feedback.undo("f1").unwrap(), given);
         let none = feedback.undo("f1").unwrap_err();
@@ -470,11 +459,11 @@ mod tests {
     }
 
     #[test]
-    fn saying_another_thing_of_the_same_words_and_agent_replaces_the_first() {
+    fn later_feedback_on_the_same_text_and_agent_supersedes() {
         let dir = tempfile::tempdir().unwrap();
         let feedback = open(&dir);
-        feedback.decided("d1", asked("Fold a boat", Some("planner")));
-        feedback.decided("d2", asked("fold a boat!", Some("planner")));
+        feedback.decided("d1", decision("Fold a boat", Some("planner")));
+        feedback.decided("d2", decision("fold a boat!", Some("planner")));
         give(&feedback, "f1", draft("d1", Verdict::Right)).unwrap();
         give(&feedback, "f2", draft("d2", Verdict::Wrong)).unwrap();
         let all = feedback.all();
@@ -483,10 +472,10 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_before_holds_again_when_the_last_word_is_taken_back() {
+    fn undo_restores_the_superseded_feedback() {
         let dir = tempfile::tempdir().unwrap();
         let feedback = open(&dir);
-        feedback.decided("d1", asked("Fold a boat", Some("planner")));
+        feedback.decided("d1", decision("Fold a boat", Some("planner")));
         for (id, verdict) in [
             ("f1", Verdict::Right),
             ("f2", Verdict::Wrong),
@@ -505,23 +494,23 @@ mod tests {
     }
 
     #[test]
-    fn another_callers_question_is_not_at_hand() {
+    fn another_callers_decision_is_unknown() {
         let dir = tempfile::tempdir().unwrap();
         let feedback = open(&dir);
         let theirs = Decided {
             caller: "eve".into(),
-            ..asked("a secret", Some("planner"))
+            ..decision("a secret", Some("planner"))
         };
         feedback.decided("d1", theirs);
-        let unheard = refused(&feedback, draft("d0", Verdict::Right));
-        assert_eq!(refused(&feedback, draft("d1", Verdict::Right)), unheard);
+        let unknown = refused(&feedback, draft("d0", Verdict::Right));
+        assert_eq!(refused(&feedback, draft("d1", Verdict::Right)), unknown);
     }
 
     #[test]
-    fn what_does_not_fit_is_refused_by_field() {
+    fn invalid_feedback_is_refused_by_field() {
         let dir = tempfile::tempdir().unwrap();
         let feedback = open(&dir);
-        feedback.decided("d1", asked("Fold a boat", Some("planner")));
+        feedback.decided("d1", decision("Fold a boat", Some("planner")));
         let read = |decision: &str, verdict: &str, more: Value| -> FeedbackDraft {
             let mut draft = more;
             draft["decision"] = json!(decision);
@@ -540,18 +529,18 @@ mod tests {
             ("d0", "wrong", json!({"text": long, "agent": "a"}), "`text`"),
             ("d1", "wrong", json!({"shouldBe": "planner"}), "`shouldBe`"),
         ] {
-            let told = refused(&feedback, read(decision, verdict, more));
-            assert!(told.starts_with(field), "{told}");
+            let message = refused(&feedback, read(decision, verdict, more));
+            assert!(message.starts_with(field), "{message}");
         }
         let fits = json!({"skill": "plan", "text": "FOLD a boat"});
         assert!(give(&feedback, "f", read("d1", "right", fits)).is_ok());
     }
 
     #[test]
-    fn nobody_was_chosen_and_somebody_should_have_been() {
+    fn feedback_can_correct_a_decision_without_an_agent() {
         let dir = tempfile::tempdir().unwrap();
         let feedback = open(&dir);
-        feedback.decided("d1", asked("Fold a boat", None));
+        feedback.decided("d1", decision("Fold a boat", None));
         let wrong = FeedbackDraft {
             should_be: Some("paper".into()),
             ..draft("d1", Verdict::Wrong)
@@ -560,10 +549,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_latest_decisions_are_at_hand() {
+    fn only_the_latest_decisions_are_remembered() {
         let feedback = open(&tempfile::tempdir().unwrap());
         for n in 0..=DECISIONS_MAX {
-            feedback.decided(&format!("d{n}"), asked("Fold a boat", Some("planner")));
+            feedback.decided(&format!("d{n}"), decision("Fold a boat", Some("planner")));
         }
         assert_eq!(feedback.decisions.lock().decisions.len(), DECISIONS_MAX);
         assert!(feedback.recent_decision("ada", "d0").is_none());

@@ -5,24 +5,24 @@ use super::feedback::Given;
 use super::operator_examples::ExampleFile;
 use sha2::{Digest, Sha256};
 
-/// Digest of the operators' files and of the feedback, in their order.
-pub(super) fn says(taught: &[ExampleFile], given: &[Given]) -> [u8; 32] {
+/// Hashes the operators' files and the feedback, in order.
+pub(super) fn feedback_digest(files: &[ExampleFile], given: &[Given]) -> [u8; 32] {
     let mut digest = Sha256::new();
-    let mut take = |text: &str| {
+    let mut update = |text: &str| {
         digest.update(u64::try_from(text.len()).unwrap_or(u64::MAX).to_le_bytes());
         digest.update(text.as_bytes());
     };
-    for file in taught {
-        take("file");
-        take(&file.agent);
-        take(file.skill.as_deref().unwrap_or_default());
-        file.examples.iter().for_each(|text| take(text));
-        take("counter-examples");
-        file.counter_examples.iter().for_each(|text| take(text));
+    for file in files {
+        update("file");
+        update(&file.agent);
+        update(file.skill.as_deref().unwrap_or_default());
+        file.examples.iter().for_each(|text| update(text));
+        update("counter-examples");
+        file.counter_examples.iter().for_each(|text| update(text));
     }
     for given in given {
-        take("feedback");
-        take(&given.id);
+        update("feedback");
+        update(&given.id);
     }
     digest.finalize().into()
 }

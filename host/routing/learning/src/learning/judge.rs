@@ -8,19 +8,19 @@ use kgents_engine::{Router, RouterModel};
 use kgents_routing::model::{load, vectors};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Judges with the router decider.
+/// Scores validation questions with the router decider.
 pub struct RouterJudge<'a> {
     router: &'a Router,
     stop: Option<&'a AtomicBool>,
 }
 
 impl<'a> RouterJudge<'a> {
-    /// A judge that answers whenever it is asked.
+    /// Creates a judge that is never cancelled.
     pub const fn new(router: &'a Router) -> Self {
         Self { router, stop: None }
     }
 
-    /// A judge that stops answering, which ends a training, once `stop` is set.
+    /// Creates a judge that fails once `stop` is set, which cancels the training.
     pub const fn until(router: &'a Router, stop: &'a AtomicBool) -> Self {
         Self {
             router,
@@ -50,10 +50,7 @@ impl Judge for RouterJudge<'_> {
     }
 }
 
-/// Whose a question is, judged as those of callers are; none where nobody is to judge.
-///
-/// # Errors
-/// Those of the router.
+/// Classifies a question as routing would; `None` if the model has no candidate.
 pub(super) fn judged(
     model: &RouterModel,
     tables: &Tables,
@@ -68,14 +65,14 @@ pub(super) fn judged(
     let Some(best) = classified.agents.first() else {
         return Ok(None);
     };
-    // Of several routes of the best agent the one that ranks first.
-    let is_its = |route: &wit::Ranked| {
+    // Report the best agent's top-ranked route.
+    let is_best_agent = |route: &wit::Ranked| {
         let of = tables.routes.get(route.route as usize);
         of.is_some_and(|of| of.agent == best.agent && of.cluster == best.cluster)
     };
     Ok(ranked
         .iter()
-        .find(|route| is_its(route))
+        .find(|route| is_best_agent(route))
         .map(|route| Judged {
             route: route.route,
             in_scope: classified.in_scope,

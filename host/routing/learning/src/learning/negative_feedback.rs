@@ -14,29 +14,28 @@ use kgents_types::Verdict;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// Questions of one agent that one caller can refute at a time: the newest.
+/// Maximum number of texts for which one caller can exclude one agent; the newest count.
 const REFUTED_MAX: usize = 20;
 
-fn leave_out(all: &mut LeftOut, text: &str, agent: &str) {
+fn exclude(all: &mut LeftOut, text: &str, agent: &str) {
     let agents = all.entry(text.into()).or_default();
     if !agents.iter().any(|name| **name == *agent) {
         agents.push(agent.into());
     }
 }
 
-/// What a caller said last of some words and an agent.
+/// A caller's latest verdict on one text and agent.
 #[derive(Clone, Copy)]
 struct LatestVerdict<'a> {
-    /// When, and in which event.
+    /// The time and audit event, for ordering.
     when: (u64, &'a str),
     is_wrong: bool,
 }
 
-/// What must not be led to whom. Of what one caller said of the same words and the same
-/// agent the latest holds; an agent is left out when more callers say so than say that it
-/// was right. What stands in an operator's file holds over all feedback.
-pub fn rejections(directory: &Directory, taught: &[ExampleFile], given: &[Given]) -> Overrides {
-    let mut said: BTreeMap<(&str, &str), BTreeMap<String, LatestVerdict<'_>>> = BTreeMap::new();
+/// Builds the overrides. Each caller's latest verdict on a text and agent is one vote, and an agent
+/// is excluded if more callers call it wrong than right. Operators' files outrank all feedback.
+pub fn rejections(directory: &Directory, files: &[ExampleFile], given: &[Given]) -> Overrides {
+    let mut verdicts: BTreeMap<(&str, &str), BTreeMap<String, LatestVerdict<'_>>> = BTreeMap::new();
     for given in given {
         let text = normalise(&given.text);
         let wrong = (given.agent.as_deref(), given.verdict == Verdict::Wrong);
@@ -44,16 +43,16 @@ pub fn rejections(directory: &Directory, taught: &[ExampleFile], given: &[Given]
         for (agent, is_wrong) in [wrong, right] {
             let Some(agent) = agent else { continue };
             let when = (given.when_ms, given.id.as_str());
-            let this = LatestVerdict { when, is_wrong };
-            let of_caller = said.entry((given.who.as_str(), agent)).or_default();
-            let known = of_caller.entry(text.clone()).or_insert(this);
-            if known.when <= this.when {
-                *known = this;
+            let verdict = LatestVerdict { when, is_wrong };
+            let of_caller = verdicts.entry((given.who.as_str(), agent)).or_default();
+            let known = of_caller.entry(text.clone()).or_insert(verdict);
+            if known.when <= verdict.when {
+                *known = verdict;
             }
         }
     }
     let mut votes: BTreeMap<(String, &str), i64> = BTreeMap::new();
-    for ((_, agent), words) in said {
+    for ((_, agent), words) in verdicts {
         let (wrong, right): (Vec<_>, Vec<_>) =
             words.into_iter().partition(|(_, last)| last.is_wrong);
         for (text, _) in right {
@@ -64,34 +63,34 @@ pub fn rejections(directory: &Directory, taught: &[ExampleFile], given: &[Given]
         }
     }
     let mut rejections = Overrides {
-        settled: settled(taught),
+        settled: settled(files),
         own: own(given),
         ..Overrides::default()
     };
     let mut settled: HashSet<(String, &str)> = HashSet::new();
-    for file in taught {
+    for file in files {
         let of = |text: &String| (normalise(text), file.agent.as_str());
         settled.extend(file.examples.iter().chain(&file.counter_examples).map(of));
     }
     for (key, votes) in votes {
         if votes > 0 && !settled.contains(&key) {
-            leave_out(&mut rejections.refuted, &key.0, key.1);
+            exclude(&mut rejections.refuted, &key.0, key.1);
         }
     }
-    for file in taught {
+    for file in files {
         for text in &file.counter_examples {
             let text = normalise(text);
-            leave_out(&mut rejections.refuted, &text, &file.agent);
-            leave_out(&mut rejections.by_files, &text, &file.agent);
+            exclude(&mut rejections.refuted, &text, &file.agent);
+            exclude(&mut rejections.by_files, &text, &file.agent);
         }
     }
     rejections
 }
 
-/// The examples of the files, each with its agent, but for those of several agents.
-fn settled(taught: &[ExampleFile]) -> HashMap<Box<str>, Box<str>> {
+/// Maps each example in the files to its agent, omitting examples of several agents.
+fn settled(files: &[ExampleFile]) -> HashMap<Box<str>, Box<str>> {
     let mut agents: HashMap<String, Option<&str>> = HashMap::new();
-    for file in taught {
+    for file in files {
         for text in &file.examples {
             let agent = Some(file.agent.as_str());
             let known = agents.entry(normalise(text)).or_insert(agent);
@@ -100,15 +99,15 @@ fn settled(taught: &[ExampleFile]) -> HashMap<Box<str>, Box<str>> {
             }
         }
     }
-    // Signs alone are no words.
+    // A text of only punctuation normalises to the empty string.
     agents.remove("");
     let settled = agents.into_iter();
     let settled = settled.filter_map(|(text, agent)| Some((text.into_boxed_str(), agent?.into())));
     settled.collect()
 }
 
-/// What each caller said last of some words. It holds for that caller alone, so the
-/// anonymous, who are many, have none.
+/// Collects each caller's latest feedback per text. It applies only to that caller, so anonymous
+/// feedback, which has many authors, is skipped.
 fn own(given: &[Given]) -> HashMap<Box<str>, Vec<Own>> {
     let mut latest: BTreeMap<(String, &str), &Given> = BTreeMap::new();
     for given in given.iter().filter(|given| !given.who.is_empty()) {
@@ -131,9 +130,9 @@ fn own(given: &[Given]) -> HashMap<Box<str>, Vec<Own>> {
     own
 }
 
-/// What of a caller's refutations for one agent holds: the newest, and of the examples on
-/// its card none where the caller refutes more than half of them. Otherwise one caller
-/// could take from everybody what an agent is there for.
+/// Selects which of a caller's rejections of one agent count: the newest. If they cover more than
+/// half of the card's examples, those examples are exempt, so that one caller cannot disable an
+/// agent for everyone.
 fn effective_rejections(
     mut wrong: Vec<(String, LatestVerdict<'_>)>,
     directory: &Directory,
@@ -174,29 +173,29 @@ mod tests {
     }
 
     #[test]
-    fn who_was_wrong_is_left_out_for_these_words_and_nobody_else() {
-        let made = rejections(
+    fn a_wrong_agent_is_excluded_for_that_text_only() {
+        let overrides = rejections(
             &Directory::default(),
             &[],
             &[given(1, Verdict::Wrong, "a", Some("b"))],
         );
-        assert!(made.rejects("fold a boat", "a") && made.has("fold a boat"));
-        assert!(!made.rejects("fold a boat", "b"));
-        assert!(!made.rejects("fold a hat", "a"));
-        assert_eq!(made.len(), 1);
+        assert!(overrides.rejects("fold a boat", "a") && overrides.has("fold a boat"));
+        assert!(!overrides.rejects("fold a boat", "b"));
+        assert!(!overrides.rejects("fold a hat", "a"));
+        assert_eq!(overrides.len(), 1);
     }
 
     #[test]
-    fn the_latest_word_holds_whatever_the_order_they_are_read_in() {
+    fn the_latest_verdict_wins_in_any_input_order() {
         let mut all = [
             given(1, Verdict::Wrong, "a", Some("b")),
             given(2, Verdict::Wrong, "b", Some("a")),
             given(3, Verdict::Right, "a", None),
         ];
         for _ in 0..2 {
-            let made = rejections(&Directory::default(), &[], &all);
-            assert!(!made.rejects("fold a boat", "a"));
-            assert!(made.rejects("fold a boat", "b"));
+            let overrides = rejections(&Directory::default(), &[], &all);
+            assert!(!overrides.rejects("fold a boat", "a"));
+            assert!(overrides.rejects("fold a boat", "b"));
             all.reverse();
         }
     }
@@ -225,13 +224,13 @@ mod tests {
     fn of_a_flood_of_refutations_the_newest_hold() {
         let flood = |n| by("eve", n, Verdict::Wrong, &format!("question {n}"));
         let flood: Vec<Given> = (0..300).map(flood).collect();
-        let made = rejections(&Directory::default(), &[], &flood);
-        assert_eq!(made.len(), REFUTED_MAX);
-        assert!(made.rejects("question 299", "a") && !made.rejects("question 279", "a"));
+        let overrides = rejections(&Directory::default(), &[], &flood);
+        assert_eq!(overrides.len(), REFUTED_MAX);
+        assert!(overrides.rejects("question 299", "a") && !overrides.rejects("question 279", "a"));
     }
 
     #[test]
-    fn what_an_operators_file_says_holds_over_feedback() {
+    fn an_operators_file_outranks_feedback() {
         let file = |examples: &[&str], counter: &[&str]| ExampleFile {
             file: "routing/a.yaml".into(),
             agent: "a".into(),
@@ -240,19 +239,22 @@ mod tests {
             counter_examples: counter.iter().map(ToString::to_string).collect(),
         };
         let wrong = [given(9, Verdict::Wrong, "a", None)];
-        let made = rejections(
+        let overrides = rejections(
             &Directory::default(),
             &[file(&["fold a boat"], &[])],
             &wrong,
         );
-        assert!(made.is_empty() && made.by_files("fold a boat").is_empty());
+        assert!(overrides.is_empty() && overrides.by_files("fold a boat").is_empty());
         let right = [given(9, Verdict::Right, "a", None)];
-        let made = rejections(
+        let overrides = rejections(
             &Directory::default(),
             &[file(&[], &["fold a boat"])],
             &right,
         );
-        assert!(made.rejects("fold a boat", "a"));
-        assert_eq!(made.by_files("fold a boat"), made.of("fold a boat"));
+        assert!(overrides.rejects("fold a boat", "a"));
+        assert_eq!(
+            overrides.by_files("fold a boat"),
+            overrides.of("fold a boat")
+        );
     }
 }

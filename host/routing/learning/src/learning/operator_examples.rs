@@ -1,27 +1,27 @@
 //! Operators' example files: requests that belong to an agent, and requests that do not.
 
-/// One file of examples, checked by whoever read it.
+/// A validated example file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExampleFile {
-    /// The file, relative to the mesh folder; its author in the lesson.
+    /// Its path, relative to the mesh folder. It counts as the examples' author.
     pub file: String,
-    /// The agent that the examples are for; it may come later.
+    /// The agent that the examples are for, which need not be registered yet.
     pub agent: String,
-    /// The id of its skill; none: the skill whose words each example shares most.
+    /// The skill id. If `None`, each example goes to the skill that shares most of its words.
     pub skill: Option<String>,
-    /// What people say who want this.
+    /// Requests that belong to the agent.
     pub examples: Vec<String>,
-    /// What people say who do not.
+    /// Requests that do not belong to it.
     pub counter_examples: Vec<String>,
 }
 
-/// A text as the lesson compares it: what is alike here is one and the same line.
-/// Empty when it has no word, and nothing can be learnt from it.
+/// Normalises a text as training does, where equal results count as one example. Empty if the text
+/// has no word.
 pub fn as_learnt(text: &str) -> String {
     kgents_search::words::normalise(text)
 }
 
-/// A file that names what is not registered, as a sentence for the log.
+/// A warning about a file that names an unregistered agent or an unknown skill.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Unknown {
     /// There is no such agent, yet.

@@ -5,52 +5,51 @@ use super::difference::{Key, removed_lines, share_changed};
 use kgents_classifier_training::{Report, RouteReport, TrainingSet};
 use std::collections::HashMap;
 
-/// Above this share of changed routes a model is trained in full, which also
-/// fits its probabilities anew: a change keeps those of before.
+/// If more than this share of routes changed, the model is trained in full. Only that recalibrates
+/// its probabilities.
 const CHANGED_MAX: f32 = 0.25;
-/// How much less than the one in force a model may lead right of what both know.
+/// Maximum loss of accuracy against the active model, on the routes that both have.
 const WORSE_MAX: f64 = 0.02;
-/// Above this share of lines that are gone from routes that stay a model is trained in
-/// full: a change hardly unlearns, and keeps what probabilities were fitted to.
+/// If more than this share of lines was removed from existing routes, the model is trained in full.
+/// An incremental update hardly forgets, and keeps the old calibration.
 const REMOVED_MAX: f32 = 0.01;
-/// Standard errors of the difference within which it may be chance: a few lines
-/// tell little.
+/// A loss within this many standard errors may be noise, as on a small validation set.
 const CHANCE_ERRORS: f64 = 2.0;
 
-/// What was learnt so far, beside the model in force.
+/// Tracks what has been trained, to choose how to train next.
 #[derive(Default)]
 pub struct RetrainPolicy {
-    /// What the model in force was made from; none without one.
-    lesson: Option<TrainingSet>,
-    /// The last lesson that was trained in full, whatever came of it.
+    /// The active model's training set.
+    training_set: Option<TrainingSet>,
+    /// The set of the last full training, successful or not.
     trained: Option<TrainingSet>,
-    /// The last lesson of which nothing came: it is not tried again.
+    /// The last set whose training was rejected; it is not tried again.
     refused: Option<TrainingSet>,
-    /// What changes have cost since then; see [`Report::lost_in_all`].
+    /// Accuracy lost by incremental updates since the last full training; see [`Report::lost_in_all`].
     lost: f64,
-    /// Lines that were taken back since then.
+    /// Lines removed since the last full training.
     removed_lines: usize,
-    /// Lines that were learnt by words alone although there is an encoder.
+    /// Lines that were trained without a sentence vector although there is an encoder.
     missing: usize,
 }
 
-/// How to go on.
+/// How to apply a training set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strategy {
-    /// It is learnt already, or nothing came of it before.
+    /// Skip it: it is already active, or was rejected before.
     Nothing,
-    /// As a change of the model in force.
+    /// Update the active model incrementally.
     Change,
-    /// Anew.
+    /// Train in full.
     Train,
 }
 
-/// A model that is worse than the one in force.
+/// A loss of accuracy against the active model.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Regression {
-    /// Accuracy of the one in force on the routes that both know.
+    /// The active model's accuracy on the routes that both have.
     pub before: f64,
-    /// Accuracy of the new one there.
+    /// The new model's accuracy on those routes.
     pub after: f64,
     /// Lines on which the new one was measured.
     pub lines: usize,
@@ -70,108 +69,107 @@ impl std::fmt::Display for Regression {
 }
 
 impl RetrainPolicy {
-    /// How to learn this lesson.
-    pub fn strategy(&self, lesson: &TrainingSet) -> Strategy {
-        if self.lesson.as_ref() == Some(lesson) || self.refused.as_ref() == Some(lesson) {
+    /// Chooses how to apply a training set.
+    pub fn strategy(&self, training_set: &TrainingSet) -> Strategy {
+        if self.training_set.as_ref() == Some(training_set)
+            || self.refused.as_ref() == Some(training_set)
+        {
             return Strategy::Nothing;
         }
-        match &self.lesson {
-            Some(before) if is_small(before, lesson) => Strategy::Change,
+        match &self.training_set {
+            Some(before) if is_small(before, training_set) => Strategy::Change,
             _ => Strategy::Train,
         }
     }
 
-    /// Whether the model in force was made from this lesson.
-    pub fn is_in_force(&self, lesson: &TrainingSet) -> bool {
-        self.lesson.as_ref() == Some(lesson)
+    /// Whether the active model was trained on this set.
+    pub fn is_active(&self, training_set: &TrainingSet) -> bool {
+        self.training_set.as_ref() == Some(training_set)
     }
 
-    /// Whether lines were learnt by words alone although there is an encoder.
+    /// Whether some lines were trained without a sentence vector although there is an encoder.
     pub const fn lacks_vectors(&self) -> bool {
         self.missing > 0
     }
 
-    /// Whether the lesson in force is worth learning again, now that only so many
-    /// of its lines have no vector.
-    pub fn gains_vectors(&self, lesson: &TrainingSet, missing: usize) -> bool {
-        self.is_in_force(lesson) && missing < self.missing
+    /// Whether the active set is worth retraining, now that only `missing` lines lack a vector.
+    pub fn gains_vectors(&self, training_set: &TrainingSet, missing: usize) -> bool {
+        self.is_active(training_set) && missing < self.missing
     }
 
-    /// So many lines are about to be learnt by words alone.
+    /// Records how many lines of the coming training lack a sentence vector.
     pub const fn missing(&mut self, lines: usize) {
         self.missing = lines;
     }
 
-    /// Whether so much has changed or was taken back since the last training in full, or
-    /// changes have cost so much, that it is time for another.
-    pub fn is_due(&self, lesson: &TrainingSet) -> bool {
+    /// Whether the changes, removals or lost accuracy since the last full training call for another.
+    pub fn is_due(&self, training_set: &TrainingSet) -> bool {
         let trained = self.trained.as_ref();
-        let is_far = |trained| share_changed(trained, lesson) > CHANGED_MAX;
-        let gone = self.removed_lines as f32 / lesson.lines.len().max(1) as f32;
+        let is_far = |trained| share_changed(trained, training_set) > CHANGED_MAX;
+        let gone = self.removed_lines as f32 / training_set.lines.len().max(1) as f32;
         self.lost > WORSE_MAX || gone > REMOVED_MAX || trained.is_none_or(is_far)
     }
 
-    /// A changed model is in force.
-    pub fn changed(&mut self, lesson: TrainingSet, report: &Report) {
+    /// Records that an incremental update became active.
+    pub fn changed(&mut self, training_set: TrainingSet, report: &Report) {
         self.lost = report.lost_in_all;
-        let before = self.lesson.as_ref();
+        let before = self.training_set.as_ref();
         let gone: usize = before.map_or(0, |before| {
-            removed_lines(before, &lesson).into_values().sum()
+            removed_lines(before, &training_set).into_values().sum()
         });
         self.removed_lines += gone;
-        self.lesson = Some(lesson);
+        self.training_set = Some(training_set);
         self.refused = None;
     }
 
-    /// A model that was trained in full is in force.
-    pub fn trained(&mut self, lesson: TrainingSet) {
+    /// Records that a fully trained model became active.
+    pub fn trained(&mut self, training_set: TrainingSet) {
         self.lost = 0.0;
         self.removed_lines = 0;
-        self.trained = Some(lesson.clone());
-        self.lesson = Some(lesson);
+        self.trained = Some(training_set.clone());
+        self.training_set = Some(training_set);
         self.refused = None;
     }
 
-    /// Nothing came of a lesson; what was in force stays.
-    pub fn refused(&mut self, lesson: TrainingSet) {
+    /// Records that a training was rejected, and the previous model stays active.
+    pub fn refused(&mut self, training_set: TrainingSet) {
         self.lost = 0.0;
         self.removed_lines = 0;
-        self.trained = Some(lesson.clone());
-        self.refused = Some(lesson);
+        self.trained = Some(training_set.clone());
+        self.refused = Some(training_set);
     }
 
-    /// Whether a model that was trained in full is worse than the one in force by more
-    /// than may be chance, on the routes that both know. Those of which lines were taken
-    /// back do not count: what was led right of these tells nothing of the others. Nor is
-    /// the first one worse than what served by words alone until it was there.
+    /// Reports if a fully trained model is significantly worse than the active one, on the routes
+    /// that both have. Routes that lost lines are skipped, as their accuracy is not comparable. The
+    /// first model is never compared with the interim one that had no sentence encoder.
     pub fn worse(
         &self,
         before: &Report,
         after: &Report,
-        lesson: &TrainingSet,
+        training_set: &TrainingSet,
     ) -> Option<Regression> {
-        let gone = removed_lines(self.lesson.as_ref()?, lesson);
+        let gone = removed_lines(self.training_set.as_ref()?, training_set);
         worse(before, after, |key| !gone.contains_key(key))
     }
 
-    /// No model is in force any more.
-    pub fn forgotten(&mut self) {
+    /// Resets the policy because no model is active.
+    pub fn reset(&mut self) {
         *self = Self::default();
     }
 }
 
-/// Whether a lesson differs so little from the one before that it is learnt as a change.
+/// Whether a training set changed little enough for an incremental update.
 pub fn is_small(before: &TrainingSet, now: &TrainingSet) -> bool {
     share_changed(before, now) <= CHANGED_MAX
 }
 
-/// Whether a changed model is no worse than the one in force for what was there before:
-/// a new agent that says much the same as others is no reason to wait for a training.
+/// Whether an incremental update kept the accuracy on the existing routes. A new agent that
+/// resembles others does not by itself force a full training.
 pub fn keeps(report: &Report) -> bool {
     report.lost <= WORSE_MAX
 }
 
-/// The same on the routes that count.
+/// Compares two reports on the routes that both have and that `counts` selects.
 fn worse(before: &Report, after: &Report, counts: impl Fn(&Key<'_>) -> bool) -> Option<Regression> {
     let known = by_route(before);
     let mut old = Share::default();
@@ -194,7 +192,7 @@ fn worse(before: &Report, after: &Report, counts: impl Fn(&Key<'_>) -> bool) -> 
     })
 }
 
-/// The routes of which lines were held out.
+/// Indexes the routes that had held-out lines.
 fn by_route(report: &Report) -> HashMap<Key<'_>, &RouteReport> {
     let measured = report.by_route.iter().filter(|route| route.held_out > 0);
     measured
@@ -202,7 +200,7 @@ fn by_route(report: &Report) -> HashMap<Key<'_>, &RouteReport> {
         .collect()
 }
 
-/// Lines, and those of them that were led right.
+/// Counts of held-out lines and of those routed correctly.
 #[derive(Default)]
 struct Share {
     lines: usize,
@@ -229,7 +227,7 @@ mod tests {
     use super::*;
     use kgents_classifier_training::{Calibrated, Line, Route, TierReport};
 
-    fn lesson(routes: &[&str]) -> TrainingSet {
+    fn training_set(routes: &[&str]) -> TrainingSet {
         let route = |agent: &&str| Route {
             agent: (*agent).to_owned(),
             cluster: "here".into(),
@@ -282,8 +280,8 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_are_taken_back_are_due_for_a_training_and_are_no_measure_of_it() {
-        let mut poisoned = lesson(&["a", "b", "c", "d", "e"]);
+    fn removed_lines_force_a_training_and_are_not_compared() {
+        let mut poisoned = training_set(&["a", "b", "c", "d", "e"]);
         let clean = poisoned.clone();
         let line = |text: &str| Line {
             route: 0,
@@ -305,31 +303,31 @@ mod tests {
     #[test]
     fn a_small_change_is_learnt_as_one_and_a_large_one_anew() {
         let mut policy = RetrainPolicy::default();
-        let five = lesson(&["a", "b", "c", "d", "e"]);
+        let five = training_set(&["a", "b", "c", "d", "e"]);
         assert_eq!(policy.strategy(&five), Strategy::Train);
         policy.trained(five.clone());
         assert_eq!(policy.strategy(&five), Strategy::Nothing);
-        let six = lesson(&["a", "b", "c", "d", "e", "f"]);
+        let six = training_set(&["a", "b", "c", "d", "e", "f"]);
         assert_eq!(policy.strategy(&six), Strategy::Change);
-        assert_eq!(policy.strategy(&lesson(&["x", "y"])), Strategy::Train);
+        assert_eq!(policy.strategy(&training_set(&["x", "y"])), Strategy::Train);
     }
 
     #[test]
     fn many_small_changes_are_due_for_a_training_in_full() {
         let mut policy = RetrainPolicy::default();
         let all = ["a", "b", "c", "d", "e", "f", "g", "h"];
-        policy.trained(lesson(&all));
-        let next = lesson(&["a", "b", "c", "d", "e", "f", "g", "x"]);
+        policy.trained(training_set(&all));
+        let next = training_set(&["a", "b", "c", "d", "e", "f", "g", "x"]);
         assert_eq!(policy.strategy(&next), Strategy::Change);
         assert!(!policy.is_due(&next));
         policy.changed(next, &report(&[]));
-        let last = lesson(&["a", "b", "c", "d", "e", "f", "y", "x"]);
+        let last = training_set(&["a", "b", "c", "d", "e", "f", "y", "x"]);
         assert_eq!(policy.strategy(&last), Strategy::Change);
         assert!(policy.is_due(&last));
     }
 
     #[test]
-    fn a_change_that_costs_what_was_there_is_none_and_small_costs_add_up() {
+    fn a_lossy_update_is_rejected_and_small_losses_add_up() {
         let cost = |lost, lost_in_all| Report {
             lost,
             lost_in_all,
@@ -338,8 +336,8 @@ mod tests {
         assert!(keeps(&cost(0.01, 0.01)) && keeps(&cost(-0.3, 0.0)) && !keeps(&cost(0.03, 0.0)));
         let mut policy = RetrainPolicy::default();
         let all = ["a", "b", "c", "d", "e", "f", "g", "h"];
-        policy.trained(lesson(&all));
-        let next = lesson(&["a", "b", "c", "d", "e", "f", "g", "h", "i"]);
+        policy.trained(training_set(&all));
+        let next = training_set(&["a", "b", "c", "d", "e", "f", "g", "h", "i"]);
         policy.changed(next.clone(), &cost(0.01, 0.01));
         assert!(!policy.is_due(&next));
         policy.changed(next.clone(), &cost(0.015, 0.025));
@@ -349,39 +347,42 @@ mod tests {
     }
 
     #[test]
-    fn a_lesson_is_learnt_again_once_the_encoder_gives_more() {
+    fn a_set_is_retrained_when_more_vectors_arrive() {
         let mut policy = RetrainPolicy::default();
-        let one = lesson(&["a"]);
+        let one = training_set(&["a"]);
         policy.missing(4);
         policy.trained(one.clone());
-        assert!(policy.lacks_vectors() && policy.is_in_force(&one));
+        assert!(policy.lacks_vectors() && policy.is_active(&one));
         assert!(policy.gains_vectors(&one, 0));
         assert!(!policy.gains_vectors(&one, 4), "it still fails");
-        assert!(!policy.gains_vectors(&lesson(&["b"]), 0));
+        assert!(!policy.gains_vectors(&training_set(&["b"]), 0));
         policy.missing(0);
         assert!(!policy.lacks_vectors());
     }
 
     #[test]
-    fn a_lesson_of_which_nothing_came_is_not_tried_again() {
+    fn a_rejected_set_is_not_tried_again() {
         let mut policy = RetrainPolicy::default();
-        policy.trained(lesson(&["a"]));
-        policy.refused(lesson(&["b"]));
-        assert_eq!(policy.strategy(&lesson(&["b"])), Strategy::Nothing);
-        assert_ne!(policy.strategy(&lesson(&["c"])), Strategy::Nothing);
-        policy.forgotten();
-        assert_eq!(policy.strategy(&lesson(&["b"])), Strategy::Train);
+        policy.trained(training_set(&["a"]));
+        policy.refused(training_set(&["b"]));
+        assert_eq!(policy.strategy(&training_set(&["b"])), Strategy::Nothing);
+        assert_ne!(policy.strategy(&training_set(&["c"])), Strategy::Nothing);
+        policy.reset();
+        assert_eq!(policy.strategy(&training_set(&["b"])), Strategy::Train);
     }
 
     #[test]
-    fn a_worse_model_is_told_by_the_routes_that_both_know() {
+    fn a_regression_is_measured_on_common_routes() {
         let before = report(&[("a", 500, 480), ("b", 500, 480), ("gone", 500, 0)]);
         let same = report(&[("a", 500, 475), ("b", 500, 475), ("new", 900, 0)]);
         assert_eq!(worse(&before, &same, all), None);
         let poor = report(&[("a", 500, 300), ("b", 500, 480)]);
-        let told = worse(&before, &poor, all).unwrap();
-        assert_eq!((told.before, told.after, told.lines), (0.96, 0.78, 1_000));
-        let text = told.to_string();
+        let regression = worse(&before, &poor, all).unwrap();
+        assert_eq!(
+            (regression.before, regression.after, regression.lines),
+            (0.96, 0.78, 1_000)
+        );
+        let text = regression.to_string();
         assert!(
             text.contains("78.0 % on 1000 examples") && text.contains("96.0 %"),
             "{text}"
@@ -389,9 +390,9 @@ mod tests {
     }
 
     #[test]
-    fn the_first_model_is_not_held_against_what_served_until_then() {
+    fn the_first_model_is_not_compared_with_the_interim_one() {
         let mut policy = RetrainPolicy::default();
-        let one = lesson(&["a"]);
+        let one = training_set(&["a"]);
         let (by_words, first) = (report(&[("a", 500, 480)]), report(&[("a", 500, 300)]));
         assert_eq!(policy.worse(&by_words, &first, &one), None);
         policy.trained(one.clone());
@@ -399,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_lines_tell_little() {
+    fn a_small_sample_needs_a_large_loss() {
         let before = report(&[("a", 10, 9)]);
         assert_eq!(worse(&before, &report(&[("a", 10, 8)]), all), None);
         assert!(worse(&before, &report(&[("a", 10, 1)]), all).is_some());

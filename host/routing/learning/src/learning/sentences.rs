@@ -6,11 +6,10 @@ use kgents_encoder::{DIMENSIONS, Quantized};
 use kgents_registry::registry::Embedder;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Texts that are encoded and kept in one step: between two of them a stop is
-/// noticed.
+/// Texts encoded and stored per batch. A stop request is checked between batches.
 const BATCH_SIZE: usize = 32;
 
-/// The registry's encoder and what it has kept.
+/// The registry's encoder with its stored vectors.
 pub struct Stored<'a> {
     embedder: &'a Embedder,
     name: String,
@@ -18,7 +17,7 @@ pub struct Stored<'a> {
 }
 
 impl<'a> Stored<'a> {
-    /// None where there is no encoder. Encodes nothing more once `stop` is set.
+    /// Returns `None` if there is no encoder. Encoding ends once `stop` is set.
     pub fn of(embedder: &'a Embedder, stop: &'a AtomicBool) -> Option<Self> {
         let name = embedder.name()?.to_owned();
         Some(Self {
@@ -28,22 +27,21 @@ impl<'a> Stored<'a> {
         })
     }
 
-    /// Whether the encoder has to be asked for something to learn this lesson, which may
-    /// take long; `background` is what a training asks for beside its lines.
-    pub fn needs_encoding(&self, lesson: &TrainingSet, background: &[String]) -> bool {
-        let lines = lesson.lines.iter().map(|line| line.text.clone());
+    /// Whether any line or `background` text has no stored vector yet, so that training may be slow.
+    pub fn needs_encoding(&self, training_set: &TrainingSet, background: &[String]) -> bool {
+        let lines = training_set.lines.iter().map(|line| line.text.clone());
         let lines: Vec<String> = lines.collect();
         self.embedder.lacks(&lines) || self.embedder.lacks(background)
     }
 
-    /// Encodes and keeps what is new in a lesson, many texts in one step. Gives
-    /// the number of lines that have no vector by then, because the encoder fails.
-    pub fn prepare(&self, lesson: &TrainingSet) -> usize {
-        let texts: Vec<&str> = lesson.lines.iter().map(|line| &*line.text).collect();
-        self.keep(&texts)
+    /// Encodes and stores the set's new lines in batches. Returns how many still lack a vector
+    /// because the encoder failed.
+    pub fn prepare(&self, training_set: &TrainingSet) -> usize {
+        let texts: Vec<&str> = training_set.lines.iter().map(|line| &*line.text).collect();
+        self.encode_and_store(&texts)
     }
 
-    fn keep(&self, texts: &[&str]) -> usize {
+    fn encode_and_store(&self, texts: &[&str]) -> usize {
         let mut missing = 0;
         for texts in texts.chunks(BATCH_SIZE) {
             if self.stop.load(Ordering::Relaxed) {
@@ -71,16 +69,16 @@ impl Sentences for Stored<'_> {
             return None;
         }
         let vectors = self.embedder.embed(&[text.to_owned()]);
-        vectors.first().map(numbers)
+        vectors.first().map(dequantize)
     }
 
     fn expect(&self, texts: &[&str]) {
-        self.keep(texts);
+        self.encode_and_store(texts);
     }
 }
 
-/// A kept vector as numbers.
-fn numbers(of: &Quantized) -> Vec<f32> {
+/// Dequantizes a stored vector.
+fn dequantize(of: &Quantized) -> Vec<f32> {
     let values = of.values.iter();
     values.map(|value| f32::from(*value) * of.scale).collect()
 }

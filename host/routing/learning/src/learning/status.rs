@@ -2,39 +2,39 @@
 
 use super::operator_examples::Unknown;
 
-/// Where the learning stands.
+/// The trainer's status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TrainingStatus {
-    /// What goes on.
+    /// The current state.
     pub state: State,
-    /// Parts done, and of how many, while it trains in full.
+    /// Steps done and total steps, during a full training.
     pub progress: Option<(usize, usize)>,
-    /// Why the newest lesson is not in force; none when it is.
+    /// Why the newest training set is not active, if it is not.
     pub problem: Option<String>,
-    /// Operators' files that name what is not registered.
+    /// Operators' files that name an unknown agent or skill.
     pub unknown: Vec<Unknown>,
 }
 
 /// The state of the trainer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
-    /// Nothing was learnt yet.
+    /// No model has been trained yet.
     #[default]
     Waiting,
-    /// It learns; a model may be in force meanwhile.
+    /// Training is running; an older model may be active.
     Learning,
-    /// The newest lesson is in force.
+    /// The active model reflects the newest training set.
     Learnt,
-    /// The last good model stays in force: the newest lesson made a worse one.
+    /// The previous model stays active, because the new one was worse.
     Kept,
-    /// There are more routes than are learnt; search serves them.
+    /// There are too many routes to train on, so the search decides alone.
     TooLarge,
-    /// Learning failed; what was in force stays.
+    /// Training failed; the previous model stays active.
     Failed,
 }
 
 impl State {
-    /// Every one.
+    /// All states.
     pub const ALL: [Self; 6] = [
         Self::Waiting,
         Self::Learning,
@@ -44,7 +44,7 @@ impl State {
         Self::Failed,
     ];
 
-    /// Its name in answers and metrics.
+    /// Its name in API responses and metrics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",

@@ -6,7 +6,7 @@
 
 use super::debounce::Debouncer;
 use super::feedback::{Decided, Feedback, FeedbackContext, Given};
-use super::feedback_version::says;
+use super::feedback_version::feedback_digest;
 use super::negative_feedback::rejections;
 use super::operator_examples::ExampleFile;
 use super::status::{State, TrainingStatus};
@@ -25,48 +25,48 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How much the thread stands back behind others: half way to the most.
+/// Nice value of the training thread: half way to the lowest priority.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 
-/// Learns in the background. Dropping it waits for the thread, which ends at the
-/// next question it has to its judge or encoder.
+/// Trains in the background. Dropping it joins the thread, which stops at its next call to the
+/// router or the encoder.
 pub struct Trainer {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// What the thread and the others share.
+/// The state shared with the training thread.
 pub(super) struct Shared {
     pub(super) registry: Arc<Registry>,
     feedback: Feedback,
     pub(super) router: Router,
     pub(super) debouncer: Arc<Debouncer>,
-    /// Operators' files. Whoever changes what people say, these or the feedback, keeps it
-    /// locked until that is in force, so that nothing older comes after it.
+    /// Operators' example files. The lock is held across every change to them or to the feedback,
+    /// until the overrides are updated, so that updates apply in order.
     taught: Mutex<Arc<[ExampleFile]>>,
     pub(super) learnt: ArcSwapOption<TrainedModel>,
     pub(super) rejections: ArcSwap<Overrides>,
-    /// Revision of the directory that they hold for; the greatest number at first.
+    /// The directory revision that the overrides were built for; `u64::MAX` at first.
     overrides_revision: AtomicU64,
     pub(super) status: Mutex<TrainingStatus>,
-    /// Digest of what people said beside the cards.
+    /// Digest of the example files and the feedback.
     says: ArcSwap<[u8; 32]>,
-    /// Changes that are taken up.
+    /// The number of changes that training has processed.
     changes_seen: AtomicU64,
     /// How often the feedback or the operators' files have changed.
     given_changes: AtomicU64,
     /// One more than that number at the last [`Trainer::retrain`], and at the last that is done. So
     /// a repeated call waits for the same training.
-    retrain_asked: AtomicU64,
+    retrain_requested: AtomicU64,
     retrain_done: AtomicU64,
 }
 
 impl Trainer {
-    /// Ready to learn from [`Trainer::begin`] on, or from the first change.
+    /// Starts the training thread. It idles until [`Trainer::begin`] or the first change.
     ///
     /// # Errors
-    /// When the system gives no thread.
+    /// When the thread cannot be spawned.
     pub fn start(
         registry: Arc<Registry>,
         feedback: Feedback,
@@ -81,14 +81,14 @@ impl Trainer {
         Ok(trainer)
     }
 
-    /// Takes up what is known now: call it once a mesh knows its cards, so that none
-    /// is learnt without the others. What people said before is in force when it returns.
+    /// Triggers the first training. Call it once all cards are registered, so that they are trained
+    /// together. Stored feedback overrides are active when it returns.
     pub fn begin(&self) {
         self.shared.changed(&self.shared.taught.lock());
     }
 
-    /// One that takes in what is said and learns nothing from it: where search is
-    /// to decide alone.
+    /// Creates a trainer without a thread: it accepts feedback but never trains, so the search
+    /// decides alone.
     pub fn idle(registry: Arc<Registry>, feedback: Feedback, router: Router) -> Self {
         let debouncer = Arc::new(Debouncer::default());
         let notifier = Arc::clone(&debouncer);
@@ -106,7 +106,7 @@ impl Trainer {
             says: ArcSwap::default(),
             changes_seen: AtomicU64::new(0),
             given_changes: AtomicU64::new(0),
-            retrain_asked: AtomicU64::new(0),
+            retrain_requested: AtomicU64::new(0),
             retrain_done: AtomicU64::new(0),
         });
         Self {
@@ -115,8 +115,7 @@ impl Trainer {
         }
     }
 
-    /// One that learns nothing more than what is given: where a model is to be tried
-    /// that somebody else trained.
+    /// Creates a trainer that serves a model trained elsewhere, and never trains.
     pub fn with(
         registry: Arc<Registry>,
         feedback: Feedback,
@@ -128,23 +127,22 @@ impl Trainer {
         trainer
     }
 
-    /// Leaves agents out for words that somebody refuted: where nobody learns, so that
-    /// a trial leads as the mesh does.
+    /// Sets the overrides directly, so that a trial without a training thread routes as the mesh does.
     pub fn reject(&self, rejections: Overrides) {
         self.shared.rejections.store(Arc::new(rejections));
     }
 
-    /// Where the learning stands.
+    /// Returns the training status.
     pub fn standing(&self) -> TrainingStatus {
         self.shared.status.lock().clone()
     }
 
-    /// How good the model in force is.
+    /// Returns the active model's training report.
     pub fn report(&self) -> Option<Report> {
         Some(self.learnt()?.model.report.clone())
     }
 
-    /// Takes the operators' files in place of those before.
+    /// Replaces the operators' example files.
     pub fn teach(&self, files: Vec<ExampleFile>) {
         let mut taught = self.shared.taught.lock();
         if **taught != *files {
@@ -153,51 +151,51 @@ impl Trainer {
         }
     }
 
-    /// The operators' files in force.
+    /// Returns the operators' current example files.
     pub fn taught(&self) -> Arc<[ExampleFile]> {
         Arc::clone(&self.shared.taught.lock())
     }
 
-    /// Keeps a decision at hand, for feedback on it.
+    /// Remembers a decision, so that feedback can refer to it.
     pub fn decided(&self, event: &str, decided: Decided) {
         self.shared.feedback.decided(event, decided);
     }
 
-    /// Takes feedback in; see [`Feedback::give`]. Blocks.
+    /// Stores feedback and schedules a training. Blocks.
     ///
     /// # Errors
-    /// See there.
+    /// See [`Feedback::give`].
     pub fn give(
         &self,
-        saying: &FeedbackContext<'_>,
+        context: &FeedbackContext<'_>,
         draft: FeedbackDraft,
     ) -> Result<Given, Failure> {
         let directory = self.shared.registry.directory();
         let has_skill = |agent: &str, skill: &str| {
             let agent = directory.agent(agent);
-            agent.is_some_and(|agent| agent.card.skills.iter().any(|known| known.id == skill))
+            agent.is_some_and(|agent| agent.card.skills.iter().any(|own| own.id == skill))
         };
         let taught = self.shared.taught.lock();
-        let given = self.shared.feedback.give(saying, draft, has_skill)?;
+        let given = self.shared.feedback.give(context, draft, has_skill)?;
         self.shared.changed(&taught);
         Ok(given)
     }
 
-    /// Takes feedback back; see [`Feedback::undo`]. Blocks.
+    /// Deletes feedback and schedules a training. Blocks.
     ///
     /// # Errors
-    /// See there.
+    /// See [`Feedback::undo`].
     pub fn undo(&self, id: &str) -> Result<Given, Failure> {
         let taught = self.shared.taught.lock();
-        let gone = self.shared.feedback.undo(id)?;
+        let removed = self.shared.feedback.undo(id)?;
         self.shared.changed(&taught);
-        Ok(gone)
+        Ok(removed)
     }
 
-    /// See [`Feedback::erase`]. The model is trained again. Blocks.
+    /// Erases an author's feedback and schedules a training. Blocks.
     ///
     /// # Errors
-    /// See there.
+    /// See [`Feedback::erase`].
     pub fn erase(
         &self,
         author: &str,
@@ -216,12 +214,19 @@ impl Trainer {
     /// false if it takes longer than `limit`. The training then goes on.
     pub fn retrain(&self, limit: Duration) -> bool {
         let (shared, began) = (&self.shared, Instant::now());
-        let wanted = shared.given_changes.load(Ordering::Acquire) + 1;
-        if shared.retrain_asked.fetch_max(wanted, Ordering::AcqRel) < wanted {
+        let generation = shared.given_changes.load(Ordering::Acquire) + 1;
+        if shared
+            .retrain_requested
+            .fetch_max(generation, Ordering::AcqRel)
+            < generation
+        {
             shared.debouncer.notify();
         }
-        while self.thread.as_ref().is_some_and(|it| !it.is_finished())
-            && shared.retrain_done.load(Ordering::Acquire) < wanted
+        while self
+            .thread
+            .as_ref()
+            .is_some_and(|thread| !thread.is_finished())
+            && shared.retrain_done.load(Ordering::Acquire) < generation
         {
             if began.elapsed() > limit {
                 return false;
@@ -248,7 +253,7 @@ impl Drop for Trainer {
 }
 
 fn run(shared: &Shared) {
-    // Elsewhere than on Linux it would be that of the whole process.
+    // On other systems, `nice` affects the whole process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
         tracing::debug!(%error, "cannot lower the priority of the training thread");
@@ -264,26 +269,26 @@ fn run(shared: &Shared) {
     let mut changes_seen = 0;
     while let Some(changes) = shared.debouncer.wait(changes_seen) {
         changes_seen = changes;
-        let asked = shared.retrain_asked.load(Ordering::Acquire);
-        let is_anew = asked > shared.retrain_done.load(Ordering::Acquire);
-        if is_anew {
+        let requested = shared.retrain_requested.load(Ordering::Acquire);
+        let is_retrain = requested > shared.retrain_done.load(Ordering::Acquire);
+        if is_retrain {
             training.forget();
         }
         let learning = std::panic::catch_unwind(AssertUnwindSafe(|| training.learn()));
         if learning.is_err() {
             training.fail("training panicked", "learn-panicked");
         }
-        if is_anew && shared.status.lock().state != State::Learnt {
+        if is_retrain && shared.status.lock().state != State::Learnt {
             shared.learnt.store(None);
         }
-        shared.retrain_done.store(asked, Ordering::Release);
+        shared.retrain_done.store(requested, Ordering::Release);
         shared.changes_seen.store(changes_seen, Ordering::Release);
     }
 }
 
 impl Shared {
-    /// Everything that is known now, to be learnt from.
-    pub(super) fn known(&self) -> (Arc<Directory>, Arc<[ExampleFile]>, Vec<Given>) {
+    /// Returns a consistent snapshot of the training inputs.
+    pub(super) fn inputs(&self) -> (Arc<Directory>, Arc<[ExampleFile]>, Vec<Given>) {
         let taught = self.taught.lock();
         let directory = self.registry.directory();
         if self.overrides_revision.load(Ordering::Relaxed) != directory.revision {
@@ -292,18 +297,18 @@ impl Shared {
         (directory, Arc::clone(&taught), self.feedback.all())
     }
 
-    /// People said something else: it is in force now, and learnt when the thread is free.
+    /// Applies changed files or feedback to the overrides at once, and schedules a training.
     fn changed(&self, taught: &[ExampleFile]) {
         self.given_changes.fetch_add(1, Ordering::AcqRel);
-        // First, so that nobody who sees the new digest takes the old model for settled.
+        // Notify first, so that a reader of the new digest also sees that a training is pending.
         self.debouncer.notify();
         self.refresh_overrides(&self.registry.directory(), taught);
     }
 
-    /// Puts in force what people say, as far as no model has to learn it. `taught` is locked.
+    /// Rebuilds the overrides and their digest. The caller holds the `taught` lock.
     fn refresh_overrides(&self, directory: &Directory, taught: &[ExampleFile]) {
         let given = self.feedback.all();
-        self.says.store(Arc::new(says(taught, &given)));
+        self.says.store(Arc::new(feedback_digest(taught, &given)));
         let rejections = rejections(directory, taught, &given);
         self.rejections.store(Arc::new(rejections));
         self.overrides_revision
@@ -325,25 +330,20 @@ impl Progress for Shared {
 }
 
 impl ModelSource for Trainer {
-    /// The model in force; none until the first is learnt, and where there are
-    /// too many routes.
+    /// `None` until the first training ends, and while there are too many routes.
     fn learnt(&self) -> Option<Arc<TrainedModel>> {
         self.shared.learnt.load_full()
     }
 
-    /// Which agents are left out for which words; in force as soon as that is said,
-    /// whatever becomes of the model.
+    /// Overrides apply at once, whatever happens to the model.
     fn rejections(&self) -> Arc<Overrides> {
         self.shared.rejections.load_full()
     }
 
-    /// Digest of what people said beside the cards, operators' examples and feedback,
-    /// as far as it is taken up.
     fn says(&self) -> Arc<[u8; 32]> {
         self.shared.says.load_full()
     }
 
-    /// Whether everything that has changed so far is taken up.
     fn is_settled(&self) -> bool {
         self.shared.changes_seen.load(Ordering::Acquire) == self.shared.debouncer.changes()
     }

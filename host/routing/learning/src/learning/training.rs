@@ -19,17 +19,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// How sure a model has to be of a line that a change brought: what routing asks for where
-/// nobody set `thresholds.accept`.
-const SURE: f32 = 0.8;
-/// From here on a line that is gone counts as one that another agent would take.
-const LIKELY: f32 = 0.5;
-/// Most of these that are looked at, from all over the change.
+/// The confidence that an updated model needs for an added line: the default `thresholds.accept`.
+const ADDED_CONFIDENCE_MIN: f32 = 0.8;
+/// The confidence from which a removed line counts as taken by another agent.
+const TAKEN_CONFIDENCE_MIN: f32 = 0.5;
+/// Maximum number of changed lines to check, sampled evenly.
 const SAMPLE_MAX: usize = 50;
-/// One in so many may be missed: descriptions are lines too, and no questions.
+/// One in this many may fail the check, since some lines are descriptions rather than questions.
 const ONE_IN: usize = 5;
 
-/// Whether something holds of nearly all of these agents with their lines.
+/// Whether `holds(agent, text)` is true for nearly all of a sample of `lines`.
 fn nearly_all(lines: &[(&str, &str)], holds: impl Fn(&str, &str) -> bool) -> bool {
     let every = lines.len().div_ceil(SAMPLE_MAX).max(1);
     let sample = lines.iter().step_by(every);
@@ -37,12 +36,12 @@ fn nearly_all(lines: &[(&str, &str)], holds: impl Fn(&str, &str) -> bool) -> boo
     missed.count() * ONE_IN <= sample.count()
 }
 
-/// What the thread works with.
+/// The state of the training thread.
 pub(super) struct Training<'a> {
     shared: &'a Shared,
     table: Arc<Table>,
     policy: RetrainPolicy,
-    /// Files of which it is said already that they name what is not there.
+    /// The warnings that have already been logged.
     warned: HashSet<Unknown>,
     number: u64,
     /// The model in use with its training state, which an incremental update continues from.
@@ -68,10 +67,10 @@ impl<'a> Training<'a> {
         }
     }
 
-    /// Takes up everything that is known now.
+    /// Brings the model up to date with the current inputs.
     pub(super) fn learn(&mut self) {
         let shared = self.shared;
-        let (directory, taught, given) = shared.known();
+        let (directory, taught, given) = shared.inputs();
         let rejections = shared.rejections.load_full();
         let routes: usize = directory
             .agents()
@@ -88,7 +87,7 @@ impl<'a> Training<'a> {
         let Lessons { lesson, unknown } = lessons(&directory, &taught, &given, &rejections);
         self.warn_unknown(unknown);
         if lesson.routes.is_empty() {
-            return self.nothing();
+            return self.drop_model();
         }
         let mut strategy = self.policy.strategy(&lesson);
         if strategy == Strategy::Nothing && !self.policy.lacks_vectors() {
@@ -105,7 +104,7 @@ impl<'a> Training<'a> {
         }
         let missing = match &sentences {
             Some(sentences) => sentences.prepare(&lesson),
-            // An endpoint that has not answered yet.
+            // A remote encoder that has not responded yet.
             None if embedder.is_there() => lesson.lines.len(),
             None => 0,
         };
@@ -137,7 +136,7 @@ impl<'a> Training<'a> {
             }
         }
         self.train(&directory, lesson, sentences);
-        // The update stays in force if the full training was rejected.
+        // The update stays active if the full training was rejected.
         if let Some(updated) = &updated {
             mark_current(&updated.model);
         }
@@ -145,20 +144,20 @@ impl<'a> Training<'a> {
 
     /// Drops the training state, so that the next round trains in full and replaces the model.
     pub(super) fn forget(&mut self) {
-        self.policy.forgotten();
+        self.policy.reset();
         self.current = None;
     }
 
-    /// There is nobody to lead anybody to.
-    fn nothing(&mut self) {
-        self.policy.forgotten();
+    /// Drops the model because there are no routes.
+    fn drop_model(&mut self) {
+        self.policy.reset();
         self.shared.learnt.store(None);
         self.shared.set_state(State::Waiting, None);
     }
 
-    /// The lesson is in force, perhaps after another one that was refused.
+    /// Marks the active model as current, if it was trained on this set.
     fn unchanged(&self, directory: &Directory, lesson: &TrainingSet) {
-        if !self.policy.is_in_force(lesson) {
+        if !self.policy.is_active(lesson) {
             return;
         }
         if let Some(learnt) = self.shared.learnt.load_full() {
@@ -201,9 +200,9 @@ impl<'a> Training<'a> {
         }
     }
 
-    /// Whether the change in force does without a training in full. A change hardly moves what
-    /// a skill was known by. So it does not where new lines are not surely led to their agent,
-    /// nor where lines are gone that a neighbour would take: that one has learnt to keep off them.
+    /// Whether the active incremental update makes a full training unnecessary. It does not if added
+    /// lines are not confidently routed to their agent. Nor if another agent would take the removed
+    /// lines, since that agent was trained to avoid them.
     fn is_enough(
         &self,
         before: &TrainingSet,
@@ -214,26 +213,26 @@ impl<'a> Training<'a> {
             return false;
         };
         let tables = &learnt.model.tables;
-        let led_to = |text: &str, sure: f32| {
+        let routed_to = |text: &str, threshold: f32| {
             let sentence = sentences.and_then(|sentences| sentences.encode(text));
             let question = learnt.model.vectors(text, sentence);
             let judged = judged(&learnt.router, tables, &question).ok().flatten()?;
             let route = tables.routes.get(judged.route as usize)?;
-            (judged.confidence >= sure).then_some(route.agent.as_str())
+            (judged.confidence >= threshold).then_some(route.agent.as_str())
         };
         nearly_all(&added(before, now), |agent, text| {
-            led_to(text, SURE) == Some(agent)
+            routed_to(text, ADDED_CONFIDENCE_MIN) == Some(agent)
         }) && nearly_all(&added(now, before), |agent, text| {
-            led_to(text, LIKELY).is_none_or(|to| to == agent)
+            routed_to(text, TAKEN_CONFIDENCE_MIN).is_none_or(|to| to == agent)
         })
     }
 
-    /// Puts a model in force that knows a lesson by words alone, until the one with
-    /// sentences is there: an encoder that stalls must not leave the mesh without any.
+    /// Activates an interim model with only the static encoder, so that a slow sentence encoder
+    /// does not leave the mesh without a classifier.
     fn train_without_encoder(&mut self, directory: &Directory, lesson: &TrainingSet) {
         let began = Instant::now();
         self.shared.status.lock().state = State::Learning;
-        // What is wrong with the lesson is said of the training that follows.
+        // The full training that follows reports any error.
         if let Ok(model) = self.train_with(lesson, None) {
             let base = model.report().version.as_str().into();
             self.activate(directory.revision, model, base, began);
@@ -248,7 +247,7 @@ impl<'a> Training<'a> {
     ) {
         let began = Instant::now();
         let model = match self.train_with(&lesson, sentences) {
-            // What the encoder gave cannot be learnt from; words can.
+            // The sentence vectors are unusable; fall back to the static encoder.
             Err(error @ Error::Sentences { .. }) => {
                 tracing::warn!(code = error.code(), %error, "training without the sentence encoder");
                 self.train_with(&lesson, None)
@@ -334,29 +333,29 @@ impl<'a> Training<'a> {
         self.fail(&error.to_string(), error.code());
     }
 
-    /// Says that nothing came of it.
+    /// Logs a failed training, and records it in the status.
     pub(super) fn fail(&self, problem: &str, code: &str) {
         tracing::error!(code, problem, "training failed; keeping the current model");
         self.shared
             .set_state(State::Failed, Some(problem.to_owned()));
     }
 
-    /// No model for so many: said once, until there are fewer.
+    /// Drops the model because there are too many routes or lines. Warns only once.
     fn too_large(&mut self, error: &Error) {
         if self.shared.status.lock().state != State::TooLarge {
             tracing::warn!(code = error.code(), "{error}");
         }
-        self.policy.forgotten();
+        self.policy.reset();
         self.shared.learnt.store(None);
         self.shared
             .set_state(State::TooLarge, Some(error.to_string()));
     }
 
-    /// Says once of each file that it names what is not there.
+    /// Warns once about each file that names an unknown agent or skill.
     fn warn_unknown(&mut self, unknown: Vec<Unknown>) {
-        for one in &unknown {
-            if !self.warned.contains(one) {
-                tracing::warn!("{one}");
+        for warning in &unknown {
+            if !self.warned.contains(warning) {
+                tracing::warn!("{warning}");
             }
         }
         self.warned = unknown.iter().cloned().collect();

@@ -18,46 +18,46 @@ use kgents_search::words::{clip, normalise, words};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// Below so many examples on its card and in files a route's description is a line of it.
+/// A route with fewer examples on its card and in files is also trained on its description.
 pub const EXAMPLES_ENOUGH: usize = 8;
-/// From so many examples on a route may be chosen by what was learnt.
+/// Minimum number of examples for the classifier to choose a route.
 pub const EXAMPLES_TAUGHT: usize = 2;
 
-/// A lesson, and what goes beside it.
+/// A training set with the warnings from building it.
 #[derive(Debug, Default)]
 pub struct Lessons {
     /// What the model is trained on.
     pub lesson: TrainingSet,
-    /// Operators' files that name what is not registered.
+    /// Operators' files that name an unknown agent or skill.
     pub unknown: Vec<Unknown>,
 }
 
-/// Makes a lesson of everything that is known; `rejections` is what follows from the same.
+/// Builds the training set. `rejections` must come from the same inputs.
 pub fn lessons(
     directory: &Directory,
-    taught: &[ExampleFile],
+    files: &[ExampleFile],
     given: &[Given],
     rejections: &Overrides,
 ) -> Lessons {
-    build_training_set(directory, taught, given, rejections, None)
+    build_training_set(directory, files, given, rejections, None)
 }
 
-/// Makes a lesson of cards that an operator made to learn from: all their examples count.
-/// Where a model takes no more, each skill has the same number of its last ones at most.
+/// Builds the training set from cards that an operator generated from a data set, so all their
+/// examples count. If they exceed the model's limit, each skill keeps an equal number of its last.
 pub fn lessons_of_set(
     directory: &Directory,
-    taught: &[ExampleFile],
+    files: &[ExampleFile],
     given: &[Given],
     rejections: &Overrides,
 ) -> Lessons {
     let skills = || directory.agents().flat_map(|agent| &agent.card.skills);
     let examples: usize = skills().map(|skill| skill.examples.len()).sum();
-    let lines_max = lines_of_each(skills().count(), examples);
-    build_training_set(directory, taught, given, rejections, Some(lines_max))
+    let lines_max = lines_per_route(skills().count(), examples);
+    build_training_set(directory, files, given, rejections, Some(lines_max))
 }
 
-/// How many examples of each route count so that a model takes them all.
-fn lines_of_each(routes: usize, examples: usize) -> usize {
+/// Returns the number of examples per route that keeps the total within the model's limit.
+fn lines_per_route(routes: usize, examples: usize) -> usize {
     // A route may have its description as one more line.
     match routes + examples <= LINES_MAX {
         true => LINES_MAX,
@@ -65,20 +65,20 @@ fn lines_of_each(routes: usize, examples: usize) -> usize {
     }
 }
 
-/// `of_set`: how many lines of one author count in one route of a set to learn from; none
-/// of cards that anybody may have written.
+/// `set_lines_max` is the line limit per author and route for an operator's data set; `None` for ordinary,
+/// untrusted cards.
 fn build_training_set(
     directory: &Directory,
-    taught: &[ExampleFile],
+    files: &[ExampleFile],
     given: &[Given],
     rejections: &Overrides,
-    of_set: Option<usize>,
+    set_lines_max: Option<usize>,
 ) -> Lessons {
-    let mut made = Lessons::default();
+    let mut result = Lessons::default();
     let mut builder = TrainingSetBuilder::of(directory);
-    for file in taught {
+    for file in files {
         if let Err(unknown) = builder.file(file) {
-            made.unknown.push(unknown);
+            result.unknown.push(unknown);
         }
     }
     let mut given: Vec<&Given> = given.iter().collect();
@@ -86,8 +86,8 @@ fn build_training_set(
     for given in given {
         builder.feedback(given);
     }
-    made.lesson = builder.lesson(rejections, of_set);
-    made
+    result.lesson = builder.lesson(rejections, set_lines_max);
+    result
 }
 
 /// All agents with the lines of their routes.
@@ -96,13 +96,13 @@ struct TrainingSetBuilder<'a> {
     by_name: HashMap<&'a str, usize>,
 }
 
-/// An agent.
+/// An agent with its routes.
 struct AgentRoutes<'a> {
     agent: &'a Arc<Agent>,
-    classes: Vec<RouteExamples<'a>>,
+    routes: Vec<RouteExamples<'a>>,
 }
 
-/// A route: a skill, or an agent that tells of none.
+/// A route: a skill, or the whole agent if it has no skills.
 struct RouteExamples<'a> {
     skill: Option<&'a Skill>,
     lines: Vec<AuthoredLine>,
@@ -115,30 +115,30 @@ impl<'a> TrainingSetBuilder<'a> {
         let by_name = entries
             .iter()
             .enumerate()
-            .map(|(place, entry)| (entry.agent.name.as_str(), place))
+            .map(|(index, entry)| (entry.agent.name.as_str(), index))
             .collect();
         Self { entries, by_name }
     }
 
     fn entry(&mut self, name: &str) -> Option<&mut AgentRoutes<'a>> {
-        let place = *self.by_name.get(name)?;
-        self.entries.get_mut(place)
+        let index = *self.by_name.get(name)?;
+        self.entries.get_mut(index)
     }
 
-    fn file(&mut self, taught: &ExampleFile) -> Result<(), Unknown> {
-        let (file, agent) = (taught.file.clone(), taught.agent.clone());
-        let Some(entry) = self.entry(&taught.agent) else {
+    fn file(&mut self, examples_file: &ExampleFile) -> Result<(), Unknown> {
+        let (file, agent) = (examples_file.file.clone(), examples_file.agent.clone());
+        let Some(entry) = self.entry(&examples_file.agent) else {
             return Err(Unknown::Agent { file, agent });
         };
-        let skill = taught.skill.as_deref();
+        let skill = examples_file.skill.as_deref();
         if let Some(skill) = skill
             && !entry.has(skill)
         {
             let skill = skill.to_owned();
             return Err(Unknown::Skill { file, agent, skill });
         }
-        let author = Author::File(taught.file.as_str().into());
-        for text in &taught.examples {
+        let author = Author::File(examples_file.file.as_str().into());
+        for text in &examples_file.examples {
             entry.add_line(&author, skill, text);
         }
         Ok(())
@@ -148,55 +148,55 @@ impl<'a> TrainingSetBuilder<'a> {
         let Some(entry) = given.taught_to().and_then(|name| self.entry(name)) else {
             return;
         };
-        // The skill may be gone since.
+        // The skill may have been removed since.
         let skill = given.skill.as_deref().filter(|skill| entry.has(skill));
         let author = Author::Caller(given.who.as_str().into());
         entry.add_line(&author, skill, &given.text);
     }
 
-    /// Leaves out the lines that were refuted.
-    fn forget(&mut self, rejections: &Overrides) {
+    /// Drops the lines that the overrides exclude for their agent.
+    fn drop_excluded(&mut self, rejections: &Overrides) {
         for entry in &mut self.entries {
             let agent = entry.agent;
-            for class in &mut entry.classes {
-                let is_left =
+            for route_examples in &mut entry.routes {
+                let is_kept =
                     |example: &AuthoredLine| !rejections.rejects(&example.normal, &agent.name);
-                class.lines.retain(is_left);
+                route_examples.lines.retain(is_kept);
             }
         }
     }
 
-    /// What callers and cards say against others' cards and files.
+    /// Marks the lines that conflict with other agents' cards and files.
     fn find_conflicts(&mut self, is_set: bool) {
-        let mut parties: Vec<AgentLines<'_>> = Vec::with_capacity(self.entries.len());
+        let mut agents: Vec<AgentLines<'_>> = Vec::with_capacity(self.entries.len());
         for entry in &mut self.entries {
             let agent = entry.agent;
-            let routes = entry.classes.iter_mut().map(|class| RouteLines {
-                about: description(agent, class.skill),
-                lines: &mut class.lines,
+            let routes = entry.routes.iter_mut().map(|route_examples| RouteLines {
+                about: description(agent, route_examples.skill),
+                lines: &mut route_examples.lines,
             });
-            parties.push(AgentLines {
-                is_own: agent.is_builtin(),
+            agents.push(AgentLines {
+                is_builtin: agent.is_builtin(),
                 routes: routes.collect(),
             });
         }
-        find_conflicts(&mut parties, is_set);
+        find_conflicts(&mut agents, is_set);
     }
 
-    fn lesson(mut self, rejections: &Overrides, of_set: Option<usize>) -> TrainingSet {
-        self.forget(rejections);
-        self.find_conflicts(of_set.is_some());
-        let lines_max = of_set.unwrap_or(AUTHOR_LINES_MAX);
+    fn lesson(mut self, rejections: &Overrides, set_lines_max: Option<usize>) -> TrainingSet {
+        self.drop_excluded(rejections);
+        self.find_conflicts(set_lines_max.is_some());
+        let lines_max = set_lines_max.unwrap_or(AUTHOR_LINES_MAX);
         let mut lesson = TrainingSet::default();
         for entry in self.entries {
             let agent = entry.agent;
-            for class in entry.classes {
-                if class.skill.is_none() && class.lines.is_empty() {
+            for route_examples in entry.routes {
+                if route_examples.skill.is_none() && route_examples.lines.is_empty() {
                     continue;
                 }
                 let route = u32::try_from(lesson.routes.len()).unwrap_or(u32::MAX);
-                let lines = bounded(&class.lines, lines_max);
-                let suppressed = class
+                let lines = bounded(&route_examples.lines, lines_max);
+                let suppressed = route_examples
                     .lines
                     .iter()
                     .filter(|example| example.is_suppressed)
@@ -204,22 +204,22 @@ impl<'a> TrainingSetBuilder<'a> {
                 lesson.routes.push(Route {
                     agent: agent.name.clone(),
                     cluster: agent.cluster.to_string(),
-                    skill: class
+                    skill: route_examples
                         .skill
                         .map(|skill| skill.id.clone())
                         .unwrap_or_default(),
-                    skill_name: class
+                    skill_name: route_examples
                         .skill
                         .map_or(&agent.card.name, |skill| &skill.name)
                         .clone(),
-                    // Else the search put it forward, by the very examples that do not count.
+                    // Count suppressed lines, or the search would choose the agent by those same examples.
                     is_taught: lines.len() + suppressed >= EXAMPLES_TAUGHT,
                 });
                 let is_document =
                     |example: &&AuthoredLine| !example.author.is_caller() && !example.is_suppressed;
-                let documented = class.lines.iter().filter(is_document);
+                let documented = route_examples.lines.iter().filter(is_document);
                 let description = (documented.count() < EXAMPLES_ENOUGH)
-                    .then(|| (description(agent, class.skill), 1.0))
+                    .then(|| (description(agent, route_examples.skill), 1.0))
                     .filter(|(text, _)| !text.is_empty());
                 let lines = lines.into_iter().chain(description);
                 lesson.lines.extend(lines.map(|(text, weight)| Line {
@@ -240,27 +240,28 @@ impl<'a> AgentRoutes<'a> {
             Origin::Registered { source } => source.as_str(),
         };
         let author = Author::Card(source.into());
-        let class = |skill: &'a Skill| {
-            let mut class = RouteExamples::of(Some(skill));
+        let route_examples = |skill: &'a Skill| {
+            let mut route_examples = RouteExamples::of(Some(skill));
             for text in &skill.examples {
-                class.add_line(&author, text);
+                route_examples.add_line(&author, text);
             }
-            class
+            route_examples
         };
-        let mut classes: Vec<RouteExamples<'a>> = agent.card.skills.iter().map(class).collect();
-        if classes.is_empty() {
-            classes.push(RouteExamples::of(None));
+        let mut routes: Vec<RouteExamples<'a>> =
+            agent.card.skills.iter().map(route_examples).collect();
+        if routes.is_empty() {
+            routes.push(RouteExamples::of(None));
         }
-        Self { agent, classes }
+        Self { agent, routes }
     }
 
     fn has(&self, skill: &str) -> bool {
         self.agent.card.skills.iter().any(|known| known.id == skill)
     }
 
-    /// Takes a line into the class of a skill, or into the one it fits best.
+    /// Adds a line to the given skill, or to the skill that fits it best.
     fn add_line(&mut self, author: &Author, skill: Option<&str>, text: &str) {
-        let place = match skill {
+        let index = match skill {
             Some(id) => self
                 .agent
                 .card
@@ -269,38 +270,43 @@ impl<'a> AgentRoutes<'a> {
                 .position(|known| known.id == id),
             None => Some(self.nearest(text)),
         };
-        if let Some(class) = place.and_then(|place| self.classes.get_mut(place)) {
-            class.add_line(author, text);
+        if let Some(route_examples) = index.and_then(|index| self.routes.get_mut(index)) {
+            route_examples.add_line(author, text);
         }
     }
 
-    /// The class whose skill shares most of the words: each counts as much as it
-    /// tells the skills apart. The first of several.
+    /// Returns the index of the skill that shares most words with `text`, the first on a tie. A word
+    /// counts less the more skills have it.
     fn nearest(&self, text: &str) -> usize {
-        if self.classes.len() < 2 {
+        if self.routes.len() < 2 {
             return 0;
         }
-        let asked: HashSet<String> = words(text).map(std::borrow::Cow::into_owned).collect();
+        let query: HashSet<String> = words(text).map(std::borrow::Cow::into_owned).collect();
         let known: Vec<HashSet<String>> = self
-            .classes
+            .routes
             .iter()
-            .map(|class| class.words().filter(|word| asked.contains(word)).collect())
+            .map(|route_examples| {
+                route_examples
+                    .words()
+                    .filter(|word| query.contains(word))
+                    .collect()
+            })
             .collect();
         let score = |of: &HashSet<String>| -> f64 {
             let share = |word: &String| {
                 let having = known.iter().filter(|other| other.contains(word)).count();
                 1.0 / having.max(1) as f64
             };
-            // In one order, as the sum depends on it.
+            // Sort first, because a float sum depends on the order.
             let mut shares: Vec<f64> = of.iter().map(share).collect();
             shares.sort_by(f64::total_cmp);
             shares.iter().sum()
         };
-        let (mut best, mut most) = (0, 0.0);
-        for (place, of) in known.iter().enumerate() {
+        let (mut best, mut max) = (0, 0.0);
+        for (index, of) in known.iter().enumerate() {
             let found = score(of);
-            if found > most {
-                (best, most) = (place, found);
+            if found > max {
+                (best, max) = (index, found);
             }
         }
         best
@@ -316,7 +322,7 @@ impl<'a> RouteExamples<'a> {
         }
     }
 
-    /// The same words are one line, whoever says them.
+    /// Adds a line, unless any author already gave the same normalised text.
     fn add_line(&mut self, author: &Author, text: &str) {
         let normal = normalise(text);
         if normal.is_empty() || !self.seen.insert(normal.clone()) {
@@ -340,19 +346,19 @@ impl<'a> RouteExamples<'a> {
     }
 }
 
-/// Everything a card says of a skill but its examples, as one line.
+/// Joins a skill's name, description and tags into one line.
 fn description(agent: &Agent, skill: Option<&Skill>) -> String {
     let card = &agent.card;
-    let (name, told, tags) = match skill {
+    let (name, about, tags) = match skill {
         Some(skill) => (&skill.name, &skill.description, skill.tags.join(" ")),
         None => (&card.name, &card.description, String::new()),
     };
-    let told = if told.trim().is_empty() {
+    let about = if about.trim().is_empty() {
         &card.description
     } else {
-        told
+        about
     };
-    let parts = [name.as_str(), told.as_str(), tags.as_str()];
+    let parts = [name.as_str(), about.as_str(), tags.as_str()];
     let parts: Vec<&str> = parts
         .into_iter()
         .map(str::trim)
@@ -373,9 +379,9 @@ mod tests {
     use kgents_types::{Payload, Verdict};
     use serde_json::{Value, json};
 
-    fn lessons(directory: &Directory, taught: &[ExampleFile], given: &[Given]) -> Lessons {
-        let rejections = rejections(directory, taught, given);
-        super::lessons(directory, taught, given, &rejections)
+    fn lessons(directory: &Directory, files: &[ExampleFile], given: &[Given]) -> Lessons {
+        let rejections = rejections(directory, files, given);
+        super::lessons(directory, files, given, &rejections)
     }
 
     fn skill(id: &str, about: &str, examples: &[String]) -> Value {
@@ -387,7 +393,7 @@ mod tests {
         let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
         let embedder = Embedder::new(None, Arc::clone(&store));
         let registry = Registry::open(store, embedder, "here", Vec::new()).unwrap();
-        // Of a set to learn from a skill may have more examples than a card may bring.
+        // A data set may have more examples per skill than card validation allows.
         let bare = |skill: &Value| {
             let mut skill = skill.clone();
             skill["examples"] = json!([]);
@@ -435,8 +441,8 @@ mod tests {
 
     /// Texts and weights of a route.
     fn lines<'a>(lesson: &'a TrainingSet, agent: &str, skill: &str) -> Vec<(&'a str, f32)> {
-        let is_it = |route: &Route| route.agent == agent && route.skill == skill;
-        let route = lesson.routes.iter().position(is_it).unwrap() as u32;
+        let is_route = |route: &Route| route.agent == agent && route.skill == skill;
+        let route = lesson.routes.iter().position(is_route).unwrap() as u32;
         let of = lesson.lines.iter().filter(|line| line.route == route);
         of.map(|line| (line.text.as_str(), line.weight)).collect()
     }
@@ -476,7 +482,7 @@ mod tests {
         assert!(!is_taught(&lesson, "a"));
     }
 
-    /// The lines of a route that begin with a word, and what they weigh together.
+    /// Returns the count and total weight of a route's lines that begin with `word`.
     fn weighed(lesson: &TrainingSet, agent: &str, word: &str) -> (usize, f32) {
         let lines = lines(lesson, agent, "s").into_iter();
         let of_word: Vec<_> = lines.filter(|(text, _)| text.starts_with(word)).collect();
@@ -491,13 +497,13 @@ mod tests {
         let flood: Vec<Given> = (0..1_000)
             .map(|n| example("eve", n, Verdict::Right, "a", &format!("flood {n}")))
             .collect();
-        for (examples, most) in [(0, 5.0), (5, 5.0), (12, 12.0), (50, 20.0)] {
+        for (examples, max) in [(0, 5.0), (5, 5.0), (12, 12.0), (50, 20.0)] {
             let skills = [skill("s", "x", &texts(examples, "greet"))];
             let (_dir, directory) = directory(&[("a", &skills)]);
             let lesson = lessons(&directory, &[], &flood).lesson;
             let (count, weight) = weighed(&lesson, "a", "flood");
             assert_eq!(count, AUTHOR_LINES_MAX);
-            assert!((weight - most).abs() < 1e-3, "{examples}: {weight}");
+            assert!((weight - max).abs() < 1e-3, "{examples}: {weight}");
             let all = lines(&lesson, "a", "s");
             assert!(all.iter().any(|(text, _)| *text == "flood 800"));
             assert!(all.iter().all(|(text, _)| *text != "flood 799"));
@@ -511,12 +517,12 @@ mod tests {
 
     #[test]
     fn of_a_set_to_learn_from_every_line_counts() {
-        for (examples, heard, weight) in [(12, 12, 1.0), (200, 200, 0.1), (1_000, 200, 0.1)] {
+        for (examples, counted, weight) in [(12, 12, 1.0), (200, 200, 0.1), (1_000, 200, 0.1)] {
             let skills = [skill("s", "x", &texts(examples, "greet"))];
             let (_dir, directory) = directory(&[("a", &skills)]);
             let of_card = lessons(&directory, &[], &[]).lesson;
             let of_set = lessons_of_set(&directory, &[], &[], &Overrides::default()).lesson;
-            assert_eq!(of_card.lines.len(), heard);
+            assert_eq!(of_card.lines.len(), counted);
             assert_eq!(of_set.lines.len(), examples);
             let is_even = |line: &Line| (line.weight - weight).abs() < 1e-6;
             assert!(of_set.lines.iter().all(is_even), "{examples}");
@@ -525,14 +531,14 @@ mod tests {
     }
 
     #[test]
-    fn of_a_set_that_no_model_takes_whole_each_skill_has_its_part() {
-        assert_eq!(lines_of_each(10, 20_000), LINES_MAX);
-        assert_eq!(lines_of_each(4, 120_000), LINES_MAX / 4 - 1);
-        assert_eq!(lines_of_each(4_000, 120_000), LINES_MAX / 4_000 - 1);
+    fn an_oversized_set_is_split_evenly_among_skills() {
+        assert_eq!(lines_per_route(10, 20_000), LINES_MAX);
+        assert_eq!(lines_per_route(4, 120_000), LINES_MAX / 4 - 1);
+        assert_eq!(lines_per_route(4_000, 120_000), LINES_MAX / 4_000 - 1);
     }
 
     #[test]
-    fn what_a_caller_says_against_other_cards_is_one_line_however_much_it_is() {
+    fn a_callers_conflicting_feedback_counts_as_one_line() {
         let rain = ["will it rain tomorrow", "does it rain in Rome"].map(str::to_owned);
         let money = ["pay the bill", "what is my balance"].map(str::to_owned);
         let cards: &[(&str, &[Value])] = &[
@@ -558,16 +564,16 @@ mod tests {
         assert_eq!(weighed(&lesson, "weather", "will it rain to").1, 3.0);
     }
 
-    /// What is learnt of all skills of an agent that has a word in it.
+    /// Returns an agent's training lines that contain `word`.
     fn lines_with<'a>(lesson: &'a TrainingSet, agent: &str, word: &str) -> Vec<&'a str> {
-        let is_its = |line: &&Line| lesson.routes[line.route as usize].agent == agent;
-        let lines = lesson.lines.iter().filter(is_its);
+        let is_agents = |line: &&Line| lesson.routes[line.route as usize].agent == agent;
+        let lines = lesson.lines.iter().filter(is_agents);
         let texts = lines.map(|line| line.text.as_str());
         texts.filter(|text| text.contains(word)).collect()
     }
 
     #[test]
-    fn what_a_card_says_of_anothers_business_is_bounded_over_all_its_skills() {
+    fn examples_on_another_agents_topic_are_capped_across_skills() {
         let own = [
             "what is my salary this month",
             "show me my last payslip",
@@ -596,11 +602,11 @@ mod tests {
             ];
             let (_dir, directory) = directory(cards);
             let lesson = lessons(&directory, &[], &[]).lesson;
-            // One line against each of the others.
+            // At most one line per other agent remains.
             let left = lines_with(&lesson, "photos", " my ");
             assert!(left.len() <= 2, "{skills}: {left:?}");
             assert_eq!(lines_with(&lesson, "payroll", " my "), own, "{skills}");
-            // Nor does the search put it forward by them.
+            // The search cannot choose it by the suppressed lines either.
             assert!(is_taught(&lesson, "photos"));
             let of_set = lessons_of_set(&directory, &[], &[], &Overrides::default()).lesson;
             assert_eq!(lines_with(&of_set, "photos", " my ").len(), flood.len());
@@ -655,7 +661,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_of_an_example_are_whose_description_fits_them() {
+    fn a_shared_example_goes_to_the_agent_whose_description_fits() {
         let words = [
             "what is my salary",
             "show me my payslip",
@@ -698,7 +704,7 @@ mod tests {
         ];
         let (cards, bills) = (of("Blocks credit cards", block), of("Pays bills", pay));
         let transfers = of("Transfers money to others", send);
-        let asked = [
+        let query = [
             "block the card of my son",
             "my credit card is gone",
             "freeze all my cards",
@@ -709,7 +715,7 @@ mod tests {
             "transfer money to my sister",
             "wire 100 euros to Rome",
         ];
-        let bank = [skill("s", "", &asked.map(str::to_owned))];
+        let bank = [skill("s", "", &query.map(str::to_owned))];
         let agents: &[(&str, &[Value])] = &[
             ("bank", &bank),
             ("bills", &bills),
@@ -718,7 +724,7 @@ mod tests {
         ];
         let (_dir, directory) = directory(agents);
         let lesson = lessons(&directory, &[], &[]).lesson;
-        assert_eq!(lines_with(&lesson, "bank", ""), asked);
+        assert_eq!(lines_with(&lesson, "bank", ""), query);
     }
 
     #[test]
@@ -780,12 +786,12 @@ mod tests {
             examples: vec![text.into()],
             counter_examples: Vec::new(),
         };
-        let taught = [
+        let files = [
             file(None, "money back for a seat please"),
             file(Some("book"), "give me money"),
             file(None, "zzz"),
         ];
-        let lesson = lessons(&directory, &taught, &[]).lesson;
+        let lesson = lessons(&directory, &files, &[]).lesson;
         let of = |skill| -> Vec<&str> {
             let lines = lines(&lesson, "a", skill).into_iter();
             lines
@@ -801,7 +807,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_about_what_is_not_there_is_said_and_the_others_count() {
+    fn a_file_with_an_unknown_agent_or_skill_only_warns() {
         let (_dir, directory) = directory(&[("a", &[skill("s", "x", &[])])]);
         let file = |agent: &str, skill: Option<&str>| ExampleFile {
             file: format!("routing/{agent}.yaml"),
@@ -810,30 +816,30 @@ mod tests {
             examples: vec!["one".into(), "two".into()],
             counter_examples: Vec::new(),
         };
-        let taught = [file("gone", None), file("a", Some("t")), file("a", None)];
-        let made = lessons(&directory, &taught, &[]);
-        let told: Vec<String> = made.unknown.iter().map(ToString::to_string).collect();
+        let files = [file("gone", None), file("a", Some("t")), file("a", None)];
+        let result = lessons(&directory, &files, &[]);
+        let text: Vec<String> = result.unknown.iter().map(ToString::to_string).collect();
         assert_eq!(
-            told,
+            text,
             [
                 "routing/gone.yaml: spec.agent: agent `gone` is not registered; its examples apply once it is",
                 "routing/a.yaml: spec.skill: `a` has no skill `t`; use one of its skill ids, or omit the field",
             ]
         );
-        assert!(is_taught(&made.lesson, "a"));
+        assert!(is_taught(&result.lesson, "a"));
     }
 
     #[test]
-    fn an_example_that_was_refuted_is_none_even_on_a_card() {
+    fn a_rejected_example_is_dropped_even_from_a_card() {
         let (_dir, directory) = directory(&[("a", &[skill("s", "x", &texts(3, "greet"))])]);
         let given = [example("ada", 1, Verdict::Wrong, "a", "Greet 1!")];
-        let made = lessons(&directory, &[], &given);
-        let left = lines(&made.lesson, "a", "s");
+        let result = lessons(&directory, &[], &given);
+        let left = lines(&result.lesson, "a", "s");
         assert!(left.iter().all(|(text, _)| *text != "greet 1"), "{left:?}");
     }
 
     #[test]
-    fn who_refutes_most_of_a_card_refutes_none_of_it() {
+    fn rejecting_most_of_a_cards_examples_has_no_effect() {
         let (_dir, directory) = directory(&[("a", &[skill("s", "x", &texts(8, "greet"))])]);
         let flood = |count| -> Vec<Given> {
             let wrong = |n| example("eve", n, Verdict::Wrong, "a", &format!("greet {n}"));
@@ -843,8 +849,8 @@ mod tests {
             let flood = flood(refuted);
             let lesson = lessons(&directory, &[], &flood).lesson;
             assert_eq!(weighed(&lesson, "a", "greet").0, left);
-            let made = rejections(&directory, &[], &flood);
-            assert_eq!(made.rejects("greet 0", "a"), left == 4);
+            let result = rejections(&directory, &[], &flood);
+            assert_eq!(result.rejects("greet 0", "a"), left == 4);
         }
     }
 

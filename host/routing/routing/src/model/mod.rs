@@ -33,22 +33,22 @@ pub trait ModelSource: Send + Sync {
     fn is_settled(&self) -> bool;
 }
 
-/// A model in force.
+/// The trained model that routing currently uses.
 pub struct TrainedModel {
-    /// Grows with each model; 1 is the first since the start.
+    /// Sequence number of the model, starting at 1 in each process.
     pub number: u64,
-    /// Latest revision of the directory of which it knows everything. Agents may be gone,
-    /// and new ones there, since.
+    /// The latest directory revision that the model fully reflects. Agents may have been added or
+    /// removed since.
     pub revision: AtomicU64,
-    /// Turns questions into vectors, and tells how good it is.
+    /// Encodes questions, and holds the training report.
     pub model: Arc<Classifier>,
-    /// Ranks and judges.
+    /// The same model loaded into the router decider, which ranks and scores.
     pub router: RouterModel,
-    /// How long it took to learn.
+    /// The training time.
     pub took: Duration,
-    /// Version of the training in full that it goes back to, if by some changes.
+    /// Version of the full training that this model is, or was incrementally derived from.
     pub base: Arc<str>,
-    /// Agents with a skill that is taught by examples.
+    /// Agents with at least one skill that was trained on examples.
     taught: HashSet<Box<str>>,
     owners: RouteOwners,
 }
@@ -74,8 +74,7 @@ impl TrainedModel {
         }
     }
 
-    /// A model that was trained in full, by whoever keeps no trainer for it, from
-    /// this revision of the directory.
+    /// Wraps a fully trained model as model number 1, for callers that have no trainer.
     pub fn first(
         model: Arc<Classifier>,
         router: RouterModel,
@@ -86,8 +85,8 @@ impl TrainedModel {
         Self::new(model, router, (1, revision), base, took)
     }
 
-    /// What its decisions are remembered under: those of one that a change is about to
-    /// replace are forgotten with it, as the change may be what they should go by.
+    /// Returns the version for cache keys. While a retraining is pending, the version is unique to
+    /// this model, so its cached decisions expire with it.
     pub fn version(&self, is_settled: bool) -> Arc<str> {
         match is_settled {
             true => Arc::clone(&self.base),
@@ -95,7 +94,7 @@ impl TrainedModel {
         }
     }
 
-    /// Whether the model was taught some skill of an agent by examples of its card of now.
+    /// Whether the model was trained on examples from the agent's current card.
     pub fn is_taught(&self, agent: &Agent) -> bool {
         self.covers(agent.revision) && self.taught.contains(agent.name.as_str())
     }
@@ -105,13 +104,13 @@ impl TrainedModel {
         revision <= self.revision.load(Ordering::Relaxed)
     }
 
-    /// The agents behind its routes, as this directory has them.
+    /// Resolves the model's routes to the agents in `directory`.
     pub fn agents(&self, directory: &Arc<Directory>) -> Arc<Found> {
         self.owners.resolve(&self.model.tables.routes, directory)
     }
 }
 
-/// Agents with a skill that a model was taught by examples.
+/// Collects the agents with at least one skill that was trained on examples.
 fn taught(model: &Classifier) -> HashSet<Box<str>> {
     let routes = model.tables.routes.iter();
     let taught = routes.filter(|route| route.is_taught);

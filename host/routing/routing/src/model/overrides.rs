@@ -5,30 +5,30 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::HashMap;
 
-/// Words, each with the agents that are left out for them.
+/// Excluded agents, by normalised text.
 pub type LeftOut = HashMap<Box<str>, Vec<Box<str>>>;
 
-/// What a caller said last of some words.
+/// A caller's latest feedback on one text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Own {
     /// The caller, a SPIFFE id.
     pub who: Box<str>,
-    /// Whose the question is, if that was said.
+    /// The agent that should have answered, if the feedback names one.
     pub agent: Option<Box<str>>,
-    /// Who was wrong for it, if that was said.
+    /// The agent that was wrong, if the feedback says so.
     pub instead_of: Option<Box<str>>,
 }
 
-/// Words for which an agent is left out, and words that are one agent's.
+/// Exclusions and assignments of agents for exact texts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overrides {
     /// Agents that feedback or example files exclude, by text.
     pub refuted: LeftOut,
-    /// Those of them that stand in operators' files.
+    /// The subset of `refuted` that comes from operators' example files.
     pub by_files: LeftOut,
-    /// Examples of operators' files, each with the only agent that they are for.
+    /// Texts that operators' example files assign to exactly one agent.
     pub settled: HashMap<Box<str>, Box<str>>,
-    /// Words of feedback, each with what its callers said.
+    /// Each caller's latest feedback, by text.
     pub own: HashMap<Box<str>, Vec<Own>>,
     /// Whether the keys are digests of the texts.
     pub is_hashed: bool,
@@ -39,7 +39,7 @@ fn digest(text: &str) -> Box<str> {
 }
 
 impl Overrides {
-    /// The same without the texts, which are callers' words, for sidecars.
+    /// Returns a copy keyed by digests, so that sidecars do not receive callers' texts.
     #[must_use]
     pub fn hashed(&self) -> Self {
         fn keyed<T: Clone>(by_text: &HashMap<Box<str>, T>) -> HashMap<Box<str>, T> {
@@ -64,44 +64,43 @@ impl Overrides {
         }
     }
 
-    /// Whether `agent` is left out for a question; `text` as
-    /// [`kgents_search::words::normalise`] has it.
+    /// Whether `agent` is excluded for `text`, which [`kgents_search::words::normalise`] produced.
     pub fn rejects(&self, text: &str, agent: &str) -> bool {
         self.of(text).iter().any(|name| **name == *agent)
     }
 
-    /// The agent that operators' files give a question to, if that is one alone.
+    /// Returns the only agent that operators' example files assign `text` to, if there is one.
     pub fn settled(&self, text: &str) -> Option<&str> {
         self.find(&self.settled, text).map(|agent| &**agent)
     }
 
-    /// What a caller, a SPIFFE id, said of a question by the last feedback on it.
+    /// Returns the latest feedback on `text` from `caller`, a SPIFFE id.
     pub fn own(&self, text: &str, caller: &str) -> Option<&Own> {
         let mut all = self.find(&self.own, text)?.iter();
         all.find(|own| *own.who == *caller)
     }
 
-    /// The agents that are left out for a question.
+    /// Returns the agents that are excluded for `text`.
     pub fn of(&self, text: &str) -> &[Box<str>] {
         self.find(&self.refuted, text).map_or(&[], Vec::as_slice)
     }
 
-    /// The agents that operators' files leave out for a question, whatever callers say.
+    /// Returns the agents that operators' example files exclude for `text`, regardless of feedback.
     pub fn by_files(&self, text: &str) -> &[Box<str>] {
         self.find(&self.by_files, text).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether some agent is left out for a question.
+    /// Whether any agent is excluded for `text`.
     pub fn has(&self, text: &str) -> bool {
         self.find(&self.refuted, text).is_some()
     }
 
-    /// Number of questions for which some agent is left out.
+    /// Number of texts with an excluded agent.
     pub fn len(&self) -> usize {
         self.refuted.len()
     }
 
-    /// Whether there is no such question.
+    /// Whether no text has an excluded agent.
     pub fn is_empty(&self) -> bool {
         self.refuted.is_empty()
     }

@@ -6,19 +6,19 @@ use kgents_classifier::tables::Route;
 use kgents_directory::{Agent, Directory};
 use std::sync::{Arc, Weak};
 
-/// What was looked up last.
+/// Caches the result for the most recent directory.
 #[derive(Default)]
 pub(super) struct RouteOwners(ArcSwapOption<Found>);
 
 /// The agents behind a model's routes in one directory.
 pub struct Found {
-    /// Held weakly, so that an old directory goes when nobody asks any more.
+    /// Weak, so that the cache does not keep an old directory alive.
     directory: Weak<Directory>,
     agents: Vec<Option<Arc<Agent>>>,
 }
 
 impl RouteOwners {
-    /// Those of the routes in a directory.
+    /// Returns the agent of each route in `directory`.
     pub(super) fn resolve(&self, routes: &[Route], directory: &Arc<Directory>) -> Arc<Found> {
         let known = self.0.load_full();
         let is_same = |found: &Arc<Found>| found.directory.as_ptr() == Arc::as_ptr(directory);
@@ -36,7 +36,7 @@ impl RouteOwners {
 }
 
 impl Found {
-    /// Whose the route is; none where its agent is gone.
+    /// Returns the agent of a route; `None` if it is no longer registered.
     pub fn agent(&self, route: u32) -> Option<&Arc<Agent>> {
         self.agents.get(usize::try_from(route).ok()?)?.as_ref()
     }

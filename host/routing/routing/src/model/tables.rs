@@ -4,7 +4,7 @@ use kgents_classifier::tables::{self, Tables, Vectors};
 use kgents_engine::deciders::router as wit;
 use kgents_engine::{LoadModelError, Router, RouterModel};
 
-/// Takes tables into instances of the router.
+/// Loads the tables into the router's instances.
 ///
 /// # Errors
 /// See [`Router::model`].
@@ -12,64 +12,64 @@ pub fn load(router: &Router, tables: &Tables) -> Result<RouterModel, LoadModelEr
     router.model(&record(tables))
 }
 
-/// A question's vectors as the router takes them.
-pub fn vectors(of: Vectors) -> wit::Vectors {
+/// Converts a question's vectors to their WIT record.
+pub fn vectors(source: Vectors) -> wit::Vectors {
     wit::Vectors {
-        words: of.words,
-        plain: of.plain,
-        sentence: of.sentence,
+        words: source.words,
+        plain: source.plain,
+        sentence: source.sentence,
     }
 }
 
-/// Tables as the router takes them.
-pub fn record(of: &Tables) -> wit::Tables {
+/// Converts the tables to their WIT record.
+pub fn record(source: &Tables) -> wit::Tables {
     wit::Tables {
-        routes: of.routes.iter().map(route).collect(),
-        words: head(&of.words),
-        words_examples: examples(&of.words_examples),
-        plain_examples: examples(&of.plain_examples),
-        words_calibration: calibration(&of.words_calibration),
-        sentences: of.sentences.as_ref().map(|of| wit::Sentences {
-            head: head(&of.head),
-            examples: examples(&of.examples),
-            calibration: calibration(&of.calibration),
-            mix: of.mix,
+        routes: source.routes.iter().map(route).collect(),
+        words: head(&source.words),
+        words_examples: examples(&source.words_examples),
+        plain_examples: examples(&source.plain_examples),
+        words_calibration: calibration(&source.words_calibration),
+        sentences: source.sentences.as_ref().map(|source| wit::Sentences {
+            head: head(&source.head),
+            examples: examples(&source.examples),
+            calibration: calibration(&source.calibration),
+            mix: source.mix,
         }),
     }
 }
 
-fn route(of: &tables::Route) -> wit::Route {
+fn route(source: &tables::Route) -> wit::Route {
     wit::Route {
-        agent: of.agent.clone(),
-        cluster: of.cluster.clone(),
-        skill: of.skill.clone(),
-        examples: of.examples,
-        is_taught: of.is_taught,
+        agent: source.agent.clone(),
+        cluster: source.cluster.clone(),
+        skill: source.skill.clone(),
+        examples: source.examples,
+        is_taught: source.is_taught,
     }
 }
 
-fn head(of: &tables::Head) -> wit::Head {
+fn head(source: &tables::Head) -> wit::Head {
     wit::Head {
-        dimensions: of.dimensions,
-        weights: of.weights.clone(),
-        biases: of.biases.clone(),
+        dimensions: source.dimensions,
+        weights: source.weights.clone(),
+        biases: source.biases.clone(),
     }
 }
 
-fn examples(of: &tables::Examples) -> wit::Examples {
+fn examples(source: &tables::Examples) -> wit::Examples {
     wit::Examples {
-        steps: of.steps.clone(),
-        scales: of.scales.clone(),
+        steps: source.steps.clone(),
+        scales: source.scales.clone(),
     }
 }
 
-fn calibration(of: &tables::Calibration) -> wit::Calibration {
-    let logistic = |of: &tables::Logistic| wit::Logistic {
-        intercept: of.intercept,
-        weights: of.weights.clone(),
+fn calibration(source: &tables::Calibration) -> wit::Calibration {
+    let logistic = |source: &tables::Logistic| wit::Logistic {
+        intercept: source.intercept,
+        weights: source.weights.clone(),
     };
     wit::Calibration {
-        in_scope: logistic(&of.in_scope),
-        right: logistic(&of.right),
+        in_scope: logistic(&source.in_scope),
+        right: logistic(&source.right),
     }
 }

@@ -16,32 +16,30 @@ use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Steps that are known; a decision that has not been asked for during more of them
-/// is made anew.
+/// Length of the change log. An entry that was not checked for longer is invalidated.
 pub(super) const STEPS_MAX: usize = 256;
-/// Texts of the agents that changed at once; when there are more, nothing is kept.
-/// Their directions take some microseconds each.
+/// Maximum number of changed texts in one update; a larger update invalidates everything. Each text
+/// takes a few microseconds to encode.
 const TEXTS_MAX: usize = 8_192;
-/// An agent may matter for a question when one of its texts is nearer to it than the
-/// decided agent's nearest, or farther by no more than this. Measured on the validation
-/// lines of CLINC150 with the static encoder, without regard to words: of agents that
-/// are put in and would take a line over, .2 % are farther (2 % when each has five
-/// examples); of all others 15 to 20 % are not. A bound on the cosine alone that misses
-/// so few lets more than half of the others through: requests are all a little alike.
-const SLACK: f32 = 0.25;
-/// How much the fleet may change in size, as the logarithm of the ratio, by how far
-/// the decided agent was ahead. The weight of a word is the logarithm of the number
-/// of texts over that of those with the word, so it moves by no more than this.
+/// A changed agent invalidates an entry if its nearest text is at most this much further from the
+/// question, in cosine, than the chosen agent's nearest text.
+///
+/// Measured on CLINC150's validation set with the static encoder, ignoring shared words: the rule
+/// misses 0.2 % of new agents that would take the query (2 % with five examples each), and flags 15
+/// to 20 % of the others. An absolute bound with as few misses flags over half of the others.
+const COSINE_SLACK: f32 = 0.25;
+/// The allowed change in registry size, as a log ratio, per unit of the decision's margin. A term's
+/// IDF is a logarithm of the number of texts, so it moves by no more than that ratio.
 const SIZE_BY_MARGIN: f32 = 0.5;
 
-/// How large a fleet is: what counts over all texts are made of.
+/// The registry totals that term weights depend on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Size {
     skills: u64,
     bytes: u64,
 }
 
-/// An agent before and after; `None` where there was none, or is none.
+/// An agent before and after a change; `None` if it was added or removed.
 pub(super) type Pair = (Option<Arc<Agent>>, Option<Arc<Agent>>);
 
 /// One agent that changed.
@@ -50,7 +48,7 @@ struct Step {
     texts: Texts,
 }
 
-/// The fleet as it was last looked at, and the steps that led there.
+/// The last seen registry snapshot, and the log of changes that led to it.
 pub(super) struct Changes {
     directory: Arc<Directory>,
     size: Size,
@@ -58,33 +56,33 @@ pub(super) struct Changes {
     failed: BTreeSet<String>,
     /// Number of the last step.
     last: u64,
-    /// Everything up to this one is forgotten.
+    /// Steps up to this number have been dropped from the log.
     forgotten: u64,
     /// The steps after that, oldest first.
     steps: VecDeque<Step>,
 }
 
-/// Changes that were found, ready to be taken in.
+/// The difference between two snapshots, ready to be applied.
 pub(super) struct Found {
     from: Arc<Directory>,
     to: Arc<Directory>,
     pairs: Vec<Pair>,
-    /// `None`: too much changed to tell.
+    /// `None` if the changes are too many or incomplete, which invalidates everything.
     steps: Option<Vec<Step>>,
 }
 
 impl Found {
-    /// What changed from one directory to another.
+    /// Computes the difference between two directories.
     pub(super) fn between(
         from: &Arc<Directory>,
         to: &Arc<Directory>,
         encode: Option<&Encode>,
     ) -> Self {
         let pairs = pairs(from, to);
-        let mattering: Vec<&Pair> = pairs.iter().filter(|pair| matters(pair)).collect();
-        let is_told = tell_all(&pairs, from.revision, to.revision);
+        let relevant: Vec<&Pair> = pairs.iter().filter(|pair| is_relevant(pair)).collect();
+        let is_complete = covers_all_revisions(&pairs, from.revision, to.revision);
         Self {
-            steps: is_told.then(|| steps(&mattering, encode)).flatten(),
+            steps: is_complete.then(|| steps(&relevant, encode)).flatten(),
             from: Arc::clone(from),
             to: Arc::clone(to),
             pairs,
@@ -93,7 +91,7 @@ impl Found {
 }
 
 impl Changes {
-    /// Begins here. `is_shared`: whether the fleet's digest is needed.
+    /// Starts an empty log at `directory`. `is_shared` enables the registry digest.
     pub(super) fn new(directory: &Arc<Directory>, is_shared: bool) -> Self {
         let mut size = Size::default();
         directory.agents().for_each(|agent| size.add(agent));
@@ -115,23 +113,23 @@ impl Changes {
         }
     }
 
-    /// The directory that was last looked at.
+    /// The last seen directory.
     pub(super) fn directory(&self) -> &Arc<Directory> {
         &self.directory
     }
 
-    /// Where a decision made now stands.
+    /// Returns the current step number and registry size, to store with a new entry.
     pub(super) fn now(&self) -> (u64, Size) {
         (self.last, self.size)
     }
 
-    /// Digest of the fleet, where it is needed.
+    /// Returns the registry digest, if the cache is shared.
     pub(super) fn fleet(&self) -> Option<String> {
         self.fleet.as_ref().map(RegistryDigest::digest)
     }
 
-    /// Takes in what changed; false when something else was taken in meanwhile.
-    pub(super) fn take(&mut self, found: Found) -> bool {
+    /// Applies a difference. Returns false if another one was applied since it was computed.
+    pub(super) fn apply(&mut self, found: Found) -> bool {
         if !Arc::ptr_eq(&found.from, &self.directory) {
             return false;
         }
@@ -154,8 +152,8 @@ impl Changes {
         true
     }
 
-    /// Takes in which agents fail their probes now.
-    pub(super) fn take_health(&mut self, encode: Option<&Encode>) {
+    /// Logs the agents that started or stopped failing their probes.
+    pub(super) fn apply_health(&mut self, encode: Option<&Encode>) {
         let now = failed(&self.directory);
         let changed: Vec<String> = self.failed.symmetric_difference(&now).cloned().collect();
         let mut pairs: Vec<Pair> = Vec::new();
@@ -165,7 +163,7 @@ impl Changes {
                 Some(fleet) => fleet.recovers(name),
                 None => {}
             }
-            // One that is gone was a step of its own.
+            // A removed agent already has its own step.
             if let Some(agent) = self.directory.agent(name) {
                 pairs.push((None, Some(Arc::clone(agent))));
             }
@@ -191,8 +189,7 @@ impl Changes {
         }
     }
 
-    /// A question's direction, and its cosine with the nearest text of the agent that it was
-    /// led to.
+    /// Returns the question's vector, and its cosine with the chosen agent's nearest text.
     fn nearest(&self, entry: &Entry, encode: Option<&Encode>) -> Option<(QuantizedVector, f32)> {
         let agent = self.directory.agent(&entry.decided.agent)?;
         let vector = encode?(entry.text())?;
@@ -200,10 +197,10 @@ impl Changes {
         Some((vector, cosine))
     }
 
-    /// Whether a decision still holds; notes it when it does.
-    pub(super) fn hold(&self, entry: &Entry, encode: Option<&Encode>) -> bool {
+    /// Whether an entry is still valid. If so, records that it was checked up to the last step.
+    pub(super) fn is_valid(&self, entry: &Entry, encode: Option<&Encode>) -> bool {
         let known = entry.step();
-        // Most have been asked for since the last change.
+        // The common case: nothing changed since the entry was last checked.
         if known == self.last && entry.size == self.size {
             return true;
         }
@@ -212,20 +209,20 @@ impl Changes {
         };
         let seen = usize::try_from(seen).unwrap_or(usize::MAX);
         let unseen = || self.steps.iter().skip(seen);
-        // The agent first: when it did not change, its texts are those of then.
-        let holds = self.size.is_near(&entry.size, entry.decided.margin())
+        // Check the chosen agent first: `nearest` assumes that its texts are unchanged.
+        let is_still_valid = self.size.is_near(&entry.size, entry.decided.margin())
             && !unseen().any(|step| entry.decided.names(&step.agent))
-            && !unseen().any(|step| step.could_lead(entry, || self.nearest(entry, encode)));
-        if holds {
-            entry.holds_at(self.last);
+            && !unseen().any(|step| step.could_match(entry, || self.nearest(entry, encode)));
+        if is_still_valid {
+            entry.mark_valid(self.last);
         }
-        holds
+        is_still_valid
     }
 }
 
 impl Step {
-    /// Whether a question could be led to the agent that changed.
-    fn could_lead(
+    /// Whether the changed agent could match the entry's question.
+    fn could_match(
         &self,
         entry: &Entry,
         nearest: impl FnOnce() -> Option<(QuantizedVector, f32)>,
@@ -235,7 +232,7 @@ impl Step {
             return shares_a_word;
         }
         let direction = entry.direction(nearest);
-        let direction = direction.map(|(vector, nearest)| (vector, nearest - SLACK));
+        let direction = direction.map(|(vector, nearest)| (vector, nearest - COSINE_SLACK));
         self.texts.are_near(direction)
     }
 }
@@ -251,20 +248,19 @@ impl Size {
         self.bytes = self.bytes.saturating_sub(texts::bytes(agent) as u64);
     }
 
-    /// Whether a decision with this margin stands, made when the fleet was of
-    /// another size.
+    /// Whether the size is close enough to `other` for a decision with this margin to stay valid.
     fn is_near(&self, other: &Self, margin: f32) -> bool {
-        let apart = |now: u64, then: u64| ((now + 1) as f32 / (then + 1) as f32).ln().abs();
+        let log_ratio = |now: u64, then: u64| ((now + 1) as f32 / (then + 1) as f32).ln().abs();
         let limit = margin * SIZE_BY_MARGIN;
-        // Both the number of texts and their mean length are counts over all.
+        // BM25 depends on both the number of texts and their mean length.
         self == other
-            || (apart(self.skills, other.skills) <= limit
-                && apart(self.bytes, other.bytes) <= limit)
+            || (log_ratio(self.skills, other.skills) <= limit
+                && log_ratio(self.bytes, other.bytes) <= limit)
     }
 }
 
-/// Those that differ, in the order of their names. Agents that did not change are
-/// the same objects in both directories, so this takes a nanosecond or two for each.
+/// Returns the agents that differ, sorted by name. An unchanged agent is the same `Arc` in both
+/// directories, so it costs a nanosecond or two.
 fn pairs(from: &Directory, to: &Directory) -> Vec<Pair> {
     let (mut old, mut new) = (from.agents().peekable(), to.agents().peekable());
     let mut pairs = Vec::new();
@@ -285,34 +281,32 @@ fn pairs(from: &Directory, to: &Directory) -> Vec<Pair> {
     }
 }
 
-/// Whether these pairs are all that happened: every revision put agents in, which say
-/// so, or took one out. One that did neither gave the index vectors that it had not
-/// had, of agents that cannot be told any more; and what came and went between two
-/// looks is not seen.
-fn tell_all(pairs: &[Pair], from: u64, to: u64) -> bool {
-    let put_in: BTreeSet<u64> = pairs
+/// Whether `pairs` accounts for every revision from `from` to `to`. A revision normally adds agents,
+/// which carry its number, or removes one. Any other revision added embeddings for unknown agents,
+/// or belongs to an agent that was added and removed between the two snapshots.
+fn covers_all_revisions(pairs: &[Pair], from: u64, to: u64) -> bool {
+    let added: BTreeSet<u64> = pairs
         .iter()
         .filter_map(|(_, new)| new.as_ref())
         .map(|new| new.revision)
         .filter(|revision| *revision > from)
         .collect();
-    let taken_out = pairs.iter().filter(|(_, new)| new.is_none()).count();
-    (put_in.len() + taken_out) as u64 >= to.saturating_sub(from)
+    let removed = pairs.iter().filter(|(_, new)| new.is_none()).count();
+    (added.len() + removed) as u64 >= to.saturating_sub(from)
 }
 
-/// Whether a change is one that a decision could rest on. Another address or version
-/// leads nobody elsewhere, and neither does a deprecation that is new: whoever was
-/// led there goes on to the successor.
-fn matters((old, new): &Pair) -> bool {
+/// Whether a change can affect decisions. A new address or version cannot. Nor can a new
+/// deprecation, since a cached decision is redirected to the successor.
+fn is_relevant((old, new): &Pair) -> bool {
     let (Some(old), Some(new)) = (old, new) else {
         return true;
     };
-    let said = |agent: &Agent| (agent.name.clone(), agent.card.name.clone());
-    let same = said(old) == said(new)
+    let names = |agent: &Agent| (agent.name.clone(), agent.card.name.clone());
+    let same = names(old) == names(new)
         && old.cluster == new.cluster
         && old.card.description == new.card.description
         && old.card.skills == new.card.skills
-        // Policies may ask about labels, and who vouches for the card.
+        // Policies can match on labels and on the card's signer.
         && old.card.labels == new.card.labels
         && old.standing.signer() == new.standing.signer()
         && (old.card.deprecated() == new.card.deprecated() || old.card.deprecated().is_none());
@@ -347,7 +341,7 @@ mod tests {
     use crate::route_cache::tests::{FLEET, World};
     use kgents_directory::SignatureStatus;
 
-    /// The same agent, with what its card's signatures say.
+    /// A fixed agent with the given signature status.
     fn agent(standing: SignatureStatus) -> Arc<Agent> {
         let world = World::with(&FLEET[..1]);
         let agent = Arc::clone(world.directory().agent(FLEET[0].0).unwrap());
@@ -358,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn who_vouches_for_a_card_matters_here_and_beyond_this_process() {
+    fn a_new_signer_changes_the_digest_and_invalidates_entries() {
         let digest = |agent: &Agent| {
             let mut fleet = RegistryDigest::default();
             fleet.add(agent);
@@ -370,7 +364,7 @@ mod tests {
         ] {
             let (old, new) = (agent(SignatureStatus::Own), agent(now));
             assert_eq!(digest(&old) == digest(&new), is_same);
-            assert_eq!(matters(&(Some(old), Some(new))), !is_same);
+            assert_eq!(is_relevant(&(Some(old), Some(new))), !is_same);
         }
     }
 }

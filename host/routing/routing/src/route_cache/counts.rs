@@ -3,30 +3,30 @@
 use super::shared::SharedCounts;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How the cache does. All but the sizes grow.
+/// Route cache statistics. `entries` and `texts` are gauges, the others counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Decisions in memory.
     pub entries: usize,
-    /// Texts that others are compared with.
+    /// Texts in the similarity index.
     pub texts: usize,
     /// Questions answered from this process's memory.
     pub hits: u64,
-    /// Of those, answered by what another caller of the same scope was just deciding.
+    /// Hits that waited for an identical request in flight.
     pub waited: u64,
     /// Questions answered from the shared store.
     pub shared_hits: u64,
     /// Questions that had to be decided.
     pub misses: u64,
-    /// Questions for which a text was near by that had been decided.
+    /// Lookups that found a similar cached text.
     pub similar: u64,
     /// Decisions dropped because they might have changed.
     pub invalidated: u64,
-    /// The shared store's own.
+    /// The shared store's counters.
     pub shared: SharedCounts,
 }
 
-/// One number that grows.
+/// A monotonic counter.
 #[derive(Default)]
 pub(super) struct Counter(AtomicU64);
 
@@ -40,7 +40,7 @@ impl Counter {
     }
 }
 
-/// What is counted while it happens.
+/// The live counters behind [`Counts`].
 #[derive(Default)]
 pub(super) struct Counters {
     pub(super) hits: Counter,

@@ -12,49 +12,49 @@ use smol_str::SmolStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Alternatives that are remembered; the router gives no more.
+/// Maximum number of cached alternatives; the router returns no more.
 const ALTERNATIVES_MAX: usize = 5;
-/// Bytes that most questions fit into.
+/// Inline capacity for the text; most questions fit.
 const TEXT_BYTES_USUAL: usize = 96;
 
-/// What a decision rests on. One that rests on its conversation is not remembered.
+/// The stage that a cached decision came from. Conversation decisions are never cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Basis {
-    /// A name that several agents share, told apart.
+    /// A choice among agents that share a name.
     Exact,
-    /// A decided text much like this one. Never itself what others are compared
-    /// with: likeness of likeness would drift.
+    /// A similar cached text. Such entries stay out of the similarity index, since chains of
+    /// similar texts would drift.
     Similar,
-    /// The model.
+    /// The classifier.
     Classifier,
     /// The search.
     Search,
 }
 
-/// What was decided.
+/// A decision in its cacheable form.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decided {
-    /// The chosen agent, as it was chosen: before a successor took over from it.
+    /// The originally chosen agent, before any redirect to a successor.
     pub agent: SmolStr,
     /// Its cluster.
     pub cluster: SmolStr,
     /// Calibrated probability, 0.0 to 1.0.
     pub confidence: f32,
-    /// What it rests on.
+    /// The stage that decided.
     pub basis: Basis,
-    /// Best first; the first five count.
+    /// Best first; at most five are kept.
     pub alternatives: SmallVec<[Next; ALTERNATIVES_MAX]>,
-    /// Probability that anybody here does this, 0.0 to 1.0.
+    /// Probability that any agent handles the request, 0.0 to 1.0.
     pub in_scope: f32,
-    /// Whether nothing but shared words could have led there: no encoder and no
-    /// model was asked. Then an agent without a word of the question cannot alter it.
+    /// Whether lexical search alone decided, without an encoder or a model. Then only an agent that
+    /// shares a word with the question can change the decision.
     pub by_words_alone: bool,
-    /// The encoder whose vectors it rests on, by the name that answers tell.
+    /// The name of the encoder that was used, as responses report it.
     pub encoder: Option<Arc<str>>,
 }
 
-/// An alternative as it is remembered.
+/// A cached alternative.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Next {
@@ -86,32 +86,31 @@ impl From<&Next> for Alternative {
     }
 }
 
-/// A remembered decision, found and still good.
+/// A valid cache hit.
 #[derive(Clone, Debug)]
 pub struct Served {
-    /// The agent to take: the decided one, or its successor.
+    /// The agent to route to: the chosen one, or its successor.
     pub agent: Arc<Agent>,
-    /// The decided agent's name where it is deprecated and `agent` takes over from
-    /// it. Whether the caller may be led to the successor was never asked.
+    /// The name of the deprecated agent that `agent` replaces. The caller's access to the
+    /// successor has not been checked.
     pub instead_of: Option<String>,
     pub(super) entry: Arc<Entry>,
 }
 
 impl Served {
-    /// What was decided.
+    /// The cached decision.
     pub fn decided(&self) -> &Decided {
         &self.entry.decided
     }
 
-    /// The text that was decided, normalised.
+    /// The normalised text of the cached question.
     pub fn text(&self) -> &str {
         self.entry.text()
     }
 }
 
 impl Decided {
-    /// Fit to be kept: probabilities are numbers from 0.0 to 1.0, and an agent is
-    /// named.
+    /// Returns the decision if it names an agent and all its probabilities are from 0.0 to 1.0.
     pub(super) fn checked(mut self) -> Option<Self> {
         let is_probability = |p: f32| (0.0..=1.0).contains(&p);
         self.alternatives.truncate(ALTERNATIVES_MAX);
@@ -136,26 +135,26 @@ impl Decided {
         self.agent == agent || self.alternatives.iter().any(|next| next.agent == agent)
     }
 
-    /// Whether others may be compared with it.
-    pub(super) fn is_firm(&self) -> bool {
+    /// Whether the entry belongs in the similarity index.
+    pub(super) fn is_indexable(&self) -> bool {
         self.basis != Basis::Similar
     }
 }
 
-/// A decision in memory, with what is needed to tell whether it still holds. It is one piece:
-/// in a full memory each piece that is made, read or put out is a wait for RAM.
+/// A cached decision with the data to validate it. It is a single allocation, because in a full
+/// cache each extra one costs a CPU cache miss on insert, read and eviction.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) decided: Decided,
     /// UTF-8.
     text: SmallVec<[u8; TEXT_BYTES_USUAL]>,
-    /// The question's words that tell something, once an agent has changed.
+    /// The question's significant words, computed at the first registry change.
     words: OnceLock<Words>,
     /// See [`Entry::direction`].
     direction: OnceLock<Option<Box<(QuantizedVector, f32)>>>,
-    /// How large the fleet was when it was decided.
+    /// The registry size at the time of the decision.
     pub(super) size: Size,
-    /// The last step of the changes at which it was known to hold.
+    /// The last step of the change log at which the entry was valid.
     step: AtomicU64,
 }
 
@@ -171,7 +170,7 @@ impl Entry {
         }
     }
 
-    /// The text that was decided, normalised.
+    /// The normalised text of the question.
     pub(super) fn text(&self) -> &str {
         str::from_utf8(&self.text).unwrap_or_default()
     }
@@ -194,8 +193,8 @@ impl Entry {
         self.step.load(Ordering::Relaxed)
     }
 
-    /// It was found to hold at this step.
-    pub(super) fn holds_at(&self, step: u64) {
+    /// Records that the entry is valid at `step`.
+    pub(super) fn mark_valid(&self, step: u64) {
         self.step.fetch_max(step, Ordering::Relaxed);
     }
 }

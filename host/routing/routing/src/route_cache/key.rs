@@ -4,65 +4,63 @@
 use kgents_search::words::normalise;
 use sha2::{Digest, Sha256};
 
-/// Longer questions are decided anew each time: people repeat short ones, and long
-/// ones would fill the memory. In bytes of the normalised text.
+/// Maximum length of a cached question, in bytes of normalised text. Long questions are rarely
+/// repeated, and would fill the cache.
 pub const TEXT_BYTES_MAX: usize = 512;
 
-/// Everything that decides beside the question and the fleet.
+/// Everything that a decision depends on, except the question and the registry.
 #[derive(Clone, Copy, Debug)]
 pub struct ScopeInputs<'a> {
-    /// Root of all identities here.
+    /// The mesh's SPIFFE trust domain.
     pub trust_domain: &'a str,
     /// The cluster that decides.
     pub cluster: &'a str,
-    /// The caller's SPIFFE id, since policies may name it; empty for the anonymous.
+    /// The caller's SPIFFE id, since policies may name it; empty if anonymous.
     pub who: &'a str,
-    /// Digest of the policies in force, by what they say: a mesh that was started
-    /// again with the same files has the same decisions.
+    /// Digest of the active policies' content, so that entries survive a restart.
     pub policies: [u8; 32],
-    /// Thresholds, in one order.
+    /// The thresholds, in a fixed order.
     pub thresholds: &'a [f32],
-    /// Name of the encoder; `None` where words alone are searched.
+    /// Name of the encoder; `None` for lexical search only.
     pub encoder: Option<&'a str>,
-    /// Digest of what people said beside the cards: operators' examples, feedback.
+    /// Digest of the operators' example files and all feedback.
     pub says: &'a [u8; 32],
-    /// Version of the last training in full that the model goes back to; `None`
-    /// without a model. A step that takes one changed card in keeps the version: what
-    /// the card can alter is judged here, and another version forgets everything. While
-    /// such a step is being learnt the version is one of its own.
+    /// Version of the model's last full training; `None` without a model. An incremental update
+    /// keeps the version, and the change log invalidates the affected entries. While an update is
+    /// pending, the version is a temporary one.
     pub model: Option<&'a str>,
 }
 
-/// Circumstances as one number: decisions of one scope never meet those of another.
+/// A digest of [`ScopeInputs`]. Entries are never shared between scopes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Scope([u8; 32]);
 
 impl Scope {
-    /// The scope of these circumstances.
-    pub fn of(given: &ScopeInputs<'_>) -> Self {
+    /// Hashes the inputs.
+    pub fn of(inputs: &ScopeInputs<'_>) -> Self {
         let mut digest = Sha256::new();
-        text(&mut digest, given.trust_domain);
-        text(&mut digest, given.cluster);
-        text(&mut digest, given.who);
-        digest.update(given.policies);
-        digest.update(length(given.thresholds.len()));
-        for threshold in given.thresholds {
+        text(&mut digest, inputs.trust_domain);
+        text(&mut digest, inputs.cluster);
+        text(&mut digest, inputs.who);
+        digest.update(inputs.policies);
+        digest.update(length(inputs.thresholds.len()));
+        for threshold in inputs.thresholds {
             digest.update(threshold.to_bits().to_le_bytes());
         }
-        digest.update(given.says);
-        for name in [given.encoder, given.model] {
-            // One text, whose first byte tells whether there is a name behind it.
-            let behind = name.unwrap_or_default();
-            digest.update(length(1 + behind.len()));
+        digest.update(inputs.says);
+        for name in [inputs.encoder, inputs.model] {
+            // A leading flag byte distinguishes `None` from an empty name.
+            let value = name.unwrap_or_default();
+            digest.update(length(1 + value.len()));
             digest.update([u8::from(name.is_some())]);
-            digest.update(behind);
+            digest.update(value);
         }
         Self(digest.finalize().into())
     }
 }
 
 impl Scope {
-    /// As bytes.
+    /// The raw digest.
     pub(crate) fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -76,12 +74,12 @@ pub struct Key {
     pub(super) digest: KeyDigest,
 }
 
-/// SHA-256 of a key's scope and text, which stands for it in memory and in the shared store.
+/// SHA-256 of a key's scope and text. It identifies the entry in memory and in the shared store.
 pub(super) type KeyDigest = [u8; 32];
 
 impl Key {
-    /// `None` for a text that is not remembered: without a letter or digit, or
-    /// above [`TEXT_BYTES_MAX`].
+    /// Returns `None` for a text that is not cached: one without a letter or digit, or longer than
+    /// [`TEXT_BYTES_MAX`].
     pub fn new(scope: Scope, text: &str) -> Option<Self> {
         let text = normalise(text);
         let fits = !text.is_empty() && text.len() <= TEXT_BYTES_MAX;
@@ -100,19 +98,18 @@ impl Key {
         &self.scope
     }
 
-    /// The text as it is remembered.
+    /// The normalised text.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The key as one number, in hexadecimal digits; tells nothing of the text to
-    /// who does not know the rest.
+    /// The digest in hexadecimal. It reveals nothing about the text without the scope's inputs.
     pub fn digest(&self) -> String {
         hex::encode(self.digest)
     }
 }
 
-/// Takes a text in with its length, so that no two lists of texts are one.
+/// Hashes a length-prefixed text, so that different lists of texts hash differently.
 pub(super) fn text(digest: &mut Sha256, text: &str) {
     digest.update(length(text.len()));
     digest.update(text.as_bytes());
@@ -126,12 +123,12 @@ fn length(length: usize) -> [u8; 8] {
 pub(super) mod tests {
     use super::*;
 
-    /// The scope of a caller where nothing else differs.
+    /// The scope of a caller, with fixed other inputs.
     pub(in super::super) fn scope(who: &str) -> Scope {
-        Scope::of(&ScopeInputs { who, ..GIVEN })
+        Scope::of(&ScopeInputs { who, ..INPUTS })
     }
 
-    const GIVEN: ScopeInputs<'static> = ScopeInputs {
+    const INPUTS: ScopeInputs<'static> = ScopeInputs {
         trust_domain: "mesh.local",
         cluster: "local",
         who: "spiffe://mesh.local/users/ada",
@@ -143,63 +140,63 @@ pub(super) mod tests {
     };
 
     #[test]
-    fn whatever_differs_makes_another_scope() {
+    fn every_input_changes_the_scope() {
         let others = [
             ScopeInputs {
                 trust_domain: "other.local",
-                ..GIVEN
+                ..INPUTS
             },
             ScopeInputs {
                 cluster: "eu",
-                ..GIVEN
+                ..INPUTS
             },
-            ScopeInputs { who: "", ..GIVEN },
+            ScopeInputs { who: "", ..INPUTS },
             ScopeInputs {
                 policies: [8; 32],
-                ..GIVEN
+                ..INPUTS
             },
             ScopeInputs {
                 thresholds: &[0.8],
-                ..GIVEN
+                ..INPUTS
             },
             ScopeInputs {
                 thresholds: &[0.8, 0.86],
-                ..GIVEN
+                ..INPUTS
             },
             ScopeInputs {
                 encoder: None,
-                ..GIVEN
+                ..INPUTS
             },
             ScopeInputs {
                 encoder: Some(""),
-                ..GIVEN
+                ..INPUTS
             },
             ScopeInputs {
                 says: &[4; 32],
-                ..GIVEN
+                ..INPUTS
             },
             ScopeInputs {
                 model: Some("1"),
-                ..GIVEN
+                ..INPUTS
             },
-            // The same letters, divided in another way.
+            // The same characters, split differently.
             ScopeInputs {
                 trust_domain: "mesh.locall",
                 cluster: "ocal",
-                ..GIVEN
+                ..INPUTS
             },
         ];
         let mut scopes: Vec<Scope> = others.iter().map(Scope::of).collect();
-        assert_eq!(Scope::of(&GIVEN), Scope::of(&GIVEN));
-        scopes.push(Scope::of(&GIVEN));
+        assert_eq!(Scope::of(&INPUTS), Scope::of(&INPUTS));
+        scopes.push(Scope::of(&INPUTS));
         for (at, scope) in scopes.iter().enumerate() {
             assert_eq!(scopes.iter().position(|known| known == scope), Some(at));
         }
     }
 
     #[test]
-    fn the_same_question_in_another_dress_has_the_same_key() {
-        let scope = Scope::of(&GIVEN);
+    fn case_and_punctuation_do_not_change_the_key() {
+        let scope = Scope::of(&INPUTS);
         let key = Key::new(scope, " Who can TRANSLATE? ").unwrap();
         assert_eq!(Some(&key), Key::new(scope, "who can translate").as_ref());
         assert_eq!(key.text(), "who can translate");
@@ -207,8 +204,8 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_blank_or_long_is_not_remembered() {
-        let scope = Scope::of(&GIVEN);
+    fn blank_and_long_texts_have_no_key() {
+        let scope = Scope::of(&INPUTS);
         for text in ["", " \n", "?!", &"a".repeat(TEXT_BYTES_MAX + 1)] {
             assert_eq!(Key::new(scope, text), None);
         }

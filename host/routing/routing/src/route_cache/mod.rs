@@ -50,19 +50,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Decisions in memory unless somebody says otherwise; each some two kilobytes at
-/// most.
+/// Default capacity of the in-memory cache. An entry takes about 2 KB at most.
 pub const ENTRIES: usize = 16_384;
-/// Directories that may come between looking and taking in, before a question goes
-/// on without the cache.
+/// Attempts to catch up with concurrent changes before a request bypasses the cache.
 const TRIES: usize = 4;
 
-/// How it is set up.
+/// Route cache settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Decisions in memory, at most; 0 remembers none.
+    /// Capacity of the in-memory cache; 0 disables caching.
     pub entries: usize,
-    /// Where decisions are shared with other processes, if they are.
+    /// The Redis server that shares decisions between processes.
     #[cfg(feature = "redis")]
     pub shared: Option<RedisUrl>,
 }
@@ -77,35 +75,34 @@ impl Default for Settings {
     }
 }
 
-/// What a lookup gives.
+/// The result of a lookup.
 pub enum Lookup<'a> {
-    /// What was decided.
+    /// A valid cached decision.
     Hit(Served),
-    /// Nobody knows: decide, and keep the outcome by this.
+    /// A miss. The caller decides, and stores the result through the flight.
     Lead(Flight<'a>),
-    /// Decide, and keep nothing: somebody else is at it and the timeout has run out, or
-    /// found nothing to be kept; or the directory is not the newest any more.
+    /// A miss that is not to be cached: the wait for an identical request timed out or gave nothing
+    /// cacheable, or the caller's directory is outdated.
     Pass,
 }
 
-/// The decisions.
+/// The route cache.
 pub struct RouteCache {
     slots: Slots,
     changes: RwLock<Changes>,
     similar: Similar,
     encode: Option<Arc<Encode>>,
     shared: Option<Arc<dyn Shared>>,
-    /// Whether anything is to be remembered.
-    remembers: bool,
-    /// Whether a value of the shared store was refused.
-    foreign: AtomicBool,
+    /// False if the capacity is 0.
+    is_enabled: bool,
+    /// Whether an invalid value in the shared store has been logged.
+    has_logged_invalid: AtomicBool,
     counters: Counters,
 }
 
 impl RouteCache {
-    /// Begins with this fleet and no decision: at most `entries` of them are kept.
-    /// `encode` is the static encoder as it is shipped; without it a decision that
-    /// rests on more than words is made anew after every change.
+    /// Creates an empty cache for `entries` decisions. `encode` is the untuned static encoder.
+    /// Without it, every registry change invalidates all entries that are not purely lexical.
     pub fn new(
         entries: usize,
         directory: &Arc<Directory>,
@@ -118,32 +115,31 @@ impl RouteCache {
             similar: Similar::default(),
             encode,
             shared,
-            remembers: entries > 0,
-            foreign: AtomicBool::new(false),
+            is_enabled: entries > 0,
+            has_logged_invalid: AtomicBool::new(false),
             counters: Counters::default(),
         }
     }
 
-    /// What was decided for this question, seen from this directory. Without
-    /// `timeout` it takes microseconds and looks into this process's memory alone;
-    /// with it, it waits so long for who is deciding the same, and some milliseconds
-    /// for the shared store.
+    /// Looks up a question. Without `timeout` it reads only local memory and takes microseconds.
+    /// With one, it waits up to that long for an identical request in flight, and a few
+    /// milliseconds for the shared store.
     pub fn lookup(
         &self,
         key: &Key,
         directory: &Arc<Directory>,
         timeout: Option<Duration>,
     ) -> Lookup<'_> {
-        if !self.remembers || !self.is_newest(directory) {
+        if !self.is_enabled || !self.catch_up(directory) {
             self.counters.misses.add();
             return Lookup::Pass;
         }
-        let begun = timeout.map(|timeout| (Instant::now(), timeout));
+        let deadline = timeout.map(|timeout| (Instant::now(), timeout));
         for _ in 0..TRIES {
             let (found, waited) = match self.slots.get(&key.digest) {
                 Some(slot) => (GuardResult::Value(slot), false),
                 None => {
-                    let left = begun.map(|(at, timeout)| timeout.saturating_sub(at.elapsed()));
+                    let left = deadline.map(|(at, timeout)| timeout.saturating_sub(at.elapsed()));
                     let left = left.unwrap_or_default();
                     (self.slots.get_value_or_guard(&key.digest, Some(left)), true)
                 }
@@ -173,29 +169,29 @@ impl RouteCache {
         Lookup::Pass
     }
 
-    /// The nearest decided text of a scope, with its cosine: above 0.0, `cosine_min` at least,
-    /// at most 1.0. The direction has to be of the encoder that [`Flight::keep`] was given.
+    /// Returns the most similar cached text in `scope`, with its cosine, which is positive and at
+    /// least `cosine_min`. `to` must come from the same encoder as the vectors in [`Flight::keep`].
     pub fn nearest(
         &self,
         scope: &Scope,
-        (to, cosine_min): (&QuantizedVector, f32),
+        to: &QuantizedVector,
+        cosine_min: f32,
         directory: &Arc<Directory>,
     ) -> Option<(f32, Served)> {
-        if !self.is_newest(directory) {
+        if !self.catch_up(directory) {
             return None;
         }
         let serve = |entry: &Arc<Entry>| self.serve(entry, directory);
-        let nearest = self.similar.nearest(scope, (to, cosine_min), serve)?;
+        let nearest = self.similar.nearest(scope, to, cosine_min, serve)?;
         self.counters.similar.add();
         Some(nearest)
     }
 
-    /// Takes in what changed since it was last told: cards, and which agents fail
-    /// their probes. Takes microseconds for each text of a changed card, and a
-    /// nanosecond or two for each agent.
+    /// Applies changes of cards and of agents' health. Takes microseconds per text of a changed
+    /// card, and a nanosecond or two per agent.
     pub fn fleet_changed(&self, directory: &Arc<Directory>) {
-        if self.is_newest(directory) {
-            self.changes.write().take_health(self.encode.as_deref());
+        if self.catch_up(directory) {
+            self.changes.write().apply_health(self.encode.as_deref());
         }
     }
 
@@ -209,7 +205,7 @@ impl RouteCache {
         self.shared.as_ref().map_or(Ok(()), |shared| shared.clear())
     }
 
-    /// How it does.
+    /// Returns the cache statistics.
     pub fn counts(&self) -> Counts {
         let shared = self.shared.as_ref();
         Counts {
@@ -225,8 +221,8 @@ impl RouteCache {
         }
     }
 
-    /// Brings the changes up to this directory; false when they are beyond it.
-    fn is_newest(&self, directory: &Arc<Directory>) -> bool {
+    /// Advances the change log to `directory`. Returns false if the log is already past it.
+    fn catch_up(&self, directory: &Arc<Directory>) -> bool {
         for _ in 0..TRIES {
             let known = Arc::clone(self.changes.read().directory());
             if Arc::ptr_eq(&known, directory) {
@@ -235,43 +231,44 @@ impl RouteCache {
             if directory.revision <= known.revision {
                 return directory.revision == known.revision;
             }
-            // Without a lock: texts may have to be encoded.
+            // Computed outside the lock, because it may encode texts.
             let found = Found::between(&known, directory, self.encode.as_deref());
-            if self.changes.write().take(found) {
+            if self.changes.write().apply(found) {
                 return true;
             }
         }
         false
     }
 
-    /// What an entry leads to now; `None` when it may not hold any more, and when its
-    /// agent cannot be taken.
+    /// Resolves an entry to an agent. Returns `None` if the entry may be stale or its agent is
+    /// unavailable.
     fn serve(&self, entry: &Arc<Entry>, directory: &Arc<Directory>) -> Option<Served> {
-        let holds = {
+        let is_valid = {
             let changes = self.changes.read();
             changes.directory().revision == directory.revision
-                && changes.hold(entry, self.encode.as_deref())
+                && changes.is_valid(entry, self.encode.as_deref())
         };
-        let agent = directory.agent(&entry.decided.agent).filter(|_| holds)?;
-        let (taken, instead_of) = match agent.card.deprecated() {
+        let agent = directory.agent(&entry.decided.agent).filter(|_| is_valid)?;
+        let (responder, instead_of) = match agent.card.deprecated() {
             None => (agent, None),
             Some(_) => (successor(directory, agent)?, Some(agent.name.clone())),
         };
-        (taken.status() != Status::Failed).then(|| Served {
-            agent: Arc::clone(taken),
+        (responder.status() != Status::Failed).then(|| Served {
+            agent: Arc::clone(responder),
             instead_of,
             entry: Arc::clone(entry),
         })
     }
 
     fn drop_entry(&self, key: &Key, entry: &Arc<Entry>) {
-        let is_it = |slot: &Slot| matches!(slot, Slot::Decided(known) if Arc::ptr_eq(known, entry));
-        if self.slots.remove_if(&key.digest, is_it).is_some() {
+        let is_same_entry =
+            |slot: &Slot| matches!(slot, Slot::Decided(known) if Arc::ptr_eq(known, entry));
+        if self.slots.remove_if(&key.digest, is_same_entry).is_some() {
             self.counters.invalidated.add();
         }
     }
 
-    /// The state that a decision made from this directory belongs to.
+    /// Returns the registry state to store with a new entry; `None` if `directory` is outdated.
     fn state(&self, directory: &Arc<Directory>) -> Option<singleflight::State> {
         let changes = self.changes.read();
         let is_same = changes.directory().revision == directory.revision;
@@ -281,7 +278,7 @@ impl RouteCache {
         })
     }
 
-    /// Before it is decided anew: the shared store.
+    /// Tries the shared store before the caller has to decide.
     fn lead_flight<'a>(
         &'a self,
         flight: Flight<'a>,
@@ -289,12 +286,12 @@ impl RouteCache {
         may_wait: bool,
     ) -> Lookup<'a> {
         if may_wait && let Some(decided) = self.shared_decision(&flight) {
-            let entry = flight.take_over(decided);
+            let entry = flight.store_locally(decided);
             if let Some(served) = self.serve(&entry, directory) {
                 self.counters.shared_hits.add();
                 return Lookup::Hit(served);
             }
-            // Its agent fails here, which the other process has not seen yet.
+            // The agent is failing here, which the process that stored the entry had not seen.
             self.counters.misses.add();
             return Lookup::Pass;
         }
@@ -306,7 +303,7 @@ impl RouteCache {
         let (shared, fleet) = (self.shared.as_ref()?, flight.fleet()?);
         let bytes = shared.get(&shared::name(flight.key()))?;
         shared::read(&bytes, fleet).unwrap_or_else(|foreign| {
-            if !self.foreign.swap(true, Ordering::Relaxed) {
+            if !self.has_logged_invalid.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
                     %foreign,
                     "ignoring an invalid entry in the shared route cache; further ones are not \

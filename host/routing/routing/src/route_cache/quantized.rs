@@ -2,34 +2,32 @@
 
 /// Numbers in a vector of the static encoder.
 pub const DIMENSIONS: usize = 64;
-/// The largest step, either way.
+/// The largest magnitude of a step.
 const STEP_MAX: f32 = 127.0;
 
-/// A direction: what is compared are angles, so its length is not kept.
+/// A direction. Only cosines are computed, so the original length is dropped.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuantizedVector {
     pub(super) steps: [i8; DIMENSIONS],
-    /// What the steps times this have the length 1.0.
+    /// The factor that scales the steps to unit length.
     pub(super) scale: f32,
 }
 
-/// What turns a text into its direction; `None` for a text without a known word.
-/// Has to be an encoder that stays the same while the mesh runs: the static one
-/// as it is shipped.
+/// Encodes a text; `None` if it has no known word. The encoder must not change while the mesh runs,
+/// so this is the untuned static encoder.
 pub type Encode = dyn Fn(&str) -> Option<QuantizedVector> + Send + Sync;
 
 impl QuantizedVector {
-    /// The direction of a vector; `None` when it has another number of dimensions,
-    /// is no number somewhere, or is zero.
+    /// Quantizes a vector. Returns `None` if it has the wrong length, is not finite, or is zero.
     pub fn of(vector: &[f32]) -> Option<Self> {
         let vector: &[f32; DIMENSIONS] = vector.try_into().ok()?;
         let largest = vector.iter().fold(0.0_f32, |max, x| max.max(x.abs()));
         let is_finite = vector.iter().all(|x| x.is_finite());
-        // Below this the quotient is no number any more.
+        // Dividing by anything smaller could overflow.
         if !is_finite || largest < f32::MIN_POSITIVE {
             return None;
         }
-        // Half away from zero, as a cast cuts off: `round` is a call on most processors.
+        // Rounds half away from zero with a truncating cast: `round` is a call on most processors.
         let steps = vector.map(|x| (x / largest * STEP_MAX + 0.5_f32.copysign(x)) as i8);
         let square: i32 = steps.iter().map(|step| i32::from(*step).pow(2)).sum();
         Some(Self {
@@ -38,13 +36,13 @@ impl QuantizedVector {
         })
     }
 
-    /// A bit for each number, set where that is negative.
+    /// Returns the sign bits: one per dimension, set if negative.
     pub(super) fn signs(&self) -> u64 {
         let each = self.steps.iter();
         each.fold(0, |signs, step| signs << 1 | u64::from(*step < 0))
     }
 
-    /// Cosine of both, -1.0 to 1.0, within .01 of the cosine of the vectors.
+    /// Returns the cosine, -1.0 to 1.0, within 0.01 of that of the unquantized vectors.
     #[inline(always)]
     pub fn cosine(&self, other: &Self) -> f32 {
         let products = self.steps.iter().zip(&other.steps);

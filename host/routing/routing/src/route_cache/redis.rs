@@ -12,19 +12,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-/// How long connecting may take, and each answer to what follows it (the password).
+/// Timeout for connecting, and for each response of the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(50);
-/// How long an answer may take; deciding anew takes a few milliseconds.
+/// Timeout for a response. Routing without the cache takes only a few milliseconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(20);
 /// For each step of clearing the cache, which no request waits for.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a server is left alone that did not answer.
+/// How long the circuit breaker stays open after a failure.
 const COOLDOWN: Duration = Duration::from_secs(5);
-/// How long a decision is kept by the server.
+/// Expiry of an entry on the server.
 const TTL: Duration = Duration::from_secs(24 * 60 * 60);
-/// Decisions that wait to be written; some kilobytes each.
+/// Capacity of the write queue. An entry takes a few kilobytes.
 const WAITING_MAX: usize = 1_024;
-/// Connections that are kept for the next reader.
+/// Maximum number of idle connections in the pool.
 const IDLE_MAX: usize = 8;
 
 /// `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`, or `rediss://` over TLS. Shown
@@ -42,17 +42,17 @@ impl RedisUrl {
 impl FromStr for RedisUrl {
     type Err = String;
 
-    /// Says what is right, and nothing of the text: a password may be in it.
+    /// The error shows the expected form, never the input, which may contain a password.
     fn from_str(text: &str) -> Result<Self, String> {
-        let right = "write `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`";
+        let hint = "write `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`";
         let has_scheme = text.starts_with("redis://") || text.starts_with("rediss://");
         if !has_scheme {
-            return Err(format!("is not a valid Redis URL; {right}"));
+            return Err(format!("is not a valid Redis URL; {hint}"));
         }
         let info = text.into_connection_info();
-        // What is written for one place must not be taken for another.
+        // Reject what the client would ignore, so that it cannot connect to an unintended server.
         if info.is_err() || text.contains(['#', '?']) || text.chars().any(char::is_whitespace) {
-            return Err(format!("is not a valid Redis URL; {right}"));
+            return Err(format!("is not a valid Redis URL; {hint}"));
         }
         Ok(Self(text.to_owned()))
     }
@@ -72,13 +72,13 @@ impl std::fmt::Debug for RedisUrl {
     }
 }
 
-/// A server cannot be used as it is written.
+/// The Redis client cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The address; it is not repeated.
+    /// The URL is invalid. It is omitted, since it may contain a password.
     #[error("invalid Redis URL")]
     Address,
-    /// No thread for writing.
+    /// The writer thread cannot be spawned.
     #[error("cannot start the Redis writer thread")]
     Thread(#[source] std::io::Error),
 }
@@ -93,17 +93,17 @@ impl Error {
     }
 }
 
-/// A server.
+/// A Redis-backed [`Shared`] store.
 pub struct Redis {
     server: Arc<Server>,
     jobs: SyncSender<Job>,
 }
 
-/// What the thread of its own does.
+/// Work for the background thread.
 enum Job {
-    /// Have a connection ready for the next reader.
+    /// Open a connection for the next reader.
     Connect,
-    /// Keep a value under a name.
+    /// Store a value under a key.
     Write(String, Vec<u8>),
     /// Delete all decisions, and report the result.
     Clear(SyncSender<Result<(), &'static str>>),
@@ -112,32 +112,32 @@ enum Job {
 struct Server {
     client: Client,
     idle: Mutex<Vec<Connection>>,
-    /// Whether a connection is asked for already.
+    /// Whether a [`Job::Connect`] is already queued.
     is_connecting: AtomicBool,
     breaker: Mutex<CircuitBreaker>,
-    /// Whether it refused a request, which is said once.
+    /// Whether a rejected command has been logged.
     has_refused: AtomicBool,
     failures: AtomicU64,
     dropped: AtomicU64,
 }
 
 impl Redis {
-    /// Nothing is connected yet, so a server may come later.
+    /// Creates a client that connects in the background, so the server may start later.
     ///
     /// # Errors
-    /// When the address is none or no thread can be started.
+    /// When the URL is invalid or the thread cannot be spawned.
     pub fn new(url: &RedisUrl) -> Result<Self, Error> {
         Self::with_cooldown(url, COOLDOWN)
     }
 
-    /// With another time of rest, for tests.
-    pub(super) fn with_cooldown(url: &RedisUrl, rest: Duration) -> Result<Self, Error> {
+    /// As [`Redis::new`], with another circuit breaker cooldown.
+    pub(super) fn with_cooldown(url: &RedisUrl, cooldown: Duration) -> Result<Self, Error> {
         let client = Client::open(url.secret()).map_err(|_| Error::Address)?;
         let server = Arc::new(Server {
             client,
             idle: Mutex::default(),
             is_connecting: AtomicBool::new(false),
-            breaker: Mutex::new(CircuitBreaker::new(1, rest)),
+            breaker: Mutex::new(CircuitBreaker::new(1, cooldown)),
             has_refused: AtomicBool::new(false),
             failures: AtomicU64::new(0),
             dropped: AtomicU64::new(0),
@@ -149,30 +149,30 @@ impl Redis {
             .spawn(move || worker.work(&waiting))
             .map_err(Error::Thread)?;
         let redis = Self { server, jobs };
-        redis.want_connection();
+        redis.request_connection();
         Ok(redis)
     }
 
-    /// Asks the server once, as a mesh does, over a connection of its own.
+    /// Checks on a new connection that the server answers a read.
     ///
     /// # Errors
-    /// What is wrong, without anything that may be secret.
+    /// A description of the failure that contains no secrets.
     pub fn check(&self) -> Result<(), &'static str> {
         let mut connection = self.server.connect().map_err(|error| kind(&error))?;
-        // A user without the right to `INFO` learns of a cluster from the first redirect.
+        // If `INFO` is not permitted, the first redirect reveals a cluster instead.
         let info = cmd("INFO").arg("cluster").query::<String>(&mut connection);
         if info.is_ok_and(|info| info.contains("cluster_enabled:1")) {
             return Err(CLUSTER);
         }
         let mut get = cmd("GETRANGE");
         get.arg(format!("{PREFIX}check")).arg(0).arg(0);
-        let asked = get.query::<Vec<u8>>(&mut connection);
-        asked.map(drop).map_err(|error| kind(&error))
+        let result = get.query::<Vec<u8>>(&mut connection);
+        result.map(drop).map_err(|error| kind(&error))
     }
 
-    fn want_connection(&self) {
-        let is_asked_for = self.server.is_connecting.swap(true, Ordering::AcqRel);
-        if !is_asked_for && self.jobs.try_send(Job::Connect).is_err() {
+    fn request_connection(&self) {
+        let is_queued = self.server.is_connecting.swap(true, Ordering::AcqRel);
+        if !is_queued && self.jobs.try_send(Job::Connect).is_err() {
             self.server.is_connecting.store(false, Ordering::Release);
         }
     }
@@ -185,10 +185,10 @@ impl Shared for Redis {
         }
         let idle = self.server.idle.lock().pop();
         let Some(connection) = idle else {
-            self.want_connection();
+            self.request_connection();
             return None;
         };
-        // One byte more than a value has: what is larger is seen to be, and never read whole.
+        // Read one byte past the limit: that detects an oversized value without fetching it all.
         let mut get = cmd("GETRANGE");
         get.arg(name).arg(0).arg(VALUE_BYTES_MAX);
         let value: Vec<u8> = self.server.ask(connection, &get)?;
@@ -203,7 +203,7 @@ impl Shared for Redis {
 
     fn clear(&self) -> Result<(), &'static str> {
         let (done, result) = sync_channel(1);
-        // A job that is not taken drops its sender.
+        // If the send fails, the job's sender is dropped and `recv` fails too.
         let _ = self.jobs.send(Job::Clear(done));
         result.recv().unwrap_or(Err("the writer thread has ended"))
     }
@@ -217,7 +217,7 @@ impl Shared for Redis {
 }
 
 impl Server {
-    /// Until nobody can send any more.
+    /// Runs jobs until the queue's sender is dropped.
     fn work(&self, waiting: &Receiver<Job>) {
         while let Ok(job) = waiting.recv() {
             match job {
@@ -233,10 +233,11 @@ impl Server {
                 Job::Write(name, value) => {
                     let mut set = cmd("SET");
                     set.arg(name).arg(value).arg("EX").arg(TTL.as_secs());
-                    // Not in one expression: connecting takes this lock as well.
+                    // A separate statement releases the lock, which a failed connect takes too.
                     let idle = self.idle.lock().pop();
                     let connection = idle.or_else(|| self.connection());
-                    let written = connection.and_then(|it| self.ask::<()>(it, &set));
+                    let written =
+                        connection.and_then(|connection| self.ask::<()>(connection, &set));
                     if written.is_none() {
                         self.dropped.fetch_add(1, Ordering::Relaxed);
                     }
@@ -269,7 +270,7 @@ impl Server {
         self.breaker.lock().is_closed(Instant::now())
     }
 
-    /// A new connection; `None` also while the server is left alone.
+    /// Opens a connection; `None` on failure or while the circuit breaker is open.
     fn connection(&self) -> Option<Connection> {
         if !self.may_be_asked() {
             return None;
@@ -277,8 +278,8 @@ impl Server {
         self.connect().map_err(|error| self.failed(&error)).ok()
     }
 
-    /// One question; `None` for no answer, and for a refusal. A connection that failed is
-    /// not kept: an answer may still be on its way.
+    /// Runs one command; `None` on any error. A failed connection is dropped, because its response
+    /// may still arrive.
     fn ask<T: FromRedisValue>(
         &self,
         mut connection: Connection,
@@ -295,12 +296,12 @@ impl Server {
             }
             Err(error) => {
                 match error.code() {
-                    // It answers: what is wrong is this one name, or this user's rights to it.
+                    // The server is healthy; only this key or the user's access to it is wrong.
                     Some(code @ ("WRONGTYPE" | "NOPERM")) => {
                         self.refused(code);
                         self.keep(connection);
                     }
-                    // As after a failover: another connection may lead to a better one.
+                    // For example after a failover, where a new connection may reach the new primary.
                     _ => self.failed(&error),
                 }
                 None
@@ -342,10 +343,10 @@ impl Server {
 
     fn failed(&self, error: &RedisError) {
         self.failures.fetch_add(1, Ordering::Relaxed);
-        // The others lead to the same server.
+        // The idle connections go to the same server.
         self.idle.lock().clear();
-        let is_news = self.breaker.lock().failed(Instant::now());
-        if is_news {
+        let has_opened = self.breaker.lock().failed(Instant::now());
+        if has_opened {
             let kind = kind(error);
             tracing::warn!(kind, "Redis is unavailable; pausing the shared route cache");
         }
@@ -354,7 +355,7 @@ impl Server {
 
 const CLUSTER: &str = "Redis Cluster is not supported; use a single server";
 
-/// What is wrong. Not the error's own text: it may repeat what the server was sent.
+/// Classifies an error. Its own text is not used, since it may echo the request.
 fn kind(error: &RedisError) -> &'static str {
     match error {
         error if error.is_timeout() => "request timed out",

@@ -63,9 +63,9 @@ fn free_port() -> u16 {
 
 /// Polls until the condition holds. The deadline only turns a hang into a failure.
 #[track_caller]
-fn until(mut is_so: impl FnMut() -> bool) {
+fn until(mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(120);
-    while !is_so() {
+    while !condition() {
         assert!(Instant::now() < deadline, "the condition never held");
         std::thread::yield_now();
     }
@@ -81,7 +81,7 @@ fn decisions(world: &World, redis: &Arc<Redis>) -> RouteCache {
     RouteCache::new(64, &world.directory(), Some(Arc::new(encode)), Some(shared))
 }
 
-/// Whom a question is led to; decided here and now where nobody knows.
+/// Returns the agent for a question, caching a fixed decision on a miss.
 fn ask(decisions: &RouteCache, world: &World, question: &str) -> String {
     let timeout = Some(Duration::from_secs(60));
     match decisions.lookup(&key(question), &world.directory(), timeout) {
@@ -90,7 +90,7 @@ fn ask(decisions: &RouteCache, world: &World, question: &str) -> String {
             lead.keep(decided("translator", &[]), None);
             "translator".to_owned()
         }
-        Lookup::Pass => panic!("nobody else is asking"),
+        Lookup::Pass => panic!("no other request is in flight"),
     }
 }
 
@@ -139,7 +139,7 @@ fn decisions_outlive_a_process_and_a_server_that_goes_away_costs_no_answer() {
     let first = client(&server.url());
     ask(&decisions(&world, &first), &world, QUESTION);
 
-    // Another process with the same fleet: its connection comes when it comes.
+    // Another process with the same registry. It connects in the background, so poll.
     let second = client(&server.url());
     until(|| {
         let later = decisions(&world, &second);
@@ -171,14 +171,14 @@ fn decisions_outlive_a_process_and_a_server_that_goes_away_costs_no_answer() {
 }
 
 #[test]
-fn a_server_that_answers_is_told_from_one_that_is_gone() {
+fn the_check_fails_only_without_a_server() {
     let gone = client(&url(free_port()));
     assert_eq!(gone.check(), Err("connection failed"));
     let Some(server) = Process::start(free_port()) else {
         return;
     };
-    let there = client(&server.url());
-    until(|| there.check().is_ok());
+    let running = client(&server.url());
+    until(|| running.check().is_ok());
 }
 
 #[test]
@@ -195,11 +195,11 @@ fn the_check_names_a_cluster_as_unsupported() {
 
 #[test]
 fn a_server_that_never_answers_is_left_alone() {
-    // It takes connections, and says nothing.
+    // It accepts connections and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let redis = Redis::new(&url(silent.local_addr().unwrap().port())).unwrap();
     until(|| redis.counts().failures == 1);
-    // Within its rest nobody connects again.
+    // No reconnect happens during the cooldown.
     assert_eq!(redis.get("name"), None);
     redis.put("name".to_owned(), Vec::new());
     until(|| redis.counts().dropped == 1);
@@ -207,7 +207,7 @@ fn a_server_that_never_answers_is_left_alone() {
 }
 
 #[test]
-fn what_is_no_text_of_ours_on_a_server_is_a_miss() {
+fn an_invalid_value_is_a_miss() {
     let Some(server) = Process::start(free_port()) else {
         return;
     };
@@ -228,7 +228,7 @@ fn what_is_no_text_of_ours_on_a_server_is_a_miss() {
 }
 
 #[test]
-fn one_bad_value_is_a_miss_and_no_server_that_is_gone() {
+fn a_bad_value_does_not_open_the_circuit_breaker() {
     let Some(server) = Process::start(free_port()) else {
         return;
     };
@@ -243,10 +243,10 @@ fn one_bad_value_is_a_miss_and_no_server_that_is_gone() {
     push.arg("list").arg("one");
     until(|| {
         let connection = redis.server.connection();
-        let pushed = connection.and_then(|it| redis.server.ask::<()>(it, &push));
+        let pushed = connection.and_then(|connection| redis.server.ask::<()>(connection, &push));
         pushed.is_some()
     });
-    // The connection stays, which one that failed does not.
+    // The connection stays in the pool, unlike after a connection failure.
     until(|| {
         assert_eq!(redis.get("list"), None);
         let has_refused = redis.server.has_refused.load(Ordering::Relaxed);
@@ -255,7 +255,7 @@ fn one_bad_value_is_a_miss_and_no_server_that_is_gone() {
 }
 
 #[test]
-fn tls_towards_a_server_that_speaks_none_is_a_failure_like_any() {
+fn tls_to_a_plaintext_server_is_an_ordinary_failure() {
     let Some(server) = Process::start(free_port()) else {
         return;
     };

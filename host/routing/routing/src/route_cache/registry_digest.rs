@@ -5,11 +5,11 @@ use super::key::text;
 use kgents_directory::Agent;
 use sha2::{Digest, Sha256};
 
-/// The sum of the agents' digests, so that a change costs what it touches and the
-/// order in which agents came does not count. After Bellare and Micciancio, "A new
-/// paradigm for collision-free hashing", 1997. Two fleets of one digest can be made
-/// by who may register thousands of cards; all that is won by it is that one mesh
-/// takes the other's decisions over.
+/// The sum of the agents' digests, so updates are incremental and independent of order. After
+/// Bellare and Micciancio, "A new paradigm for collision-free hashing", 1997.
+///
+/// An attacker who may register thousands of cards can construct a collision. The only effect is
+/// that one mesh reuses another's decisions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct RegistryDigest([u64; 4]);
 
@@ -22,12 +22,12 @@ impl RegistryDigest {
         self.sum(card(agent), u64::wrapping_sub);
     }
 
-    /// An agent fails its probes from now on.
+    /// Marks an agent as failing its probes.
     pub(super) fn fails(&mut self, name: &str) {
         self.sum(failing(name), u64::wrapping_add);
     }
 
-    /// An agent does not fail them any more.
+    /// Marks an agent as no longer failing.
     pub(super) fn recovers(&mut self, name: &str) {
         self.sum(failing(name), u64::wrapping_sub);
     }
@@ -52,7 +52,7 @@ fn card(agent: &Agent) -> Sha256 {
     digest.update(b"card");
     text(&mut digest, &agent.name);
     text(&mut digest, &agent.cluster);
-    // The same card is signed only where its signer is known.
+    // The same card counts as signed only in a mesh that trusts its signer.
     text(&mut digest, agent.standing.signer().unwrap_or_default());
     digest.update(agent.card.raw().as_bytes());
     digest

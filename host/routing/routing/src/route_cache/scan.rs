@@ -7,13 +7,13 @@
 
 use super::quantized::QuantizedVector;
 
-/// So many more signs may differ than for the best. At a cosine of 0.8, 13 differ, give or
-/// take 3.
+/// Rows within this Hamming distance of the best are compared in full. At a cosine of 0.8, 13 ± 3
+/// sign bits differ.
 const SLACK: u8 = 7;
-/// Rows that are passed over at once where none of them is near.
+/// Rows per block. A block without a close row is skipped at once.
 const STRIDE: usize = 32;
 
-/// Directions by their places.
+/// Vectors by row index.
 #[derive(Default)]
 pub(super) struct Rows {
     signs: Vec<u64>,
@@ -23,23 +23,22 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    /// Sets a row; those before it that there were not are empty.
+    /// Sets a row, growing the table with empty rows if needed.
     pub(super) fn set(&mut self, row: usize, to: &QuantizedVector) {
         put(&mut self.signs, row, to.signs(), 0);
         put(&mut self.empty, row, 0, u8::MAX);
         put(&mut self.steps, row, to.clone(), to.clone());
     }
 
-    /// Empties a row, if there is such a one.
+    /// Empties a row, if it exists.
     pub(super) fn clear(&mut self, row: usize) {
         if let Some(empty) = self.empty.get_mut(row) {
             *empty = u8::MAX;
         }
     }
 
-    /// The place of the row nearest to a direction, and the cosine; of equals the first.
-    /// `None` without a cosine above 0.0. Sums are of whole numbers: every processor finds the
-    /// same.
+    /// Returns the index and cosine of the nearest row, the first on a tie; `None` if no cosine is
+    /// positive. Integer arithmetic gives the same result on every processor.
     pub(super) fn nearest(&self, to: &QuantizedVector) -> Option<(usize, f32)> {
         #[cfg(target_arch = "x86_64")]
         {
@@ -78,12 +77,12 @@ impl Rows {
         {
             *distance = empty | (signs ^ other).count_ones() as u8;
         }
-        // Where all are empty, that is beyond a byte.
-        let near = least(&distances).checked_add(SLACK)?;
+        // Overflows, and so returns `None`, if all rows are empty.
+        let near = minimum(&distances).checked_add(SLACK)?;
         let mut best = None;
         let (strides, _) = distances.as_chunks::<STRIDE>();
         for (number, stride) in strides.iter().enumerate() {
-            if least(stride) > near {
+            if minimum(stride) > near {
                 continue;
             }
             let mut rows = 0_u32;
@@ -104,16 +103,16 @@ impl Rows {
 }
 
 #[inline(always)]
-fn least(distances: &[u8]) -> u8 {
+fn minimum(distances: &[u8]) -> u8 {
     distances.iter().copied().fold(u8::MAX, u8::min)
 }
 
-/// Puts a value in its place, with `filler` up to there.
-fn put<T: Clone>(all: &mut Vec<T>, place: usize, value: T, filler: T) {
-    match all.get_mut(place) {
+/// Stores a value at `index`, padding with `filler` if needed.
+fn put<T: Clone>(all: &mut Vec<T>, index: usize, value: T, filler: T) {
+    match all.get_mut(index) {
         Some(known) => *known = value,
         None => {
-            all.resize(place, filler);
+            all.resize(index, filler);
             all.push(value);
         }
     }
@@ -131,13 +130,13 @@ mod tests {
         let all: Vec<QuantizedVector> = lines
             .filter_map(|line| QuantizedVector::of(&table.encode(line)))
             .collect();
-        let (asked, known) = all.split_at(all.len() / 4);
+        let (queries, known) = all.split_at(all.len() / 4);
         let mut rows = Rows::default();
         for (row, steps) in known.iter().enumerate() {
             rows.set(row, steps);
         }
         let (mut near, mut found) = (0, 0);
-        for one in asked {
+        for one in queries {
             let (row, cosine) = rows.nearest(one).unwrap();
             assert_eq!(rows.scan(one), Some((row, known[row].cosine(one))));
             #[cfg(target_arch = "x86_64")]

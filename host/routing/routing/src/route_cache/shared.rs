@@ -6,18 +6,18 @@ use super::key::Key;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-/// Of this form of values; another form has other names.
+/// Key prefix. A new value format gets a new prefix.
 pub(super) const PREFIX: &str = "kgents:decisions:v1:";
-/// Bytes of a value, at most: five alternatives and room.
+/// Maximum size of a value in bytes; ample for five alternatives.
 pub(super) const VALUE_BYTES_MAX: usize = 8 * 1024;
 
-/// A store that may be slow, or gone: it costs time, never an answer.
+/// A shared cache. A slow or unavailable one may add latency, but never fails a request.
 pub trait Shared: Send + Sync {
-    /// What is kept under a name; `None` also when the store does not answer in time.
-    /// Blocks for some milliseconds at worst.
+    /// Returns the value for a key; `None` on a miss or a timeout. Blocks for a few milliseconds
+    /// at most.
     fn get(&self, name: &str) -> Option<Vec<u8>>;
 
-    /// Keeps a value for a while, some time later or never. Does not block.
+    /// Queues a best-effort write of an expiring value. Does not block.
     fn put(&self, name: String, value: Vec<u8>);
 
     /// Deletes all decisions, including those that wait to be written. Blocks.
@@ -26,35 +26,35 @@ pub trait Shared: Send + Sync {
     /// The cause, without anything that may be secret.
     fn clear(&self) -> Result<(), &'static str>;
 
-    /// What it was asked, and how it went.
+    /// Returns the store's counters.
     fn counts(&self) -> SharedCounts;
 }
 
-/// How a store beyond this process does. All grow.
+/// Counters of a shared store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SharedCounts {
-    /// Answers that failed or came too late.
+    /// Commands that failed or timed out.
     pub failures: u64,
-    /// Values that were not written: too many waited, or the store did not answer.
+    /// Writes that were dropped because the queue was full or the store failed.
     pub dropped: u64,
 }
 
-/// The name of a decision.
+/// Returns the shared store's key for a question.
 pub(super) fn name(key: &Key) -> String {
     format!("{PREFIX}{}", key.digest())
 }
 
-/// A value was not written by a mesh that knows this form, or was damaged.
+/// A value is corrupt or has an unknown format.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid route cache entry: {0}")]
 pub struct InvalidValue(String);
 
-/// A decision as it is written: readable, and refused where anything is unknown.
+/// The JSON form of an entry.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Value {
     version: u8,
-    /// Digest of the fleet that it was made for.
+    /// Digest of the registry that the decision was made for.
     fleet: String,
     agent: SmolStr,
     cluster: SmolStr,
@@ -67,10 +67,10 @@ struct Value {
     encoder: Option<String>,
 }
 
-/// Version of the value within its names.
+/// Version of the value format under [`PREFIX`].
 const VERSION: u8 = 1;
 
-/// A decision as bytes.
+/// Serializes a decision for the registry with digest `fleet`.
 pub fn write(decided: &Decided, fleet: &str) -> Vec<u8> {
     let value = Value {
         version: VERSION,
@@ -84,14 +84,14 @@ pub fn write(decided: &Decided, fleet: &str) -> Vec<u8> {
         by_words_alone: decided.by_words_alone,
         encoder: decided.encoder.as_deref().map(str::to_owned),
     };
-    // Texts and numbers can always be written.
+    // Serializing strings and numbers cannot fail.
     serde_json::to_vec(&value).unwrap_or_default()
 }
 
-/// The decision that bytes are; `None` when it was made for another fleet.
+/// Parses a decision; `None` if it was made for another registry than `fleet`.
 ///
 /// # Errors
-/// When the bytes are no such value.
+/// When the bytes are not a valid entry.
 pub fn read(bytes: &[u8], fleet: &str) -> Result<Option<Decided>, InvalidValue> {
     if bytes.len() > VALUE_BYTES_MAX {
         return Err(InvalidValue(format!("too large ({} bytes)", bytes.len())));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_decision_is_refused() {
+    fn invalid_values_are_rejected() {
         let good = String::from_utf8(write(&decided(), "fleet")).unwrap();
         let broken = [
             String::new(),

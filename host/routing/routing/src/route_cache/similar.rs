@@ -8,14 +8,14 @@ use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-/// Texts of one scope: what is compared in a few microseconds.
+/// Maximum number of texts per scope: as many as can be scanned in a few microseconds.
 pub const SCOPE_MAX: usize = 4_096;
-/// Texts of all scopes together; each some 200 bytes beside the decision.
+/// Maximum number of texts in total. Each takes about 200 bytes besides its entry.
 pub const ALL_MAX: usize = 65_536;
-/// Nearest texts that are looked at when their decisions do not hold any more.
+/// Number of nearest texts to try when their entries turn out to be invalid.
 const TRIES: usize = 4;
 
-/// The index.
+/// The similarity index.
 #[derive(Default)]
 pub(super) struct Similar {
     inner: Mutex<Inner>,
@@ -24,13 +24,13 @@ pub(super) struct Similar {
 #[derive(Default)]
 struct Inner {
     scopes: HashMap<Scope, Arc<Mutex<Texts>>>,
-    /// Every text in the order of arrival: its scope and its number there. Those that
-    /// are gone stay until they are the oldest.
+    /// The scope and sequence number of every text, in insertion order. Removed texts stay here
+    /// until they reach the front.
     arrivals: VecDeque<(Scope, u64)>,
     count: usize,
 }
 
-/// The texts of one scope, in a ring: number `n` lies in row `n` modulo its size.
+/// A ring buffer of one scope's texts: number `n` is in row `n % SCOPE_MAX`.
 #[derive(Default)]
 struct Texts {
     directions: Rows,
@@ -41,7 +41,7 @@ struct Texts {
 }
 
 impl Similar {
-    /// Puts a decided text in; the oldest go when there are too many.
+    /// Inserts a cached text, evicting the oldest if the index is full.
     pub(super) fn insert(&self, scope: Scope, vector: &QuantizedVector, entry: Arc<Entry>) {
         let mut inner = self.inner.lock();
         let texts = Arc::clone(inner.scopes.entry(scope).or_default());
@@ -59,16 +59,17 @@ impl Similar {
         }
     }
 
-    /// The nearest text whose decision holds, as `serve` gives it, and its cosine, which is
-    /// `cosine_min` at least. Those that do not hold are taken out.
+    /// Returns the cosine and the `serve` result of the nearest text with at least `cosine_min`.
+    /// Removes the texts that `serve` rejects on the way.
     pub(super) fn nearest<T>(
         &self,
         scope: &Scope,
-        (to, cosine_min): (&QuantizedVector, f32),
+        to: &QuantizedVector,
+        cosine_min: f32,
         serve: impl Fn(&Arc<Entry>) -> Option<T>,
     ) -> Option<(f32, T)> {
         let texts = Arc::clone(self.inner.lock().scopes.get(scope)?);
-        let mut gone = 0;
+        let mut removed = 0;
         let mut found = None;
         {
             let mut texts = texts.lock();
@@ -83,11 +84,11 @@ impl Similar {
                     found = Some((cosine, served));
                     break;
                 }
-                gone += usize::from(texts.empty(row));
+                removed += usize::from(texts.empty(row));
             }
         }
-        if gone > 0 {
-            self.gone(scope, gone);
+        if removed > 0 {
+            self.count_removed(scope, removed);
         }
         found
     }
@@ -101,10 +102,10 @@ impl Similar {
         self.inner.lock().count
     }
 
-    fn gone(&self, scope: &Scope, count: usize) {
+    fn count_removed(&self, scope: &Scope, count: usize) {
         let mut inner = self.inner.lock();
         inner.count = inner.count.saturating_sub(count);
-        inner.forget_empty(scope);
+        inner.remove_scope_if_empty(scope);
     }
 }
 
@@ -115,11 +116,11 @@ impl Inner {
         };
         if texts.lock().remove(number) {
             self.count = self.count.saturating_sub(1);
-            self.forget_empty(scope);
+            self.remove_scope_if_empty(scope);
         }
     }
 
-    fn forget_empty(&mut self, scope: &Scope) {
+    fn remove_scope_if_empty(&mut self, scope: &Scope) {
         let is_empty = |texts: &Arc<Mutex<Texts>>| texts.lock().count == 0;
         if self.scopes.get(scope).is_some_and(is_empty) {
             self.scopes.remove(scope);
@@ -144,23 +145,23 @@ impl Texts {
         number
     }
 
-    /// Takes a text out; false when it is gone.
+    /// Removes a text. Returns false if it was already removed or overwritten.
     fn remove(&mut self, number: u64) -> bool {
-        let is_there = number + SCOPE_MAX as u64 >= self.next;
-        is_there && self.empty(row(number))
+        let is_present = number + SCOPE_MAX as u64 >= self.next;
+        is_present && self.empty(row(number))
     }
 
     fn empty(&mut self, row: usize) -> bool {
         self.directions.clear(row);
-        let was_there = self.rows.get_mut(row).and_then(Option::take).is_some();
-        if was_there {
+        let was_present = self.rows.get_mut(row).and_then(Option::take).is_some();
+        if was_present {
             self.count = self.count.saturating_sub(1);
         }
-        was_there
+        was_present
     }
 }
 
-/// Where the text of a number lies in its scope.
+/// Maps a sequence number to its row.
 fn row(number: u64) -> usize {
     usize::try_from(number % SCOPE_MAX as u64).unwrap_or_default()
 }
@@ -199,7 +200,7 @@ mod tests {
 
     fn found(similar: &Similar, scope: &Scope, number: usize) -> Option<String> {
         let text = |entry: &Arc<Entry>| Some(entry.text().to_string());
-        Some(similar.nearest(scope, (&direction(number), 0.0), text)?.1)
+        Some(similar.nearest(scope, &direction(number), 0.0, text)?.1)
     }
 
     #[test]
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_whose_decision_does_not_hold_makes_place_for_the_next() {
+    fn an_invalid_entry_is_removed_and_the_next_nearest_served() {
         let similar = Similar::default();
         let scope = scope("ada");
         for number in 0..3 {
@@ -242,15 +243,12 @@ mod tests {
             );
         }
         let serve = |entry: &Arc<Entry>| Some(entry.text().to_string()).filter(|text| text != "t0");
-        let to = (&direction(0), 0.0);
-        let (cosine, text) = similar.nearest(&scope, to, serve).unwrap();
+        let to = direction(0);
+        let (cosine, text) = similar.nearest(&scope, &to, 0.0, serve).unwrap();
         assert_eq!((&*text, similar.len()), ("t1", 2));
-        assert_eq!(
-            similar.nearest(&scope, (to.0, cosine.next_up()), serve),
-            None
-        );
-        assert_eq!(similar.len(), 2, "what is too far stays");
-        assert_eq!(similar.nearest(&scope, to, |_| None::<()>), None);
+        assert_eq!(similar.nearest(&scope, &to, cosine.next_up(), serve), None);
+        assert_eq!(similar.len(), 2, "a text below the minimum cosine is kept");
+        assert_eq!(similar.nearest(&scope, &to, 0.0, |_| None::<()>), None);
         assert_eq!(similar.len(), 0);
         assert!(similar.inner.lock().scopes.is_empty());
     }

@@ -11,12 +11,12 @@ use quick_cache::sync::{Cache, DefaultLifecycle, PlaceholderGuard};
 use quick_cache::{DefaultHashBuilder, UnitWeighter};
 use std::sync::Arc;
 
-/// What is known of a question.
+/// The cache value for a question.
 #[derive(Clone)]
 pub(super) enum Slot {
-    /// What was decided.
+    /// A cached decision.
     Decided(Arc<Entry>),
-    /// For who waits: what was decided is not to be remembered. Gone at once.
+    /// Tells waiting requests that the result is not cacheable. Removed immediately.
     Nothing,
 }
 
@@ -30,25 +30,25 @@ type Guard<'a> = PlaceholderGuard<
     DefaultLifecycle<KeyDigest, Slot>,
 >;
 
-/// The fleet from which a decision is made.
+/// The registry state that a decision is made from.
 pub(super) struct State {
     pub(super) now: (u64, Size),
     pub(super) fleet: Option<String>,
 }
 
-/// To decide a question that others may be waiting for. Dropped without a word, as
-/// when deciding failed, it passes to one of those who wait.
+/// The right to compute a decision that other requests may be waiting for. If it is dropped, for
+/// example on an error, it passes to one of the waiters.
 pub struct Flight<'a> {
-    decisions: &'a RouteCache,
+    cache: &'a RouteCache,
     key: Key,
     guard: Guard<'a>,
     state: State,
 }
 
 impl<'a> Flight<'a> {
-    pub(super) fn new(decisions: &'a RouteCache, key: Key, guard: Guard<'a>, state: State) -> Self {
+    pub(super) fn new(cache: &'a RouteCache, key: Key, guard: Guard<'a>, state: State) -> Self {
         Self {
-            decisions,
+            cache,
             key,
             guard,
             state,
@@ -63,44 +63,39 @@ impl<'a> Flight<'a> {
         self.state.fleet.as_deref()
     }
 
-    /// Keeps what was decided, here and in the shared store. With `direction` the
-    /// text becomes one that others are compared with, unless the decision itself
-    /// rests on such a comparison. A decision whose probabilities are none, or that
-    /// names no agent, is not kept.
+    /// Caches the decision locally and in the shared store. With `direction`, also adds the text to
+    /// the similarity index, unless the decision came from that index. Skips a decision that has no
+    /// agent or an invalid probability.
     pub fn keep(self, decided: Decided, direction: Option<&QuantizedVector>) {
         let Some(decided) = decided.checked() else {
             return self.nothing();
         };
-        let decisions = self.decisions;
+        let cache = self.cache;
         let scope = *self.key.scope();
-        if let (Some(shared), Some(fleet)) = (&decisions.shared, self.fleet()) {
+        if let (Some(shared), Some(fleet)) = (&cache.shared, self.fleet()) {
             shared.put(shared::name(&self.key), shared::write(&decided, fleet));
         }
-        let entry = self.take_over(decided);
-        if let Some(direction) = direction.filter(|_| entry.decided.is_firm()) {
-            decisions.similar.insert(scope, direction, entry);
+        let entry = self.store_locally(decided);
+        if let Some(direction) = direction.filter(|_| entry.decided.is_indexable()) {
+            cache.similar.insert(scope, direction, entry);
         }
     }
 
-    /// Says that what was decided is not to be remembered: those who wait decide for
-    /// themselves, all at once.
+    /// Marks the result as not cacheable. All waiting requests then decide for themselves.
     pub fn nothing(self) {
         let Self {
-            decisions,
-            key,
-            guard,
-            ..
+            cache, key, guard, ..
         } = self;
-        // Refused when it was put out meanwhile: nobody waits then.
+        // Fails if the placeholder was evicted, and then no request is waiting.
         let _ = guard.insert(Slot::Nothing);
         let is_nothing = |slot: &Slot| matches!(slot, Slot::Nothing);
-        decisions.slots.remove_if(&key.digest, is_nothing);
+        cache.slots.remove_if(&key.digest, is_nothing);
     }
 
-    /// Remembers a decision in this process.
-    pub(super) fn take_over(self, decided: Decided) -> Arc<Entry> {
+    /// Caches a decision in this process only.
+    pub(super) fn store_locally(self, decided: Decided) -> Arc<Entry> {
         let entry = Arc::new(Entry::new(decided, &self.key, self.state.now));
-        // Refused when it was put out meanwhile.
+        // Fails if the placeholder was evicted.
         let _ = self.guard.insert(Slot::Decided(Arc::clone(&entry)));
         entry
     }

@@ -1,6 +1,6 @@
 //! Tests of the route cache's public interface, over a real registry.
 
-mod anew;
+mod matches_fresh;
 
 use super::*;
 use kgents_a2a::card::Card;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use std::collections::{HashMap, HashSet};
 use std::sync::Barrier;
 
-/// Longer than any test; who waits for it has failed.
+/// A timeout that only a hanging test reaches.
 const LONG: Option<Duration> = Some(Duration::from_secs(60));
 
 /// A registry in a folder of its own.
@@ -35,7 +35,7 @@ impl World {
         }
     }
 
-    /// With agents of these names, each with these words.
+    /// A registry with these agents, given as name and skill description.
     pub(super) fn with(agents: &[(&str, &str)]) -> Self {
         let world = Self::new();
         let cards = agents.iter().map(|(name, text)| entry(name, text));
@@ -47,7 +47,7 @@ impl World {
         self.registry.put(vec![entry(name, text)]).unwrap();
     }
 
-    fn take_out(&self, name: &str) {
+    fn remove(&self, name: &str) {
         self.registry.remove(name).unwrap();
     }
 
@@ -60,7 +60,7 @@ impl World {
         directory.agent(name).unwrap().set_status(status);
     }
 
-    fn decisions(&self) -> RouteCache {
+    fn cache(&self) -> RouteCache {
         RouteCache::new(64, &self.directory(), Some(Arc::new(encode)), None)
     }
 }
@@ -104,8 +104,8 @@ pub(super) fn encode(text: &str) -> Option<QuantizedVector> {
     ];
     let mut vector = [0.0; DIMENSIONS];
     for (number, theme) in vector.iter_mut().zip(themes) {
-        let known = text.split(' ').filter(|word| theme.contains(word));
-        *number = known.count() as f32;
+        let cached_agent = text.split(' ').filter(|word| theme.contains(word));
+        *number = cached_agent.count() as f32;
     }
     QuantizedVector::of(&vector)
 }
@@ -136,17 +136,17 @@ pub(super) fn decided(agent: &str, next: &[&str]) -> Decided {
     }
 }
 
-fn keep(decisions: &RouteCache, world: &World, text: &str, decided: Decided) {
-    match decisions.lookup(&key(text), &world.directory(), None) {
+fn keep(cache: &RouteCache, world: &World, text: &str, decided: Decided) {
+    match cache.lookup(&key(text), &world.directory(), None) {
         Lookup::Lead(lead) => lead.keep(decided, encode(text).as_ref()),
         Lookup::Hit(served) => panic!("`{text}` is known: {served:?}"),
         Lookup::Pass => panic!("`{text}` is being decided"),
     }
 }
 
-/// Whom a question is led to from memory.
-fn known(decisions: &RouteCache, world: &World, text: &str) -> Option<String> {
-    match decisions.lookup(&key(text), &world.directory(), None) {
+/// Returns the cached agent for a question.
+fn cached_agent(cache: &RouteCache, world: &World, text: &str) -> Option<String> {
+    match cache.lookup(&key(text), &world.directory(), None) {
         Lookup::Hit(served) => Some(served.agent.name.clone()),
         Lookup::Lead(_) | Lookup::Pass => None,
     }
@@ -163,36 +163,36 @@ pub(super) const FLEET: [(&str, &str); 6] = [
 
 pub(super) const QUESTION: &str = "put this into french";
 
-fn settled() -> (World, RouteCache) {
+fn warm_cache() -> (World, RouteCache) {
     let world = World::with(&FLEET);
-    let decisions = world.decisions();
+    let cache = world.cache();
     keep(
-        &decisions,
+        &cache,
         &world,
         QUESTION,
         decided("translator", &["interpreter"]),
     );
-    (world, decisions)
+    (world, cache)
 }
 
-/// What becomes of the settled decision after a change.
+/// Whether the cached decision of [`warm_cache`] survives a change.
 fn stays(change: impl FnOnce(&World)) -> bool {
-    let (world, decisions) = settled();
+    let (world, cache) = warm_cache();
     change(&world);
-    decisions.fleet_changed(&world.directory());
-    let after = known(&decisions, &world, QUESTION);
+    cache.fleet_changed(&world.directory());
+    let after = cached_agent(&cache, &world, QUESTION);
     assert!(after.as_deref().is_none_or(|agent| agent == "translator"));
-    assert_eq!(decisions.counts().invalidated, u64::from(after.is_none()));
+    assert_eq!(cache.counts().invalidated, u64::from(after.is_none()));
     after.is_some()
 }
 
 #[test]
-fn what_was_decided_is_served_in_any_dress_to_the_same_scope_alone() {
-    let (world, decisions) = settled();
-    let served = known(&decisions, &world, "  Put THIS into French! ");
+fn an_entry_matches_normalised_text_in_its_own_scope_only() {
+    let (world, cache) = warm_cache();
+    let served = cached_agent(&cache, &world, "  Put THIS into French! ");
     assert_eq!(served.as_deref(), Some("translator"));
     let other = Key::new(super::key::tests::scope("bob"), QUESTION).unwrap();
-    let found = decisions.lookup(&other, &world.directory(), None);
+    let found = cache.lookup(&other, &world.directory(), None);
     assert!(matches!(found, Lookup::Lead(_)));
 }
 
@@ -201,7 +201,7 @@ fn a_change_that_cannot_matter_leaves_a_decision() {
     assert!(stays(|_| {}));
     assert!(stays(|world| world.put("chess", "the openings of chess")));
     assert!(stays(|world| world.put("payer", "pay every invoice")));
-    assert!(stays(|world| world.take_out("sports")));
+    assert!(stays(|world| world.remove("sports")));
     assert!(stays(|world| world.fails("weather", Status::Failed)));
     assert!(stays(|world| {
         // Another address of the agent itself.
@@ -210,24 +210,24 @@ fn a_change_that_cannot_matter_leaves_a_decision() {
         let card = entry_of("translator", &card);
         world.registry.put(vec![card]).unwrap();
     }));
-    // Words that tell nothing are shared by all.
+    // Stop words do not count as shared.
     assert!(stays(|world| world.put("chess", "this is into the")));
 }
 
 #[test]
 fn a_change_that_could_matter_drops_a_decision() {
-    // The agent, or an alternative, is another one or gone.
+    // The chosen agent or an alternative is changed or removed.
     assert!(!stays(|world| world.put("translator", "translate poems")));
     assert!(!stays(|world| world.put("interpreter", "songs")));
-    assert!(!stays(|world| world.take_out("translator")));
-    assert!(!stays(|world| world.take_out("interpreter")));
-    // Somebody shares a word, or means the same without one.
+    assert!(!stays(|world| world.remove("translator")));
+    assert!(!stays(|world| world.remove("interpreter")));
+    // A new agent shares a word, or only the meaning.
     assert!(!stays(|world| world.put("other", "french cuisine")));
     assert!(!stays(|world| world.put("other", "language courses")));
-    // Somebody who could take it fails, or recovers.
+    // A candidate fails or recovers.
     assert!(!stays(|world| world.fails("interpreter", Status::Failed)));
     assert!(!stays(|world| world.fails("translator", Status::Failed)));
-    // So many came that counts over all texts are others.
+    // The registry grows enough to change the term weights.
     assert!(!stays(|world| {
         let many = (0..9).map(|n| entry(&format!("n{n}"), "chess openings"));
         world.registry.put(many.collect()).unwrap();
@@ -238,166 +238,161 @@ fn a_change_that_could_matter_drops_a_decision() {
 fn a_change_of_the_agent_or_of_an_alternative_matters_whatever_their_cards_say() {
     for changed in ["weather", "music"] {
         let world = World::with(&FLEET);
-        let decisions = world.decisions();
-        keep(&decisions, &world, QUESTION, decided("weather", &["music"]));
+        let cache = world.cache();
+        keep(&cache, &world, QUESTION, decided("weather", &["music"]));
         world.put("guest", "chess openings");
-        assert!(known(&decisions, &world, QUESTION).is_some());
+        assert!(cached_agent(&cache, &world, QUESTION).is_some());
         world.put(changed, "chess openings");
-        assert!(known(&decisions, &world, QUESTION).is_none());
+        assert!(cached_agent(&cache, &world, QUESTION).is_none());
     }
 }
 
 #[test]
-fn an_agent_that_does_not_say_so_any_more_could_have_mattered() {
+fn the_previous_text_of_a_changed_card_counts() {
     let world = World::with(&FLEET);
     world.put("cook", "french cuisine");
-    let decisions = world.decisions();
-    keep(&decisions, &world, QUESTION, decided("translator", &[]));
+    let cache = world.cache();
+    keep(&cache, &world, QUESTION, decided("translator", &[]));
     world.put("cook", "tasty cuisine");
-    assert!(known(&decisions, &world, QUESTION).is_none());
+    assert!(cached_agent(&cache, &world, QUESTION).is_none());
 }
 
 #[test]
-fn a_decision_that_rests_on_words_alone_does_not_care_for_directions() {
+fn a_lexical_decision_ignores_vector_similarity() {
     let world = World::with(&FLEET);
-    let decisions = world.decisions();
+    let cache = world.cache();
     let by_words = Decided {
         by_words_alone: true,
         ..decided("translator", &[])
     };
-    keep(&decisions, &world, QUESTION, by_words);
+    keep(&cache, &world, QUESTION, by_words);
     world.put("other", "language courses");
-    assert!(known(&decisions, &world, QUESTION).is_some());
+    assert!(cached_agent(&cache, &world, QUESTION).is_some());
     world.put("other", "french cuisine");
-    assert!(known(&decisions, &world, QUESTION).is_none());
+    assert!(cached_agent(&cache, &world, QUESTION).is_none());
 }
 
 #[test]
 fn without_an_encoder_every_change_drops_what_rests_on_more_than_words() {
     let world = World::with(&FLEET);
-    let decisions = RouteCache::new(64, &world.directory(), None, None);
-    keep(&decisions, &world, QUESTION, decided("translator", &[]));
+    let cache = RouteCache::new(64, &world.directory(), None, None);
+    keep(&cache, &world, QUESTION, decided("translator", &[]));
     world.put("chess", "openings");
-    assert!(known(&decisions, &world, QUESTION).is_none());
+    assert!(cached_agent(&cache, &world, QUESTION).is_none());
 }
 
 #[test]
-fn a_failed_agent_is_not_served_even_before_anybody_told() {
-    let (world, decisions) = settled();
+fn a_failed_agent_is_not_served_before_the_change_is_logged() {
+    let (world, cache) = warm_cache();
     world.fails("translator", Status::Failed);
-    assert!(known(&decisions, &world, QUESTION).is_none());
+    assert!(cached_agent(&cache, &world, QUESTION).is_none());
 }
 
 #[test]
 fn an_agent_that_recovers_may_take_what_was_decided_without_it() {
     let world = World::with(&FLEET);
     world.fails("interpreter", Status::Failed);
-    let decisions = world.decisions();
-    keep(
-        &decisions,
-        &world,
-        "translate it",
-        decided("translator", &[]),
-    );
-    keep(&decisions, &world, "who won", decided("sports", &[]));
+    let cache = world.cache();
+    keep(&cache, &world, "translate it", decided("translator", &[]));
+    keep(&cache, &world, "who won", decided("sports", &[]));
     world.fails("interpreter", Status::Healthy);
-    decisions.fleet_changed(&world.directory());
-    assert!(known(&decisions, &world, "translate it").is_none());
-    assert!(known(&decisions, &world, "who won").is_some());
+    cache.fleet_changed(&world.directory());
+    assert!(cached_agent(&cache, &world, "translate it").is_none());
+    assert!(cached_agent(&cache, &world, "who won").is_some());
 }
 
 #[test]
-fn what_happened_too_long_ago_is_made_anew() {
-    let (world, decisions) = settled();
+fn an_entry_older_than_the_change_log_is_dropped() {
+    let (world, cache) = warm_cache();
     for _ in 0..=changes::STEPS_MAX {
         for status in [Status::Failed, Status::Healthy] {
             world.fails("weather", status);
-            decisions.fleet_changed(&world.directory());
+            cache.fleet_changed(&world.directory());
         }
     }
-    assert!(known(&decisions, &world, QUESTION).is_none());
+    assert!(cached_agent(&cache, &world, QUESTION).is_none());
 }
 
 #[test]
 fn a_revision_that_changed_no_agent_forgets_everything() {
-    let (world, decisions) = settled();
-    // Between two looks an agent came and went: what it did cannot be told.
+    let (world, cache) = warm_cache();
+    // An agent is added and removed between two lookups, so its effect is unknown.
     world.put("guest", "chess");
     world.registry.remove("guest").unwrap();
-    assert!(known(&decisions, &world, QUESTION).is_none());
+    assert!(cached_agent(&cache, &world, QUESTION).is_none());
 }
 
 #[test]
-fn where_nothing_is_to_be_kept_nothing_is() {
+fn capacity_zero_disables_the_cache() {
     let world = World::with(&FLEET);
-    let decisions = RouteCache::new(0, &world.directory(), Some(Arc::new(encode)), None);
+    let cache = RouteCache::new(0, &world.directory(), Some(Arc::new(encode)), None);
     for _ in 0..3 {
-        let looked = decisions.lookup(&key(QUESTION), &world.directory(), None);
+        let looked = cache.lookup(&key(QUESTION), &world.directory(), None);
         assert!(matches!(looked, Lookup::Pass));
     }
-    let counts = decisions.counts();
+    let counts = cache.counts();
     assert_eq!((counts.entries, counts.misses), (0, 3));
 }
 
 #[test]
-fn no_more_decisions_are_kept_than_may_be() {
+fn the_cache_stays_within_its_capacity() {
     let world = World::with(&FLEET);
-    let decisions = RouteCache::new(16, &world.directory(), Some(Arc::new(encode)), None);
+    let cache = RouteCache::new(16, &world.directory(), Some(Arc::new(encode)), None);
     for number in 0..1_000 {
         let question = format!("{QUESTION} {number}");
-        keep(&decisions, &world, &question, decided("translator", &[]));
+        keep(&cache, &world, &question, decided("translator", &[]));
     }
-    // The cache is in parts, each of which may have one more.
-    assert!((1..=64).contains(&decisions.counts().entries));
+    // The cache is sharded, and each shard may hold one extra entry.
+    assert!((1..=64).contains(&cache.counts().entries));
 }
 
 #[test]
 fn an_old_view_of_the_fleet_is_neither_served_nor_kept() {
-    let (world, decisions) = settled();
+    let (world, cache) = warm_cache();
     let old = world.directory();
     world.put("chess", "openings");
-    assert!(known(&decisions, &world, QUESTION).is_some());
-    let found = decisions.lookup(&key(QUESTION), &old, LONG);
+    assert!(cached_agent(&cache, &world, QUESTION).is_some());
+    let found = cache.lookup(&key(QUESTION), &old, LONG);
     assert!(matches!(found, Lookup::Pass));
     assert!(
-        decisions
-            .nearest(&scope(), (&encode("french").unwrap(), 0.0), &old)
+        cache
+            .nearest(&scope(), &encode("french").unwrap(), 0.0, &old)
             .is_none()
     );
 }
 
 #[test]
-fn what_is_no_probability_is_not_kept() {
+fn an_invalid_decision_is_not_cached() {
     let world = World::with(&FLEET);
-    let decisions = world.decisions();
+    let cache = world.cache();
     for confidence in [f32::NAN, -0.1, 1.1] {
         let odd = Decided {
             confidence,
             ..decided("translator", &[])
         };
-        keep(&decisions, &world, QUESTION, odd);
-        assert!(known(&decisions, &world, QUESTION).is_none());
+        keep(&cache, &world, QUESTION, odd);
+        assert!(cached_agent(&cache, &world, QUESTION).is_none());
     }
-    keep(&decisions, &world, QUESTION, decided("", &[]));
-    assert!(known(&decisions, &world, QUESTION).is_none());
+    keep(&cache, &world, QUESTION, decided("", &[]));
+    assert!(cached_agent(&cache, &world, QUESTION).is_none());
 }
 
 // Deprecation.
 
 #[test]
 fn a_deprecated_agent_s_questions_go_to_its_successor_and_say_so() {
-    let (world, decisions) = settled();
+    let (world, cache) = warm_cache();
     let old = || deprecated("translator", FLEET[0].1, "weather");
     world.registry.put(vec![old()]).unwrap();
-    let Lookup::Hit(served) = decisions.lookup(&key(QUESTION), &world.directory(), None) else {
+    let Lookup::Hit(served) = cache.lookup(&key(QUESTION), &world.directory(), None) else {
         panic!("the decision is gone");
     };
     assert_eq!(served.agent.name, "weather");
     assert_eq!(served.instead_of.as_deref(), Some("translator"));
     assert_eq!(served.decided().agent, "translator");
-    // The successor fails: nobody takes it from memory.
+    // With a failing successor, the entry is not served.
     world.fails("weather", Status::Failed);
-    assert!(known(&decisions, &world, QUESTION).is_none());
+    assert!(cached_agent(&cache, &world, QUESTION).is_none());
 }
 
 #[test]
@@ -405,14 +400,14 @@ fn an_agent_that_is_not_deprecated_any_more_is_decided_for_anew() {
     let world = World::with(&FLEET);
     let old = deprecated("translator", FLEET[0].1, "weather");
     world.registry.put(vec![old]).unwrap();
-    let decisions = world.decisions();
-    keep(&decisions, &world, QUESTION, decided("translator", &[]));
+    let cache = world.cache();
+    keep(&cache, &world, QUESTION, decided("translator", &[]));
     assert_eq!(
-        known(&decisions, &world, QUESTION).as_deref(),
+        cached_agent(&cache, &world, QUESTION).as_deref(),
         Some("weather")
     );
     world.put("translator", FLEET[0].1);
-    assert!(known(&decisions, &world, QUESTION).is_none());
+    assert!(cached_agent(&cache, &world, QUESTION).is_none());
 }
 
 #[test]
@@ -436,49 +431,49 @@ fn a_chain_of_successors_is_followed_to_its_end_and_no_circle_is() {
     assert_eq!(chain(&["a", "nobody"]), None);
     let directory = world.directory();
     assert!(successor(&directory, directory.agent("end").unwrap()).is_none());
-    // Those of the last chains; the others still lead to the end.
+    // Only the last chains are broken; the others still reach `end`.
     let mut heirless: Vec<_> = heirless(&directory).collect();
     heirless.sort_unstable();
     assert_eq!(heirless, [("a", "nobody"), ("b", "a")]);
 }
 
-// Those who ask the same at once.
+// Request coalescing.
 
 #[test]
 fn a_stampede_is_one_computation() {
     let world = World::with(&FLEET);
-    let decisions = world.decisions();
+    let cache = world.cache();
     let (computed, barrier) = (Mutex::new(0), Barrier::new(8));
     std::thread::scope(|threads| {
         for _ in 0..8 {
             threads.spawn(|| {
                 barrier.wait();
-                match decisions.lookup(&key(QUESTION), &world.directory(), LONG) {
+                match cache.lookup(&key(QUESTION), &world.directory(), LONG) {
                     Lookup::Hit(served) => assert_eq!(served.agent.name, "translator"),
                     Lookup::Lead(lead) => {
                         *computed.lock() += 1;
                         lead.keep(decided("translator", &[]), None);
                     }
-                    Lookup::Pass => panic!("nobody has to go on alone"),
+                    Lookup::Pass => panic!("every request should wait for the first"),
                 }
             });
         }
     });
     assert_eq!(*computed.lock(), 1);
-    let counts = decisions.counts();
+    let counts = cache.counts();
     assert_eq!((counts.hits, counts.misses, counts.entries), (7, 1, 1));
 }
 
 #[test]
-fn when_who_decides_fails_the_next_one_decides() {
+fn a_dropped_flight_passes_to_a_waiter() {
     let world = World::with(&FLEET);
-    let decisions = world.decisions();
+    let cache = world.cache();
     let (leads, barrier) = (Mutex::new(0), Barrier::new(4));
     std::thread::scope(|threads| {
         for _ in 0..4 {
             threads.spawn(|| {
                 barrier.wait();
-                match decisions.lookup(&key(QUESTION), &world.directory(), LONG) {
+                match cache.lookup(&key(QUESTION), &world.directory(), LONG) {
                     Lookup::Lead(lead) => {
                         *leads.lock() += 1;
                         drop(lead);
@@ -492,19 +487,19 @@ fn when_who_decides_fails_the_next_one_decides() {
 }
 
 #[test]
-fn what_is_not_to_be_remembered_sets_all_who_wait_free() {
+fn an_uncacheable_result_releases_all_waiters() {
     let world = World::with(&FLEET);
-    let decisions = world.decisions();
+    let cache = world.cache();
     let directory = world.directory();
-    let Lookup::Lead(lead) = decisions.lookup(&key(QUESTION), &directory, LONG) else {
-        panic!("nobody decided it");
+    let Lookup::Lead(lead) = cache.lookup(&key(QUESTION), &directory, LONG) else {
+        panic!("the first lookup should lead");
     };
     std::thread::scope(|threads| {
         for _ in 0..3 {
             threads.spawn(|| {
-                match decisions.lookup(&key(QUESTION), &directory, LONG) {
+                match cache.lookup(&key(QUESTION), &directory, LONG) {
                     Lookup::Pass => {}
-                    // It came when all was over.
+                    // This lookup came after the flight had ended.
                     Lookup::Lead(lead) => lead.nothing(),
                     Lookup::Hit(served) => panic!("nothing was decided: {served:?}"),
                 }
@@ -512,31 +507,31 @@ fn what_is_not_to_be_remembered_sets_all_who_wait_free() {
         }
         lead.nothing();
     });
-    let again = decisions.lookup(&key(QUESTION), &directory, None);
+    let again = cache.lookup(&key(QUESTION), &directory, None);
     assert!(matches!(again, Lookup::Lead(_)));
 }
 
 #[test]
-fn who_has_no_patience_goes_on_at_once() {
+fn a_waiter_passes_after_its_timeout() {
     let world = World::with(&FLEET);
-    let decisions = world.decisions();
+    let cache = world.cache();
     let directory = world.directory();
-    let lead = decisions.lookup(&key(QUESTION), &directory, None);
+    let lead = cache.lookup(&key(QUESTION), &directory, None);
     assert!(matches!(lead, Lookup::Lead(_)));
     for timeout in [None, Some(Duration::from_millis(1))] {
-        let other = decisions.lookup(&key(QUESTION), &directory, timeout);
+        let other = cache.lookup(&key(QUESTION), &directory, timeout);
         assert!(matches!(other, Lookup::Pass));
     }
 }
 
-// Texts much like decided ones.
+// The similarity index.
 
 #[test]
 fn the_nearest_decided_text_is_found_while_its_decision_holds() {
-    let (world, decisions) = settled();
+    let (world, cache) = warm_cache();
     let to = encode("pay the french bill in french").unwrap();
-    let near = |decisions: &RouteCache| decisions.nearest(&scope(), (&to, 0.0), &world.directory());
-    let (cosine, served) = near(&decisions).unwrap();
+    let near = |cache: &RouteCache| cache.nearest(&scope(), &to, 0.0, &world.directory());
+    let (cosine, served) = near(&cache).unwrap();
     assert_eq!(
         (served.text(), &*served.agent.name),
         (QUESTION, "translator")
@@ -544,32 +539,29 @@ fn the_nearest_decided_text_is_found_while_its_decision_holds() {
     assert!((to.cosine(&encode(QUESTION).unwrap()) - cosine).abs() < 1e-5);
     assert!(near(&RouteCache::new(64, &world.directory(), None, None)).is_none());
     world.put("translator", "poems");
-    assert!(near(&decisions).is_none());
-    assert_eq!(
-        (decisions.counts().texts, decisions.counts().similar),
-        (0, 1)
-    );
+    assert!(near(&cache).is_none());
+    assert_eq!((cache.counts().texts, cache.counts().similar), (0, 1));
 }
 
 #[test]
-fn likeness_of_likeness_is_never_compared_with() {
+fn a_decision_by_similarity_is_not_indexed() {
     let world = World::with(&FLEET);
-    let decisions = world.decisions();
-    let by_likeness = Decided {
+    let cache = world.cache();
+    let by_similarity = Decided {
         basis: Basis::Similar,
         ..decided("translator", &[])
     };
-    keep(&decisions, &world, QUESTION, by_likeness);
-    assert!(known(&decisions, &world, QUESTION).is_some());
+    keep(&cache, &world, QUESTION, by_similarity);
+    assert!(cached_agent(&cache, &world, QUESTION).is_some());
     let to = encode(QUESTION).unwrap();
     assert!(
-        decisions
-            .nearest(&scope(), (&to, 0.0), &world.directory())
+        cache
+            .nearest(&scope(), &to, 0.0, &world.directory())
             .is_none()
     );
 }
 
-// Beyond this process.
+// The shared store.
 
 /// A store in memory.
 #[derive(Default)]
@@ -599,24 +591,19 @@ fn sharing(world: &World, shared: &Arc<Fake>) -> RouteCache {
     RouteCache::new(64, &world.directory(), Some(Arc::new(encode)), Some(shared))
 }
 
-fn from_shared(decisions: &RouteCache, world: &World) -> Option<String> {
-    match decisions.lookup(&key(QUESTION), &world.directory(), LONG) {
+fn from_shared(cache: &RouteCache, world: &World) -> Option<String> {
+    match cache.lookup(&key(QUESTION), &world.directory(), LONG) {
         Lookup::Hit(served) => Some(served.agent.name.clone()),
         Lookup::Lead(_) | Lookup::Pass => None,
     }
 }
 
 #[test]
-fn a_decision_is_taken_over_by_who_knows_the_same_fleet() {
+fn a_shared_entry_needs_the_same_registry() {
     let (shared, world) = (Arc::new(Fake::default()), World::with(&FLEET));
-    let decisions = sharing(&world, &shared);
-    keep(
-        &decisions,
-        &world,
-        QUESTION,
-        decided("translator", &["music"]),
-    );
-    // The same agents, come in another order and another way.
+    let cache = sharing(&world, &shared);
+    keep(&cache, &world, QUESTION, decided("translator", &["music"]));
+    // The same agents, registered in another order and by other steps.
     let mut other = FLEET;
     other.reverse();
     let other = World::with(&other);
@@ -626,23 +613,23 @@ fn a_decision_is_taken_over_by_who_knows_the_same_fleet() {
     other.registry.remove("guest").unwrap();
     assert_eq!(from_shared(&later, &other).as_deref(), Some("translator"));
     assert_eq!(
-        known(&later, &other, QUESTION).as_deref(),
+        cached_agent(&later, &other, QUESTION).as_deref(),
         Some("translator")
     );
     assert_eq!((later.counts().shared_hits, later.counts().hits), (1, 1));
-    // Where another agent fails, another decision may be right.
+    // With another agent failing, the decision may differ.
     let third = World::with(&FLEET);
     third.fails("music", Status::Failed);
     assert_eq!(from_shared(&sharing(&third, &shared), &third), None);
 }
 
 #[test]
-fn without_patience_the_shared_store_is_not_asked() {
+fn without_a_timeout_the_shared_store_is_not_read() {
     let (shared, world) = (Arc::new(Fake::default()), World::with(&FLEET));
     let first = sharing(&world, &shared);
     keep(&first, &world, QUESTION, decided("translator", &[]));
     let second = sharing(&world, &shared);
-    assert_eq!(known(&second, &world, QUESTION), None);
+    assert_eq!(cached_agent(&second, &world, QUESTION), None);
     assert!(from_shared(&second, &world).is_some());
 }
 

@@ -6,13 +6,13 @@ use kgents_directory::Agent;
 use kgents_search::words::words;
 use std::hash::{Hash, Hasher};
 
-/// Texts of a decided agent that its question is compared with, once, in some
-/// microseconds each. One that is left out can only make the decision anew too early.
+/// Maximum number of the chosen agent's texts to compare a question with, at a few microseconds
+/// each. Skipping one can only invalidate an entry too early.
 const COMPARED_MAX: usize = 128;
 
-/// Words that tell nothing of what is wanted, as [`kgents_search::words::word_form`]
-/// has them. Short on purpose: a word missing here makes a decision anew for nothing,
-/// a word too many would keep one that has changed. (`doe` is the form of `does`.)
+/// Stop words, in the form of [`kgents_search::words::word_form`] (`doe` is `does`). The list is short
+/// on purpose: a missing word only invalidates an entry needlessly, but an extra one could keep a
+/// stale entry.
 const STOP_WORDS: [&str; 65] = [
     "a", "about", "all", "an", "and", "any", "are", "as", "at", "be", "been", "but", "by", "can",
     "could", "did", "do", "doe", "for", "from", "had", "has", "have", "how", "i", "if", "in",
@@ -22,31 +22,30 @@ const STOP_WORDS: [&str; 65] = [
     "you", "your",
 ];
 
-/// Words, as numbers in order. Two words may share a number, which at worst makes a
-/// decision anew for nothing.
+/// A sorted set of word hashes. A collision at worst invalidates an entry needlessly.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Words(Box<[u64]>);
 
 impl Words {
-    /// The words of a question that tell something; all of them where none does.
+    /// Hashes a question's words without stop words, or all words if only stop words are left.
     pub(super) fn of_question(text: &str) -> Self {
-        let telling = Self::of(words(text).filter(|word| !is_stop_word(word)));
-        if telling.0.is_empty() {
+        let significant = Self::of(words(text).filter(|word| !is_stop_word(word)));
+        if significant.0.is_empty() {
             Self::of(words(text))
         } else {
-            telling
+            significant
         }
     }
 
     fn of(words: impl Iterator<Item = impl AsRef<str>>) -> Self {
-        let mut numbers: Vec<u64> = words.map(|word| number(word.as_ref())).collect();
-        numbers.sort_unstable();
-        numbers.dedup();
-        Self(numbers.into())
+        let mut hashes: Vec<u64> = words.map(|word| hash(word.as_ref())).collect();
+        hashes.sort_unstable();
+        hashes.dedup();
+        Self(hashes.into())
     }
 
-    /// Whether a word is in both.
-    pub(super) fn meet(&self, others: &Self) -> bool {
+    /// Whether both sets have a word in common.
+    pub(super) fn intersects(&self, others: &Self) -> bool {
         let is_known = |word: &u64| others.0.binary_search(word).is_ok();
         self.0.iter().any(is_known)
     }
@@ -56,28 +55,28 @@ fn is_stop_word(word: &str) -> bool {
     STOP_WORDS.binary_search(&word).is_ok()
 }
 
-fn number(word: &str) -> u64 {
+fn hash(word: &str) -> u64 {
     let mut hasher = std::hash::DefaultHasher::new();
     word.hash(&mut hasher);
     hasher.finish()
 }
 
-/// What an agent is found by.
+/// The words and vectors of an agent's card.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Texts {
-    /// All words, the silent ones too: a question of nothing else is led by them.
+    /// Includes stop words, since a question that has only stop words is matched by them.
     words: Words,
-    /// One direction for each text that has one; `None` without an encoder.
+    /// One vector per text with a known word; `None` without an encoder.
     vectors: Option<Vec<QuantizedVector>>,
 }
 
 impl Texts {
-    /// The texts of an agent as it was and as it is.
+    /// Collects the texts of an agent's card before and after a change.
     pub(super) fn of(states: &[&Agent], encode: Option<&Encode>) -> Self {
         let texts = || states.iter().flat_map(|agent| texts(agent));
         let vectors = encode.map(|encode| {
             let mut lines: Vec<&str> = texts().collect();
-            // A card's next version says most of the same.
+            // Both versions of a card mostly have the same texts.
             lines.sort_unstable();
             lines.dedup();
             lines.into_iter().filter_map(encode).collect()
@@ -88,7 +87,7 @@ impl Texts {
         }
     }
 
-    /// Whether a direction is as near as the given cosine. What cannot be compared is.
+    /// Whether any text reaches the given cosine with the vector. True if vectors are missing.
     pub(super) fn are_near(&self, to: Option<(&QuantizedVector, f32)>) -> bool {
         match (to, &self.vectors) {
             (Some((to, cosine_min)), Some(vectors)) => {
@@ -100,34 +99,36 @@ impl Texts {
 
     /// Whether a question shares a word with them.
     pub(super) fn share_a_word(&self, words: &Words) -> bool {
-        words.meet(&self.words)
+        words.intersects(&self.words)
     }
 }
 
-/// Every text of a card that the search or the model may have learnt from. Names
-/// too: a question that is one names the agent.
+/// Yields every text of a card that the search or the classifier may use, including names, which
+/// the exact stage matches.
 fn texts(agent: &Agent) -> impl Iterator<Item = &str> {
     let card = &agent.card;
     let skills = card.skills.iter().flat_map(|skill| {
-        let said = [&skill.id, &skill.name, &skill.description];
-        said.into_iter().chain(&skill.tags).chain(&skill.examples)
+        let fields = [&skill.id, &skill.name, &skill.description];
+        fields.into_iter().chain(&skill.tags).chain(&skill.examples)
     });
-    let own = [&agent.name, &card.name, &card.description];
-    own.into_iter().chain(skills).map(String::as_str)
+    let card_texts = [&agent.name, &card.name, &card.description];
+    card_texts.into_iter().chain(skills).map(String::as_str)
 }
 
-/// The cosine of a question and the nearest of an agent's first texts.
+/// Returns the best cosine between a question and the agent's first [`COMPARED_MAX`] texts.
 pub(super) fn nearest(agent: &Agent, to: &QuantizedVector, encode: &Encode) -> f32 {
     let directions = texts(agent).take(COMPARED_MAX).filter_map(encode);
-    directions.map(|it| it.cosine(to)).fold(-1.0, f32::max)
+    directions
+        .map(|vector| vector.cosine(to))
+        .fold(-1.0, f32::max)
 }
 
-/// Number of texts an agent is found by.
+/// Counts an agent's texts.
 pub(super) fn count(agent: &Agent) -> usize {
     texts(agent).count()
 }
 
-/// Bytes of these texts.
+/// Sums the lengths of an agent's texts in bytes.
 pub(super) fn bytes(agent: &Agent) -> usize {
     texts(agent).map(str::len).sum()
 }
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silent_words_are_found_and_are_the_forms_that_are_looked_up() {
+    fn stop_words_are_sorted_word_forms() {
         assert!(STOP_WORDS.is_sorted());
         for word in STOP_WORDS {
             assert_eq!(words(word).collect::<Vec<_>>(), [word]);
@@ -146,12 +147,12 @@ mod tests {
     }
 
     #[test]
-    fn a_question_is_met_by_what_it_tells_alone() {
+    fn only_significant_words_of_a_question_match() {
         let question = Words::of_question("Can you pay the invoices?");
         let texts = |text| Words::of(words(text));
-        assert!(question.meet(&texts("an invoice")));
-        assert!(!question.meet(&texts("the translator for you")));
-        assert!(Words::of_question("who? what! the").meet(&texts("what")));
-        assert!(!Words::of_question("").meet(&texts("what")));
+        assert!(question.intersects(&texts("an invoice")));
+        assert!(!question.intersects(&texts("the translator for you")));
+        assert!(Words::of_question("who? what! the").intersects(&texts("what")));
+        assert!(!Words::of_question("").intersects(&texts("what")));
     }
 }

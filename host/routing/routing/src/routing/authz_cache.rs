@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Callers whose caches are kept, of about eight kilobytes each.
+/// Maximum number of callers with a cache. Each takes about 8 KB.
 const CALLERS: usize = 1_024;
-/// Agents of one cache, of each so many neighbours in number one; in a larger mesh most
-/// questions are about the same few.
+/// Slots in one caller's direct-mapped cache. Agents collide in a larger mesh, but most requests
+/// involve the same few.
 const AGENTS: usize = 1_024;
 
 /// The caches of all callers.
@@ -19,10 +19,9 @@ pub(super) struct AuthzCaches(quick_cache::sync::Cache<Box<str>, Arc<AuthzCache>
 /// What the policies of one generation allow one caller.
 pub(super) struct AuthzCache {
     generation: u64,
-    /// Whether some agent was ever kept from the caller.
+    /// Whether any agent was ever denied to the caller.
     hides: AtomicBool,
-    /// At an agent's number modulo their count: twice that number, and one more where the
-    /// caller may be led to it. Zero is no agent.
+    /// Indexed by agent number modulo [`AGENTS`]. A slot holds `number << 1 | allowed`; 0 is empty.
     agents: Box<[AtomicU64]>,
 }
 
@@ -33,11 +32,10 @@ impl Default for AuthzCaches {
 }
 
 impl AuthzCaches {
-    /// What is remembered for the caller with this SPIFFE id under these policies. Ask for
-    /// it before the policies are asked: what newer ones say may go into it then, and an
-    /// older answer never into theirs.
-    pub(super) fn of(&self, who: &str, generation: u64) -> Arc<AuthzCache> {
-        let known = self.0.get(who);
+    /// Returns the cache for a caller's SPIFFE id and a policy generation. Call this before querying
+    /// the policies: a newer answer may then end up in an older cache, but never the reverse.
+    pub(super) fn of(&self, caller: &str, generation: u64) -> Arc<AuthzCache> {
+        let known = self.0.get(caller);
         if let Some(authz_cache) = known.filter(|authz_cache| authz_cache.generation == generation)
         {
             return authz_cache;
@@ -49,34 +47,34 @@ impl AuthzCaches {
                 .take(AGENTS)
                 .collect(),
         });
-        self.0.insert(who.into(), Arc::clone(&authz_cache));
+        self.0.insert(caller.into(), Arc::clone(&authz_cache));
         authz_cache
     }
 }
 
 impl AuthzCache {
-    /// Whether the caller may be led to the agent of this number, if that is known.
+    /// Returns the cached answer for an agent number.
     pub(super) fn allows(&self, agent: u64) -> Option<bool> {
-        let known = self.place(agent)?.load(Ordering::Relaxed);
+        let known = self.slot(agent)?.load(Ordering::Relaxed);
         (known >> 1 == agent).then_some(known & 1 == 1)
     }
 
-    /// Whether the policies are known to keep some agent from the caller.
+    /// Whether any agent is known to be denied to the caller.
     pub(super) fn hides(&self) -> bool {
         self.hides.load(Ordering::Relaxed)
     }
 
-    /// Remembers what the policies said of it.
+    /// Caches the policies' answer for an agent number.
     pub(super) fn note(&self, agent: u64, allowed: bool) {
         if !allowed {
             self.hides.store(true, Ordering::Relaxed);
         }
-        if let Some(place) = self.place(agent) {
-            place.store(agent << 1 | u64::from(allowed), Ordering::Relaxed);
+        if let Some(slot) = self.slot(agent) {
+            slot.store(agent << 1 | u64::from(allowed), Ordering::Relaxed);
         }
     }
 
-    fn place(&self, agent: u64) -> Option<&AtomicU64> {
+    fn slot(&self, agent: u64) -> Option<&AtomicU64> {
         self.agents
             .get(usize::try_from(agent % AGENTS as u64).ok()?)
     }
@@ -87,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_said_last_is_known_and_nothing_of_whom_it_was_not() {
+    fn the_last_answer_is_cached_per_caller_and_generation() {
         let authz_caches = AuthzCaches::default();
         let ada = authz_caches.of("ada", 1);
         assert_eq!(ada.allows(1), None);

@@ -6,12 +6,11 @@ use kgents_engine::deciders::router::{Alternative, Remembered, Similar};
 use kgents_types::Failure;
 use std::time::Duration;
 
-/// How long to wait for whoever decides the same question: as long as deciding takes
-/// on a machine that is busy.
+/// How long to wait for an identical request in flight: the routing time on a busy machine.
 const SINGLEFLIGHT_WAIT: Duration = Duration::from_millis(250);
 
-/// Longest question that is taken for a paraphrase, in bytes: the bounds are found on examples,
-/// which are a sentence, and long texts that share a preamble are near whatever they go on to ask.
+/// Maximum length in bytes for the `similar` stage. Its bounds are tuned on one-sentence examples,
+/// and long texts with a common preamble look similar whatever they ask.
 const PARAPHRASE_BYTES_MAX: usize = 128;
 
 impl Routing {
@@ -20,15 +19,15 @@ impl Routing {
         state: &mut RoutingState,
         flight: &mut Option<Flight<'a>>,
     ) -> Result<Option<Remembered>, Failure> {
-        let asked = &state.asked;
-        let Some(key) = asked.key.as_ref().filter(|_| may_remember(state)) else {
+        let input = &state.input;
+        let Some(key) = input.key.as_ref().filter(|_| may_use_cache(state)) else {
             return Ok(None);
         };
         let timeout = state.may_block.then_some(SINGLEFLIGHT_WAIT);
-        let served = match self.parts.decisions.lookup(key, &asked.directory, timeout) {
+        let served = match self.parts.decisions.lookup(key, &input.directory, timeout) {
             Lookup::Hit(served) => served,
-            Lookup::Lead(to_decide) => {
-                *flight = Some(to_decide);
+            Lookup::Lead(lead) => {
+                *flight = Some(lead);
                 return Ok(None);
             }
             Lookup::Pass => return Ok(None),
@@ -51,51 +50,53 @@ impl Routing {
         }))
     }
 
-    /// The nearest text that was decided, with what the model makes of going there.
+    /// Finds the most similar cached text, with the model's probability for its agent.
     pub(super) fn similar(&self, state: &mut RoutingState) -> Result<Option<Similar>, Failure> {
         let Some((mut similar, served)) = self.nearest(state)? else {
             return Ok(None);
         };
         similar.probability = self.share(state, &similar);
-        if similar.probability < similar.probability_min && !state.asked.explain {
+        if similar.probability < similar.probability_min && !state.input.explain {
             return Ok(None);
         }
         similar.alternatives = Some(state.alternatives(served.decided()));
         Ok(Some(similar))
     }
 
-    /// The same without probability and alternatives, and what was decided of that text.
+    /// Finds the most similar cached text. Leaves the probability and alternatives unset.
     pub(super) fn nearest(
         &self,
         state: &mut RoutingState,
     ) -> Result<Option<(Similar, Served)>, Failure> {
-        let Some(learnt) = state.learnt.clone() else {
+        let Some(trained) = state.trained.clone() else {
             return Ok(None);
         };
-        let (probability_min, cosine_min) = learnt.model.similar();
+        let (probability_min, cosine_min) = trained.model.similar();
         let is_short =
-            state.asked.key.is_some() && state.asked.normal.len() <= PARAPHRASE_BYTES_MAX;
-        if !is_short || !may_remember(state) || probability_min > 1.0 {
+            state.input.key.is_some() && state.input.normalised.len() <= PARAPHRASE_BYTES_MAX;
+        if !is_short || !may_use_cache(state) || probability_min > 1.0 {
             return Ok(None);
         }
-        self.in_words(state, &learnt);
+        self.static_vectors(state, &trained);
         let Some(direction) = state.direction() else {
             return Ok(None);
         };
-        let asked = &state.asked;
-        // What is further away is no evidence, but an explanation tells how far.
-        let to = (direction, if asked.explain { 0.0 } else { cosine_min });
+        let input = &state.input;
+        // A text below the minimum is not evidence, but an explanation reports its cosine.
+        let floor = if input.explain { 0.0 } else { cosine_min };
         let decisions = &self.parts.decisions;
-        let Some((cosine, served)) = decisions.nearest(&asked.scope, to, &asked.directory) else {
+        let Some((cosine, served)) =
+            decisions.nearest(&input.scope, direction, floor, &input.directory)
+        else {
             return Ok(None);
         };
         let is_refuted = state
-            .rejections
-            .rejects(&asked.normal, &served.decided().agent);
+            .overrides
+            .rejects(&input.normalised, &served.decided().agent);
         if is_refuted || !self.may_serve(state, &served)? {
             return Ok(None);
         }
-        // Where that one was led to then, before a successor took over.
+        // Use the originally chosen agent, not its successor.
         let decided = served.decided();
         let similar = Similar {
             agent: decided.agent.as_str().to_owned(),
@@ -110,10 +111,10 @@ impl Routing {
         Ok(Some((similar, served)))
     }
 
-    /// Whether what was decided before may be served to this caller for these words.
+    /// Whether the cached agent is eligible for this request, and not excluded for the cached text.
     fn may_serve(&self, state: &RoutingState, served: &Served) -> Result<bool, Failure> {
-        let rejections = &state.rejections;
-        if rejections.rejects(served.text(), &served.decided().agent) {
+        let overrides = &state.overrides;
+        if overrides.rejects(served.text(), &served.decided().agent) {
             return Ok(false);
         }
         let eligible = self.eligible(state, &[&served.agent])?;
@@ -122,19 +123,19 @@ impl Routing {
 }
 
 impl RoutingState {
-    /// Who came next for a similar text, but for those refuted for this one.
+    /// Returns a similar text's alternatives, without the agents excluded for this text.
     pub(super) fn alternatives(&self, decided: &Decided) -> Vec<Alternative> {
-        let is_left = |one: &&Next| !self.rejections.rejects(&self.asked.normal, &one.agent);
+        let is_allowed = |one: &&Next| !self.overrides.rejects(&self.input.normalised, &one.agent);
         decided
             .alternatives
             .iter()
-            .filter(is_left)
+            .filter(is_allowed)
             .map(Into::into)
             .collect()
     }
 }
 
-/// What is remembered was weighed without the agents that callers refuted.
-fn may_remember(state: &RoutingState) -> bool {
+/// False if this request keeps an agent that feedback excludes, as cached decisions never do.
+fn may_use_cache(state: &RoutingState) -> bool {
     state.refuted_by_others().is_none()
 }

@@ -13,47 +13,46 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// Candidates that are searched at first; more when the caller may use too few of them.
+/// Initial search limit. It grows if the caller may use too few of the results.
 pub const CANDIDATES: usize = 32;
-/// Routes that are judged of any question, and ranked at first.
+/// Number of routes that are scored, and the initial ranking limit.
 pub(super) const RANKED: u32 = RANKED_MAX as u32;
-/// How many times as many are looked at next.
-pub(super) const FURTHER: usize = 8;
-/// So many of the first have to be left, for a choice and its alternatives. Whoever comes
-/// after them changes neither.
-const ENOUGH: usize = 6;
-/// So far down it is looked for that many; further only while nobody at all is left.
-const FAR: usize = 2_048;
+/// Factor by which a limit grows on each retry.
+pub(super) const LIMIT_GROWTH: usize = 8;
+/// Number of eligible results needed for a decision and its alternatives. Later ones change neither.
+const ELIGIBLE_MIN: usize = 6;
+/// From this limit on, a single eligible result is enough.
+const WIDE_LIMIT: usize = 2_048;
 
 /// The built-in agent that lists and finds the others.
 const LIBRARY: &str = "l-gent";
 
-/// An agent, and how the words name it.
+/// An agent, and how the request names it.
 type Named<'a> = (&'a Arc<Agent>, Via);
 
 impl Routing {
-    /// The agents that the words name. A display name of several words may be a question as
-    /// well: it names nobody where the classifier leads it to somebody else, unless that is
-    /// one of the mesh's own. None where it would take long to know, and may not.
+    /// Returns the agents that the request names. A display name of several words could also be a
+    /// question, so it is ignored if the classifier accepts a different agent that is not built in.
+    /// Returns `None` if that check would block and blocking is not allowed.
     pub(super) fn named_agents<'a>(
         &self,
         state: &mut RoutingState,
         directory: &'a Directory,
     ) -> Result<Option<Vec<Named<'a>>>, Failure> {
-        let mut found: Vec<_> = directory.exact(&state.asked.normal).collect();
+        let mut found: Vec<_> = directory.exact(&state.input.normalised).collect();
         let is_display_name = |(_, via): &Named<'_>| *via == Via::Alias;
-        if !state.asked.normal.contains(' ') || !found.iter().any(is_display_name) {
+        if !state.input.normalised.contains(' ') || !found.iter().any(is_display_name) {
             return Ok(Some(found));
         }
-        // However a name is written, it leads to the same agent.
-        state.asked.text.clone_from(&state.asked.normal);
+        // Classify the normalised text, so that every spelling of a name has the same result.
+        state.input.text.clone_from(&state.input.normalised);
         let Some(classified) = self.classifier(state)? else {
             return Ok(None);
         };
         let best = classified.and_then(|classified| classified.agents.into_iter().next());
-        let is_anothers = best.is_some_and(|best| {
+        let matches_another_agent = best.is_some_and(|best| {
             best.is_taught
-                && best.confidence >= state.asked.accept
+                && best.confidence >= state.input.accept
                 && !directory
                     .agent(&best.agent)
                     .is_some_and(|agent| agent.is_builtin())
@@ -61,36 +60,40 @@ impl Routing {
                     .iter()
                     .any(|(agent, _)| is_same_responder(directory, &agent.name, &best.agent))
         });
-        if is_anothers {
+        if matches_another_agent {
             found.retain(|named| !is_display_name(named));
         }
         Ok(Some(found))
     }
 
-    /// Those of the best `limit` routes that the question may be led to; none where they
-    /// are so few that later ones count.
+    /// Filters the top `limit` routes by eligibility. Returns `None` if too few remain, so the
+    /// caller must rank more.
     pub(super) fn among(
         &self,
         state: &mut RoutingState,
-        learnt: &TrainedModel,
+        trained: &TrainedModel,
         ranked: Vec<Ranked>,
         limit: u32,
     ) -> Result<Option<Vec<Ranked>>, Failure> {
         if limit == RANKED {
-            state.failing = self.failing(state, learnt, &ranked)?;
+            state.failing = self.failing(state, trained, &ranked)?;
         }
-        let directory = &state.asked.directory;
-        let is_all = ranked.len() < limit as usize;
-        let owners = learnt.agents(directory);
+        let directory = &state.input.directory;
+        let is_exhausted = ranked.len() < limit as usize;
+        let owners = trained.agents(directory);
         let known: Vec<(&Arc<Agent>, Ranked)> = ranked
             .into_iter()
             .filter_map(|ranked| Some((owners.agent(ranked.route)?, ranked)))
             .collect();
         let agents: Vec<&Arc<Agent>> = known.iter().map(|(agent, _)| *agent).collect();
         let eligible = self.eligible(state, &agents)?;
-        let mut kept = left(known, &eligible);
-        let enough = if (limit as usize) < FAR { ENOUGH } else { 1 };
-        if !is_all && kept.len() < enough {
+        let mut kept = retain_eligible(known, &eligible);
+        let enough = if (limit as usize) < WIDE_LIMIT {
+            ELIGIBLE_MIN
+        } else {
+            1
+        };
+        if !is_exhausted && kept.len() < enough {
             return Ok(None);
         }
         merge_successors(directory, &mut kept, |a, b| b.logit.total_cmp(&a.logit));
@@ -98,29 +101,28 @@ impl Routing {
         Ok(Some(kept.into_iter().map(|(_, ranked)| ranked).collect()))
     }
 
-    /// Whether the question may be led to all of these routes, and no two of them lead to
-    /// one agent by a successor: then what was judged of them stands.
+    /// Whether the agents of all these routes are eligible and not deprecated. If so, scores that
+    /// were computed before filtering are valid.
     pub(super) fn are_all_eligible(
         &self,
         state: &RoutingState,
-        learnt: &TrainedModel,
+        trained: &TrainedModel,
         routes: &[u32],
     ) -> Result<bool, Failure> {
-        let owners = learnt.agents(&state.asked.directory);
+        let owners = trained.agents(&state.input.directory);
         let agents = routes.iter().map(|route| owners.agent(*route));
         let Some(agents) = agents.collect::<Option<Vec<&Arc<Agent>>>>() else {
             return Ok(false);
         };
-        let is_old = |agent: &&Arc<Agent>| agent.card.deprecated().is_some();
-        if agents.iter().any(is_old) {
+        let is_deprecated = |agent: &&Arc<Agent>| agent.card.deprecated().is_some();
+        if agents.iter().any(is_deprecated) {
             return Ok(false);
         }
         let eligible = self.eligible(state, &agents)?;
         Ok(!eligible.contains(&false))
     }
 
-    /// What the search finds among the agents that the caller may be led to; none
-    /// where that would take long, and may not.
+    /// Searches the eligible agents. Returns `None` if that would block and blocking is not allowed.
     pub(super) fn search(&self, state: &mut RoutingState) -> Result<Option<Found>, Failure> {
         let encoder = self.parts.evidence.encoder().map(str::to_owned);
         if self.parts.evidence.has_encoder() && !state.may_block {
@@ -128,26 +130,26 @@ impl Routing {
         }
         let query = self.sentence(state);
         let encoder = query.as_ref().and(encoder);
-        let asked = &state.asked;
+        let input = &state.input;
         let mut limit = CANDIDATES;
         let mut found = loop {
-            let hits = asked.directory.search(&asked.text, query.as_ref(), limit);
+            let hits = input.directory.search(&input.text, query.as_ref(), limit);
             let agents: Vec<&Arc<Agent>> = hits.iter().map(|(agent, _)| *agent).collect();
             let eligible = self.eligible(state, &agents)?;
             if is_enough(&hits, &eligible, limit) {
-                break left(hits, &eligible);
+                break retain_eligible(hits, &eligible);
             }
             if !state.may_block {
                 return Ok(None);
             }
-            limit = limit.saturating_mul(FURTHER);
+            limit = limit.saturating_mul(LIMIT_GROWTH);
         };
-        merge_successors(&asked.directory, &mut found, |a, b| {
+        merge_successors(&input.directory, &mut found, |a, b| {
             let by_meaning = cosine(b).total_cmp(&cosine(a));
             by_meaning.then(b.lexical.total_cmp(&a.lexical))
         });
-        found.extend(self.unfound_library(state, &found, query.is_some())?);
-        let learnt = state.learnt.as_ref();
+        found.extend(self.missing_library(state, &found, query.is_some())?);
+        let trained = state.trained.as_ref();
         let candidate = |(agent, hit): (&Arc<Agent>, Hit)| Candidate {
             agent: agent.name.clone(),
             cluster: agent.cluster.to_string(),
@@ -155,7 +157,7 @@ impl Routing {
             lexical: hit.lexical,
             coverage: hit.coverage,
             vector: hit.vector,
-            is_taught: learnt.is_some_and(|learnt| learnt.is_taught(agent)),
+            is_taught: trained.is_some_and(|trained| trained.is_taught(agent)),
         };
         Ok(Some(Found {
             candidates: found.into_iter().map(candidate).collect(),
@@ -163,12 +165,11 @@ impl Routing {
         }))
     }
 
-    /// Whoever could have been chosen if the caller might be led to them: whom the words
-    /// name, who has the conversation, whom the search and the model put forward first,
-    /// and the fallback.
+    /// Returns the agents that could have been chosen, eligible or not: exact matches, the
+    /// conversation's agent, the top results of search and classifier, and the fallback.
     pub(super) fn near(&self, state: &mut RoutingState) -> Result<Vec<Arc<Agent>>, Failure> {
         let sentence = self.sentence(state);
-        let directory = &state.asked.directory;
+        let directory = &state.input.directory;
         let found = state.evidence.search.as_ref();
         let is_found = |agent: &Agent| {
             let candidates = found.iter().flat_map(|found| &found.candidates);
@@ -178,29 +179,31 @@ impl Routing {
         };
         let mut limit = CANDIDATES;
         let mut near: BTreeMap<String, Arc<Agent>> = loop {
-            let hits = directory.search(&state.asked.text, sentence.as_ref(), limit);
-            // As far as the search went until it found somebody.
+            let hits = directory.search(&state.input.text, sentence.as_ref(), limit);
+            // Widen the limit as the search did, until it includes an eligible agent.
             if hits.len() < limit || hits.iter().any(|(agent, _)| is_found(agent)) {
                 let agents = hits.into_iter().map(|(agent, _)| Arc::clone(agent));
                 break agents.map(|agent| (agent.name.clone(), agent)).collect();
             }
-            limit = limit.saturating_mul(FURTHER);
+            limit = limit.saturating_mul(LIMIT_GROWTH);
         };
-        let holder = self.holder(&state.asked);
+        let holder = self.holder(&state.input);
         let fallback = self.parts.evidence.fallback();
         let named = holder.as_deref().into_iter().chain(fallback);
         let named = named.filter_map(|name| directory.agent(name));
-        let exact = directory.exact(&state.asked.normal).map(|(agent, _)| agent);
+        let exact = directory
+            .exact(&state.input.normalised)
+            .map(|(agent, _)| agent);
         near.extend(
             named
                 .chain(exact)
                 .map(|agent| (agent.name.clone(), Arc::clone(agent))),
         );
-        if let Some((learnt, words)) = state.learnt.as_ref().zip(state.words.as_ref()) {
+        if let Some((trained, words)) = state.trained.as_ref().zip(state.words.as_ref()) {
             let mut vectors = words.vectors.clone();
             vectors.sentence = sentence.map(|vector| vector.values().to_vec());
-            let ranked = learnt.router.rank(&vectors, RANKED).unwrap_or_default();
-            let routes = &learnt.model.tables.routes;
+            let ranked = trained.router.rank(&vectors, RANKED).unwrap_or_default();
+            let routes = &trained.model.tables.routes;
             let routes = ranked
                 .iter()
                 .filter_map(|one| routes.get(one.route as usize));
@@ -212,14 +215,14 @@ impl Routing {
 
     /// `l-gent` with scores of zero, if the search missed it and the caller may use it. The
     /// router sends it questions about the agents, whatever their scores.
-    fn unfound_library<'a>(
+    fn missing_library<'a>(
         &self,
         state: &'a RoutingState,
         found: &[(&Arc<Agent>, Hit)],
         has_vector: bool,
     ) -> Result<Option<(&'a Arc<Agent>, Hit)>, Failure> {
         let is_found = found.iter().any(|(agent, _)| agent.name == LIBRARY);
-        let Some(library) = state.asked.directory.agent(LIBRARY).filter(|_| !is_found) else {
+        let Some(library) = state.input.directory.agent(LIBRARY).filter(|_| !is_found) else {
             return Ok(None);
         };
         let hit = Hit {
@@ -234,18 +237,21 @@ impl Routing {
     }
 }
 
-/// Those of a list that are eligible.
-pub(super) fn left<T>(all: Vec<T>, eligible: &[bool]) -> Vec<T> {
+/// Keeps the items whose flag in `eligible` is set.
+pub(super) fn retain_eligible<T>(all: Vec<T>, eligible: &[bool]) -> Vec<T> {
     let judged = all.into_iter().zip(eligible);
-    judged.filter(|(_, is)| **is).map(|(one, _)| one).collect()
+    judged
+        .filter(|(_, is_eligible)| **is_eligible)
+        .map(|(one, _)| one)
+        .collect()
 }
 
-/// Whether enough are left of the best `limit` by words, and of those by meaning, or the
-/// search has found everybody.
+/// Whether the top `limit` hits, both by BM25 and by cosine, contain enough eligible agents or
+/// exhaust the matches.
 fn is_enough(hits: &[(&Arc<Agent>, Hit)], eligible: &[bool], limit: usize) -> bool {
-    let struck = eligible.iter().filter(|is| !**is).count();
-    let is_far = limit >= FAR && struck < hits.len();
-    if is_far || struck + ENOUGH <= limit {
+    let ineligible = eligible.iter().filter(|is_eligible| !**is_eligible).count();
+    let is_wide = limit >= WIDE_LIMIT && ineligible < hits.len();
+    if is_wide || ineligible + ELIGIBLE_MIN <= limit {
         return true;
     }
     let is_enough_by = |score: fn(&Hit) -> f32| {
@@ -253,9 +259,10 @@ fn is_enough(hits: &[(&Arc<Agent>, Hit)], eligible: &[bool], limit: usize) -> bo
         let mut first: Vec<(f32, bool)> = scores.zip(eligible.iter().copied()).collect();
         first.sort_by(|(a, _), (b, _)| b.total_cmp(a));
         first.truncate(limit);
-        // Whoever has nothing in common with the question is nobody to look for.
-        let is_all = first.len() < limit || first.last().is_none_or(|(score, _)| *score <= 0.0);
-        is_all || first.iter().filter(|(_, is)| *is).count() >= ENOUGH
+        // A score of zero means that there are no further matches.
+        let is_exhausted =
+            first.len() < limit || first.last().is_none_or(|(score, _)| *score <= 0.0);
+        is_exhausted || first.iter().filter(|(_, is_eligible)| *is_eligible).count() >= ELIGIBLE_MIN
     };
     is_enough_by(|hit| hit.lexical) && is_enough_by(cosine)
 }
@@ -264,34 +271,37 @@ fn cosine(hit: &Hit) -> f32 {
     hit.vector.unwrap_or_default()
 }
 
-/// Of an agent and those that it takes over from only the one that is ahead stays: all of
-/// them lead to it, so they are one answer, and not several that nothing tells apart.
+/// Keeps only the best of an agent and its deprecated predecessors. They all lead to the same
+/// responder, so they must not split the probability.
 pub(super) fn merge_successors<'a, T>(
     directory: &'a Directory,
     found: &mut Vec<(&'a Arc<Agent>, T)>,
     best_first: impl Fn(&T, &T) -> Ordering,
 ) {
-    let is_old = |agent: &Agent| agent.card.deprecated().is_some();
-    if !found.iter().any(|(agent, _)| is_old(agent)) {
+    let is_deprecated = |agent: &Agent| agent.card.deprecated().is_some();
+    if !found.iter().any(|(agent, _)| is_deprecated(agent)) {
         return;
     }
     found.sort_by(|(a, one), (b, other)| {
-        let successor_first = is_old(a).cmp(&is_old(b));
+        let successor_first = is_deprecated(a).cmp(&is_deprecated(b));
         best_first(one, other).then(successor_first)
     });
-    let mut ahead: HashMap<&'a str, &'a str> = HashMap::new();
+    let mut best_by_responder: HashMap<&'a str, &'a str> = HashMap::new();
     found.retain(|&(agent, _)| {
-        let heir = successor(directory, agent).unwrap_or(agent);
-        *ahead.entry(&heir.name).or_insert(&agent.name) == agent.name
+        let replacement = successor(directory, agent).unwrap_or(agent);
+        *best_by_responder
+            .entry(&replacement.name)
+            .or_insert(&agent.name)
+            == agent.name
     });
 }
 
-/// Whether the same agent answers for both of these, as of an agent and its successor.
+/// Whether the same agent answers for both names, as for an agent and its successor.
 pub(super) fn is_same_responder(directory: &Directory, one: &str, other: &str) -> bool {
     let responder = |name: &str| {
         let agent = directory.agent(name)?;
-        let heir = successor(directory, agent).unwrap_or(agent);
-        Some(heir.name.as_str())
+        let replacement = successor(directory, agent).unwrap_or(agent);
+        Some(replacement.name.as_str())
     };
     responder(one).is_some_and(|name| responder(other) == Some(name))
 }
@@ -305,7 +315,7 @@ mod tests {
     use kgents_types::Payload;
     use serde_json::json;
 
-    /// `new` takes over from `old`, and `other` has nothing to do with them.
+    /// `new` is the successor of `old`, and `other` is unrelated.
     fn directory() -> (tempfile::TempDir, Arc<Directory>) {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
@@ -336,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn of_an_agent_and_its_successor_the_one_ahead_stands_for_both() {
+    fn only_the_better_of_an_agent_and_its_successor_is_kept() {
         let (_dir, directory) = directory();
         let cases: [(&[(&str, f32)], &str); 5] = [
             (&[("old", 0.5), ("new", 0.49), ("other", 0.1)], "old other"),
@@ -356,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_and_its_successor_are_one_and_nobody_else_is() {
+    fn only_an_agent_and_its_successor_share_a_responder() {
         let (_dir, directory) = directory();
         for (one, other, expected) in [
             ("old", "new", true),
@@ -375,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_looked_further_where_the_first_are_nearly_all_struck_out() {
+    fn the_search_widens_when_too_few_hits_are_eligible() {
         let (_dir, directory) = directory();
         let agent = directory.agent("other").unwrap();
         let hit = |lexical, cosine| Hit {
@@ -385,7 +395,7 @@ mod tests {
             coverage: 0.0,
             vector: Some(cosine),
         };
-        // So many by words and so many by meaning, with how many of each are left.
+        // Limit, lexical and semantic hits, how many of each are eligible, and the result.
         let cases = [
             (32, (32, 32), (32, 32), true),
             (32, (32, 32), (6, 6), true),
@@ -394,15 +404,16 @@ mod tests {
             (32, (1, 32), (1, 0), false),
             (32, (31, 31), (0, 0), true),
             (256, (256, 256), (1, 0), false),
-            (FAR, (FAR, FAR), (1, 0), true),
-            (FAR, (FAR, FAR), (0, 0), false),
+            (WIDE_LIMIT, (WIDE_LIMIT, WIDE_LIMIT), (1, 0), true),
+            (WIDE_LIMIT, (WIDE_LIMIT, WIDE_LIMIT), (0, 0), false),
         ];
         for (limit, (words, meanings), (words_left, meanings_left), expected) in cases {
             let by_words = (0..words).map(|at| (hit(1.0, 0.0), at < words_left));
             let by_meaning = (0..meanings).map(|at| (hit(0.0, 0.5), at < meanings_left));
             let all = by_words.chain(by_meaning);
-            let (hits, eligible): (Vec<_>, Vec<bool>) =
-                all.map(|(hit, is)| ((agent, hit), is)).unzip();
+            let (hits, eligible): (Vec<_>, Vec<bool>) = all
+                .map(|(hit, is_eligible)| ((agent, hit), is_eligible))
+                .unzip();
             let case = (words, meanings, words_left, meanings_left);
             assert_eq!(is_enough(&hits, &eligible, limit), expected, "{case:?}");
         }

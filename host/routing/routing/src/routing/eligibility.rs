@@ -10,50 +10,49 @@ use kgents_exchange::principal::Principal;
 use kgents_types::Failure;
 use std::sync::Arc;
 
-/// What a caller must be allowed of an agent that it is led to.
+/// The actions that a caller must be allowed on an agent to be routed to it.
 pub const NEEDED: [Action; 3] = [Action::List, Action::Route, Action::Invoke];
-/// Agents that the policies are asked about at once: they have a second for an answer.
+/// Agents per policy query, which must finish within a second.
 const POLICY_BATCH: usize = 1_000;
 
-/// Said of a successor that is not there, or not for the caller to see.
-const MISSING: &str = "there is no successor that you may see";
+/// The phrase for a successor that is missing or hidden from the caller.
+const MISSING: &str = "has no successor that you may see";
 
-/// An agent that the words name or fit best, and to which the caller is not led all the same.
+/// An agent that the request names or matches best, but cannot be routed to.
 pub(super) struct SkippedAgent {
     /// Its name.
     pub(super) agent: String,
     /// Why, in a phrase.
     pub(super) why: String,
-    /// Whether policies say so.
+    /// Whether a policy is the cause.
     pub(super) is_denied: bool,
 }
 
 impl RoutingState {
-    /// The agent that has the conversation, where others than its caller refuted it for
-    /// these words. It is weighed all the same: without it the rest would seem surer than
-    /// they are, and end the conversation of somebody who never complained.
+    /// Returns the conversation's agent if only other callers excluded it for this text. It stays a
+    /// candidate: otherwise the rest would be overconfident, and end the conversation of a caller who
+    /// never complained.
     pub(super) fn refuted_by_others(&self) -> Option<&str> {
-        let (words, who) = (&self.asked.normal, self.asked.who.svid());
+        let (words, principal) = (&self.input.normalised, self.input.principal.svid());
         let holder = &*self.evidence.conversation.as_ref()?.as_ref()?.agent;
-        let own = self.rejections.own(words, who);
-        let is_own = own.is_some_and(|own| own.instead_of.as_deref() == Some(holder));
-        (!is_own && self.rejections.rejects(words, holder)).then_some(holder)
+        let own = self.overrides.own(words, principal);
+        let is_own_feedback = own.is_some_and(|own| own.instead_of.as_deref() == Some(holder));
+        (!is_own_feedback && self.overrides.rejects(words, holder)).then_some(holder)
     }
 }
 
 impl Routing {
-    /// The agent that the very words name, if the caller is not led to it; none where they
-    /// may not see it either.
+    /// Returns the agent whose name is the request text, if the caller may see it but not use it.
     pub(super) fn skipped_agent(
         &self,
-        asked: &RoutingInput,
+        input: &RoutingInput,
     ) -> Result<Option<SkippedAgent>, Failure> {
-        let mut named = asked.directory.exact(&asked.normal);
+        let mut named = input.directory.exact(&input.normalised);
         let Some((agent, _)) = named.find(|(_, via)| *via == Via::Name) else {
             return Ok(None);
         };
-        let asks = NEEDED.map(|action| PolicyRequest::new(action, Resource::Agent(agent)));
-        let answers = judge(&*self.parts.policy, &asked.who, &asks)?;
+        let requests = NEEDED.map(|action| PolicyRequest::new(action, Resource::Agent(agent)));
+        let answers = judge(&*self.parts.policy, &input.principal, &requests)?;
         let [list, route, invoke] = answers.as_slice() else {
             return Ok(None);
         };
@@ -77,67 +76,66 @@ impl Routing {
         }))
     }
 
-    /// An agent that the caller might have been led to, had it not been refuted for these words.
+    /// Returns an agent that the caller could use, but that is excluded for this text.
     pub(super) fn refuted(&self, state: &RoutingState) -> Result<Option<String>, Failure> {
-        let asked = &state.asked;
-        let names = state.rejections.of(&asked.normal).iter();
+        let input = &state.input;
+        let names = state.overrides.of(&input.normalised).iter();
         let agents: Vec<_> = names
-            .filter_map(|name| asked.directory.agent(name))
+            .filter_map(|name| input.directory.agent(name))
             .collect();
-        let usable = self.usable(asked, &agents)?;
+        let usable = self.usable(input, &agents)?;
         let first = agents.into_iter().zip(usable).find(|(_, is)| *is);
         Ok(first.map(|(agent, _)| agent.name.clone()))
     }
 
-    /// Which of these the caller may see, be routed to and call, and that do not fail
-    /// their probes.
+    /// Returns for each agent whether it is permitted and not failing its probes.
     pub(super) fn usable(
         &self,
-        asked: &RoutingInput,
+        input: &RoutingInput,
         agents: &[&Arc<Agent>],
     ) -> Result<Vec<bool>, Failure> {
-        let mut usable = self.permitted(asked, agents)?;
+        let mut usable = self.permitted(input, agents)?;
         for (is_usable, agent) in usable.iter_mut().zip(agents) {
             *is_usable &= agent.status() != Status::Failed;
         }
         Ok(usable)
     }
 
-    /// The same by the policies alone.
+    /// Returns for each agent whether the policies allow all [`NEEDED`] actions.
     pub(super) fn permitted(
         &self,
-        asked: &RoutingInput,
+        input: &RoutingInput,
         agents: &[&Arc<Agent>],
     ) -> Result<Vec<bool>, Failure> {
-        // Most questions name nobody.
+        // The common case for the exact stage.
         if agents.is_empty() {
             return Ok(Vec::new());
         }
         let policy = &self.parts.policy;
         let authz_cache = self
             .authz_caches
-            .of(asked.who.policy_key(), policy.generation());
+            .of(input.principal.policy_key(), policy.generation());
         let known: Vec<Option<bool>> = agents
             .iter()
             .map(|agent| authz_cache.allows(agent.number()))
             .collect();
         let mut judged = Vec::new();
         if known.contains(&None) {
-            let open = agents
+            let uncached = agents
                 .iter()
                 .zip(&known)
                 .filter(|(_, known)| known.is_none());
-            let asks: Vec<PolicyRequest<'_>> = open
+            let requests: Vec<PolicyRequest<'_>> = uncached
                 .flat_map(|(agent, _)| {
                     NEEDED.map(|action| PolicyRequest::new(action, Resource::Agent(agent)))
                 })
                 .collect();
-            judged = judge(&**policy, &asked.who, &asks)?;
+            judged = judge(&**policy, &input.principal, &requests)?;
         }
         let mut judged = judged.chunks(NEEDED.len());
         let permitted = agents.iter().zip(known).map(|(agent, known)| {
             known.unwrap_or_else(|| {
-                // An answer that is missing allows nothing.
+                // A missing answer denies.
                 let answers = judged.next().unwrap_or_default();
                 let allowed =
                     answers.len() == NEEDED.len() && answers.iter().all(|answer| answer.allowed);
@@ -148,82 +146,80 @@ impl Routing {
         Ok(permitted.collect())
     }
 
-    /// Whether the policies are known to keep some agent from the caller.
-    pub(super) fn hides(&self, asked: &RoutingInput) -> bool {
+    /// Whether any agent is known to be denied to the caller.
+    pub(super) fn hides(&self, input: &RoutingInput) -> bool {
         let generation = self.parts.policy.generation();
         self.authz_caches
-            .of(asked.who.policy_key(), generation)
+            .of(input.principal.policy_key(), generation)
             .hides()
     }
 
-    /// Which of these a question may be led to that does not name them: usable, not
-    /// refuted for these words, and neither is the successor that would answer instead.
-    /// Who has such a one may fail its probes: only its card is needed.
+    /// Returns for each agent whether it may be a candidate. It must be permitted and not failing, and
+    /// neither it nor its successor may be excluded for this text. An agent with a usable successor
+    /// may be failing, since only its card is needed.
     pub(super) fn eligible(
         &self,
         state: &RoutingState,
         agents: &[&Arc<Agent>],
     ) -> Result<Vec<bool>, Failure> {
-        let refuted = state.rejections.of(&state.asked.normal);
+        let refuted = state.overrides.of(&state.input.normalised);
         let mut eligible = match state.refuted_by_others() {
-            None => self.eligible_but(&state.asked, refuted, agents)?,
+            None => self.eligible_excluding(&state.input, refuted, agents)?,
             Some(holder) => {
                 let others = refuted.iter().filter(|name| ***name != *holder);
-                self.eligible_but(&state.asked, &others.cloned().collect::<Vec<_>>(), agents)?
+                self.eligible_excluding(&state.input, &others.cloned().collect::<Vec<_>>(), agents)?
             }
         };
         self.keep_side(state, agents, &mut eligible);
         Ok(eligible)
     }
 
-    /// The same where these are the agents that are refuted.
-    pub(super) fn eligible_but(
+    /// Checks eligibility against an explicit list of excluded agents, in any cluster.
+    pub(super) fn eligible_excluding(
         &self,
-        asked: &RoutingInput,
+        input: &RoutingInput,
         refuted: &[Box<str>],
         agents: &[&Arc<Agent>],
     ) -> Result<Vec<bool>, Failure> {
-        let mut eligible = self.permitted(asked, agents)?;
+        let mut eligible = self.permitted(input, agents)?;
         let is_refuted = |agent: &Agent| refuted.iter().any(|name| **name == *agent.name);
         for (is_eligible, agent) in eligible.iter_mut().zip(agents) {
             *is_eligible = *is_eligible
                 && !is_refuted(agent)
-                && asked.without.as_ref() != Some(&agent.name)
-                && match self.usable_successor(asked, agent)? {
-                    Some(heir) => !is_refuted(heir),
+                && input.without.as_ref() != Some(&agent.name)
+                && match self.usable_successor(input, agent)? {
+                    Some(replacement) => !is_refuted(replacement),
                     None => agent.status() != Status::Failed,
                 };
         }
         Ok(eligible)
     }
 
-    /// Who answers in the place of a deprecated agent: its successor, if that is usable.
-    /// Without one the agent answers as long as it is there.
+    /// Returns a deprecated agent's successor, if it is usable. Otherwise the agent itself answers.
     pub(super) fn usable_successor<'a>(
         &self,
-        asked: &'a RoutingInput,
+        input: &'a RoutingInput,
         agent: &Agent,
     ) -> Result<Option<&'a Arc<Agent>>, Failure> {
-        let Some(heir) = successor(&asked.directory, agent) else {
+        let Some(replacement) = successor(&input.directory, agent) else {
             return Ok(None);
         };
-        let usable = self.usable(asked, &[heir])?;
-        Ok(usable.contains(&true).then_some(heir))
+        let usable = self.usable(input, &[replacement])?;
+        Ok(usable.contains(&true).then_some(replacement))
     }
 
-    /// Why a deprecated agent answers itself, in a phrase. A successor that the caller may
-    /// not see is as one that is missing.
+    /// Explains why a deprecated agent answers itself. A hidden successor is reported as missing.
     pub(super) fn no_successor_reason(
         &self,
-        asked: &RoutingInput,
+        input: &RoutingInput,
         agent: &Agent,
     ) -> Result<String, Failure> {
-        let chain: Vec<&Arc<Agent>> = succession(&asked.directory, agent).collect();
-        let asks = chain.iter().map(|one| Resource::Agent(one));
-        let asks: Vec<PolicyRequest<'_>> = asks
+        let chain: Vec<&Arc<Agent>> = succession(&input.directory, agent).collect();
+        let requests = chain.iter().map(|one| Resource::Agent(one));
+        let requests: Vec<PolicyRequest<'_>> = requests
             .map(|one| PolicyRequest::new(Action::List, one))
             .collect();
-        let answers = judge(&*self.parts.policy, &asked.who, &asks)?;
+        let answers = judge(&*self.parts.policy, &input.principal, &requests)?;
         let last = chain.last().filter(|_| answers.iter().all(|a| a.allowed));
         let names_none = |old: &Deprecation| old.successor.is_none();
         let why = match last {
@@ -231,30 +227,30 @@ impl Routing {
                 "names no successor".to_owned()
             }
             Some(last) if last.card.deprecated().is_some() && chain.len() == CHAIN_MAX => {
-                format!("its successors are a circle, or more than {CHAIN_MAX}")
+                format!("its chain of successors is circular or longer than {CHAIN_MAX}")
             }
             Some(last) if last.card.deprecated().is_some() => MISSING.to_owned(),
             Some(last) if last.status() == Status::Failed => {
                 format!("its successor `{}` fails its probes", last.name)
             }
-            Some(last) => format!("policies keep you from its successor `{}`", last.name),
+            Some(last) => format!("policies deny you its successor `{}`", last.name),
             None => MISSING.to_owned(),
         };
         Ok(format!("`{}` is deprecated, and {why}", agent.name))
     }
 }
 
-/// The policies' answers to all of these, however many they are.
+/// Evaluates any number of policy requests, in batches.
 fn judge(
     policy: &dyn Policy,
-    who: &Principal,
-    asks: &[PolicyRequest<'_>],
+    principal: &Principal,
+    requests: &[PolicyRequest<'_>],
 ) -> Result<Vec<PolicyDecision>, Failure> {
-    let mut judged = Vec::with_capacity(asks.len());
-    for some in asks.chunks(POLICY_BATCH * NEEDED.len()) {
-        let mut answers = policy.judge(who, some)?;
-        // One that is missing must not move those after it to other agents.
-        answers.resize_with(some.len(), PolicyDecision::none);
+    let mut judged = Vec::with_capacity(requests.len());
+    for batch in requests.chunks(POLICY_BATCH * NEEDED.len()) {
+        let mut answers = policy.judge(principal, batch)?;
+        // Pad with denials, so that a missing answer does not shift later ones to other agents.
+        answers.resize_with(batch.len(), PolicyDecision::none);
         judged.append(&mut answers);
     }
     Ok(judged)
@@ -265,7 +261,7 @@ mod tests {
     use super::*;
     use parking_lot::Mutex;
 
-    /// Allows everything, but leaves the last answer out. Notes how much it was asked.
+    /// Allows everything but omits the last answer. Records the batch sizes.
     #[derive(Default)]
     struct Short(Mutex<Vec<usize>>);
 
@@ -273,14 +269,14 @@ mod tests {
         fn judge(
             &self,
             _: &Principal,
-            asks: &[PolicyRequest<'_>],
+            requests: &[PolicyRequest<'_>],
         ) -> Result<Vec<PolicyDecision>, Failure> {
-            self.0.lock().push(asks.len());
+            self.0.lock().push(requests.len());
             let allowed = PolicyDecision {
                 allowed: true,
                 ..PolicyDecision::none()
             };
-            Ok(vec![allowed; asks.len() - 1])
+            Ok(vec![allowed; requests.len() - 1])
         }
 
         fn generation(&self) -> u64 {
@@ -295,9 +291,9 @@ mod tests {
     #[test]
     fn the_policies_are_asked_about_a_thousand_agents_at_once() {
         let policy = Short::default();
-        let who = Principal::parse("spiffe://mesh.local/users/ada", "mesh.local").unwrap();
-        let asks = vec![PolicyRequest::new(Action::Route, Resource::Mesh); 7_500];
-        let judged = judge(&policy, &who, &asks).unwrap();
+        let principal = Principal::parse("spiffe://mesh.local/users/ada", "mesh.local").unwrap();
+        let requests = vec![PolicyRequest::new(Action::Route, Resource::Mesh); 7_500];
+        let judged = judge(&policy, &principal, &requests).unwrap();
         assert_eq!(*policy.0.lock(), [3_000, 3_000, 1_500]);
         let denied = judged.iter().enumerate().filter(|(_, one)| !one.allowed);
         let denied: Vec<usize> = denied.map(|(at, _)| at).collect();

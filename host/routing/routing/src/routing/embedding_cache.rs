@@ -7,10 +7,10 @@ use crate::route_cache::Scope;
 use kgents_exchange::ports::Catalog;
 use std::convert::Infallible;
 
-/// Questions whose vectors are kept, of 2 to 50 KB each with their token vectors.
+/// Number of cached embeddings. Each takes 2 to 50 KB with its token vectors.
 const QUESTIONS: usize = 256;
 
-/// By scope too: how soon an answer comes tells nobody what others have asked.
+/// Keyed by scope as well as text, so that timing does not reveal other callers' questions.
 pub(super) struct EmbeddingCache(
     quick_cache::sync::Cache<(Scope, String), kgents_directory::QueryEmbedding>,
 );
@@ -26,19 +26,19 @@ impl EmbeddingCache {
         self.0.clear();
     }
 
-    /// What the encoder makes of a question. Waits for who is asking it the same.
+    /// Returns a question's embedding, waiting for an identical request in flight.
     pub(super) fn of(
         &self,
-        asked: &RoutingInput,
-        evidence: &dyn Catalog,
+        input: &RoutingInput,
+        catalog: &dyn Catalog,
     ) -> kgents_directory::QueryEmbedding {
-        if asked.key.is_none() || !evidence.has_encoder() {
-            return evidence.question(&asked.text);
+        if input.key.is_none() || !catalog.has_encoder() {
+            return catalog.question(&input.text);
         }
-        let key = (asked.scope, asked.text.clone());
-        let encode = || Ok::<_, Infallible>(evidence.question(&asked.text));
+        let key = (input.scope, input.text.clone());
+        let encode = || Ok::<_, Infallible>(catalog.question(&input.text));
         let Ok(sentence) = self.0.get_or_insert_with(&key, encode);
-        // Those who waited have the failure; who comes next tries again.
+        // Do not cache a failure: the waiters share it, and the next request retries.
         if sentence.degraded.is_some() {
             self.0.remove(&key);
         }

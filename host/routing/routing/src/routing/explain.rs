@@ -3,7 +3,7 @@
 //! decision.
 
 use super::eligibility::SkippedAgent;
-use super::pipeline::RUNGS;
+use super::pipeline::STAGES;
 use super::routed::method_name;
 use super::{Routing, RoutingState, undecided};
 use kgents_engine::deciders::router::{
@@ -41,17 +41,17 @@ struct StageReport {
     evidence: Value,
 }
 
-/// The stage that weighs the agents of other clusters.
+/// Name of the stage that considers the agents of other clusters.
 pub(super) const FEDERATED: &str = "federated";
 
 impl Explanation {
-    /// With that stage, before the fallback.
+    /// Inserts the federated stage before the fallback.
     pub(super) fn with_federated(mut self, decided: bool, says: &str, remote: &Decision) -> Self {
         if decided {
             self.rungs
                 .iter_mut()
                 .for_each(|stage| stage.decided = false);
-            self.otherwise = vec!["a local match above `thresholds.prefer_local`, or above the remote score times `thresholds.locality_penalty`: it would stay in this cluster".to_owned()];
+            self.otherwise = vec!["with a local match above `thresholds.prefer_local`, or above the remote score times `thresholds.locality_penalty`: routed within this cluster".to_owned()];
         }
         let mut evidence = json!(remote);
         round(&mut evidence);
@@ -67,28 +67,34 @@ impl Explanation {
 }
 
 impl Routing {
-    /// Explains a decision for which every rung's evidence was gathered; `passed` is whom
-    /// the words name in vain.
+    /// Explains a decision. The evidence of every stage must be present. `skipped` is an agent that
+    /// the request names but cannot use.
     pub(super) fn explain(
         &self,
         state: &RoutingState,
         decision: &Decision,
-        passed: Option<&SkippedAgent>,
+        skipped: Option<&SkippedAgent>,
     ) -> Result<Explanation, Failure> {
         let question = self.question(state);
-        let rungs = RUNGS.map(|rung| self.stage_report(&question, state, rung));
+        let rungs = STAGES.map(|rung| self.stage_report(&question, state, rung));
         let mut rungs = rungs.into_iter().collect::<Result<Vec<StageReport>, _>>()?;
-        // Not sure enough to leave a conversation is overruled by a rung further on.
-        let by = method_name(decision);
-        for before in rungs.iter_mut().take_while(|report| report.rung != by) {
+        // An earlier stage that would have decided alone was overruled, as by a conversation.
+        let deciding_stage = method_name(decision);
+        for before in rungs
+            .iter_mut()
+            .take_while(|report| report.rung != deciding_stage)
+        {
             before.decided = false;
         }
-        let is_nobody = no_evidence_reason(&state.evidence, Rung::Exact).is_some();
-        if let Some((exact, passed)) = rungs.first_mut().zip(passed.filter(|_| is_nobody)) {
-            exact.says.clone_from(&passed.why);
+        let has_no_exact_match = no_evidence_reason(&state.evidence, Rung::Exact).is_some();
+        if let Some((exact, skipped)) = rungs
+            .first_mut()
+            .zip(skipped.filter(|_| has_no_exact_match))
+        {
+            exact.says.clone_from(&skipped.why);
         }
         Ok(Explanation {
-            accept: rounded(state.asked.accept),
+            accept: rounded(state.input.accept),
             rungs,
             otherwise: self.otherwise(&question, state, decision)?,
         })
@@ -102,12 +108,12 @@ impl Routing {
     ) -> Result<StageReport, Failure> {
         let all = &state.evidence;
         let mut evidence = empty_evidence();
-        // Which agents share the words as a name counts for every rung.
+        // Every stage needs to know which agents share the request as a name.
         evidence.exact.clone_from(&all.exact);
         match rung {
             Rung::Exact => {}
             Rung::Rule => evidence.rule.clone_from(&all.rule),
-            // Whoever has it keeps it, unless those below are sure of somebody else.
+            // Whether a conversation continues depends on all later stages.
             Rung::Conversation => {
                 evidence = Evidence {
                     rule: Some(None),
@@ -122,58 +128,59 @@ impl Routing {
         }
         let decision = self.decision(question, &evidence)?;
         let by_name = decision.method == Method::Exact;
-        let is_its_own = (rung == Rung::Exact) == by_name;
+        let is_this_stage = (rung == Rung::Exact) == by_name;
         let mut decided = match rung {
-            Rung::Fallback => decision.agent.is_some() && is_its_own,
+            Rung::Fallback => decision.agent.is_some() && is_this_stage,
             Rung::Conversation => decision.method == Method::Conversation,
-            _ => !decision.fallback && is_its_own,
+            _ => !decision.fallback && is_this_stage,
         };
         let mut overruled = "";
         if rung == Rung::Search && decided {
-            // The search does not overrule the classifier on whom that was taught.
+            // The search cannot overrule the classifier for an agent trained on examples.
             evidence.classifier.clone_from(&all.classifier);
             decided = !self.decision(question, &evidence)?.fallback;
             if !decided {
-                overruled = "; the classifier, which knows it by examples, is not sure";
+                overruled =
+                    "; overruled by the classifier, which was trained on this agent's examples";
             }
         }
         let says = match no_evidence_reason(all, rung).filter(|_| !decided) {
-            Some(_) if rung == Rung::Classifier && state.learnt.is_none() => {
-                "nothing is learnt from the cards yet".to_owned()
+            Some(_) if rung == Rung::Classifier && state.trained.is_none() => {
+                "the classifier is not trained yet".to_owned()
             }
-            Some(_) if rung == Rung::Classifier && state.asked.is_model_stale => {
+            Some(_) if rung == Rung::Classifier && state.input.is_model_stale => {
                 "the classifier is being trained on a new or changed card".to_owned()
             }
-            Some(silent) => silent.to_owned(),
-            None if by_name && rung != Rung::Exact => "the name had decided".to_owned(),
-            None if rung == Rung::Similar && !decided => unlike(all),
+            Some(reason) => reason.to_owned(),
+            None if by_name && rung != Rung::Exact => "skipped: an exact match decided".to_owned(),
+            None if rung == Rung::Similar && !decided => dissimilar_reason(all),
             None => format!("{}{overruled}", decision.reason),
         };
         Ok(StageReport {
-            rung: rung_name(rung),
+            rung: stage_name(rung),
             decided,
             says,
             evidence: evidence_json(all, rung),
         })
     }
 
-    /// What would have changed the answer.
+    /// Lists the changes that would lead to a different decision.
     fn otherwise(
         &self,
         question: &Question,
         state: &RoutingState,
         decision: &Decision,
     ) -> Result<Vec<String>, Failure> {
-        // Whoever was chosen, its successor answers.
+        // Report the successor, if the chosen agent has one.
         let chosen = state.chosen(decision);
         let (decision, _) = self.responder(decision.clone(), state)?;
         let mut otherwise = Vec::new();
-        let remembered = matches!(
+        let is_from_context = matches!(
             decision.method,
             Method::Rule | Method::Cache | Method::Similar | Method::Conversation
         );
-        if remembered {
-            let anew = Evidence {
+        if is_from_context {
+            let fresh = Evidence {
                 rule: Some(None),
                 conversation: Some(None),
                 cache: Some(None),
@@ -182,44 +189,45 @@ impl Routing {
             };
             let without = match decision.method {
                 Method::Rule => "without the rule",
-                _ => "decided anew",
+                _ => "as a new request",
             };
-            let (anew, _) = self.responder(self.decision(question, &anew)?, state)?;
-            otherwise.push(format!("{without}, it would be {}", by_whom(&anew)));
+            let (fresh, _) = self.responder(self.decision(question, &fresh)?, state)?;
+            otherwise.push(format!("{without}: {}", describe(&fresh)));
         }
         match (&decision.agent, decision.method) {
             (Some(_), Method::Exact) => {
-                otherwise.push("other words: then what they mean decides".to_owned());
+                otherwise
+                    .push("with any other text: routed by meaning, not by exact match".to_owned());
             }
             (Some(agent), _) if !decision.fallback => {
                 if !matches!(decision.method, Method::Rule | Method::Conversation) {
-                    let sure = rounded(self.surest(question, state, &decision)?);
+                    let confidence = rounded(self.highest_threshold(question, state, &decision)?);
                     otherwise.push(format!(
-                        "`thresholds.accept` above {sure}: it would refuse `{agent}`"
+                        "with `thresholds.accept` above {confidence}: not routed to `{agent}`"
                     ));
                 }
                 if let Some(old) = chosen.filter(|chosen| chosen != agent) {
                     otherwise.push(format!(
-                        "without `{agent}`, it is for the deprecated `{old}`"
+                        "without `{agent}`: routed to the deprecated `{old}`"
                     ));
                 } else if let Some(next) = decision.alternatives.first() {
-                    let next_sure = rounded(next.confidence);
+                    let next_confidence = rounded(next.confidence);
                     otherwise.push(format!(
-                        "without `{agent}`, `{}` came next at {next_sure}",
+                        "without `{agent}`: the next best is `{}` at {next_confidence}",
                         next.agent
                     ));
                 }
             }
             _ => {
                 if let Some(near) = decision.alternatives.first() {
-                    let near_sure = rounded(near.confidence);
+                    let near_confidence = rounded(near.confidence);
                     otherwise.push(format!(
-                        "`thresholds.accept` at {near_sure} or below: it would take `{}`",
+                        "with `thresholds.accept` at {near_confidence} or below: routed to `{}`",
                         near.agent
                     ));
                 }
                 otherwise.push(
-                    "an example in these words: on the card of whoever should answer, or by \
+                    "with this text as an example: add it to the right agent's card, or run \
                      `kgents router feedback ID --wrong --should-be AGENT`"
                         .to_owned(),
                 );
@@ -228,24 +236,24 @@ impl Routing {
         Ok(otherwise)
     }
 
-    /// The highest threshold at which the same agent answers: a rung further on may be surer
-    /// than the first that decides.
-    fn surest(
+    /// Returns the highest threshold at which the same agent answers. A later stage may be more
+    /// confident than the one that decided.
+    fn highest_threshold(
         &self,
         question: &Question,
         state: &RoutingState,
         first: &Decision,
     ) -> Result<f32, Failure> {
-        let (mut question, mut sure) = (question.clone(), first.confidence);
-        for _ in RUNGS {
-            question.accept = sure.next_up();
+        let (mut question, mut confidence) = (question.clone(), first.confidence);
+        for _ in STAGES {
+            question.accept = confidence.next_up();
             let (next, _) = self.responder(self.decision(&question, &state.evidence)?, state)?;
-            if next.agent != first.agent || next.confidence <= sure {
+            if next.agent != first.agent || next.confidence <= confidence {
                 break;
             }
-            sure = next.confidence;
+            confidence = next.confidence;
         }
-        Ok(sure)
+        Ok(confidence)
     }
 
     fn decision(&self, question: &Question, evidence: &Evidence) -> Result<Decision, Failure> {
@@ -278,68 +286,71 @@ fn is_unscored(candidate: &Candidate) -> bool {
     candidate.lexical == 0.0 && candidate.vector.is_none_or(|cosine| cosine == 0.0)
 }
 
-/// What is to be said of a rung that has nothing to say.
+/// Returns the message for a stage that found nothing; `None` if it has evidence.
 fn no_evidence_reason(all: &Evidence, rung: Rung) -> Option<&'static str> {
-    let is_silent = |is_empty: bool, says| is_empty.then_some(says);
+    let if_empty = |is_empty: bool, reason| is_empty.then_some(reason);
     match rung {
-        Rung::Exact => is_silent(
+        Rung::Exact => if_empty(
             all.exact.as_ref().is_none_or(Vec::is_empty),
-            "no agent, alias or skill is called that, and no operator's example settles it",
+            "the request matches no agent name, alias, skill id or operator's example",
         ),
-        Rung::Rule => is_silent(
+        Rung::Rule => if_empty(
             all.rule.as_ref().is_none_or(Option::is_none),
-            "no rule leads it anywhere that this caller may go",
+            "no rule routes this request to an agent that you may use",
         ),
-        Rung::Conversation => is_silent(
+        Rung::Conversation => if_empty(
             all.conversation.as_ref().is_none_or(Option::is_none),
-            "no conversation, or nobody who has it",
+            "no active conversation",
         ),
-        Rung::Cache => is_silent(
+        Rung::Cache => if_empty(
             all.cache.as_ref().is_none_or(Option::is_none),
-            "not decided before",
+            "no cached decision",
         ),
-        Rung::Similar => is_silent(
+        Rung::Similar => if_empty(
             all.similar.as_ref().is_none_or(Option::is_none),
-            "no paraphrase of what was decided before",
+            "no cached decision for a similar request",
         ),
-        Rung::Classifier => is_silent(
+        Rung::Classifier => if_empty(
             all.classifier.as_ref().is_none_or(Option::is_none),
-            "nothing that was learnt from the cards comes near",
+            "the classifier has no candidate",
         ),
-        Rung::Search => is_silent(
+        Rung::Search => if_empty(
             all.search
                 .as_ref()
                 .is_none_or(|found| found.candidates.iter().all(is_unscored)),
-            "no skill has a word or a meaning in common with it",
+            "no skill matches by keyword or by meaning",
         ),
-        Rung::Fallback => is_silent(
+        Rung::Fallback => if_empty(
             all.fallback.as_ref().is_none_or(Option::is_none),
             "no fallback is configured for this caller",
         ),
     }
 }
 
-/// Why the nearest decided text did not decide.
-fn unlike(all: &Evidence) -> String {
+/// Explains why the most similar cached text did not decide.
+fn dissimilar_reason(all: &Evidence) -> String {
     let Some(near) = all.similar.iter().flatten().next() else {
         return String::new();
     };
     format!(
-        "the nearest question before went to `{}`: cosine {:.2} of {:.2}, and {:.2} of {:.2} \
-         that this one goes there too",
+        "the most similar cached request went to `{}`: cosine {:.2} (minimum {:.2}), \
+         probability {:.2} (minimum {:.2}) that this one belongs there too",
         near.agent, near.cosine, near.cosine_min, near.probability, near.probability_min
     )
 }
 
-fn by_whom(decision: &Decision) -> String {
-    let sure = rounded(decision.confidence);
+fn describe(decision: &Decision) -> String {
+    let confidence = rounded(decision.confidence);
     match &decision.agent {
-        Some(agent) => format!("`{agent}` by {} at {sure}", method_name(decision)),
-        None => "nobody".to_owned(),
+        Some(agent) => format!(
+            "routed to `{agent}` by {} at {confidence}",
+            method_name(decision)
+        ),
+        None => "no agent matches".to_owned(),
     }
 }
 
-/// A rung's evidence as JSON, numbers to four digits.
+/// Serializes a stage's evidence, with numbers rounded to four decimals.
 fn evidence_json(all: &Evidence, rung: Rung) -> Value {
     let evidence = match rung {
         Rung::Exact => serde_json::to_value(&all.exact),
@@ -353,7 +364,7 @@ fn evidence_json(all: &Evidence, rung: Rung) -> Value {
     };
     let mut evidence = evidence.unwrap_or_default();
     round(&mut evidence);
-    // A name of the contract, where Rust's is capitalised.
+    // Use the WIT spelling rather than the Rust variant's.
     if let Some(Value::String(tier)) = evidence.get_mut("tier") {
         tier.make_ascii_lowercase();
     }
@@ -374,7 +385,7 @@ fn round(value: &mut Value) {
     }
 }
 
-const fn rung_name(rung: Rung) -> &'static str {
+const fn stage_name(rung: Rung) -> &'static str {
     match rung {
         Rung::Exact => "exact",
         Rung::Rule => "rule",

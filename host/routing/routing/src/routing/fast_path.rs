@@ -11,103 +11,107 @@ use kgents_engine::deciders::router::{Among, Question, Rung, Settled, Similar, S
 use kgents_types::Failure;
 
 impl Routing {
-    /// Gathers the rung *similar*, and decides by what the model makes of the question, or
-    /// tells what else is needed; the judgement is evidence then. None where the router has
-    /// to be asked the long way.
+    /// Gathers the `similar` stage, then classifies and decides in one call. If the router needs more
+    /// evidence, the classifier's result is kept. Returns `None` if the stages must run one by one.
     pub(super) fn fast_path(
         &self,
         question: &Question,
         state: &mut RoutingState,
     ) -> Result<Option<Step>, Failure> {
-        let is_here = self.parts.router.origin() != Origin::Remote;
-        let learnt = state
-            .learnt
+        let is_in_process = self.parts.router.origin() != Origin::Remote;
+        let trained = state
+            .trained
             .clone()
-            .filter(|_| is_here && !state.asked.is_model_stale);
-        let is_by_words = |learnt: &TrainedModel| learnt.model.tables.sentences.is_none();
-        let is_by_words = learnt.as_deref().is_some_and(is_by_words);
+            .filter(|_| is_in_process && !state.input.is_model_stale);
+        let is_static_only = |trained: &TrainedModel| trained.model.tables.sentences.is_none();
+        let is_static_only = trained.as_deref().is_some_and(is_static_only);
         if state.evidence.similar.is_none() {
-            let is_alone = state.evidence.conversation == Some(None);
-            if let Some(learnt) = learnt.as_deref().filter(|_| is_by_words && is_alone) {
-                if let Some(near) = self.nearest(state)? {
-                    return self.fast_path_with_similar(near, question, state, learnt);
+            let has_no_conversation = state.evidence.conversation == Some(None);
+            if let Some(trained) = trained
+                .as_deref()
+                .filter(|_| is_static_only && has_no_conversation)
+            {
+                if let Some((similar, served)) = self.nearest(state)? {
+                    return self.fast_path_with_similar(similar, &served, question, state, trained);
                 }
                 state.evidence.similar = Some(None);
             } else {
                 self.gather(Rung::Similar, state, &mut None)?;
             }
         }
-        // A paraphrase is not to wait for the sentence encoder, and one that is weighed already
-        // not to be weighed again: its agent may go by the name of who has the conversation.
-        let may_settle = state.evidence.similar == Some(None) && (is_by_words || state.may_block);
-        let Some(learnt) = learnt.filter(|_| may_settle) else {
+        // With `similar` evidence, take the slow path: a paraphrase should not wait for the sentence
+        // encoder, nor be scored again, since its agent may have been renamed to the conversation's.
+        let may_settle =
+            state.evidence.similar == Some(None) && (is_static_only || state.may_block);
+        let Some(trained) = trained.filter(|_| may_settle) else {
             return Ok(None);
         };
-        let settled = self.settle(question, state, &learnt)?;
+        let settled = self.settle(question, state, &trained)?;
         Ok(settled.and_then(|settled| state.step_of(settled)))
     }
 
-    /// The same beside the nearest text that was decided, which is weighed in that call too.
+    /// The fast path with a similar cached text, which is scored in the same call.
     fn fast_path_with_similar(
         &self,
-        (similar, before): (Similar, Served),
+        similar: Similar,
+        cached: &Served,
         question: &Question,
         state: &mut RoutingState,
-        learnt: &TrainedModel,
+        trained: &TrainedModel,
     ) -> Result<Option<Step>, Failure> {
         state.evidence.similar = Some(Some(similar));
-        let Some(settled) = self.settle(question, state, learnt)? else {
+        let Some(settled) = self.settle(question, state, trained)? else {
             state.evidence.similar = None;
             return Ok(None);
         };
-        // Few questions need that text's alternatives, and these twelve names would take a tenth
-        // of the others' time: who does is decided again with them.
-        let is_likened = settled.routes.is_empty();
-        let alternatives = is_likened.then(|| state.alternatives(before.decided()));
+        // Passing the cached alternatives would slow every request by a tenth, and few need them.
+        // A request that the `similar` stage accepts is decided again with them.
+        let is_similar_accepted = settled.routes.is_empty();
+        let alternatives = is_similar_accepted.then(|| state.alternatives(cached.decided()));
         if let Some(Some(similar)) = &mut state.evidence.similar {
             similar.probability = settled.share.unwrap_or_default();
             similar.alternatives = alternatives;
         }
-        if is_likened {
+        if is_similar_accepted {
             return Ok(None);
         }
         Ok(state.step_of(settled))
     }
 
-    /// Among the routes that the caller may be led to; none where those of the first are too
-    /// few, and where the model fails: that is told of where it is asked by itself.
+    /// Classifies and decides among the eligible routes. Returns `None` if too few of the top routes
+    /// are eligible, or the model fails; the slow path then reports the failure.
     fn settle(
         &self,
         question: &Question,
         state: &mut RoutingState,
-        learnt: &TrainedModel,
+        trained: &TrainedModel,
     ) -> Result<Option<Settled>, Failure> {
-        let vectors = self.vectors(state, learnt);
-        let model = &learnt.router;
+        let vectors = self.vectors(state, trained);
+        let model = &trained.router;
         let settle =
             |state: &RoutingState, among| model.settle(question, &state.evidence, &vectors, &among);
-        // Mostly the caller may be led to all of the best, and asking afterwards is sooner.
-        if !self.hides(&state.asked)
+        // Usually all top routes are eligible, and checking afterwards is faster.
+        if !self.hides(&state.input)
             && let Ok(settled) = settle(state, Among::Best(RANKED))
-            && self.are_all_eligible(state, learnt, &settled.routes)?
+            && self.are_all_eligible(state, trained, &settled.routes)?
         {
             return Ok(Some(settled));
         }
         let Ok(ranked) = model.rank(&vectors, RANKED) else {
             return Ok(None);
         };
-        let ranked = self.among(state, learnt, ranked, RANKED)?;
+        let ranked = self.among(state, trained, ranked, RANKED)?;
         Ok(ranked.and_then(|ranked| settle(state, Among::These(ranked)).ok()))
     }
 }
 
 impl RoutingState {
-    /// What comes after a judgement, which is kept where more is needed.
+    /// Returns the next step, and stores the classifier's result if more evidence is needed.
     fn step_of(&mut self, settled: Settled) -> Option<Step> {
         match &settled.step {
             Step::Need(_) => self.evidence.classifier = Some(settled.classified),
-            // As evidence they are weighed as one.
-            Step::Decided(decision) if self.is_divided(decision) => return None,
+            // The slow path merges them before deciding.
+            Step::Decided(decision) if self.splits_holder(decision) => return None,
             Step::Decided(_) => {}
         }
         Some(settled.step)

@@ -7,33 +7,32 @@ use kgents_history::{Record, Sealed};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 
-/// What was asked, without its words, and what decided it.
+/// A routing request's inputs and outcome.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RouteRecord {
-    /// Name of the audit event of the first that asked it.
+    /// Name of the audit event of the first such request.
     pub event: String,
-    /// SPIFFE id of the caller, which policies go by; empty for the anonymous one.
+    /// The caller's SPIFFE id, for policy evaluation; empty if anonymous.
     pub who: String,
-    /// Whether it had words at all.
+    /// Whether the request had any text.
     pub has_words: bool,
     /// The threshold, 0.0 to 1.0.
     pub accept: f32,
-    /// Where it was led.
+    /// The outcome.
     pub led: Led,
-    /// Everything the router can ask for, among the agents that the caller could be
-    /// led to. Decides the question as it was decided: that was tried.
-    #[serde(deserialize_with = "whole")]
+    /// The evidence of every stage, among the eligible agents. The writer verified that it
+    /// reproduces the outcome.
+    #[serde(deserialize_with = "complete_evidence")]
     pub evidence: Evidence,
-    /// What would be different in it if the chosen agent had not been there; none
-    /// where nobody was chosen.
+    /// The evidence that differs without the chosen agent; `None` if no agent was chosen.
     pub without: Option<Without>,
-    /// Agents that came near and that the caller could not be led to, and why.
+    /// Close candidates that were not eligible, and why.
     pub left_out: BTreeMap<String, Why>,
-    /// Of deprecated agents in the evidence, who takes over for this caller.
+    /// The successor, for this caller, of each deprecated agent in the evidence.
     pub successors: BTreeMap<String, String>,
-    /// What it was decided with.
+    /// The versions that the decision used.
     pub revisions: Revisions,
-    /// The words, where they are kept.
+    /// The encrypted text, if texts are recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<Sealed>,
 }
@@ -42,9 +41,9 @@ impl Record for RouteRecord {
     const KIND: &'static str = "question/1";
 }
 
-/// Every rung was asked: what is nothing was asked in vain, which JSON does not tell
-/// from what was not asked. So is a rung that there was not yet.
-fn whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Evidence, D::Error> {
+/// Reads `null` as "found nothing" rather than "not gathered": JSON cannot tell them apart, and every
+/// stage was gathered. A stage that is missing from an older record is read the same way.
+fn complete_evidence<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Evidence, D::Error> {
     let mut evidence = Evidence::deserialize(deserializer)?;
     evidence.rule.get_or_insert(None);
     evidence.conversation.get_or_insert(None);
@@ -55,51 +54,50 @@ fn whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Evidence, D::Erro
     Ok(evidence)
 }
 
-/// Where a question was led.
+/// The outcome of a routing request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Led {
-    /// To whom, successors counted; none when nobody was found.
+    /// The agent that answered, after any redirect to a successor; `None` if none matched.
     pub agent: Option<String>,
-    /// The rung that decided; that of the first time, where it was decided again.
+    /// The stage that decided the first such request.
     pub method: String,
     /// Calibrated probability, 0.0 to 1.0.
     pub confidence: f32,
 }
 
-/// What is different in the evidence without the chosen agent. Removing a name from
-/// a list would not do: what the model makes of the others depends on who is there.
+/// The evidence that differs without the chosen agent. Deleting its name from a list is not enough,
+/// because the classifier's confidences depend on which agents are present.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Without {
     /// The chosen agent, as the router named it.
     pub agent: String,
-    /// What the model makes of the others.
+    /// The classifier's result for the other agents.
     pub classifier: Option<Classified>,
-    /// What the search finds then, where it had found nobody else; otherwise it finds
-    /// the others as before.
+    /// The new search results, if the chosen agent was the only hit. Otherwise the other hits stand.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<Found>,
 }
 
-/// Why a caller could not be led to an agent.
+/// Why an agent was not eligible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Why {
     /// It failed its probes.
     Failing,
-    /// Somebody who may teach said that these words are not for it.
+    /// Feedback or an example file excludes it for this text.
     Refuted,
-    /// Policies did not let the caller see it, be led to it or call it.
+    /// Policies denied listing, routing to or invoking it.
     Policy,
-    /// It is deprecated, and the words were refuted for who takes over.
+    /// It is deprecated, and its successor is excluded for this text.
     Deprecated,
 }
 
-/// Revisions of what a decision rests on.
+/// The versions of a decision's inputs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revisions {
-    /// Of the registry.
+    /// The registry revision.
     pub registry: u64,
-    /// Version of the training that the model goes back to; none without a model.
+    /// Version of the model's last full training; `None` without a model.
     pub model: Option<String>,
     /// Digest of the policies' files; see [`policies`].
     pub policies: String,
@@ -108,46 +106,47 @@ pub struct Revisions {
 }
 
 impl Without {
-    /// Everybody it names, some more than once.
+    /// Yields every agent name in it, possibly with duplicates.
     pub fn agents(&self) -> impl Iterator<Item = &str> {
-        classed(self.classifier.as_ref()).chain(found(self.search.as_ref()))
+        classified_agents(self.classifier.as_ref()).chain(found(self.search.as_ref()))
     }
 }
 
-/// Everybody that evidence names, some more than once.
+/// Yields every agent name in the evidence, possibly with duplicates.
 pub fn agents(evidence: &Evidence) -> impl Iterator<Item = &str> {
-    let exact = evidence.exact.iter().flatten().map(|one| &*one.agent);
+    let exact = evidence.exact.iter().flatten().map(|entry| &*entry.agent);
     let ruled = evidence.rule.iter().flatten();
     let holder = evidence.conversation.iter().flatten();
     let similar = evidence.similar.iter().flatten();
     let fallback = evidence.fallback.iter().flatten();
     exact
-        .chain(ruled.map(|one| &*one.agent))
-        .chain(holder.map(|one| &*one.agent))
-        .chain(similar.map(|one| &*one.agent))
-        .chain(classed(evidence.classifier.iter().flatten().next()))
+        .chain(ruled.map(|entry| &*entry.agent))
+        .chain(holder.map(|entry| &*entry.agent))
+        .chain(similar.map(|entry| &*entry.agent))
+        .chain(classified_agents(
+            evidence.classifier.iter().flatten().next(),
+        ))
         .chain(found(evidence.search.as_ref()))
         .chain(fallback.map(|name| &**name))
 }
 
-/// Whether the very words are this agent's name, or the one on its card: then it answers
-/// itself, deprecated or not.
+/// Whether the request is the agent's name or display name. It then answers even if deprecated.
 pub fn is_named(evidence: &Evidence, agent: &str) -> bool {
     let mut exact = evidence.exact.iter().flatten();
-    exact.any(|one| one.agent == agent && matches!(&*one.via, "name" | "alias"))
+    exact.any(|entry| entry.agent == agent && matches!(&*entry.via, "name" | "alias"))
 }
 
-fn classed(classified: Option<&Classified>) -> impl Iterator<Item = &str> {
+fn classified_agents(classified: Option<&Classified>) -> impl Iterator<Item = &str> {
     let agents = classified.into_iter().flat_map(|all| &all.agents);
-    agents.map(|one| &*one.agent)
+    agents.map(|entry| &*entry.agent)
 }
 
 fn found(found: Option<&Found>) -> impl Iterator<Item = &str> {
     let candidates = found.into_iter().flat_map(|found| &found.candidates);
-    candidates.map(|one| &*one.agent)
+    candidates.map(|entry| &*entry.agent)
 }
 
-/// How [`Revisions::policies`] writes what [`kgents_exchange::ports::Policy::digest`] gives.
+/// Formats a [`kgents_exchange::ports::Policy::digest`] for [`Revisions::policies`].
 pub fn policies(digest: &[u8; 32]) -> String {
     hex::encode(digest)
 }

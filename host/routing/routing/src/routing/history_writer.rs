@@ -5,7 +5,7 @@
 //! A repeated request is counted, not written again.
 
 use super::history_record::{Led, Revisions, RouteRecord, Why, Without, agents, policies};
-use super::pipeline::RUNGS;
+use super::pipeline::STAGES;
 use super::routed::method_name;
 use super::{Routed, Routing, RoutingState};
 use kgents_directory::{Agent, Status};
@@ -15,19 +15,19 @@ use kgents_types::Failure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// In place of a revision of the registry: whatever it was.
-const ANY: u64 = u64::MAX;
+/// A placeholder that matches any registry revision.
+const ANY_REVISION: u64 = u64::MAX;
 
-/// Where the past is kept, and what of it. Cheap to clone.
+/// The decision history and what to record in it. Cheap to clone.
 #[derive(Clone)]
 pub struct HistoryConfig {
-    /// Where.
+    /// The history to write to.
     pub history: History,
-    /// Whether callers' words are kept as well, sealed with the caller's key.
+    /// Whether request texts are recorded too, encrypted with the caller's key.
     pub has_text: bool,
 }
 
-/// What came of a question, copied without a name or a sentence.
+/// A summary of a decision that is copied without allocating.
 struct Outcome {
     agent: Option<Arc<Agent>>,
     method: &'static str,
@@ -35,21 +35,20 @@ struct Outcome {
 }
 
 impl Routing {
-    /// Has every decision kept that [`Routing::keep`] is told of.
+    /// Enables the decision history for [`Routing::keep`].
     #[must_use]
-    pub fn keeping(mut self, keeping: HistoryConfig) -> Self {
-        self.keeping = Some(keeping);
+    pub fn keeping(mut self, config: HistoryConfig) -> Self {
+        self.history = Some(config);
         self
     }
 
-    /// Hands a decision over to history, where one is kept. Takes less than a
-    /// microsecond. An explanation is no traffic, and neither is a question without
-    /// an event.
+    /// Queues a decision for the history, if enabled, in under a microsecond. Skips explanations and
+    /// requests without an audit event.
     pub fn keep(self: &Arc<Self>, state: RoutingState, routed: &Routed) {
-        let Some(keeping) = &self.keeping else {
+        let Some(history) = &self.history else {
             return;
         };
-        if state.asked.event.is_empty() || state.asked.explain {
+        if state.input.event.is_empty() || state.input.explain {
             return;
         }
         let routing = Arc::clone(self);
@@ -58,50 +57,50 @@ impl Routing {
             method: method_name(&routed.decision),
             confidence: routed.decision.confidence,
         };
-        let note = move |book: &mut Writer| routing.write(book, state, &outcome);
-        keeping.history.note(note);
+        let note = move |writer: &mut Writer| routing.write(writer, state, &outcome);
+        history.history.note(note);
     }
 
-    fn write(&self, book: &mut Writer, mut state: RoutingState, outcome: &Outcome) {
+    fn write(&self, writer: &mut Writer, mut state: RoutingState, outcome: &Outcome) {
         let agent = outcome.agent.as_deref();
-        let question = id(book, &state, agent, ANY);
-        // From memory it is what it was. Decided anew, it may have been weighed anew.
+        let question = id(writer, &state, agent, ANY_REVISION);
+        // A cache hit repeats an earlier record. A fresh decision may differ in each revision.
         let known = match &state.evidence.cache {
             Some(Some(_)) => question,
-            _ => id(book, &state, agent, state.asked.directory.revision),
+            _ => id(writer, &state, agent, state.input.directory.revision),
         };
-        let event = std::mem::take(&mut state.asked.event);
-        if book.knows(&known) || !book.has_time() {
-            return book.again::<RouteRecord>(question, &event);
+        let event = std::mem::take(&mut state.input.event);
+        if writer.knows(&known) || !writer.has_time() {
+            return writer.again::<RouteRecord>(question, &event);
         }
         let led = Led {
             agent: agent.map(|agent| agent.name.clone()),
             method: outcome.method.to_owned(),
             confidence: outcome.confidence,
         };
-        match self.kept(&mut state, event.clone(), led) {
-            Ok(Some(mut kept)) => {
-                let keeping = self.keeping.as_ref();
+        match self.record(&mut state, event.clone(), led) {
+            Ok(Some(mut record)) => {
+                let history = self.history.as_ref();
                 // A data subject's text would outlive its erasure under the caller's key.
-                if keeping.is_some_and(|keeping| keeping.has_text)
-                    && state.asked.who.subject().is_none()
+                if history.is_some_and(|history| history.has_text)
+                    && state.input.principal.subject().is_none()
                 {
-                    kept.text = book.seal(&kept.who, &state.asked.text);
+                    record.text = writer.seal(&record.who, &state.input.text);
                 }
-                book.write(Some(question), &kept);
-                book.also_knows(known);
+                writer.write(Some(question), &record);
+                writer.also_knows(known);
             }
-            // What led there has changed since: it would tell another story.
-            Ok(None) => book.again::<RouteRecord>(question, &event),
+            // The state has changed since, so the evidence no longer reproduces the decision.
+            Ok(None) => writer.again::<RouteRecord>(question, &event),
             Err(failure) => {
                 tracing::debug!(%failure.message, "cannot record a routing request in the history; only counting it");
-                book.again::<RouteRecord>(question, &event);
+                writer.again::<RouteRecord>(question, &event);
             }
         }
     }
 
-    /// The question with all its evidence; none when that leads elsewhere by now.
-    fn kept(
+    /// Builds the record with complete evidence; `None` if that evidence gives another decision.
+    fn record(
         &self,
         state: &mut RoutingState,
         event: String,
@@ -119,7 +118,7 @@ impl Routing {
         }
         let mut evidence = state.evidence.clone();
         if decision.fallback {
-            // That it left a conversation only its words can tell, which are not there then.
+            // Only the text shows that the request left its conversation, and a replay may lack it.
             evidence.conversation = Some(None);
         }
         let left_out = self.left_out(state)?;
@@ -127,20 +126,23 @@ impl Routing {
             Some(agent) => Some(self.without(state, agent)?),
             None => None,
         };
-        let asked = &state.asked;
+        let input = &state.input;
         Ok(Some(RouteRecord {
             event,
-            who: asked.who.svid().to_owned(),
-            has_words: !asked.text.is_empty(),
-            accept: asked.accept,
+            who: input.principal.svid().to_owned(),
+            has_words: !input.text.is_empty(),
+            accept: input.accept,
             led,
             successors: self.successors(state, &evidence, without.as_ref())?,
             evidence,
             without,
             left_out,
             revisions: Revisions {
-                registry: asked.directory.revision,
-                model: state.learnt.as_ref().map(|learnt| learnt.base.to_string()),
+                registry: input.directory.revision,
+                model: state
+                    .trained
+                    .as_ref()
+                    .map(|trained| trained.base.to_string()),
                 policies: policies(&self.parts.policy.digest()),
                 encoder: self.parts.evidence.encoder().map(str::to_owned),
             },
@@ -148,29 +150,28 @@ impl Routing {
         }))
     }
 
-    /// Who takes over from the deprecated ones among those that could be chosen.
+    /// Maps each deprecated candidate to its usable successor.
     fn successors(
         &self,
         state: &RoutingState,
         evidence: &Evidence,
         without: Option<&Without>,
     ) -> Result<BTreeMap<String, String>, Failure> {
-        let asked = &state.asked;
+        let input = &state.input;
         let others = without.iter().flat_map(|without| without.agents());
         let mut successors = BTreeMap::new();
         for name in agents(evidence).chain(others) {
-            let Some(agent) = asked.directory.agent(name) else {
+            let Some(agent) = input.directory.agent(name) else {
                 continue;
             };
-            if let Some(heir) = self.usable_successor(asked, agent)? {
-                successors.insert(agent.name.clone(), heir.name.clone());
+            if let Some(replacement) = self.usable_successor(input, agent)? {
+                successors.insert(agent.name.clone(), replacement.name.clone());
             }
         }
         Ok(successors)
     }
 
-    /// Gathers what no rung was asked for. What was remembered is not looked up again:
-    /// it stands for what it was made from.
+    /// Gathers the stages that were skipped. A cache hit is replaced by the stages behind it.
     fn gather_missing(&self, state: &mut RoutingState) -> Result<(), Failure> {
         if !matches!(state.evidence.cache, Some(None)) {
             state.evidence.cache = Some(None);
@@ -178,44 +179,44 @@ impl Routing {
         }
         state.evidence.similar.get_or_insert(None);
         state.may_block = true;
-        for rung in RUNGS {
-            if !has(&state.evidence, rung) {
-                self.gather(rung, state, &mut None)?;
+        for stage in STAGES {
+            if !has(&state.evidence, stage) {
+                self.gather(stage, state, &mut None)?;
             }
         }
         Ok(())
     }
 
-    /// What would be different if this agent had not been there.
+    /// Gathers the evidence that differs without `agent`.
     fn without(&self, state: &mut RoutingState, agent: String) -> Result<Without, Failure> {
-        state.asked.without = Some(agent.clone());
+        state.input.without = Some(agent.clone());
         self.gather(Rung::Classifier, state, &mut None)?;
         let found = state.evidence.search.as_ref();
-        let is_alone = found.is_some_and(|found| {
+        let is_only_hit = found.is_some_and(|found| {
             !found.candidates.is_empty() && found.candidates.iter().all(|one| one.agent == agent)
         });
-        if is_alone {
+        if is_only_hit {
             self.gather(Rung::Search, state, &mut None)?;
         }
-        state.asked.without = None;
+        state.input.without = None;
         Ok(Without {
             agent,
             classifier: state.evidence.classifier.take().flatten(),
-            search: state.evidence.search.take().filter(|_| is_alone),
+            search: state.evidence.search.take().filter(|_| is_only_hit),
         })
     }
 
-    /// Who was left out of those whom the search and the model put forward first.
+    /// Returns the close candidates that were not eligible, and why.
     fn left_out(&self, state: &mut RoutingState) -> Result<BTreeMap<String, Why>, Failure> {
         let near = self.near(state)?;
         let near: Vec<&Arc<Agent>> = near.iter().collect();
-        let asked = &state.asked;
-        let usable = self.usable(asked, &near)?;
+        let input = &state.input;
+        let usable = self.usable(input, &near)?;
         let eligible = self.eligible(state, &near)?;
         let why = |agent: &Agent, is_usable: bool| {
             if agent.status() == Status::Failed {
                 Why::Failing
-            } else if state.rejections.rejects(&asked.normal, &agent.name) {
+            } else if state.overrides.rejects(&input.normalised, &agent.name) {
                 Why::Refuted
             } else if is_usable {
                 Why::Deprecated
@@ -231,16 +232,15 @@ impl Routing {
     }
 }
 
-/// What makes a question with its outcome one that was kept before. The scope has the
-/// caller, the policies, the thresholds and the model in it. Words that are not
-/// remembered are a question of their own each time.
-fn id(book: &Writer, state: &RoutingState, agent: Option<&Agent>, revision: u64) -> Id {
-    let Some(key) = &state.asked.key else {
-        return book.id(&[state.asked.event.as_bytes()]);
+/// Returns the id by which repeats of a request and its outcome are recognised. The scope covers the
+/// caller, policies, thresholds and model. An uncacheable text gets a new id each time.
+fn id(writer: &Writer, state: &RoutingState, agent: Option<&Agent>, revision: u64) -> Id {
+    let Some(key) = &state.input.key else {
+        return writer.id(&[state.input.event.as_bytes()]);
     };
     let holder = state.evidence.conversation.iter().flatten().next();
     let ruled = state.evidence.rule.iter().flatten().next();
-    book.id(&[
+    writer.id(&[
         key.scope().bytes(),
         key.text().as_bytes(),
         ruled.map_or("", |ruled| &ruled.agent).as_bytes(),
@@ -250,9 +250,9 @@ fn id(book: &Writer, state: &RoutingState, agent: Option<&Agent>, revision: u64)
     ])
 }
 
-/// Whether a rung was asked.
-fn has(evidence: &Evidence, rung: Rung) -> bool {
-    match rung {
+/// Whether a stage's evidence has been gathered.
+fn has(evidence: &Evidence, stage: Rung) -> bool {
+    match stage {
         Rung::Exact => evidence.exact.is_some(),
         Rung::Rule => evidence.rule.is_some(),
         Rung::Conversation => evidence.conversation.is_some(),

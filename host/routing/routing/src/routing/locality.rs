@@ -35,7 +35,7 @@ impl Default for Locality {
 }
 
 impl Routing {
-    /// The same in a federation.
+    /// Sets the preference for local agents in a federation.
     #[must_use]
     pub fn with_locality(self, locality: Locality) -> Self {
         Self { locality, ..self }
@@ -47,30 +47,30 @@ impl Routing {
         state: &RoutingState,
         local: &Routed,
     ) -> Result<bool, Failure> {
-        let asked = &state.asked;
-        Ok(!asked.directory.has_remote()
-            || (!asked.explain && self.locate(&sides(state, local))?.is_some()))
+        let input = &state.input;
+        Ok(!input.directory.has_remote()
+            || (!input.explain && self.locate(&sides(state, local))?.is_some()))
     }
 
     /// The final decision. Blocks like [`Self::decide`].
     pub(super) fn federate(&self, state: &RoutingState, local: Routed) -> Result<Routed, Failure> {
-        let asked = &state.asked;
-        let asking = RouteRequest {
-            text: &asked.text,
-            without: asked.without.as_deref(),
+        let input = &state.input;
+        let request = RouteRequest {
+            text: &input.text,
+            without: input.without.as_deref(),
             ..RouteRequest::default()
         };
-        let mut abroad = self.ask(&asked.who, &asking);
-        (abroad.asked.is_remote, abroad.asked.key) = (true, None);
-        abroad.evidence.fallback = Some(None);
-        let remote = self.decide(&mut abroad)?;
+        let mut remote_state = self.ask(&input.principal, &request);
+        (remote_state.input.is_remote, remote_state.input.key) = (true, None);
+        remote_state.evidence.fallback = Some(None);
+        let remote = self.decide(&mut remote_state)?;
 
         let twin = remote
             .agent
             .as_ref()
-            .and_then(|agent| asked.directory.agent(agent.home_name()));
+            .and_then(|agent| input.directory.agent(agent.home_name()));
         let mut twin = twin.filter(|twin| twin.status() == Status::Failed);
-        if self.permitted(asked, twin.as_slice())? != [true] {
+        if self.permitted(input, twin.as_slice())? != [true] {
             twin = None;
         }
         let mut sides = Sides {
@@ -88,7 +88,7 @@ impl Routing {
         let explanation = local
             .explanation
             .clone()
-            .map(|it| it.with_federated(is_remote, &why, &remote.decision));
+            .map(|explanation| explanation.with_federated(is_remote, &why, &remote.decision));
         if is_remote {
             let degraded = sides
                 .is_twin
@@ -103,10 +103,10 @@ impl Routing {
                 ..remote
             });
         }
-        // The remote agent that fits cannot be reached: "no agent does this" would be false.
+        // The matching remote agent is unreachable, so "no agent handles this" would be false.
         let outage = remote
             .degraded
-            .filter(|_| decision.fallback && abroad.failing.is_some());
+            .filter(|_| decision.fallback && remote_state.failing.is_some());
         if outage.is_some() {
             decision.reason = if decision.agent.is_some() {
                 format!("{why}; {}", decision.reason)
@@ -122,22 +122,22 @@ impl Routing {
         })
     }
 
-    /// Whether an agent is on the side that is being decided. A conversation stays with its
-    /// agent, wherever that is.
+    /// Whether an agent is on the side being decided, local or remote. A conversation's remote agent
+    /// counts on both sides.
     pub(super) fn is_on_side(&self, state: &RoutingState, agent: &Agent) -> bool {
-        agent.is_remote() == state.asked.is_remote
-            || (agent.is_remote() && self.holder(&state.asked).as_ref() == Some(&agent.name))
+        agent.is_remote() == state.input.is_remote
+            || (agent.is_remote() && self.holder(&state.input).as_ref() == Some(&agent.name))
     }
 
-    /// Strikes the agents of the other side, and of remote twins all but the best: a healthy one,
-    /// then one in this region.
+    /// Marks the other side's agents as ineligible. Of remote twins, keeps only the best: healthy
+    /// first, then in this region.
     pub(super) fn keep_side(
         &self,
         state: &RoutingState,
         agents: &[&Arc<Agent>],
         eligible: &mut [bool],
     ) {
-        if !state.asked.directory.has_remote() {
+        if !state.input.directory.has_remote() {
             return;
         }
         let mut best = HashMap::new();
@@ -182,7 +182,7 @@ impl Routing {
 
 fn sides(state: &RoutingState, local: &Routed) -> Sides {
     Sides {
-        text: state.asked.text.clone(),
+        text: state.input.text.clone(),
         local: local.decision.clone(),
         failed: state.failing.clone(),
         remote: None,

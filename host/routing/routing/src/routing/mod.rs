@@ -42,55 +42,55 @@ use kgents_exchange::ports::RouteRequest;
 use kgents_exchange::principal::Principal;
 use kgents_search::words::{normalise, tidy};
 use kgents_types::{Failure, FailureKind};
-use pipeline::{Gathered, named, nothing};
+use pipeline::{Gathered, named, no_evidence};
 use std::sync::Arc;
 
-/// Steps a decision may take: one for each rung and the last word.
+/// Maximum number of router calls per decision: one per stage, and one for the result.
 const STEPS_MAX: usize = 9;
 
-/// Names whose decision is kept; each some two hundred bytes.
-const NAMED: usize = 4_096;
+/// Capacity of the cache of decisions by name. Each takes about 200 bytes.
+const NAME_CACHE_ENTRIES: usize = 4_096;
 
-/// A question, with the view of the mesh in which it is decided.
+/// A routing request, with the snapshot of the mesh that it is decided in.
 pub struct RoutingInput {
-    who: Principal,
-    /// As [`tidy`] has them; a display name of several words as `normal`.
+    principal: Principal,
+    /// The text after [`tidy`]. A display name of several words is replaced by `normalised`.
     text: String,
-    /// As [`normalise`] has them.
-    normal: String,
+    /// The text after [`normalise`].
+    normalised: String,
     context: Option<String>,
-    /// Name of the rule that leads it somewhere, and where.
+    /// The name and target agent of a rule that matched the request.
     rule: Option<(String, String)>,
     explain: bool,
     directory: Arc<Directory>,
     scope: Scope,
-    /// None for words that are not remembered.
+    /// The cache key; `None` if the request is not cacheable.
     key: Option<Key>,
-    /// The threshold; the mesh's own, unless another is tried.
+    /// The confidence threshold: the mesh's, unless an evaluation overrides it.
     accept: f32,
-    /// As it came in [`RouteRequest::event`].
+    /// See [`RouteRequest::event`].
     event: String,
-    /// An agent that it is not to be led to, to see what would come of it then.
+    /// An agent to exclude, to find out where the request would go without it.
     without: Option<String>,
-    /// Whether it is decided among the agents of other clusters, and not this one's.
+    /// Whether the candidates are the agents of other clusters instead of this one.
     is_remote: bool,
     /// Whether a training is pending, and the model lacks some of the directory's cards.
     is_model_stale: bool,
 }
 
-/// What routing is made of.
+/// The dependencies and settings of [`Routing`].
 pub struct Parts {
-    /// Decides.
+    /// The router decider.
     pub router: Router,
-    /// Which agents there are, and who has which conversation.
+    /// Supplies the agents, their embeddings and the conversations.
     pub evidence: Arc<dyn ports::Catalog>,
-    /// May they?
+    /// Authorizes each candidate.
     pub policy: Arc<dyn Policy>,
-    /// What cards and people taught.
+    /// Supplies the trained classifier and the feedback.
     pub model: Arc<dyn ModelSource>,
-    /// What was decided before.
+    /// The route cache.
     pub decisions: Arc<RouteCache>,
-    /// Root of all identities here.
+    /// The mesh's SPIFFE trust domain.
     pub trust_domain: String,
     /// This cluster's name.
     pub cluster: String,
@@ -101,24 +101,24 @@ pub struct Parts {
 /// Routes questions.
 pub struct Routing {
     parts: Parts,
-    /// What the router said of a name, at a revision of the registry: the same
-    /// inputs give the same decision, and most calls name their agent.
+    /// Caches decisions by registry revision and agent name. The router is deterministic, and most
+    /// calls name their agent.
     named: quick_cache::sync::Cache<(u64, String), Decision>,
     embeddings: EmbeddingCache,
     authz_caches: AuthzCaches,
-    keeping: Option<HistoryConfig>,
+    history: Option<HistoryConfig>,
     locality: Locality,
 }
 
 impl Routing {
-    /// Puts it together.
+    /// Creates a pipeline without history or a locality preference.
     pub fn new(parts: Parts) -> Self {
         Self {
             parts,
-            named: quick_cache::sync::Cache::new(NAMED),
+            named: quick_cache::sync::Cache::new(NAME_CACHE_ENTRIES),
             embeddings: EmbeddingCache::default(),
             authz_caches: AuthzCaches::default(),
-            keeping: None,
+            history: None,
             locality: Locality::default(),
         }
     }
@@ -136,105 +136,108 @@ impl Routing {
         })
     }
 
-    /// Takes a question up.
-    pub fn ask(&self, who: &Principal, asking: &RouteRequest<'_>) -> RoutingState {
+    /// Snapshots the mesh for a request, and returns the request's initial state.
+    pub fn ask(&self, principal: &Principal, request: &RouteRequest<'_>) -> RoutingState {
         let parts = &self.parts;
         let directory = parts.evidence.directory();
-        let says = parts.model.says();
-        // After these and before the model: what is settled then, the model has learnt.
+        let feedback_digest = parts.model.says();
+        // Order matters: if nothing is pending here, the model read next reflects the two above.
         let is_settled = parts.model.is_settled();
-        let learnt = parts.model.learnt();
-        let version = learnt.as_deref().map(|learnt| learnt.version(is_settled));
-        let scope = self.scope(who, &says, version.as_deref());
-        let text = tidy(asking.text);
-        let key = Key::new(scope, &text).filter(|_| asking.without.is_none());
+        let trained = parts.model.learnt();
+        let version = trained
+            .as_deref()
+            .map(|trained| trained.version(is_settled));
+        let scope = self.scope(principal, &feedback_digest, version.as_deref());
+        let text = tidy(request.text);
+        let key = Key::new(scope, &text).filter(|_| request.without.is_none());
         let known = key.as_ref().map(|key| key.text().to_owned());
-        let lacks_cards = |learnt: &TrainedModel| !learnt.covers(directory.revision);
-        let is_model_stale = !is_settled && learnt.as_deref().is_some_and(lacks_cards);
-        let asked = RoutingInput {
-            who: who.clone(),
-            normal: known.unwrap_or_else(|| normalise(&text)),
+        let lacks_cards = |trained: &TrainedModel| !trained.covers(directory.revision);
+        let is_model_stale = !is_settled && trained.as_deref().is_some_and(lacks_cards);
+        let input = RoutingInput {
+            principal: principal.clone(),
+            normalised: known.unwrap_or_else(|| normalise(&text)),
             text,
-            context: asking.context.map(str::to_owned),
-            rule: asking
+            context: request.context.map(str::to_owned),
+            rule: request
                 .rule
                 .map(|rule| (rule.name.to_owned(), rule.agent.to_owned())),
-            explain: asking.explain,
+            explain: request.explain,
             key,
             directory,
             scope,
             accept: parts.accept,
-            event: asking.event.to_owned(),
-            without: asking.without.map(str::to_owned),
+            event: request.event.to_owned(),
+            without: request.without.map(str::to_owned),
             is_remote: false,
             is_model_stale,
         };
-        RoutingState::new(asked, learnt, parts.model.rejections())
+        RoutingState::new(input, trained, parts.model.rejections())
     }
 
-    /// What decides beside the question and the fleet.
-    fn scope(&self, who: &Principal, says: &[u8; 32], model: Option<&str>) -> Scope {
+    /// Computes the cache scope: all inputs except the question and the registry.
+    fn scope(
+        &self,
+        principal: &Principal,
+        feedback_digest: &[u8; 32],
+        model: Option<&str>,
+    ) -> Scope {
         let parts = &self.parts;
         Scope::of(&ScopeInputs {
             trust_domain: &parts.trust_domain,
             cluster: &parts.cluster,
-            who: who.policy_key(),
+            who: principal.policy_key(),
             policies: parts.policy.digest(),
             thresholds: &[parts.accept],
             encoder: parts.evidence.encoder(),
-            says,
+            says: feedback_digest,
             model,
         })
     }
 
-    /// Decides a question if that takes microseconds: by name, from memory, by what
-    /// was learnt of words alone, or by words.
+    /// Decides without blocking if it can: by name, cache, static classifier or lexical search.
+    /// Returns `None` if [`Routing::decide`] is needed.
     ///
     /// # Errors
     /// `Unavailable` when a decider fails.
     pub fn try_decide(&self, state: &mut RoutingState) -> Result<Option<Routed>, Failure> {
-        if state.asked.explain {
+        if state.input.explain {
             return Ok(None);
         }
         state.may_block = false;
         self.run(state)
     }
 
-    /// Decides a question. Takes milliseconds when an encoder has to be asked: call
-    /// it where that may block.
+    /// Decides a request. May block for milliseconds on the encoder.
     ///
     /// # Errors
     /// `Unavailable` when a decider fails.
     pub fn decide(&self, state: &mut RoutingState) -> Result<Routed, Failure> {
         state.may_block = true;
-        // Now there is time to wait for who decides the same, and for a shared store.
+        // Look up the cache again, now waiting for identical requests and the shared store.
         state.evidence.cache = None;
-        if state.asked.explain {
+        if state.input.explain {
             self.gather_all(state)?;
         }
         let routed = self.run(state)?;
         routed.ok_or_else(undecided)
     }
 
-    /// Decides a question at another threshold than the mesh's, as if nobody had asked
-    /// it before, and remembers nothing. What was gathered stays with the question, so
-    /// that the next threshold costs little. Takes milliseconds like
-    /// [`Routing::decide`].
+    /// Decides at the threshold `accept`, bypassing the cache. The evidence stays in `state`, so
+    /// further thresholds are cheap. Blocks like [`Routing::decide`].
     ///
     /// # Errors
     /// `Unavailable` when a decider fails.
     pub fn decide_at(&self, state: &mut RoutingState, accept: f32) -> Result<Routed, Failure> {
         state.may_block = true;
-        state.asked.accept = accept;
-        state.asked.key = None;
+        state.input.accept = accept;
+        state.input.key = None;
         state.evidence.cache = None;
         state.evidence.similar = None;
         let routed = self.run(state)?;
         routed.ok_or_else(undecided)
     }
 
-    /// Decides for an agent that was named; whether the caller may see or call
-    /// it is not asked here.
+    /// Routes to an agent by name. Does not check that the caller may see or call it.
     ///
     /// # Errors
     /// `UnknownAgent`; `Unavailable` when the decider fails.
@@ -254,7 +257,7 @@ impl Routing {
         };
         let evidence = Evidence {
             exact: Some(vec![named(agent, Via::Name)]),
-            ..nothing()
+            ..no_evidence()
         };
         match self.step(&question, &evidence)? {
             Step::Decided(decision) if decision.agent.as_deref() == Some(name) => {
@@ -265,8 +268,8 @@ impl Routing {
         }
     }
 
-    /// Climbs until it is decided, or until evidence is needed that may not be
-    /// gathered now.
+    /// Runs the stages until the router decides. Returns `None` if a stage would block and blocking
+    /// is not allowed.
     fn run(&self, state: &mut RoutingState) -> Result<Option<Routed>, Failure> {
         let question = self.question(state);
         let mut flight: Option<Flight<'_>> = None;
@@ -277,24 +280,24 @@ impl Routing {
                 Some(Step::Decided(decision)) => {
                     return self.routed(decision, state, flight).map(Some);
                 }
-                Some(Step::Need(rung)) => Some(rung),
+                Some(Step::Need(stage)) => Some(stage),
                 None => (state.evidence.similar == Some(None)).then_some(Rung::Classifier),
             };
         }
         for _ in 0..STEPS_MAX {
-            if let Some(rung) = next {
-                if self.gather(rung, state, &mut flight)? == Gathered::Later {
+            if let Some(stage) = next {
+                if self.gather(stage, state, &mut flight)? == Gathered::Later {
                     return Ok(None);
                 }
-                // What the search does not decide is the fallback's: to look for that is less
-                // than to go through all candidates once more.
-                if rung == Rung::Search && state.evidence.fallback.is_none() {
+                // Only the fallback can follow the search. Gathering it now is cheaper than having the
+                // router score all candidates twice.
+                if stage == Rung::Search && state.evidence.fallback.is_none() {
                     self.gather(Rung::Fallback, state, &mut flight)?;
                 }
             }
             match self.step(&question, &state.evidence)? {
                 Step::Decided(decision) => return self.routed(decision, state, flight).map(Some),
-                Step::Need(rung) => next = Some(rung),
+                Step::Need(stage) => next = Some(stage),
             }
         }
         Err(undecided())
@@ -302,9 +305,9 @@ impl Routing {
 
     fn question(&self, state: &RoutingState) -> Question {
         Question {
-            text: state.asked.text.clone(),
+            text: state.input.text.clone(),
             target: None,
-            accept: state.asked.accept,
+            accept: state.input.accept,
         }
     }
 

@@ -12,19 +12,19 @@ use kgents_engine::deciders::router::{Decision, Method, Ranked};
 use kgents_types::Failure;
 use std::sync::Arc;
 
-/// Why a decision without that agent rests on less than it should.
+/// The `degraded` note of a decision made without that agent.
 const DEGRADED: &str = "the agent that fits best fails its probes";
 
 impl Routing {
-    /// The agent that the model would accept among these routes and that cannot answer, of those
-    /// that the caller may be led to.
+    /// Returns the permitted agent that the classifier would accept, if it is failing its probes and
+    /// has no usable successor.
     pub(super) fn failing(
         &self,
         state: &mut RoutingState,
-        learnt: &TrainedModel,
+        trained: &TrainedModel,
         ranked: &[Ranked],
     ) -> Result<Option<String>, Failure> {
-        let owners = learnt.agents(&state.asked.directory);
+        let owners = trained.agents(&state.input.directory);
         let known = ranked
             .iter()
             .filter_map(|one| Some((owners.agent(one.route)?, *one)));
@@ -32,30 +32,34 @@ impl Routing {
         if !known.clone().any(|(agent, _)| is_failing(agent)) {
             return Ok(None);
         }
-        let is_refuted = |agent: &Agent| state.rejections.rejects(&state.asked.normal, &agent.name);
+        let is_refuted = |agent: &Agent| {
+            state
+                .overrides
+                .rejects(&state.input.normalised, &agent.name)
+        };
         let known = known.filter(|(agent, _)| !is_refuted(agent) && self.is_on_side(state, agent));
         let (agents, ranked): (Vec<&Arc<Agent>>, Vec<Ranked>) = known.unzip();
-        let permitted = self.permitted(&state.asked, &agents)?;
-        let ranked = super::candidates::left(ranked, &permitted);
-        // That the model fails is told of where it is asked for the decision.
-        let judged = learnt.router.judge(&self.vectors(state, learnt), &ranked);
+        let permitted = self.permitted(&state.input, &agents)?;
+        let ranked = super::candidates::retain_eligible(ranked, &permitted);
+        // The classifier stage reports a model failure.
+        let judged = trained.router.judge(&self.vectors(state, trained), &ranked);
         let best = judged
             .ok()
             .flatten()
             .and_then(|all| all.agents.into_iter().next());
-        let best = best.filter(|best| best.is_taught && best.confidence >= state.asked.accept);
-        let agent = best.and_then(|best| state.asked.directory.agent(&best.agent));
+        let best = best.filter(|best| best.is_taught && best.confidence >= state.input.accept);
+        let agent = best.and_then(|best| state.input.directory.agent(&best.agent));
         let Some(agent) = agent.filter(|agent| is_failing(agent)) else {
             return Ok(None);
         };
-        let heir = self.usable_successor(&state.asked, agent)?;
-        Ok(heir.is_none().then(|| agent.name.clone()))
+        let replacement = self.usable_successor(&state.input, agent)?;
+        Ok(replacement.is_none().then(|| agent.name.clone()))
     }
 }
 
 impl RoutingState {
-    /// That agent, where the decision was weighed without it; such a one is degraded.
-    pub(super) fn missed(&mut self, decision: &Decision) -> Option<SkippedAgent> {
+    /// Returns the failing agent if the decision was scored without it, and marks that as degraded.
+    pub(super) fn skipped_failing(&mut self, decision: &Decision) -> Option<SkippedAgent> {
         let agent = match decision.method {
             Method::Exact | Method::Rule | Method::Cache | Method::Similar => return None,
             Method::Conversation | Method::Classifier | Method::Search | Method::Fallback => {

@@ -1,6 +1,6 @@
 //! The state of one routing request, and how each stage gathers its evidence.
 
-use super::candidates::{FURTHER, RANKED, merge_successors};
+use super::candidates::{LIMIT_GROWTH, RANKED, merge_successors};
 use super::{Routing, RoutingInput};
 use crate::model::vectors;
 use crate::model::{Overrides, TrainedModel};
@@ -11,8 +11,8 @@ use kgents_engine::deciders::router::{Classified, Evidence, Named, Ruled, Rung, 
 use kgents_types::Failure;
 use std::sync::Arc;
 
-/// Every rung, in the order in which the router asks.
-pub(super) const RUNGS: [Rung; 8] = [
+/// All stages, in the router's order.
+pub(super) const STAGES: [Rung; 8] = [
     Rung::Exact,
     Rung::Rule,
     Rung::Conversation,
@@ -23,52 +23,52 @@ pub(super) const RUNGS: [Rung; 8] = [
     Rung::Fallback,
 ];
 
-/// A question with what was gathered for it so far.
+/// A routing request with the evidence gathered so far.
 pub struct RoutingState {
-    pub(super) asked: RoutingInput,
+    pub(super) input: RoutingInput,
     pub(super) evidence: Evidence,
-    /// What was learnt from the cards, as of when the question came.
-    pub(super) learnt: Option<Arc<TrainedModel>>,
-    pub(super) rejections: Arc<Overrides>,
+    /// The model as of the start of the request.
+    pub(super) trained: Option<Arc<TrainedModel>>,
+    pub(super) overrides: Arc<Overrides>,
     pub(super) words: Option<Words>,
     sentence: Option<kgents_directory::QueryEmbedding>,
-    /// What `evidence.cache` was made from.
+    /// The cache hit behind `evidence.cache`.
     pub(super) remembered: Option<Served>,
-    /// Why the answer rests on less than it should.
+    /// Why the decision has less evidence than usual.
     pub(super) degraded: Option<&'static str>,
     /// See [`Routing::failing`].
     pub(super) failing: Option<String>,
-    /// Whether evidence may be gathered that takes milliseconds.
+    /// Whether stages that take milliseconds may run.
     pub(super) may_block: bool,
 }
 
 /// The question in the static encoder.
 pub(super) struct Words {
     pub(super) vectors: Vectors,
-    /// By which it is compared with those decided before; none without a known word.
+    /// The vector for the similarity index; `None` without a known word.
     direction: Option<QuantizedVector>,
 }
 
-/// Whether a rung could be gathered.
+/// The result of gathering a stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gathered {
-    /// It is in the evidence.
+    /// The evidence is in the state.
     Done,
-    /// It takes milliseconds, and may not now.
+    /// The stage would block, and blocking is not allowed.
     Later,
 }
 
 impl RoutingState {
     pub(super) fn new(
-        asked: RoutingInput,
-        learnt: Option<Arc<TrainedModel>>,
-        rejections: Arc<Overrides>,
+        input: RoutingInput,
+        trained: Option<Arc<TrainedModel>>,
+        overrides: Arc<Overrides>,
     ) -> Self {
         Self {
-            asked,
-            evidence: nothing(),
-            learnt,
-            rejections,
+            input,
+            evidence: no_evidence(),
+            trained,
+            overrides,
             words: None,
             sentence: None,
             remembered: None,
@@ -78,9 +78,9 @@ impl RoutingState {
         }
     }
 
-    /// Whether words alone, and no vector or model, can have led to a decision.
+    /// Whether routing was purely lexical, with no model or sentence vector.
     pub(super) fn is_by_words_alone(&self) -> bool {
-        self.learnt.is_none() && self.sentence.as_ref().is_none_or(|s| s.vector.is_none())
+        self.trained.is_none() && self.sentence.as_ref().is_none_or(|s| s.vector.is_none())
     }
 
     /// Whether the sentence encoder gave a vector.
@@ -88,21 +88,21 @@ impl RoutingState {
         self.sentence.as_ref().is_some_and(|s| s.vector.is_some())
     }
 
-    /// The question's direction in the static encoder, for those alike to come.
+    /// The question's vector for the similarity index.
     pub(super) fn direction(&self) -> Option<&QuantizedVector> {
         self.words.as_ref()?.direction.as_ref()
     }
 }
 
 impl Routing {
-    /// Gathers one rung's evidence.
+    /// Gathers one stage's evidence.
     pub(super) fn gather<'a>(
         &'a self,
-        rung: Rung,
+        stage: Rung,
         state: &mut RoutingState,
         flight: &mut Option<Flight<'a>>,
     ) -> Result<Gathered, Failure> {
-        match rung {
+        match stage {
             Rung::Exact => match self.exact(state)? {
                 Some(named) => state.evidence.exact = Some(named),
                 None => return Ok(Gathered::Later),
@@ -125,8 +125,7 @@ impl Routing {
         Ok(Gathered::Done)
     }
 
-    /// Gathers at once what the router would ask for up to the cache, in its order, so that
-    /// it need not be asked for each.
+    /// Gathers the stages up to the cache in the router's order, which saves a router call for each.
     pub(super) fn gather_quick<'a>(
         &'a self,
         state: &mut RoutingState,
@@ -135,7 +134,7 @@ impl Routing {
         if state.evidence.rule.is_none() {
             self.gather(Rung::Rule, state, flight)?;
         }
-        if state.asked.normal.is_empty() {
+        if state.input.normalised.is_empty() {
             return Ok(());
         }
         if state.evidence.exact.is_none()
@@ -156,26 +155,26 @@ impl Routing {
         Ok(())
     }
 
-    /// Gathers every rung, for an explanation.
+    /// Gathers every stage, for an explanation.
     pub(super) fn gather_all(&self, state: &mut RoutingState) -> Result<(), Failure> {
-        for rung in RUNGS {
-            // Dropped at once: an explanation is not remembered.
-            self.gather(rung, state, &mut None)?;
+        for stage in STAGES {
+            // An explanation is not cached, so any flight is dropped.
+            self.gather(stage, state, &mut None)?;
         }
         Ok(())
     }
 
-    /// Whom the words name; none where that would take long, and may not.
+    /// Gathers the exact matches. Returns `None` if that would block and blocking is not allowed.
     fn exact(&self, state: &mut RoutingState) -> Result<Option<Vec<Named>>, Failure> {
-        let directory = Arc::clone(&state.asked.directory);
+        let directory = Arc::clone(&state.input.directory);
         let Some(found) = self.named_agents(state, &directory)? else {
             return Ok(None);
         };
-        let asked = &state.asked;
+        let input = &state.input;
         let agents: Vec<&Arc<Agent>> = found.iter().map(|(agent, _)| *agent).collect();
-        let usable = self.usable(asked, &agents)?;
+        let usable = self.usable(input, &agents)?;
         let eligible = self.eligible(state, &agents)?;
-        // Who says an agent's name wants that one. Other names are what its card says.
+        // An agent's own name always wins. Names from its card can be overridden by feedback.
         let is_name = |via: &Via| *via == Via::Name;
         let judged = found.into_iter().zip(usable.into_iter().zip(eligible));
         let kept = judged.filter(|((_, via), (usable, fits))| match via {
@@ -184,53 +183,55 @@ impl Routing {
             _ => *fits,
         });
         let mut kept: Vec<(&Arc<Agent>, Via)> = kept.map(|(found, _)| found).collect();
-        // An agent and its successor that share a skill are one, and not to be told apart.
+        // An agent and its successor that share a skill count as one match.
         merge_successors(&directory, &mut kept, |a, b| is_name(b).cmp(&is_name(a)));
         let kept = kept.into_iter().map(|(agent, via)| named(agent, via));
         let mut all: Vec<Named> = kept.collect();
-        all.extend(self.settled_by_words(state)?);
+        all.extend(self.assigned_agent(state)?);
         Ok(Some(all))
     }
 
-    /// The agent that operators' files, or else whoever asks, give these very words to, if
-    /// the caller may be led there.
-    fn settled_by_words(&self, state: &RoutingState) -> Result<Option<Named>, Failure> {
-        let asked = &state.asked;
-        let said = &state.rejections;
-        let (name, via) = match said.settled(&asked.normal) {
+    /// Returns the eligible agent that this exact text is assigned to, by an operator's example file
+    /// or else by the caller's own feedback.
+    fn assigned_agent(&self, state: &RoutingState) -> Result<Option<Named>, Failure> {
+        let input = &state.input;
+        let overrides = &state.overrides;
+        let (name, via) = match overrides.settled(&input.normalised) {
             Some(name) => (Some(name), Via::Example),
-            None => (self.own(state), Via::Feedback),
+            None => (self.own_assignment(state), Via::Feedback),
         };
-        let Some(agent) = name.and_then(|name| asked.directory.agent(name)) else {
+        let Some(agent) = name.and_then(|name| input.directory.agent(name)) else {
             return Ok(None);
         };
         let eligible = self.eligible(state, &[agent])?;
         Ok(eligible.contains(&true).then(|| named(agent, via)))
     }
 
-    /// The agent that the caller gave these very words to. An operator's rule goes before
-    /// that. A follow-up's words mean something else in each conversation, so there it
-    /// counts only against the agent that was said to be wrong.
-    fn own<'a>(&self, state: &'a RoutingState) -> Option<&'a str> {
-        let asked = &state.asked;
-        let own = state.rejections.own(&asked.normal, asked.who.svid())?;
+    /// Returns the agent that the caller's own feedback assigned this text to, unless a rule matched.
+    /// A follow-up means something different in each conversation, so there the feedback applies only
+    /// against the agent that it called wrong.
+    fn own_assignment<'a>(&self, state: &'a RoutingState) -> Option<&'a str> {
+        let input = &state.input;
+        let own = state
+            .overrides
+            .own(&input.normalised, input.principal.svid())?;
         let is_wrong = |holder: String| own.instead_of.as_deref() == Some(&*holder);
-        let is_meant = asked.context.is_none() || self.holder(asked).is_some_and(is_wrong);
-        let is_meant = is_meant && asked.rule.is_none();
-        own.agent.as_deref().filter(|_| is_meant)
+        let applies = input.context.is_none() || self.holder(input).is_some_and(is_wrong);
+        let applies = applies && input.rule.is_none();
+        own.agent.as_deref().filter(|_| applies)
     }
 
-    /// Where a rule leads it, if the caller may go there; no feedback undoes it.
+    /// Returns the rule's target, if it is eligible. Feedback cannot override a rule.
     fn rule(&self, state: &RoutingState) -> Result<Option<Ruled>, Failure> {
-        let asked = &state.asked;
-        let Some((rule, agent)) = &asked.rule else {
+        let input = &state.input;
+        let Some((rule, agent)) = &input.rule else {
             return Ok(None);
         };
-        let Some(agent) = asked.directory.agent(agent) else {
+        let Some(agent) = input.directory.agent(agent) else {
             return Ok(None);
         };
-        let refuted = state.rejections.by_files(&asked.normal);
-        let eligible = self.eligible_but(asked, refuted, &[agent])?;
+        let refuted = state.overrides.by_files(&input.normalised);
+        let eligible = self.eligible_excluding(input, refuted, &[agent])?;
         Ok(eligible.contains(&true).then(|| Ruled {
             agent: agent.name.clone(),
             cluster: agent.cluster.to_string(),
@@ -238,107 +239,107 @@ impl Routing {
         }))
     }
 
-    /// What the model makes of it among the agents that the caller may be led to;
-    /// none where that would take long, and may not.
+    /// Classifies the request among the eligible agents. Returns `None` if that would block and
+    /// blocking is not allowed.
     pub(super) fn classifier(
         &self,
         state: &mut RoutingState,
     ) -> Result<Option<Option<Classified>>, Failure> {
-        let Some(learnt) = state.learnt.clone() else {
+        let Some(trained) = state.trained.clone() else {
             return Ok(Some(None));
         };
-        let is_with_sentences = learnt.model.tables.sentences.is_some();
+        let is_with_sentences = trained.model.tables.sentences.is_some();
         if is_with_sentences && !state.may_block {
             return Ok(None);
         }
-        let vectors = self.vectors(state, &learnt);
+        let vectors = self.vectors(state, &trained);
         let mut limit = RANKED;
         let ranked = loop {
-            let ranked = match learnt.router.rank(&vectors, limit) {
-                Ok(ranked) => self.among(state, &learnt, ranked, limit)?,
-                Err(error) => return Ok(Some(self.not_judged(state, &error))),
+            let ranked = match trained.router.rank(&vectors, limit) {
+                Ok(ranked) => self.among(state, &trained, ranked, limit)?,
+                Err(error) => return Ok(Some(self.classifier_failed(state, &error))),
             };
             match ranked {
                 Some(ranked) => break ranked,
-                None if state.may_block => limit = limit.saturating_mul(FURTHER as u32),
+                None if state.may_block => limit = limit.saturating_mul(LIMIT_GROWTH as u32),
                 None => return Ok(None),
             }
         };
-        match learnt.router.judge(&vectors, &ranked) {
+        match trained.router.judge(&vectors, &ranked) {
             Ok(classified) => Ok(Some(classified)),
-            Err(error) => Ok(Some(self.not_judged(state, &error))),
+            Err(error) => Ok(Some(self.classifier_failed(state, &error))),
         }
     }
 
-    /// The question in the static encoder.
-    pub(super) fn in_words<'a>(
+    /// Encodes the question with the static encoder, once.
+    pub(super) fn static_vectors<'a>(
         &self,
         state: &'a mut RoutingState,
-        learnt: &TrainedModel,
+        trained: &TrainedModel,
     ) -> &'a mut Words {
-        let text = &state.asked.text;
+        let text = &state.input.text;
         state.words.get_or_insert_with(|| {
-            let vectors = vectors(learnt.model.vectors(text, None));
+            let vectors = vectors(trained.model.vectors(text, None));
             let direction = QuantizedVector::of(&vectors.words);
             Words { vectors, direction }
         })
     }
 
-    /// The probability, by the words alone, that it goes where a similar text went.
+    /// Returns the static classifier's probability that the question is for a similar text's agent.
     pub(super) fn share(&self, state: &mut RoutingState, similar: &Similar) -> f32 {
-        let Some((learnt, words)) = state.learnt.as_ref().zip(state.words.as_ref()) else {
+        let Some((trained, words)) = state.trained.as_ref().zip(state.words.as_ref()) else {
             return 0.0;
         };
         let agent = (&*similar.agent, &*similar.cluster);
-        let share = learnt.router.share(&words.vectors, agent);
+        let share = trained.router.share(&words.vectors, agent);
         share.unwrap_or_else(|error| {
-            self.not_judged(state, &error);
+            self.classifier_failed(state, &error);
             0.0
         })
     }
 
-    /// The question in all encoders that the model has a say of.
-    pub(super) fn vectors(&self, state: &mut RoutingState, learnt: &TrainedModel) -> Vectors {
-        let mut vectors = self.in_words(state, learnt).vectors.clone();
-        if learnt.model.tables.sentences.is_some() {
+    /// Encodes the question with every encoder that the model uses.
+    pub(super) fn vectors(&self, state: &mut RoutingState, trained: &TrainedModel) -> Vectors {
+        let mut vectors = self.static_vectors(state, trained).vectors.clone();
+        if trained.model.tables.sentences.is_some() {
             let sentence = self.sentence(state);
             vectors.sentence = sentence.map(|vector| vector.values().to_vec());
         }
         vectors
     }
 
-    /// The search still decides when the model does not.
-    fn not_judged(
+    /// Logs a classifier failure and marks the decision as degraded. The search can still decide.
+    fn classifier_failed(
         &self,
         state: &mut RoutingState,
         error: &kgents_engine::Error,
     ) -> Option<Classified> {
         tracing::warn!(code = error.code(), %error, "classifier query failed");
-        state.degraded = Some("what was learnt from the cards could not be asked");
+        state.degraded = Some("the classifier is unavailable");
         None
     }
 
-    /// The question's vector in the sentence encoder, which is asked once.
+    /// Encodes the question with the sentence encoder, once.
     pub(super) fn sentence(&self, state: &mut RoutingState) -> Option<Embedding> {
-        let encode = || self.embeddings.of(&state.asked, &*self.parts.evidence);
+        let encode = || self.embeddings.of(&state.input, &*self.parts.evidence);
         let sentence = state.sentence.get_or_insert_with(encode);
         state.degraded = state.degraded.or(sentence.degraded);
         sentence.vector.clone()
     }
 
     fn fallback(&self, state: &RoutingState) -> Result<Option<String>, Failure> {
-        let asked = &state.asked;
+        let input = &state.input;
         let name = self.parts.evidence.fallback();
-        let Some(agent) = name.and_then(|name| asked.directory.agent(name)) else {
+        let Some(agent) = name.and_then(|name| input.directory.agent(name)) else {
             return Ok(None);
         };
-        // It takes what nobody does, also where it was refuted as the answer.
-        let eligible = self.eligible_but(asked, &[], &[agent])?;
+        // The fallback applies even if feedback excluded it for this text.
+        let eligible = self.eligible_excluding(input, &[], &[agent])?;
         Ok(eligible.contains(&true).then(|| agent.name.clone()))
     }
 }
 
-pub(super) const fn nothing() -> Evidence {
+pub(super) const fn no_evidence() -> Evidence {
     Evidence {
         exact: None,
         rule: None,

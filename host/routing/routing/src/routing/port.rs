@@ -17,11 +17,11 @@ impl Routing {
     /// `Unavailable` when a decider fails or the mesh is shutting down.
     pub async fn resolve(
         self: Arc<Self>,
-        who: &Principal,
-        asking: &RouteRequest<'_>,
+        principal: &Principal,
+        request: &RouteRequest<'_>,
     ) -> Result<Routed, Failure> {
         let span = tracing::debug_span!("router.resolve");
-        let mut state = self.ask(who, asking);
+        let mut state = self.ask(principal, request);
         let quick = span.in_scope(|| self.try_decide(&mut state))?;
         let local = match quick {
             Some(routed) if self.stays_local(&state, &routed)? => {
@@ -53,10 +53,10 @@ impl Router for Routing {
 
     fn route<'a>(
         self: Arc<Self>,
-        who: &'a Principal,
-        asking: &'a RouteRequest<'a>,
+        principal: &'a Principal,
+        request: &'a RouteRequest<'a>,
     ) -> BoxFuture<'a, Result<Route, Failure>> {
-        Box::pin(async move { self.resolve(who, asking).await.map(Route::from) })
+        Box::pin(async move { self.resolve(principal, request).await.map(Route::from) })
     }
 }
 

@@ -21,29 +21,29 @@ pub struct Routed {
     pub decision: Decision,
     /// The chosen agent.
     pub agent: Option<Arc<Agent>>,
-    /// The deprecated agent from which that one takes over.
+    /// The deprecated agent that `agent` replaces.
     pub instead_of: Option<String>,
     /// The policies' answer for the chosen agent.
     pub judgement: PolicyDecision,
     /// Revision of the registry in which it was decided.
     pub revision: u64,
-    /// Encoder whose vectors it rests on; `None` where words alone, or a name, decided.
+    /// The encoder that was used; `None` if lexical search or a name decided.
     pub encoder: Option<Arc<str>>,
-    /// Why it rests on less than it should, in a sentence.
+    /// Why the decision had less evidence than usual.
     pub degraded: Option<&'static str>,
-    /// The agent that the very words name, where nobody was found because policies keep
-    /// the caller from asking it, and let them see it.
+    /// The agent that the request names, if routing failed because the caller may see it but not
+    /// use it.
     pub denied: Option<String>,
-    /// Whether it leaves a conversation for nobody, or for who takes what nobody takes.
+    /// Whether the request leaves its conversation for the fallback agent, or for no agent.
     pub ends_conversation: bool,
     /// Whether an agent of another cluster was chosen over this cluster's.
     pub is_federated: bool,
-    /// What every rung said, where that was asked for.
+    /// The result of every stage, if requested.
     pub explanation: Option<Explanation>,
 }
 
 impl RoutingState {
-    /// Whom a decision of the router chose, before any successor took over.
+    /// Returns the agent that the router chose, before any redirect to a successor.
     pub(super) fn chosen(&self, decision: &Decision) -> Option<String> {
         let remembered = self.evidence.cache.iter().flatten().next();
         let remembered = remembered.filter(|_| decision.method == Method::Cache);
@@ -53,31 +53,30 @@ impl RoutingState {
 }
 
 impl Routing {
-    /// What follows from a decision: whose it is now, whether policy lets the caller
-    /// be led there, and what is remembered.
+    /// Completes a decision: caches it, resolves the successor, and authorizes the final agent.
     pub(super) fn routed(
         &self,
         decision: Decision,
         state: &mut RoutingState,
         flight: Option<Flight<'_>>,
     ) -> Result<Routed, Failure> {
-        let passed = match state.asked.explain || decision.fallback {
-            true => self.skipped_agent(&state.asked)?,
+        let skipped = match state.input.explain || decision.fallback {
+            true => self.skipped_agent(&state.input)?,
             false => None,
         };
-        let explanation = match state.asked.explain {
-            true => Some(self.explain(state, &decision, passed.as_ref())?),
+        let explanation = match state.input.explain {
+            true => Some(self.explain(state, &decision, skipped.as_ref())?),
             false => None,
         };
-        let passed = passed.filter(|_| decision.fallback);
-        let passed = passed.or_else(|| state.missed(&decision));
+        let skipped = skipped.filter(|_| decision.fallback);
+        let skipped = skipped.or_else(|| state.skipped_failing(&decision));
         let encoder = self.encoder_of(&decision, state);
-        // A model that was learnt while the encoder failed does not ask it.
+        // A model trained while the sentence encoder was down uses only the static one.
         if decision.method == Method::Classifier && encoder.as_ref() == Some(&STATIC_ENCODER) {
             state.degraded = state.degraded.or(self.parts.evidence.encoder_failure());
         }
         if let Some(flight) = flight {
-            keep(flight, &decision, state, encoder.clone());
+            cache_decision(flight, &decision, state, encoder.clone());
         }
         let chosen = state.chosen(&decision);
         let (mut decision, agent) = self.responder(decision, state)?;
@@ -85,21 +84,25 @@ impl Routing {
             decision.in_scope = decision.in_scope.max(served.decided().in_scope);
         }
         let mut denied = None;
-        if let Some(passed) = passed {
-            decision.reason = instead(&passed, &decision);
-            denied = Some(passed.agent).filter(|_| passed.is_denied && agent.is_none());
+        if let Some(skipped) = skipped {
+            decision.reason = skipped_reason(&skipped, &decision);
+            denied = Some(skipped.agent).filter(|_| skipped.is_denied && agent.is_none());
         }
         if decision.fallback
             && let Some(refuted) = self.refuted(state)?
         {
-            let why =
-                format!("`{refuted}` is left out: somebody taught that these words are not for it");
+            let why = format!(
+                "`{refuted}` is excluded for this text by feedback or an operator's example"
+            );
             decision.reason = format!("{}; {why}", decision.reason);
         }
         let judgement = match &agent {
             Some(agent) => {
-                let ask = PolicyRequest::new(Action::Route, Resource::Agent(agent));
-                let mut judged = self.parts.policy.judge(&state.asked.who, &[ask])?;
+                let request = PolicyRequest::new(Action::Route, Resource::Agent(agent));
+                let mut judged = self
+                    .parts
+                    .policy
+                    .judge(&state.input.principal, &[request])?;
                 judged.pop().unwrap_or_else(PolicyDecision::none)
             }
             None => PolicyDecision::none(),
@@ -119,7 +122,7 @@ impl Routing {
             decision,
             agent,
             judgement,
-            revision: state.asked.directory.revision,
+            revision: state.input.directory.revision,
             encoder,
             degraded: state.degraded,
             denied,
@@ -128,29 +131,28 @@ impl Routing {
         })
     }
 
-    /// The agent that answers by a decision: the chosen one, or the successor of one that is
-    /// deprecated, which is said, and so is where there is none to be had. Who names an agent
-    /// gets that one.
+    /// Resolves the agent that answers: the chosen one, or its successor if it is deprecated and was
+    /// not requested by name. The reason says which, and why.
     pub(super) fn responder(
         &self,
         mut decision: Decision,
         state: &RoutingState,
     ) -> Result<(Decision, Option<Arc<Agent>>), Failure> {
-        let asked = &state.asked;
+        let input = &state.input;
         let chosen = decision.agent.as_deref();
-        let Some(chosen) = chosen.and_then(|name| asked.directory.agent(name)) else {
+        let Some(chosen) = chosen.and_then(|name| input.directory.agent(name)) else {
             return Ok((decision, None));
         };
         let mut agent = chosen;
         let is_named = decision.method == Method::Exact && is_named(&state.evidence, &chosen.name);
         if chosen.card.deprecated().is_some() && !is_named {
-            let why = match self.usable_successor(asked, chosen)? {
-                Some(heir) => {
-                    agent = heir;
-                    let (old, new) = (&chosen.name, &heir.name);
+            let why = match self.usable_successor(input, chosen)? {
+                Some(replacement) => {
+                    agent = replacement;
+                    let (old, new) = (&chosen.name, &replacement.name);
                     format!("`{old}` is deprecated, and `{new}` takes over")
                 }
-                None => self.no_successor_reason(asked, chosen)?,
+                None => self.no_successor_reason(input, chosen)?,
             };
             decision.reason = format!("{}; {why}", decision.reason);
         }
@@ -160,17 +162,17 @@ impl Routing {
             let others = &mut decision.alternatives;
             others.retain(|other| other.agent != agent.name);
         }
-        // The fallback may be no candidate of the search.
+        // The router knows the fallback's cluster only if another stage listed that agent.
         let cluster = || agent.cluster.to_string();
         decision.cluster.get_or_insert_with(cluster);
         Ok((decision, Some(Arc::clone(agent))))
     }
 
-    /// The encoder that a decision rests on.
+    /// Returns the name of the encoder that a decision used.
     fn encoder_of(&self, decision: &Decision, state: &RoutingState) -> Option<Arc<str>> {
         let sentences = || self.parts.evidence.encoder().map(Arc::from);
         let classified = state.evidence.classifier.iter().flatten().next();
-        // Without evidence it was settled at once: see `Routing::fast_path`.
+        // The fast path leaves no classifier evidence; see `Routing::fast_path`.
         let is_words = || classified.map_or(!state.has_sentence(), |of| of.tier == Tier::Words);
         match decision.method {
             Method::Exact | Method::Rule | Method::Conversation => None,
@@ -185,20 +187,25 @@ impl Routing {
     }
 }
 
-/// The reason where somebody was passed over.
-fn instead(passed: &SkippedAgent, decision: &Decision) -> String {
+/// Builds the reason for a decision that skipped an agent.
+fn skipped_reason(skipped: &SkippedAgent, decision: &Decision) -> String {
     match decision.agent {
-        Some(_) => format!("{}; {}", passed.why, decision.reason),
-        None => passed.why.clone(),
+        Some(_) => format!("{}; {}", skipped.why, decision.reason),
+        None => skipped.why.clone(),
     }
 }
 
 /// Name of the encoder that is built in; see `kgents_classifier::Table`.
 static STATIC_ENCODER: LazyLock<Arc<str>> = LazyLock::new(|| "kgents-static-64/int8".into());
 
-/// Remembers what may be remembered: what was weighed, with all that it should have
-/// been weighed by. A rule or a conversation is not the words' own.
-fn keep(flight: Flight<'_>, decision: &Decision, state: &RoutingState, encoder: Option<Arc<str>>) {
+/// Caches a decision that depends only on the text and is not degraded. Rules and conversations
+/// depend on more than the text.
+fn cache_decision(
+    flight: Flight<'_>,
+    decision: &Decision,
+    state: &RoutingState,
+    encoder: Option<Arc<str>>,
+) {
     let basis = match decision.method {
         Method::Similar => Basis::Similar,
         Method::Classifier => Basis::Classifier,
@@ -302,7 +309,7 @@ impl Routed {
         }
     }
 
-    /// As `POST /v1/route` answers it; `id` is the audit event.
+    /// Converts to the response of `POST /v1/route`; `id` is the audit event.
     pub fn shown<'a>(&'a self, id: &'a str) -> ShownDecision<'a> {
         let alternative = |other: &'a Alternative| ShownAlternative {
             agent: &other.agent,
@@ -334,7 +341,7 @@ impl Routed {
     }
 }
 
-/// The closed name of how a decision came about.
+/// Returns the API name of the stage that decided.
 pub fn method_name(decision: &Decision) -> &'static str {
     match decision.method {
         Method::Exact => "exact",

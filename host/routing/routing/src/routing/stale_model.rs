@@ -14,13 +14,13 @@ use kgents_types::Failure;
 const CONFIDENCE_MIN: f32 = 0.5;
 
 impl Routing {
-    /// As [`Routing::classifier`], but without a result that a card unknown to the model contests.
+    /// As [`Routing::classifier`], but drops the result if the search prefers a card that is not trained.
     pub(super) fn current_classifier(
         &self,
         state: &mut RoutingState,
     ) -> Result<Option<Option<Classified>>, Failure> {
         let classified = match self.classifier(state)? {
-            Some(Some(classified)) if state.asked.is_model_stale => classified,
+            Some(Some(classified)) if state.input.is_model_stale => classified,
             other => return Ok(other),
         };
         let Some(found) = self.search(state)? else {
@@ -29,10 +29,10 @@ impl Routing {
         let best = classified.agents.first().map(|best| &best.agent);
         let is_contested = self.search_choice(state, found)?.is_some_and(|name| {
             let known = state
-                .asked
+                .input
                 .directory
                 .agent(&name)
-                .zip(state.learnt.as_ref());
+                .zip(state.trained.as_ref());
             let is_new = known.is_some_and(|(agent, model)| !model.covers(agent.revision));
             is_new && best != Some(&name)
         });

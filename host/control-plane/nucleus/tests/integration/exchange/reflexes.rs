@@ -854,7 +854,7 @@ async fn a_route_action_takes_precedence_over_scoring() {
     );
     assert_eq!(
         decided["reason"],
-        "the rule `billing-first` leads this to `other`"
+        "rule `billing-first` routes this request to `other`"
     );
     // A call by name ignores the rule, and a rule cannot route to a forbidden agent.
     world.agent.will(Act::Answer(costly(1)));

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Words of equal length, none of them silent.
+/// Words of equal length, none of them a stop word.
 fn vocabulary(number: u8) -> String {
     format!("word{:02}", number % 24)
 }
@@ -12,7 +12,7 @@ fn text(words: &[u8]) -> String {
     words.join(" ")
 }
 
-/// Decides by words alone, as sure as the best is ahead of the next.
+/// Decides lexically, with a confidence that grows with the lead over the runner-up.
 fn decide(directory: &Directory, question: &str) -> Option<Decided> {
     let mut found: Vec<(f32, String)> = directory
         .search(question, None, 64)
@@ -38,9 +38,9 @@ fn decide(directory: &Directory, question: &str) -> Option<Decided> {
     })
 }
 
-/// Whether no word of the question is in more than half of the texts: what most
-/// say weighs next to nothing, and what weighs nothing tells nothing apart.
-fn tells_something(fleet: &HashMap<String, Vec<u8>>, question: &[u8]) -> bool {
+/// Whether every word of the question is in at most half of the texts. More common words have
+/// almost no weight, so they cannot separate agents.
+fn is_distinctive(fleet: &HashMap<String, Vec<u8>>, question: &[u8]) -> bool {
     question.iter().all(|word| {
         let word = vocabulary(*word);
         let has = |words: &&Vec<u8>| words.iter().any(|known| vocabulary(*known) == word);
@@ -66,17 +66,17 @@ proptest! {
             cards.iter().enumerate().map(|(number, words)| (name(number), words.clone())).collect();
         let put = fleet.iter().map(|(name, words)| entry(name, &text(words)));
         world.registry.put(put.collect()).unwrap();
-        let decisions = RouteCache::new(64, &world.directory(), None, None);
-        let mut told = Vec::new();
+        let cache = RouteCache::new(64, &world.directory(), None, None);
+        let mut cached = Vec::new();
         for words in questions {
             let question = text(&words);
-            let is_new = known(&decisions, &world, &question).is_none();
+            let is_new = cached_agent(&cache, &world, &question).is_none();
             let Some(decided) = decide(&world.directory(), &question).filter(|_| is_new) else {
                 continue;
             };
-            if tells_something(&fleet, &words) {
-                keep(&decisions, &world, &question, decided.clone());
-                told.push((words, question));
+            if is_distinctive(&fleet, &words) {
+                keep(&cache, &world, &question, decided.clone());
+                cached.push((words, question));
             }
         }
         for (number, to) in changes {
@@ -92,11 +92,11 @@ proptest! {
                 None => continue,
             }
             let directory = world.directory();
-            told.retain(|(words, _)| tells_something(&fleet, words));
-            for (_, question) in &told {
-                if let Some(agent) = known(&decisions, &world, question) {
-                    let anew = decide(&directory, question).map(|decided| decided.agent.to_string());
-                    prop_assert_eq!(Some(agent), anew, "{}", question);
+            cached.retain(|(words, _)| is_distinctive(&fleet, words));
+            for (_, question) in &cached {
+                if let Some(agent) = cached_agent(&cache, &world, question) {
+                    let fresh = decide(&directory, question).map(|decided| decided.agent.to_string());
+                    prop_assert_eq!(Some(agent), fresh, "{}", question);
                 }
             }
         }
