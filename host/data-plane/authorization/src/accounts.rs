@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub type AccountOwners = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 impl PolicyStore {
-    /// The same, with tenants' policies applied to the accounts that they own.
+    /// Applies each tenant's policies to the accounts that it owns.
     #[must_use]
     pub fn with_account_owners(self, account_owners: AccountOwners) -> Self {
         Self {
@@ -21,30 +21,33 @@ impl PolicyStore {
         }
     }
 
-    /// Denies the allocations among `decisions` that their source, the mesh's account, does not
-    /// allow. Only the operator can permit one to the operator's account, so that permit counts
-    /// for the source too, unless a `forbid` protects it.
+    /// Denies each allocation in `decisions` that policy does not also allow on its source, the
+    /// mesh's account. For an operator-owned target, the permit can only be the operator's, so it
+    /// covers the source too, unless a `forbid` matches there.
     pub(super) fn apply_sources(
         &self,
-        (current, with_shadows): (&Generation, bool),
-        who: &Principal,
-        asks: &[&PolicyRequest<'_>],
+        current: &Generation,
+        with_shadows: bool,
+        principal: &Principal,
+        requests: &[&PolicyRequest<'_>],
         decisions: &mut [PolicyDecision],
     ) -> Result<(), Failure> {
-        for (ask, decision) in asks.iter().zip(decisions) {
-            let is_transfer = ask.action == Action::Allocate
-                && !matches!(ask.resource, Resource::Account(MESH_ACCOUNT));
+        for (request, decision) in requests.iter().zip(decisions) {
+            let is_transfer = request.action == Action::Allocate
+                && !matches!(request.resource, Resource::Account(MESH_ACCOUNT));
             if !is_transfer || !decision.allowed {
                 continue;
             }
             let source = PolicyRequest {
                 resource: Resource::Account(MESH_ACCOUNT),
-                ..(*ask).clone()
+                ..(*request).clone()
             };
-            let source = self.decide(current, who, &[&source], with_shadows)?.pop();
+            let source = self
+                .decide(current, principal, &[&source], with_shadows)?
+                .pop();
             let source = source.unwrap_or_else(PolicyDecision::none);
             let is_implied = source.policy == PolicyDecision::none().policy
-                && self.tenant(&ask.resource).is_none();
+                && self.tenant(&request.resource).is_none();
             if source.allowed || is_implied {
                 decision.audit_required |= source.audit_required;
             } else {

@@ -29,19 +29,19 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How many answers are remembered; each some two hundred bytes.
-const ANSWERS: usize = 65_536;
+/// The capacity of the decision cache, at about 200 bytes an entry.
+const CACHE_CAPACITY: usize = 65_536;
 
-/// Where the policies stand.
+/// The result of loading the policies.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PolicyStatus {
-    /// How many policies are in force.
+    /// The number of active policies.
     pub in_force: usize,
-    /// Why the newest files are not in force, one line each; empty when they are.
+    /// Why the latest files failed to load, one line each; empty if they loaded.
     pub problems: Vec<String>,
 }
 
-/// The policies in force.
+/// The active policy sets, with a decision cache.
 pub struct PolicyStore {
     decider: kgents_engine::Policy,
     current: ArcSwap<Generation>,
@@ -50,14 +50,14 @@ pub struct PolicyStore {
     region: Option<String>,
     account_owners: AccountOwners,
     trust_domain: String,
-    answers: quick_cache::sync::Cache<AnswerKey, PolicyDecision>,
+    answers: quick_cache::sync::Cache<CacheKey, PolicyDecision>,
     problems: Mutex<Vec<String>>,
     loading: Mutex<()>,
 }
 
 struct Generation {
     number: u64,
-    /// Of all sets.
+    /// A hash of all sets.
     digest: [u8; 32],
     /// The policies of the mesh folder.
     folder: Arc<LoadedSet>,
@@ -65,26 +65,24 @@ struct Generation {
     has_shadows: bool,
 }
 
-/// What an answer depends on. Looked up with borrowed names, so that a call
-/// whose answers are remembered copies none.
+/// The inputs of a decision. Lookups use borrowed names, so a cache hit does not allocate.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct AnswerKey<Name = Box<str>> {
+struct CacheKey<Name = Box<str>> {
     generation: u64,
-    /// The SPIFFE id: what policies know a caller by would not tell the
-    /// anonymous one from a user of that name.
-    who: Name,
+    /// The caller's [`Principal::policy_key`].
+    principal: Name,
     action: kgents_exchange::ports::Action,
-    /// An agent, or the mesh, which has no name here.
+    /// An agent's name; empty for the mesh.
     resource: Name,
-    /// Of the agent's card.
+    /// The revision of the agent's card.
     revision: u64,
 }
 
-impl AnswerKey<&str> {
-    fn owned(&self) -> AnswerKey {
-        AnswerKey {
+impl CacheKey<&str> {
+    fn owned(&self) -> CacheKey {
+        CacheKey {
             generation: self.generation,
-            who: self.who.into(),
+            principal: self.principal.into(),
             action: self.action,
             resource: self.resource.into(),
             revision: self.revision,
@@ -92,10 +90,10 @@ impl AnswerKey<&str> {
     }
 }
 
-impl quick_cache::Equivalent<AnswerKey> for AnswerKey<&str> {
-    fn equivalent(&self, key: &AnswerKey) -> bool {
+impl quick_cache::Equivalent<CacheKey> for CacheKey<&str> {
+    fn equivalent(&self, key: &CacheKey) -> bool {
         self.generation == key.generation
-            && self.who == &*key.who
+            && self.principal == &*key.principal
             && self.action == key.action
             && self.resource == &*key.resource
             && self.revision == key.revision
@@ -103,11 +101,11 @@ impl quick_cache::Equivalent<AnswerKey> for AnswerKey<&str> {
 }
 
 impl PolicyStore {
-    /// Starts with the given files.
+    /// Loads the policy files in `sources`.
     ///
     /// # Errors
-    /// When the decider itself fails. Files with problems leave an empty set in
-    /// force, which denies everything, and the problems in [`Self::status`].
+    /// Only when the decider fails. Invalid files leave an empty set, which denies everything, and
+    /// their problems appear in [`Self::status`].
     pub fn open(
         decider: kgents_engine::Policy,
         sources: &[Source],
@@ -117,8 +115,8 @@ impl PolicyStore {
         let (folder, problems) = match LoadedSet::load(&decider, "", sources, NonZeroUsize::MAX) {
             Ok(set) => (set, Vec::new()),
             Err(LoadError::Problems(problems)) => {
-                let nothing = LoadedSet::load(&decider, "", &[], NonZeroUsize::MAX)?;
-                (nothing, problems.iter().map(describe).collect())
+                let empty = LoadedSet::load(&decider, "", &[], NonZeroUsize::MAX)?;
+                (empty, problems.iter().map(describe).collect())
             }
             Err(error) => return Err(error),
         };
@@ -130,23 +128,20 @@ impl PolicyStore {
             region: None,
             account_owners: Arc::new(|_| None),
             trust_domain: trust_domain.to_owned(),
-            answers: quick_cache::sync::Cache::new(ANSWERS),
+            answers: quick_cache::sync::Cache::new(CACHE_CAPACITY),
             problems: Mutex::new(problems),
             loading: Mutex::new(()),
         })
     }
 
-    /// The same for a cluster in this region.
+    /// Sets this cluster's region, which policies can read.
     #[must_use]
     pub fn in_region(self, region: Option<String>) -> Self {
         Self { region, ..self }
     }
 
-    /// Brings new files into force, or keeps the set that is, with the
-    /// problems shown.
-    ///
-    /// # Errors
-    /// The problems, or the decider's failure; the old set stays.
+    /// Replaces the mesh folder's policies. On failure the old set stays active, and the problems
+    /// appear in [`Self::status`].
     pub fn reload(&self, sources: &[Source]) -> Result<(), LoadError> {
         let _one_at_a_time = self.loading.lock();
         match LoadedSet::load(&self.decider, "", sources, NonZeroUsize::MAX) {
@@ -169,12 +164,12 @@ impl PolicyStore {
         }
     }
 
-    /// Says that the files could not even be read; the old set stays.
+    /// Records that the files could not be read. The old set stays active.
     pub fn unreadable(&self, problem: String) {
         *self.problems.lock() = vec![problem];
     }
 
-    /// Ids of the policies in force, sorted.
+    /// Returns the ids of the active policies, sorted.
     pub fn ids(&self) -> Vec<Arc<str>> {
         let current = self.current.load();
         let sets = current.namespaces.values().chain([&current.folder]);
@@ -183,7 +178,7 @@ impl PolicyStore {
         ids
     }
 
-    /// What is in force and what is not.
+    /// Returns the number of active policies and the last load's problems.
     pub fn status(&self) -> PolicyStatus {
         PolicyStatus {
             in_force: self.ids().len(),
@@ -191,10 +186,7 @@ impl PolicyStore {
         }
     }
 
-    /// Another store, with these sets in place of those of the same scope, to try them.
-    ///
-    /// # Errors
-    /// Their problems, or the decider's failure.
+    /// Builds a separate store for a dry run, with `changed` replacing the sets of the same scope.
     pub fn with_changed(&self, changed: &[PolicySources]) -> Result<Self, LoadError> {
         let other = Self::open(self.decider.clone(), &[], &self.cluster, &self.trust_domain)?
             .with_account_owners(Arc::clone(&self.account_owners))
@@ -220,31 +212,35 @@ impl PolicyStore {
     fn decide(
         &self,
         current: &Generation,
-        who: &Principal,
-        asks: &[&PolicyRequest<'_>],
+        principal: &Principal,
+        requests: &[&PolicyRequest<'_>],
         with_shadows: bool,
     ) -> Result<Vec<PolicyDecision>, Failure> {
-        let queries: Vec<Query> = asks.iter().map(|ask| self.query(who, ask)).collect();
-        let mut decisions = self.evaluate((&current.folder, with_shadows), who, &queries)?;
+        let queries: Vec<Query> = requests
+            .iter()
+            .map(|request| self.query(principal, request))
+            .collect();
+        let mut decisions = self.evaluate(&current.folder, with_shadows, principal, &queries)?;
         if !current.namespaces.is_empty() {
-            self.apply_namespaces((current, with_shadows), who, asks, &mut decisions)?;
+            self.apply_namespaces(current, with_shadows, principal, requests, &mut decisions)?;
         }
-        self.apply_sources((current, with_shadows), who, asks, &mut decisions)?;
+        self.apply_sources(current, with_shadows, principal, requests, &mut decisions)?;
         Ok(decisions)
     }
 
     fn evaluate(
         &self,
-        (current, with_shadows): (&LoadedSet, bool),
-        who: &Principal,
+        loaded: &LoadedSet,
+        with_shadows: bool,
+        principal: &Principal,
         queries: &[Query],
     ) -> Result<Vec<PolicyDecision>, Failure> {
-        let verdicts = current
+        let verdicts = loaded
             .shadow
             .as_ref()
             .filter(|_| with_shadows)
-            .unwrap_or(&current.set)
-            .evaluate(&self.subject(who), queries)
+            .unwrap_or(&loaded.set)
+            .evaluate(&self.subject(principal), queries)
             .map_err(|error| {
                 tracing::error!(code = error.code(), %error, "the policy decider failed");
                 Failure::new(
@@ -255,7 +251,7 @@ impl PolicyStore {
             })?;
         Ok(verdicts
             .into_iter()
-            .map(|verdict| current.judgement(verdict))
+            .map(|verdict| loaded.judgement(verdict))
             .collect())
     }
 }
@@ -263,30 +259,32 @@ impl PolicyStore {
 impl kgents_exchange::ports::Policy for PolicyStore {
     fn judge(
         &self,
-        who: &Principal,
-        asks: &[PolicyRequest<'_>],
+        principal: &Principal,
+        requests: &[PolicyRequest<'_>],
     ) -> Result<Vec<PolicyDecision>, Failure> {
         let current = self.current.load();
-        let mut answers: Vec<Option<PolicyDecision>> = Vec::with_capacity(asks.len());
-        let mut open: Vec<(usize, Option<AnswerKey<&str>>)> = Vec::new();
-        for (number, ask) in asks.iter().enumerate() {
-            let key = key(current.number, who, ask);
-            let known = key.as_ref().and_then(|key| self.answers.get(key));
-            if known.is_none() {
-                open.push((number, key));
+        let mut answers: Vec<Option<PolicyDecision>> = Vec::with_capacity(requests.len());
+        let mut misses: Vec<(usize, Option<CacheKey<&str>>)> = Vec::new();
+        for (index, request) in requests.iter().enumerate() {
+            let key = key(current.number, principal, request);
+            let cached = key.as_ref().and_then(|key| self.answers.get(key));
+            if cached.is_none() {
+                misses.push((index, key));
             }
-            answers.push(known);
+            answers.push(cached);
         }
-        if !open.is_empty() {
-            let asked: Vec<_> = open
+        if !misses.is_empty() {
+            let uncached: Vec<_> = misses
                 .iter()
-                .filter_map(|(number, _)| asks.get(*number))
+                .filter_map(|(index, _)| requests.get(*index))
                 .collect();
-            let mut judged = self.decide(&current, who, &asked, false)?;
+            let mut evaluated = self.decide(&current, principal, &uncached, false)?;
             if current.has_shadows {
                 // A shadow policy must not change a result, not even by failing.
-                let shadows = self.decide(&current, who, &asked, true).unwrap_or_default();
-                for (real, shadow) in judged.iter_mut().zip(shadows).filter(|(real, shadow)| {
+                let shadows = self
+                    .decide(&current, principal, &uncached, true)
+                    .unwrap_or_default();
+                for (real, shadow) in evaluated.iter_mut().zip(shadows).filter(|(real, shadow)| {
                     (real.allowed, &real.policy) != (shadow.allowed, &shadow.policy)
                 }) {
                     real.shadow = Some(Arc::new(kgents_audit::Shadow {
@@ -295,16 +293,16 @@ impl kgents_exchange::ports::Policy for PolicyStore {
                     }));
                 }
             }
-            for ((number, key), judgement) in open.into_iter().zip(judged) {
+            for ((index, key), judgement) in misses.into_iter().zip(evaluated) {
                 if let Some(key) = key {
                     self.answers.insert(key.owned(), judgement.clone());
                 }
-                if let Some(slot) = answers.get_mut(number) {
+                if let Some(slot) = answers.get_mut(index) {
                     *slot = Some(judgement);
                 }
             }
         }
-        // A verdict the decider left out allows nothing.
+        // A missing verdict is a denial.
         Ok(answers
             .into_iter()
             .map(|answer| answer.unwrap_or_else(PolicyDecision::none))
@@ -320,13 +318,12 @@ impl kgents_exchange::ports::Policy for PolicyStore {
     }
 }
 
-/// None for what is asked with circumstances of its own, and for names that callers
-/// make up.
+/// Builds the cache key. Requests with context attributes or caller-chosen names are not cached.
 fn key<'a>(
     generation: u64,
-    who: &'a Principal,
-    ask: &PolicyRequest<'a>,
-) -> Option<AnswerKey<&'a str>> {
+    principal: &'a Principal,
+    request: &PolicyRequest<'a>,
+) -> Option<CacheKey<&'a str>> {
     let PolicyRequest {
         action,
         resource,
@@ -334,7 +331,7 @@ fn key<'a>(
         target: None,
         intensity_percent: None,
         replicas: None,
-    } = ask
+    } = request
     else {
         return None;
     };
@@ -343,9 +340,9 @@ fn key<'a>(
         Resource::Mesh => ("", 0),
         Resource::AgentName(_) | Resource::Account(_) | Resource::Pheromone(_) => return None,
     };
-    Some(AnswerKey {
+    Some(CacheKey {
         generation,
-        who: who.policy_key(),
+        principal: principal.policy_key(),
         action: *action,
         resource,
         revision,
@@ -376,7 +373,7 @@ impl Generation {
     }
 }
 
-/// A problem of a policy file in one line: where, what, and what to do.
+/// Formats a policy problem on one line: location, message and hint.
 pub fn describe(problem: &kgents_engine::deciders::policy::Problem) -> String {
     let mut text = problem.source.clone();
     if let Some(line) = problem.line {

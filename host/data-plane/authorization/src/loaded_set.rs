@@ -12,17 +12,17 @@ use std::sync::Arc;
 const SHADOW: &str = "@shadow";
 
 pub(crate) struct LoadedSet {
-    /// Of its files, whatever order they were read in.
+    /// A hash of its files, independent of their order.
     pub digest: [u8; 32],
     pub set: PolicySet,
-    /// The same with its `@shadow` policies in force, if it has any.
+    /// The same set with its `@shadow` policies enforced, if it has any.
     pub shadow: Option<PolicySet>,
     pub ids: Vec<Arc<str>>,
     /// The ids of the policies with `@audit`.
     audited: HashSet<Arc<str>>,
     /// Its Kubernetes namespace; empty for the mesh folder.
     pub namespace: String,
-    /// The start of its ids.
+    /// The prefix of its policy ids.
     pub prefix: String,
     pub sources: Vec<Source>,
 }
@@ -111,7 +111,7 @@ impl LoadedSet {
     }
 }
 
-/// The policy files with their names, from which policy ids are derived.
+/// Hashes the policy files with their names, from which policy ids are derived.
 fn digest(sources: &[Source]) -> [u8; 32] {
     let mut files: Vec<(&str, &str)> = sources
         .iter()

@@ -27,10 +27,10 @@ pub enum Scope {
 }
 
 impl Scope {
-    fn authority(&self, who: &Principal, ask: &PolicyRequest<'_>) -> Authority {
+    fn authority(&self, principal: &Principal, request: &PolicyRequest<'_>) -> Authority {
         match self {
             Self::Mesh => Authority::Full,
-            Self::Tenant(tenant) => authority(tenant, who, ask.action),
+            Self::Tenant(tenant) => authority(tenant, principal, request.action),
         }
     }
 }
@@ -49,7 +49,7 @@ pub struct PolicySources {
 }
 
 impl PolicyStore {
-    /// All sets in force.
+    /// Returns the sources of all active sets.
     pub fn sources(&self) -> Vec<PolicySources> {
         let current = self.current.load();
         let of = |scope: Option<&Scope>, set: &LoadedSet| PolicySources {
@@ -94,16 +94,17 @@ impl PolicyStore {
     /// Combines `decisions`, one for each request, with those of the namespaces in scope.
     pub(super) fn apply_namespaces(
         &self,
-        (current, with_shadows): (&Generation, bool),
-        who: &Principal,
-        asks: &[&PolicyRequest<'_>],
+        current: &Generation,
+        with_shadows: bool,
+        principal: &Principal,
+        requests: &[&PolicyRequest<'_>],
         decisions: &mut [PolicyDecision],
     ) -> Result<(), Failure> {
         let mut by_scope: BTreeMap<Scope, Vec<usize>> = BTreeMap::new();
-        for (index, ask) in asks.iter().enumerate() {
-            let tenant = self.tenant(&ask.resource).map(Scope::Tenant);
+        for (index, request) in requests.iter().enumerate() {
+            let tenant = self.tenant(&request.resource).map(Scope::Tenant);
             for scope in tenant.into_iter().chain([Scope::Mesh]) {
-                if scope.authority(who, ask) != Authority::None {
+                if scope.authority(principal, request) != Authority::None {
                     by_scope.entry(scope).or_default().push(index);
                 }
             }
@@ -112,14 +113,18 @@ impl PolicyStore {
             let Some(set) = current.namespaces.get(&scope) else {
                 continue;
             };
-            let asked = indices.iter().filter_map(|index| asks.get(*index));
-            let queries: Vec<Query> = asked.map(|ask| self.query(who, ask)).collect();
+            let in_scope = indices.iter().filter_map(|index| requests.get(*index));
+            let queries: Vec<Query> = in_scope
+                .map(|request| self.query(principal, request))
+                .collect();
             let mut answers = self
-                .evaluate((set, with_shadows), who, &queries)?
+                .evaluate(set, with_shadows, principal, &queries)?
                 .into_iter();
             for index in indices {
-                if let (Some(decision), Some(ask)) = (decisions.get_mut(index), asks.get(index)) {
-                    let authority = scope.authority(who, ask);
+                if let (Some(decision), Some(request)) =
+                    (decisions.get_mut(index), requests.get(index))
+                {
+                    let authority = scope.authority(principal, request);
                     *decision = match answers.next() {
                         Some(answer) if answer.allowed && authority == Authority::ForbidOnly => {
                             continue;
@@ -148,9 +153,9 @@ impl PolicyStore {
 
 fn combine(first: &PolicyDecision, second: &PolicyDecision) -> PolicyDecision {
     let no_match = PolicyDecision::none().policy;
-    let forbids = |one: &&PolicyDecision| !one.allowed && one.policy != no_match;
+    let forbids = |decision: &&PolicyDecision| !decision.allowed && decision.policy != no_match;
     let both = [first, second];
-    let permit = || both.into_iter().find(|one| one.allowed);
+    let permit = || both.into_iter().find(|decision| decision.allowed);
     let deciding = both.into_iter().find(forbids).or_else(permit);
     let checked = first.checked.iter().chain(&*second.checked);
     PolicyDecision {

@@ -6,14 +6,14 @@ use kgents_engine::deciders::policy::{Attribute, Kind, Query, Subject, Value};
 use kgents_exchange::ports::{Action, PolicyRequest, Resource};
 use kgents_exchange::principal::{Principal, PrincipalKind};
 
-/// The group of every identified principal but reflexes.
+/// The group of every authenticated local principal except reflexes.
 const EVERYONE: &str = "everyone";
-/// The group of callers from other clusters, in place of that. Each is in `cluster.NAME` too.
+/// The group of callers from other clusters. Each is also in `cluster.NAME`.
 const CLUSTERS: &str = "clusters";
 
 impl PolicyStore {
-    pub(super) fn query(&self, who: &Principal, ask: &PolicyRequest<'_>) -> Query {
-        let (resource_kind, resource_id, resource_attributes) = match &ask.resource {
+    pub(super) fn query(&self, principal: &Principal, request: &PolicyRequest<'_>) -> Query {
+        let (resource_kind, resource_id, resource_attributes) = match &request.resource {
             Resource::Agent(agent) => (
                 Kind::Agent,
                 agent.name.clone(),
@@ -25,31 +25,31 @@ impl PolicyStore {
             Resource::Mesh => (Kind::Mesh, self.trust_domain.clone(), Vec::new()),
         };
         let mut context = Vec::new();
-        if let Some(tokens) = ask.tokens {
+        if let Some(tokens) = request.tokens {
             let number = i64::try_from(tokens).unwrap_or(i64::MAX);
             context.push(attribute("tokens", Value::Number(number)));
         }
-        if let Some(target) = ask.target {
-            let name = if ask.action == Action::Infer {
+        if let Some(target) = request.target {
+            let name = if request.action == Action::Infer {
                 "model"
             } else {
                 "target"
             };
             context.push(attribute(name, Value::Text(target.to_owned())));
         }
-        if let Some(percent) = ask.intensity_percent {
+        if let Some(percent) = request.intensity_percent {
             let number = Value::Number(i64::from(percent));
             context.push(attribute("intensity_percent", number));
         }
-        if let Some(replicas) = ask.replicas {
+        if let Some(replicas) = request.replicas {
             context.push(attribute("replicas", Value::Number(i64::from(replicas))));
         }
         if let (Some(class), Action::Route | Action::Invoke | Action::Infer) =
-            (who.data_class(), ask.action)
+            (principal.data_class(), request.action)
         {
             context.push(attribute("data_class", Value::Text(class.to_owned())));
         }
-        let action = ask.action.name().to_owned();
+        let action = request.action.name().to_owned();
         Query {
             action,
             resource_kind,
@@ -61,31 +61,34 @@ impl PolicyStore {
         }
     }
 
-    pub(super) fn subject(&self, who: &Principal) -> Subject {
-        let kind = match who.kind() {
+    pub(super) fn subject(&self, principal: &Principal) -> Subject {
+        let kind = match principal.kind() {
             PrincipalKind::User => Kind::User,
             PrincipalKind::Agent => Kind::Agent,
             PrincipalKind::Gateway => Kind::Gateway,
             PrincipalKind::Reflex => Kind::Reflex,
         };
-        // What everybody may is not said of rules that act by themselves.
-        let groups = match who.home_cluster() {
-            _ if !who.is_identified() || kind == Kind::Reflex => Vec::new(),
+        // A permit for `everyone` must not extend to reflexes, which act on their own.
+        let groups = match principal.home_cluster() {
+            _ if !principal.is_identified() || kind == Kind::Reflex => Vec::new(),
             Some(home) => vec![format!("cluster.{}", home.name), CLUSTERS.to_owned()],
-            None => who
+            None => principal
                 .groups()
                 .iter()
                 .cloned()
                 .chain([EVERYONE.to_owned()])
                 .collect(),
         };
-        let home = who.home_cluster();
+        let home = principal.home_cluster();
         let (cluster, region) = home.map_or((&self.cluster, &self.region), |home| {
             (&home.name, &home.region)
         });
         let mut attributes = vec![
-            attribute("spiffe_id", Value::Text(who.svid().to_owned())),
-            attribute("trust_domain", Value::Text(who.trust_domain().to_owned())),
+            attribute("spiffe_id", Value::Text(principal.svid().to_owned())),
+            attribute(
+                "trust_domain",
+                Value::Text(principal.trust_domain().to_owned()),
+            ),
             attribute("cluster", Value::Text(cluster.clone())),
         ];
         attributes.extend(
@@ -95,7 +98,7 @@ impl PolicyStore {
         );
         Subject {
             kind,
-            id: who.entity().to_owned(),
+            id: principal.entity().to_owned(),
             groups,
             attributes,
         }

@@ -16,21 +16,24 @@ pub(crate) enum Authority {
     None,
 }
 
-/// The authority of `tenant` when `who` does `action` to a resource of that tenant.
-pub(crate) fn authority(tenant: &str, who: &Principal, action: Action) -> Authority {
+/// The authority of `tenant` when `principal` does `action` to a resource of that tenant.
+pub(crate) fn authority(tenant: &str, principal: &Principal, action: Action) -> Authority {
     use Action as A;
     match action {
-        // A matching card would otherwise take another namespace's questions, and charge for them.
-        A::Route if who.namespace().is_some_and(|caller| caller != tenant) => Authority::ForbidOnly,
+        // A matching card could otherwise capture another namespace's requests, and charge for them.
+        A::Route if principal.namespace().is_some_and(|caller| caller != tenant) => {
+            Authority::ForbidOnly
+        }
         A::List | A::Route | A::Invoke | A::ReadTask | A::CancelTask => Authority::Full,
         // A `forbid` would otherwise hide the tenant's spending from the operator.
-        A::Balance | A::Allocate | A::Settle | A::TopConsumers => match who.namespace() {
+        A::Balance | A::Allocate | A::Settle | A::TopConsumers => match principal.namespace() {
             Some(caller) if caller == tenant => Authority::Full,
             _ => Authority::PermitOnly,
         },
         // A `forbid` would otherwise switch off the operator's reflexes.
         A::Lead | A::Screen | A::Limit | A::Mark | A::RecordEvent | A::Annotate | A::Scale
-            if who.kind() == PrincipalKind::Reflex && who.namespace() == Some(tenant) =>
+            if principal.kind() == PrincipalKind::Reflex
+                && principal.namespace() == Some(tenant) =>
         {
             Authority::Full
         }

@@ -8,34 +8,33 @@ use std::collections::BTreeMap;
 /// Callers beyond the limit are counted together under this name.
 const OTHERS: &str = "(others)";
 
-/// Tokens of one account, in its current window. What was moved here or from
-/// here is a share of every window from then on, like a grant.
+/// One account's balance in its current window. A transfer changes the limit of every later
+/// window too, like a grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// How long a window is.
     pub window: Window,
     /// Number of the current window.
     window_number: u64,
-    /// What the operator grants in each window; `None` when no budget names the
-    /// account, and it is there only for what was moved to it.
+    /// The tokens granted per window; `None` if the account has no budget and holds only transfers.
     granted: Option<u64>,
-    /// What others moved here.
+    /// Tokens per window transferred to this account.
     pub(super) moved_in: u64,
-    /// What was moved from here.
+    /// Tokens per window transferred from this account.
     moved_out: u64,
     /// Used in this window.
     pub spent: u64,
-    /// Set aside for interactions under way.
+    /// Reserved for calls in flight.
     pub reserved: u64,
     /// Used in this window, by caller.
     pub consumers: BTreeMap<String, u64>,
-    /// The rest of its budget.
+    /// The optional parts of its budget.
     #[serde(default)]
     pub terms: Terms,
     /// Money used in this window, in millionths.
     #[serde(default)]
     pub cost_spent: u64,
-    /// Money set aside, in millionths.
+    /// Money reserved, in millionths.
     #[serde(default)]
     pub cost_reserved: u64,
     /// The tokens and money of `reserved` and `cost_reserved` that descendants hold.
@@ -47,8 +46,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// An empty account. Its window is the first there is; the first entry
-    /// brings it to the one that entry falls into.
+    /// An empty account in window 0. The first entry advances it to the current window.
     pub(super) fn new(window: Window) -> Self {
         Self {
             window,
@@ -76,9 +74,9 @@ impl Account {
             .saturating_sub(self.moved_out)
     }
 
-    /// What nobody has used or set aside.
+    /// The tokens that are neither spent nor reserved.
     pub fn free(&self) -> u64 {
-        self.free_beside(self.spent)
+        self.free_after(self.spent)
     }
 
     /// Whether more is spent and reserved than its budget allows, as after a cut or an overrun.
@@ -107,7 +105,7 @@ impl Account {
         self.granted.is_some() || self.moved_in > 0
     }
 
-    /// The money that is free then, in millionths; `None` without a limit.
+    /// The money that is free at `now_ms`, in millionths; `None` without a limit.
     pub(super) fn cost_free_at(&self, now_ms: u64) -> Option<u64> {
         let limit = self.terms.cost_micros?;
         let spent = if self.window_at(now_ms) > self.window_number {
@@ -122,19 +120,18 @@ impl Account {
         )
     }
 
-    /// The tokens that are free then.
+    /// The tokens that are free at `now_ms`.
     pub(super) fn free_at(&self, now_ms: u64) -> u64 {
-        self.free_beside(self.spent_at(now_ms))
+        self.free_after(self.spent_at(now_ms))
     }
 
-    fn free_beside(&self, spent: u64) -> u64 {
+    fn free_after(&self, spent: u64) -> u64 {
         self.allocated()
             .saturating_sub(spent)
             .saturating_sub(self.reserved)
     }
 
-    /// What is used of the window that is current then: a question changes
-    /// nothing, not even the window.
+    /// The tokens spent in the window that contains `now_ms`, without advancing the window.
     fn spent_at(&self, now_ms: u64) -> u64 {
         if self.window_at(now_ms) > self.window_number {
             0
@@ -147,9 +144,9 @@ impl Account {
         self.granted = tokens;
     }
 
-    /// Counts in windows of another length from now on. What was spent in the
-    /// old window counts in the one that is now current: never too generous.
-    pub(super) fn count_by(&mut self, window: Window, terms: Terms, now_ms: u64) {
+    /// Sets the window and the terms. Usage carries over into a changed window, so the change never
+    /// frees tokens.
+    pub(super) fn set_window(&mut self, window: Window, terms: Terms, now_ms: u64) {
         let is_other = (self.window, &self.terms.time_zone) != (window, &terms.time_zone);
         (self.window, self.terms) = (window, terms);
         if is_other {
@@ -157,8 +154,7 @@ impl Account {
         }
     }
 
-    /// Starts a new window when its time has come. A clock that went back
-    /// changes nothing.
+    /// Advances to the window that contains `now_ms`. It never moves backwards.
     pub(super) fn roll(&mut self, now_ms: u64) {
         let number = self.window_at(now_ms);
         if number > self.window_number {
@@ -168,7 +164,7 @@ impl Account {
         }
     }
 
-    /// Fails unless this many are free then.
+    /// Fails unless `tokens` are free at `now_ms`.
     pub(super) fn check(&self, name: &str, tokens: u64, now_ms: u64) -> Result<(), Error> {
         let available = self.free_at(now_ms);
         if available >= tokens {
@@ -181,13 +177,8 @@ impl Account {
         })
     }
 
-    /// Adds or removes a reservation of tokens and money, its own or a descendant's.
-    pub(super) fn hold(
-        &mut self,
-        change: fn(u64, u64) -> u64,
-        (tokens, cost): (u64, u64),
-        role: Role,
-    ) {
+    /// Adds or subtracts a reservation of tokens and money, its own or a descendant's.
+    pub(super) fn hold(&mut self, change: fn(u64, u64) -> u64, tokens: u64, cost: u64, role: Role) {
         let tokens = if role.counts_tokens() { tokens } else { 0 };
         (self.reserved, self.cost_reserved) = (
             change(self.reserved, tokens),
@@ -206,7 +197,7 @@ impl Account {
         *used = used.saturating_add(tokens);
     }
 
-    /// Takes a charge back, where it is still counted.
+    /// Reverses a charge in the current window.
     pub(super) fn refund(&mut self, consumer: &str, tokens: u64) {
         self.spent = self.spent.saturating_sub(tokens);
         let known = self.consumers.contains_key(consumer);
@@ -216,29 +207,29 @@ impl Account {
         }
     }
 
-    /// Number of the current window, to tell whether it is still the same.
+    /// The number of the current window.
     pub(super) const fn window_number(&self) -> u64 {
         self.window_number
     }
 
-    pub(super) const fn take_in(&mut self, tokens: u64) {
+    pub(super) const fn add_moved_in(&mut self, tokens: u64) {
         self.moved_in = self.moved_in.saturating_add(tokens);
     }
 
-    pub(super) const fn give_back(&mut self, tokens: u64) {
+    pub(super) const fn undo_moved_in(&mut self, tokens: u64) {
         self.moved_in = self.moved_in.saturating_sub(tokens);
     }
 
-    pub(super) const fn give_out(&mut self, tokens: u64) {
+    pub(super) const fn add_moved_out(&mut self, tokens: u64) {
         self.moved_out = self.moved_out.saturating_add(tokens);
     }
 
-    pub(super) const fn take_back(&mut self, tokens: u64) {
+    pub(super) const fn undo_moved_out(&mut self, tokens: u64) {
         self.moved_out = self.moved_out.saturating_sub(tokens);
     }
 
-    /// Whether nothing would be lost without it.
-    pub(super) fn is_void(&self) -> bool {
+    /// Whether the account holds no state and can be dropped.
+    pub(super) fn is_empty(&self) -> bool {
         self.granted.is_none()
             && self.moved_in == 0
             && self.moved_out == 0

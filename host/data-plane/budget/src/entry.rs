@@ -3,13 +3,13 @@
 use kgents_exchange::ports::Reservation;
 use serde::{Deserialize, Serialize};
 
-/// A change to the ledger, as it rides in audit records and is replayed.
+/// A change to the ledger. Entries are stored in audit records and replayed from them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "op")]
 pub enum Entry {
-    /// Set tokens aside.
+    /// Reserve tokens.
     Reserve(Reservation),
-    /// Give a reservation back and charge what was really used.
+    /// Release a reservation and charge the actual usage.
     Settle {
         /// The reservation.
         reserved: Reservation,
@@ -18,7 +18,7 @@ pub enum Entry {
     },
     /// Charge the price of settled tokens.
     Spend {
-        /// Who pays.
+        /// The account to charge.
         account: String,
         /// In millionths of the currency.
         micros: u64,
@@ -27,16 +27,16 @@ pub enum Entry {
     Allocate {
         /// The account that gets them.
         account: String,
-        /// How many.
+        /// The number of tokens.
         tokens: u64,
     },
     /// Charge tokens used outside the mesh.
     Charge {
-        /// Who pays.
+        /// The account to charge.
         account: String,
         /// The consumer.
         consumer: String,
-        /// How many.
+        /// The number of tokens.
         tokens: u64,
     },
 }

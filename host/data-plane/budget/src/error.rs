@@ -1,22 +1,22 @@
 //! Why the ledger refuses a change.
 
-/// Why the ledger says no.
+/// A refused ledger entry.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Error {
     /// There is no such account.
     #[error("account `{account}` not found")]
     NoAccount {
-        /// The account asked for.
+        /// The account's name.
         account: String,
     },
-    /// More is asked than is free.
+    /// Too few tokens are free.
     #[error("`{account}` has {available} tokens available, but {asked} were requested")]
     Insufficient {
         /// The paying account.
         account: String,
         /// The tokens requested.
         asked: u64,
-        /// What is there.
+        /// The tokens that are free.
         available: u64,
     },
     /// The price is above the money that is left.
@@ -25,15 +25,14 @@ pub enum Error {
         /// The paying account.
         account: String,
     },
-    /// The account counts in windows of another length than the mesh, so a
-    /// token here is not a token there: moving one would make or lose some.
+    /// The account's window differs from the mesh's, so a transfer would create or destroy tokens.
     #[error(
         "cannot transfer tokens: the budget of `{account}` is per {window}, and the mesh's is not"
     )]
     OtherWindow {
-        /// The account asked for.
+        /// The target account.
         account: String,
-        /// How it counts: `day`, `hour` or `total`.
+        /// The name of its window, such as `hour`.
         window: &'static str,
     },
 }

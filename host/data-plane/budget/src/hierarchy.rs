@@ -7,7 +7,7 @@ use super::shares::share_account;
 use super::{Account, Error, Ledger, MESH_ACCOUNT};
 use serde::{Deserialize, Serialize};
 
-/// The most accounts from one up to its root. It also bounds a cycle.
+/// The longest chain from an account to its root. It also bounds a cycle.
 pub const DEPTH_MAX: usize = 8;
 
 /// The optional parts of a budget.
@@ -26,7 +26,7 @@ pub struct Terms {
     pub owner: Option<String>,
 }
 
-/// How an account takes part in the use of another.
+/// How an account counts another account's usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// It is that account.
@@ -86,21 +86,21 @@ impl Ledger {
     /// The account and all that count its use, each once.
     fn lineage(&self, name: &str) -> Vec<(String, Role)> {
         let mut lineage = Vec::new();
-        self.climb(name, Role::Own, &mut lineage);
+        self.push_ancestors(name, Role::Own, &mut lineage);
         let has_allocation = |(name, _): &(String, Role)| {
             let account = self.accounts.get(name);
             account.is_some_and(|account| account.moved_in > 0)
         };
         if let Some(namespace) = self.owner(name) {
-            self.climb(&share_account(namespace), Role::Ancestor, &mut lineage);
+            self.push_ancestors(&share_account(namespace), Role::Ancestor, &mut lineage);
         } else if lineage.iter().any(has_allocation) {
-            self.climb(MESH_ACCOUNT, Role::Source, &mut lineage);
+            self.push_ancestors(MESH_ACCOUNT, Role::Source, &mut lineage);
         }
         lineage
     }
 
-    /// Adds `first` and its parents, up to one that is there already or has another owner.
-    fn climb(&self, first: &str, mut role: Role, lineage: &mut Vec<(String, Role)>) {
+    /// Appends `first` and its ancestors, stopping at a duplicate or at a change of owner.
+    fn push_ancestors(&self, first: &str, mut role: Role, lineage: &mut Vec<(String, Role)>) {
         let parents = std::iter::successors(Some(first), |name| {
             self.accounts.get(*name)?.terms.parent.as_deref()
         });
@@ -123,11 +123,12 @@ impl Ledger {
             .collect()
     }
 
-    /// Fails unless the tokens and money are available. A missing parent covers nothing.
+    /// Fails unless the tokens and money are available, or if an ancestor is missing.
     pub(super) fn check(
         &self,
         name: &str,
-        (tokens, cost): (u64, u64),
+        tokens: u64,
+        cost: u64,
         now_ms: u64,
     ) -> Result<(), Error> {
         for (name, role) in self.lineage(name) {
@@ -145,8 +146,13 @@ impl Ledger {
         Ok(())
     }
 
-    /// Changes an account, which is made if it is missing, and all that count its use.
-    pub(super) fn upwards(&mut self, name: &str, at_ms: u64, change: impl Fn(&mut Account, Role)) {
+    /// Applies `change` to an account, created if missing, and to all that count its usage.
+    pub(super) fn update_lineage(
+        &mut self,
+        name: &str,
+        at_ms: u64,
+        change: impl Fn(&mut Account, Role),
+    ) {
         self.entry(name, at_ms);
         for (name, role) in self.lineage(name) {
             if let Some(account) = self.accounts.get_mut(&name) {
@@ -158,23 +164,24 @@ impl Ledger {
 
     /// Moves open reservations and allocations to the ancestors that the accounts have now.
     pub(super) fn recount(&mut self) {
-        let mut own = Vec::new();
+        let mut to_recount = Vec::new();
         for (name, account) in &mut self.accounts {
-            account.hold(u64::saturating_sub, account.below, Role::Ancestor);
+            let (tokens, cost) = account.below;
+            account.hold(u64::saturating_sub, tokens, cost, Role::Ancestor);
             account.moved_below = 0;
             let held = (account.reserved, account.cost_reserved);
             if held != (0, 0) || account.moved_in > 0 {
-                own.push((name.clone(), held, account.moved_in));
+                to_recount.push((name.clone(), held, account.moved_in));
             }
         }
-        for (name, held, moved) in own {
+        for (name, (tokens, cost), moved) in to_recount {
             let owner = self.owner(&name);
             let pool = owner.map_or_else(|| MESH_ACCOUNT.to_owned(), share_account);
             for (name, role) in self.lineage(&name).into_iter().skip(1) {
                 let Some(account) = self.accounts.get_mut(&name) else {
                     continue;
                 };
-                account.hold(u64::saturating_add, held, role);
+                account.hold(u64::saturating_add, tokens, cost, role);
                 if name == pool && role.counts_tokens() {
                     account.moved_below = account.moved_below.saturating_add(moved);
                 }

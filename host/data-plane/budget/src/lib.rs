@@ -27,14 +27,12 @@ pub use window::{Window, is_time_zone};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The account everything is carved out of, and that pays for callers without
-/// an account of their own.
+/// The source of all allocations, and the payer for callers without an account.
 pub const MESH_ACCOUNT: &str = "mesh";
-/// How many callers are told apart in the figures of one window; the rest is
-/// counted under `(others)`, so that made-up names cannot fill the memory.
+/// The most callers tracked per window. Further ones count as `(others)`, which bounds memory.
 const CONSUMERS_MAX: usize = 10_000;
 
-/// What the operator grants an account, from budgets/*.yaml.
+/// An account's configured limits, from budgets/*.yaml.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Budget {
     /// The account.
@@ -43,7 +41,7 @@ pub struct Budget {
     pub tokens: u64,
     /// How long a window is.
     pub window: Window,
-    /// The rest.
+    /// Its parent, time zone, cost limit and owner.
     pub terms: Terms,
 }
 
@@ -57,10 +55,9 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Brings the accounts in line with what the operator grants now. What was
-    /// spent, reserved and moved stays; an account no longer granted keeps what
-    /// was moved to it, and its owner. A tenant's budget is left out if the operator has
-    /// allocated to an account of that name.
+    /// Applies the configured budgets. Usage, reservations and transfers are kept, and an account
+    /// that loses its budget keeps its transfers and owner. A tenant's budget is ignored if the
+    /// operator has allocated to an account of that name.
     pub fn configure(&mut self, budgets: &[Budget], now_ms: u64) {
         let is_free = |budget: &&Budget| {
             self.accounts.get(&budget.account).is_none_or(|account| {
@@ -85,10 +82,13 @@ impl Ledger {
         self.accounts.retain(|_, account| {
             let mut current = account.clone();
             current.roll(now_ms);
-            // The share of a deleted namespace goes with its last window.
-            account.terms.owner.is_none() || !current.is_void()
+            // A deleted namespace's share is dropped once its last window has ended.
+            account.terms.owner.is_none() || !current.is_empty()
         });
-        let owners = self.accounts.values().map(|one| one.terms.owner.clone());
+        let owners = self
+            .accounts
+            .values()
+            .map(|account| account.terms.owner.clone());
         let mut tenants: BTreeSet<String> = owners.flatten().collect();
         let listed = self.shares.iter().flat_map(|all| all.by_namespace.keys());
         tenants.extend(listed.cloned());
@@ -96,7 +96,7 @@ impl Ledger {
             self.open_share(&namespace, now_ms);
         }
         self.recount();
-        self.accounts.retain(|_, account| !account.is_void());
+        self.accounts.retain(|_, account| !account.is_empty());
     }
 
     fn grant(&mut self, budget: &Budget, now_ms: u64) {
@@ -104,7 +104,7 @@ impl Ledger {
             .accounts
             .entry(budget.account.clone())
             .or_insert_with(|| Account::new(budget.window));
-        account.count_by(budget.window, budget.terms.clone(), now_ms);
+        account.set_window(budget.window, budget.terms.clone(), now_ms);
         account.grant(Some(budget.tokens));
     }
 
@@ -117,13 +117,13 @@ impl Ledger {
         })
     }
 
-    /// When to ask again for tokens that were refused: at once if reservations hold them, else
-    /// with the next window. A budget without windows waits for its operator, so a minute.
+    /// The `Retry-After` for a refused reservation: one second if only reservations are in the way,
+    /// else until the next window, or a minute if the budget never resets.
     pub fn retry_after_seconds(&self, name: &str, tokens: u64, now_ms: u64) -> u64 {
         match self.account(name, now_ms) {
             Some(account) if account.allocated().saturating_sub(account.spent) >= tokens => 1,
             account => {
-                let remaining_ms = account.and_then(|one| one.remaining_ms(now_ms));
+                let remaining_ms = account.and_then(|account| account.remaining_ms(now_ms));
                 remaining_ms.map_or(60, |ms| ms.div_ceil(1000))
             }
         }
@@ -136,13 +136,20 @@ impl Ledger {
             .map(|(name, account)| (name.as_str(), account))
     }
 
-    /// The callers that used most of these accounts in the current windows, most first. An account
-    /// counts the consumers of its descendants too.
-    pub fn top_consumers(&self, of: &[String], limit: usize, now_ms: u64) -> Vec<(String, u64)> {
+    /// Returns the largest consumers of `accounts` in the current windows, largest first. An account
+    /// includes the consumers of its descendants.
+    pub fn top_consumers(
+        &self,
+        accounts: &[String],
+        limit: usize,
+        now_ms: u64,
+    ) -> Vec<(String, u64)> {
         let mut used: BTreeMap<String, u64> = BTreeMap::new();
-        let of: BTreeSet<&String> = of.iter().collect();
-        for name in &of {
-            let is_counted = self.ancestors(name).any(|above| of.contains(&above));
+        let accounts: BTreeSet<&String> = accounts.iter().collect();
+        for name in &accounts {
+            let is_counted = self
+                .ancestors(name)
+                .any(|ancestor| accounts.contains(&ancestor));
             if let Some(account) = self.account(name, now_ms).filter(|_| !is_counted) {
                 for (consumer, tokens) in account.consumers {
                     let sum = used.entry(consumer).or_default();
@@ -159,24 +166,24 @@ impl Ledger {
     /// Applies a change, and returns it to be recorded. A settlement is never refused.
     ///
     /// # Errors
-    /// When the account is missing or has not enough; nothing is changed then,
-    /// so what is refused leaves no trace that a replay would lack.
-    pub fn apply(&mut self, asked: Entry, now_ms: u64) -> Result<Entry, Error> {
-        self.open_share_of(&asked, now_ms);
-        match &asked {
+    /// When the account is missing or has too little left. Nothing changes then, so a replay of
+    /// the accepted entries gives the same state.
+    pub fn apply(&mut self, entry: Entry, now_ms: u64) -> Result<Entry, Error> {
+        self.open_share_of(&entry, now_ms);
+        match &entry {
             Entry::Reserve(held) => {
-                self.check(&held.account, (held.tokens, held.cost_micros), now_ms)?;
+                self.check(&held.account, held.tokens, held.cost_micros, now_ms)?;
             }
             Entry::Allocate { account, tokens } => {
                 self.check_allocation(account, *tokens, now_ms)?;
             }
             Entry::Charge {
                 account, tokens, ..
-            } => self.check(account, (*tokens, 0), now_ms)?,
+            } => self.check(account, *tokens, 0, now_ms)?,
             Entry::Settle { .. } | Entry::Spend { .. } => {}
         }
-        self.replay(&asked, now_ms);
-        Ok(asked)
+        self.replay(&entry, now_ms);
+        Ok(entry)
     }
 
     fn open_share_of(&mut self, entry: &Entry, now_ms: u64) {
@@ -191,32 +198,43 @@ impl Ledger {
         }
     }
 
-    /// Does again what was done at `at_ms`. It was covered then, so nothing is
-    /// checked: not even a budget that was cut since changes the past.
-    pub fn replay(&mut self, done: &Entry, at_ms: u64) {
-        self.open_share_of(done, at_ms);
-        match done {
-            Entry::Reserve(reserved) => self.upwards(&reserved.account, at_ms, |account, role| {
-                let held = (reserved.tokens, reserved.cost_micros);
-                account.hold(u64::saturating_add, held, role);
-            }),
+    /// Applies a recorded entry without checks, since it was accepted at `at_ms`.
+    pub fn replay(&mut self, entry: &Entry, at_ms: u64) {
+        self.open_share_of(entry, at_ms);
+        match entry {
+            Entry::Reserve(reserved) => {
+                self.update_lineage(&reserved.account, at_ms, |account, role| {
+                    account.hold(
+                        u64::saturating_add,
+                        reserved.tokens,
+                        reserved.cost_micros,
+                        role,
+                    );
+                })
+            }
             Entry::Settle { reserved, used } => {
-                self.upwards(&reserved.account, at_ms, |account, role| {
-                    let held = (reserved.tokens, reserved.cost_micros);
-                    account.hold(u64::saturating_sub, held, role);
+                self.update_lineage(&reserved.account, at_ms, |account, role| {
+                    account.hold(
+                        u64::saturating_sub,
+                        reserved.tokens,
+                        reserved.cost_micros,
+                        role,
+                    );
                     if role.counts_tokens() {
                         account.charge(&reserved.consumer, *used, CONSUMERS_MAX);
                     }
                 })
             }
-            Entry::Spend { account, micros } => self.upwards(account, at_ms, |account, _| {
-                account.cost_spent = account.cost_spent.saturating_add(*micros)
-            }),
+            Entry::Spend { account, micros } => {
+                self.update_lineage(account, at_ms, |account, _| {
+                    account.cost_spent = account.cost_spent.saturating_add(*micros)
+                })
+            }
             Entry::Allocate { account, tokens } => {
-                // Nothing moved makes no account, which would pay from then on.
+                // An empty transfer must not create an account.
                 if account != MESH_ACCOUNT && *tokens > 0 {
-                    self.entry(MESH_ACCOUNT, at_ms).give_out(*tokens);
-                    self.entry(account, at_ms).take_in(*tokens);
+                    self.entry(MESH_ACCOUNT, at_ms).add_moved_out(*tokens);
+                    self.entry(account, at_ms).add_moved_in(*tokens);
                     self.recount();
                 }
             }
@@ -224,7 +242,7 @@ impl Ledger {
                 account,
                 consumer,
                 tokens,
-            } => self.upwards(account, at_ms, |account, role| {
+            } => self.update_lineage(account, at_ms, |account, role| {
                 if role.counts_tokens() {
                     account.charge(consumer, *tokens, CONSUMERS_MAX);
                 }
@@ -232,22 +250,21 @@ impl Ledger {
         }
     }
 
-    /// Takes back an allocation or charge, made at `at_ms`, whose record was
-    /// lost. What others did meanwhile stays.
-    pub fn undo(&mut self, done: &Entry, at_ms: u64) {
-        match done {
+    /// Reverses an allocation or charge from `at_ms` whose audit record was lost.
+    pub fn undo(&mut self, entry: &Entry, at_ms: u64) {
+        match entry {
             Entry::Allocate { account, tokens } if account != MESH_ACCOUNT => {
-                self.entry(account, at_ms).give_back(*tokens);
-                self.entry(MESH_ACCOUNT, at_ms).take_back(*tokens);
+                self.entry(account, at_ms).undo_moved_in(*tokens);
+                self.entry(MESH_ACCOUNT, at_ms).undo_moved_out(*tokens);
                 self.recount();
-                self.accounts.retain(|_, account| !account.is_void());
+                self.accounts.retain(|_, account| !account.is_empty());
             }
             Entry::Charge {
                 account,
                 consumer,
                 tokens,
-            } => self.upwards(account, at_ms, |account, role| {
-                // A window that has passed has forgotten the charge already.
+            } => self.update_lineage(account, at_ms, |account, role| {
+                // A charge in an earlier window no longer counts anyway.
                 if role.counts_tokens() && account.window_number() <= account.window_at(at_ms) {
                     account.refund(consumer, *tokens);
                 }
@@ -281,7 +298,7 @@ impl Ledger {
         })
     }
 
-    /// An account that is made when it is not there, counting like the mesh.
+    /// Returns the account, creating it with the mesh's window if it is missing.
     fn entry(&mut self, name: &str, at_ms: u64) -> &mut Account {
         let window = self
             .accounts
@@ -327,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_gets_more_than_is_free_and_is_told_how_much_is() {
+    fn a_refusal_reports_the_available_tokens() {
         let mut ledger = ledger(100);
         ledger.apply(Entry::Reserve(reserve(60)), 0).unwrap();
         let error = ledger.apply(Entry::Reserve(reserve(60)), 0).unwrap_err();
@@ -490,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_goes_back_gives_nothing_away() {
+    fn setting_the_clock_back_frees_no_tokens() {
         let mut ledger = ledger(100);
         let charge = |tokens| Entry::Charge {
             account: "mesh".into(),

@@ -1,7 +1,7 @@
 //! Chooses the paying account. In Kubernetes, each tenant namespace pays from a share of its own.
 //!
-//! A share is no child of the mesh's account, so nothing that a tenant uses counts against anyone
-//! else. Every other account of the tenant is below its share.
+//! A share is not a child of the mesh's account, so a tenant's usage counts against no other
+//! tenant. All other accounts of the tenant are descendants of its share.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub struct Share {
 /// The shares of all namespaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shares {
-    /// The mesh's own namespace, which is no tenant.
+    /// The mesh's own namespace, which is not a tenant.
     pub operator: String,
     /// The share of a namespace that `by_namespace` does not list.
     pub default: Share,
@@ -51,26 +51,28 @@ impl Ledger {
         self.accounts.get(account)?.terms.owner.as_deref()
     }
 
-    /// The account that pays for a caller: the one with its name and its owner, else its
-    /// namespace's share, else the mesh's.
-    pub fn payer(&self, who: &Principal) -> String {
-        let tenant = self.tenant(who);
-        let named = self.accounts.get(who.entity());
-        if named.is_some_and(|one| one.is_funded() && one.terms.owner.as_deref() == tenant) {
-            return who.entity().to_owned();
+    /// Returns the paying account: the one named after the caller, if the caller's tenant owns it,
+    /// else the namespace's share, else the mesh's.
+    pub fn payer(&self, principal: &Principal) -> String {
+        let tenant = self.tenant(principal);
+        let named = self.accounts.get(principal.entity());
+        if named
+            .is_some_and(|account| account.is_funded() && account.terms.owner.as_deref() == tenant)
+        {
+            return principal.entity().to_owned();
         }
         tenant.map_or_else(|| MESH_ACCOUNT.to_owned(), share_account)
     }
 
     /// An empty reservation on the account that pays for a caller. Opens the caller's share.
-    pub fn quote(&mut self, who: &Principal, now_ms: u64) -> Reservation {
-        let namespace = self.tenant(who).map(str::to_owned);
+    pub fn quote(&mut self, principal: &Principal, now_ms: u64) -> Reservation {
+        let namespace = self.tenant(principal).map(str::to_owned);
         if let Some(namespace) = &namespace {
             self.open_share(namespace, now_ms);
         }
         Reservation {
-            account: self.payer(who),
-            consumer: who.entity().to_owned(),
+            account: self.payer(principal),
+            consumer: principal.entity().to_owned(),
             namespace,
             ..Reservation::default()
         }
@@ -84,7 +86,7 @@ impl Ledger {
         };
         let account = share_account(namespace);
         let known = self.accounts.get(&account);
-        if known.is_some_and(|one| one.is_granted() && one.terms.owner.is_some()) {
+        if known.is_some_and(|account| account.is_granted() && account.terms.owner.is_some()) {
             return;
         }
         let share = shares.by_namespace.get(namespace);
@@ -110,9 +112,11 @@ impl Ledger {
         self.grant(&budget, now_ms);
     }
 
-    fn tenant<'a>(&self, who: &'a Principal) -> Option<&'a str> {
+    fn tenant<'a>(&self, principal: &'a Principal) -> Option<&'a str> {
         let shares = self.shares.as_ref()?;
-        who.namespace().filter(|name| *name != shares.operator)
+        principal
+            .namespace()
+            .filter(|name| *name != shares.operator)
     }
 }
 
@@ -163,8 +167,8 @@ mod tests {
         caller(&format!("agents/{name}.{namespace}")).in_namespace(namespace)
     }
 
-    fn available(ledger: &mut Ledger, who: &Principal) -> (u64, Option<u64>) {
-        let account = ledger.quote(who, 0).account;
+    fn available(ledger: &mut Ledger, principal: &Principal) -> (u64, Option<u64>) {
+        let account = ledger.quote(principal, 0).account;
         let available = ledger.available(&account, 0);
         (available.tokens, available.cost_micros)
     }
@@ -180,7 +184,7 @@ mod tests {
         let mut ledger = ledger(&[]);
         let (reserved, used) = (ledger.quote(&pod("x", "a"), 0), 9000);
         ledger.apply(Entry::Settle { reserved, used }, 0).unwrap();
-        for (who, tokens) in [
+        for (principal, tokens) in [
             (pod("y", "a"), 0),
             (caller("reflexes/a--watch").in_namespace("a"), 0),
             (pod("x", "b"), 100),
@@ -189,7 +193,11 @@ mod tests {
             (caller("users/x.a"), 1000),
             (caller("users/namespace.a"), 1000),
         ] {
-            assert_eq!(available(&mut ledger, &who), (tokens, Some(70)), "{who:?}");
+            assert_eq!(
+                available(&mut ledger, &principal),
+                (tokens, Some(70)),
+                "{principal:?}"
+            );
         }
     }
 

@@ -15,10 +15,10 @@ use std::time::Instant;
 /// that built-in agent, since earlier versions allowed those names.
 pub const BUILTIN_AGENTS: [&str; 3] = ["b-gent", "l-gent", "echo"];
 
-/// Tokens set aside for a call whose agent does not say how many it may use.
-/// Small, since most agents report their usage and the rest use none we know.
+/// The reservation for a call, unless the card sets one. Small, since the reported usage is
+/// charged in full afterwards.
 const RESERVE_TOKENS: u64 = 100;
-/// Label with which a card says how many tokens a call may use at most.
+/// The card label that sets the reservation for one call.
 const RESERVE_LABEL: &str = "kgents.io/reserve-tokens";
 
 /// The `source` of a card that its sidecar registered.
@@ -26,10 +26,10 @@ pub const SIDECAR_SOURCE: &str = "sidecar";
 
 const KUBERNETES: &str = "kubernetes:";
 const CLUSTER: &str = "cluster:";
-/// Stands between an agent's name in its own cluster and that cluster's, which never has it.
+/// Separates an imported agent's name from its cluster's name, which never contains it.
 pub const CLUSTER_SEPARATOR: &str = "--";
 
-/// What an agent of another cluster is called in this one.
+/// Returns the local name of an agent in another cluster.
 pub fn remote_name(agent: &str, cluster: &str) -> String {
     format!("{agent}{CLUSTER_SEPARATOR}{cluster}")
 }
@@ -37,7 +37,7 @@ pub fn remote_name(agent: &str, cluster: &str) -> String {
 /// Where an agent comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// One of the mesh's own.
+    /// A built-in agent.
     Own,
     /// A registered card.
     Registered {
@@ -61,7 +61,7 @@ impl Origin {
         format!("{KUBERNETES}{namespace}")
     }
 
-    /// That of an agent in this other cluster.
+    /// The origin of an agent imported from `cluster`.
     pub fn in_cluster(cluster: &str) -> Self {
         Self::Registered {
             source: format!("{CLUSTER}{cluster}"),
@@ -81,7 +81,7 @@ impl Origin {
         }
     }
 
-    /// Whether its sidecar registered it. Its card's URLs then hold only beside that sidecar.
+    /// Whether its sidecar registered it. Its card's URLs are then valid only for that sidecar.
     pub fn is_sidecar(&self) -> bool {
         matches!(self, Self::Registered { source } if source == SIDECAR_SOURCE)
     }
@@ -112,7 +112,7 @@ pub enum Status {
 }
 
 impl Status {
-    /// Its name in answers.
+    /// Its name in API responses.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -123,10 +123,10 @@ impl Status {
     }
 }
 
-/// Agents that this process has seen so far.
-static SEEN: AtomicU64 = AtomicU64::new(0);
+/// The number of [`Agent`] values created so far.
+static CREATED: AtomicU64 = AtomicU64::new(0);
 
-/// One agent. Its card never changes: another card makes another agent.
+/// A registered agent. Its card is immutable: an update creates a new `Agent`.
 #[derive(Debug)]
 pub struct Agent {
     /// Its name in this mesh: an RFC 1123 label.
@@ -135,15 +135,15 @@ pub struct Agent {
     pub card: Card,
     /// Where it comes from.
     pub origin: Origin,
-    /// What the signatures of its card say.
+    /// The result of verifying its card's signatures.
     pub standing: SignatureStatus,
-    /// The registry's revision when its card, or what its signatures say, last changed.
+    /// The registry's revision when its card or signature status last changed.
     pub revision: u64,
     /// The cluster it runs in.
     pub cluster: Arc<str>,
-    /// The region of that cluster, if that is another.
+    /// The region of its cluster, if it is remote.
     pub region: Option<String>,
-    /// When its card is read again, where that came from a URL.
+    /// The refresh schedule of a card that was fetched from a URL.
     pub renewal: Renewal,
     /// Set when it has turned out to speak A2A 0.3 although its card says 1.0.
     pub speaks_old: std::sync::atomic::AtomicBool,
@@ -176,17 +176,16 @@ impl Agent {
             renewal: Renewal::new(Instant::now()),
             speaks_old: false.into(),
             status: AtomicU8::new(status as u8),
-            number: SEEN.fetch_add(1, Ordering::Relaxed) + 1,
+            number: CREATED.fetch_add(1, Ordering::Relaxed) + 1,
         }
     }
 
-    /// One of its own, from 1 on, that no other agent has as long as this process runs,
-    /// nor the same one with another card.
+    /// An id that is unique in this process, starting at 1. It changes when the card changes.
     pub const fn number(&self) -> u64 {
         self.number
     }
 
-    /// Whether it is one of the mesh's own.
+    /// Whether it is a built-in agent.
     pub fn is_builtin(&self) -> bool {
         self.origin == Origin::Own
     }
@@ -196,7 +195,7 @@ impl Agent {
         self.origin.is_remote()
     }
 
-    /// Its name in its own cluster. Agents with the same one are twins.
+    /// Its name in its own cluster. Agents that share this name can stand in for each other.
     pub fn home_name(&self) -> &str {
         let parts = self
             .name
@@ -213,7 +212,7 @@ impl Agent {
             .unwrap_or(RESERVE_TOKENS)
     }
 
-    /// What the last probes said.
+    /// Its health, as of the last probes.
     pub fn status(&self) -> Status {
         match self.status.load(Ordering::Relaxed) {
             1 => Status::Healthy,
@@ -223,14 +222,14 @@ impl Agent {
         }
     }
 
-    /// Notes what the probes say. True when that is news.
+    /// Sets its health. Returns whether that changed.
     pub fn set_status(&self, status: Status) -> bool {
         self.status.swap(status as u8, Ordering::Relaxed) != status as u8
     }
 }
 
-/// One that fails its probes is not found. The index has the agent itself at hand: to look
-/// it up by name took a fifth of a search among 100,000 skills.
+/// Hides failed agents from search. The index holds the agent itself, because a lookup by name
+/// took a fifth of the search time with 100,000 skills.
 impl Availability for Agent {
     fn is_available(&self) -> bool {
         // A deprecated agent's card still leads to its successor.
@@ -238,8 +237,8 @@ impl Availability for Agent {
     }
 }
 
-/// The answer for an agent that does not exist, or that the caller may not see:
-/// they cannot be told apart.
+/// The failure for an agent that does not exist or is hidden from the caller. The two cases
+/// must look the same.
 pub fn unknown(name: &str) -> Failure {
     Failure::new(
         FailureKind::UnknownAgent,

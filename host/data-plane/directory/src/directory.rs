@@ -11,15 +11,14 @@ use kgents_search::{AgentDoc, AgentKey, Hit, Index, SkillDoc};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// All texts of a card that are embedded: of each skill what is said of it, and its
-/// examples.
+/// Returns every text of a card that is embedded: each skill's summary and examples.
 pub fn all_texts(card: &Card) -> impl Iterator<Item = String> {
     card.skills.iter().flat_map(|skill| texts(card, skill))
 }
 
-/// What a skill is found by: everything that is said of it, then each example.
+/// Returns a skill's searchable texts: a summary of all its fields, then each example.
 fn texts(card: &Card, skill: &Skill) -> Vec<String> {
-    // A description that is said twice drowns the skill's name in the vector.
+    // A repeated description would outweigh the skill's name in the embedding.
     let is_repeated = skill.description.trim() == card.description.trim();
     let all = format!(
         "{}. {}. {}. {}. {}",
@@ -34,14 +33,14 @@ fn texts(card: &Card, skill: &Skill) -> Vec<String> {
         .collect()
 }
 
-/// How an agent is named by a text.
+/// An agent, and which of its names matched.
 type Named = (Arc<Agent>, Via);
 
 /// A directory after a change.
 pub struct Changed {
     /// The directory.
     pub directory: Directory,
-    /// Agents of the change whose vectors the encoder did not give.
+    /// The changed agents whose embeddings are not computed yet.
     pub waiting: Vec<AgentKey>,
 }
 
@@ -62,10 +61,8 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Derives everything from the agents; of two with one name the last counts.
-    ///
-    /// # Errors
-    /// When an agent has more skills or examples than the index takes.
+    /// Builds a directory; of two agents with the same name, the last wins. Fails if an agent has
+    /// more skills or examples than the index allows.
     pub fn build(
         revision: u64,
         agents: Vec<Arc<Agent>>,
@@ -74,12 +71,8 @@ impl Directory {
         Self::default().changed(revision, &[], agents, embedder)
     }
 
-    /// The directory after a change: first agents are taken out by name, then others
-    /// are put in, each in place of one of the same name. Takes time in proportion to
-    /// the change.
-    ///
-    /// # Errors
-    /// When an agent has more skills or examples than the index takes.
+    /// Returns a new directory without the agents in `remove`, and with those in `add` inserted or
+    /// replaced. The cost is proportional to the change. Fails like [`Self::build`].
     pub fn changed(
         &self,
         revision: u64,
@@ -105,11 +98,11 @@ impl Directory {
             }
             let Some(agent) = agent else { continue };
             remote += usize::from(agent.is_remote());
-            // The first way in which a text names the agent stays.
-            let mut ways: Vec<_> = namings(key, agent).collect();
-            ways.reverse();
+            // Reversed, so that the strongest kind of match is inserted last and wins.
+            let mut matches: Vec<_> = namings(key, agent).collect();
+            matches.reverse();
             let named = |(naming, via)| (naming, Some((Arc::clone(agent), via)));
-            exact.extend(ways.into_iter().map(named));
+            exact.extend(matches.into_iter().map(named));
             examples.extend(short_examples(key, agent).map(|example| (example, Some(()))));
             let (document, is_waiting) = document(key, agent, embedder);
             documents.push(document);
@@ -157,21 +150,20 @@ impl Directory {
         self.agents.len() == 0
     }
 
-    /// Agents that the text, as [`normalise`](kgents_search::words::normalise) has it, names
-    /// exactly, by name. What is an example on another agent's card names nobody but whom the
-    /// mesh calls so.
-    pub fn exact<'a>(&'a self, normal: &str) -> impl Iterator<Item = (&'a Arc<Agent>, Via)> {
-        let text = Text::new(normal);
-        let is_claimed = move |by: &Agent| {
+    /// Returns the agents that a [`normalise`](kgents_search::words::normalise)d text names exactly,
+    /// sorted by name. If the text is an example on another agent's card, only a mesh name matches.
+    pub fn exact<'a>(&'a self, normalised: &str) -> impl Iterator<Item = (&'a Arc<Agent>, Via)> {
+        let text = Text::new(normalised);
+        let is_claimed = move |owner: &Agent| {
             let mut examples = of_text(&self.examples, text);
-            examples.any(|(agent, ())| **agent != *by.name)
+            examples.any(|(agent, ())| **agent != *owner.name)
         };
         let named = of_text(&self.exact, text).map(|(_, (agent, via))| (agent, *via));
         named.filter(move |(agent, via)| *via == Via::Name || !is_claimed(agent))
     }
 
-    /// Agents whose skills resemble the text, without those that fail their probes and are
-    /// not deprecated; see [`Index::search`].
+    /// Searches the agents' skills, skipping failed agents unless they are deprecated. See
+    /// [`Index::search`].
     pub fn search(
         &self,
         text: &str,
@@ -201,7 +193,7 @@ impl Directory {
     }
 }
 
-/// The entries of one text, by their agents.
+/// Returns the entries for `text`, each with its agent.
 fn of_text<'a, V: Clone>(
     all: &'a Sorted<Naming, V>,
     text: Text<&str>,
@@ -211,8 +203,8 @@ fn of_text<'a, V: Clone>(
     same.map(|((_, agent), value)| (agent, value))
 }
 
-/// The agent as the index takes it in, and whether it waits for vectors: it has all
-/// of them or none, since an agent with some would be compared unfairly.
+/// Builds the agent's index document, and returns whether embeddings are missing. It then gets
+/// none at all, since a partial set would skew its score.
 fn document(key: &AgentKey, agent: &Arc<Agent>, embedder: &dyn Embeddings) -> (AgentDoc, bool) {
     let mut is_waiting = false;
     let mut skill = |skill: &Skill| {

@@ -3,13 +3,13 @@
 use kgents_encoder::{Embedding, Quantized, Whitening};
 use std::sync::Arc;
 
-/// What came of a question's text.
+/// The result of embedding a query.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct QueryEmbedding {
     /// Its vector; `None` without an encoder, and when the encoder failed.
     pub vector: Option<Embedding>,
-    /// Why words alone have to decide although there is an encoder, as a sentence
-    /// for whoever asked. An answer that was decided so is not to be remembered.
+    /// Why the encoder gave no vector, as a sentence for the caller. A routing decision made
+    /// without the vector must not be cached.
     pub degraded: Option<&'static str>,
 }
 

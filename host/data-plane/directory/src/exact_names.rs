@@ -7,13 +7,13 @@ use kgents_search::AgentKey;
 use kgents_search::words::normalise;
 use std::sync::Arc;
 
-/// Words of a display name that still is one: "what is my salary" is none.
+/// The most words in a display name that matches exactly. "what is my salary" is too long.
 const NAME_WORDS_MAX: usize = 3;
 
-/// A text, as [`normalise`] has it, and the agent that it names or is an example of.
+/// A [`normalise`]d text, and the agent that it names or is an example of.
 pub(crate) type Naming = (Text, AgentKey);
 
-/// The texts that name an agent, and how: the strongest way first.
+/// Returns the texts that name an agent, strongest kind of match first.
 pub(crate) fn namings(key: &AgentKey, agent: &Agent) -> impl Iterator<Item = (Naming, Via)> {
     let card = &agent.card;
     let first = [(&agent.name, Via::Name), (&card.name, Via::Alias)];
@@ -25,8 +25,8 @@ pub(crate) fn namings(key: &AgentKey, agent: &Agent) -> impl Iterator<Item = (Na
     first.into_iter().chain(skills).filter_map(naming)
 }
 
-/// The examples on an agent's card that are as short as a name: another's name that is one
-/// of them is what people say who want this agent.
+/// Returns the card's examples that are as short as a name. Such an example overrides another
+/// agent's display name or skill id.
 pub(crate) fn short_examples(key: &AgentKey, agent: &Agent) -> impl Iterator<Item = Naming> {
     let examples = agent.card.skills.iter().flat_map(|skill| &skill.examples);
     let short = examples
@@ -35,15 +35,15 @@ pub(crate) fn short_examples(key: &AgentKey, agent: &Agent) -> impl Iterator<Ite
     short.map(|text| (Text::new(text.into()), Arc::clone(key)))
 }
 
-/// Whether a text can name an agent in this way; as [`normalise`] has it.
+/// Whether a [`normalise`]d text qualifies for this kind of match.
 fn is_name(text: &str, via: Via) -> bool {
     let words = text.split_whitespace().count();
     match via {
-        // A name of signs alone would be that of any other signs.
+        // All punctuation-only texts normalise to the empty string.
         _ if words == 0 => false,
         Via::Alias => words <= NAME_WORDS_MAX,
         Via::Skill => words == 1,
-        // In the mesh it is a label, which nobody says by chance.
+        // A mesh name is a DNS label, which is unlikely to match by accident.
         Via::Name | Via::Example | Via::Feedback => true,
     }
 }
@@ -57,14 +57,14 @@ pub enum Via {
     Alias,
     /// By the id of a skill.
     Skill,
-    /// By an example that operators' files give to it alone.
+    /// By an example that the operator's files assign only to this agent.
     Example,
-    /// By feedback of whoever asks.
+    /// By the caller's feedback.
     Feedback,
 }
 
 impl Via {
-    /// Its name in evidence.
+    /// Its name in the router's input.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Name => "name",

@@ -7,15 +7,15 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long a card counts as new where its server does not say,
-const USUALLY: Duration = Duration::from_secs(5 * 60);
-/// and at least and at most, whatever that says.
-const SHORTEST: Duration = Duration::from_secs(60);
-const LONGEST: Duration = Duration::from_secs(60 * 60);
-/// How soon it is read again because its agent is not where it says.
-const AGAIN: Duration = Duration::from_secs(10);
+/// How long a card is fresh without a `max-age`.
+const LIFETIME_DEFAULT: Duration = Duration::from_secs(5 * 60);
+/// The bounds on `max-age`.
+const LIFETIME_MIN: Duration = Duration::from_secs(60);
+const LIFETIME_MAX: Duration = Duration::from_secs(60 * 60);
+/// The shortest time between refetches that an unreachable agent triggers.
+const EARLY_REFETCH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a server says of how long a card is new, and how to ask whether it still is.
+/// A card's HTTP cache validators and `max-age`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Freshness {
     etag: Option<HeaderValue>,
@@ -23,12 +23,11 @@ pub struct Freshness {
     max_age: Option<Duration>,
 }
 
-/// What comes of fetching a card again: the card, none where it is the one that is known, and
-/// how long it is new.
+/// The result of a conditional fetch: the card (`None` if unchanged) and its freshness.
 pub type Newer = Result<(Option<Payload>, Freshness), Failure>;
 
 impl Freshness {
-    /// Reads it from the headers of an answer.
+    /// Reads the response headers.
     pub fn of(headers: &HeaderMap) -> Self {
         let control = headers.get_all(header::CACHE_CONTROL).iter();
         let mut directives = control
@@ -41,7 +40,7 @@ impl Freshness {
         }
     }
 
-    /// The headers that ask for a card only if it is another one by now.
+    /// Returns the headers of a conditional request.
     pub fn conditions(&self) -> HeaderMap {
         let conditions = [
             (header::IF_NONE_MATCH, &self.etag),
@@ -53,86 +52,88 @@ impl Freshness {
             .collect()
     }
 
-    fn lasts(&self) -> Duration {
-        let said = self.max_age.unwrap_or(USUALLY);
-        said.clamp(SHORTEST, LONGEST)
+    fn lifetime(&self) -> Duration {
+        let lifetime = self.max_age.unwrap_or(LIFETIME_DEFAULT);
+        lifetime.clamp(LIFETIME_MIN, LIFETIME_MAX)
     }
 }
 
 fn max_age(directive: &str) -> Option<Duration> {
     let (name, seconds) = directive.split_once('=')?;
-    let is_it = name.trim().eq_ignore_ascii_case("max-age");
+    let is_max_age = name.trim().eq_ignore_ascii_case("max-age");
     let seconds = seconds.trim().trim_matches('"').parse::<u64>().ok();
-    seconds.filter(|_| is_it).map(Duration::from_secs)
+    seconds.filter(|_| is_max_age).map(Duration::from_secs)
 }
 
-/// What is known of the card that comes after an agent's.
+/// The refresh schedule of one card.
 #[derive(Debug)]
 pub struct Renewal {
-    is_doubted: AtomicBool,
+    wants_early_refetch: AtomicBool,
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 struct State {
-    /// When the card was read again last.
+    /// When the card was last refetched.
     read: Option<Instant>,
-    /// When that is due; none while it is being read.
+    /// When the next fetch is due; `None` during a fetch.
     due: Option<Instant>,
     freshness: Freshness,
     refused: Option<String>,
 }
 
 impl Renewal {
-    /// Of a card that is there from `now` on. How long it is new its server has not said yet.
+    /// Starts the schedule at `now`, with the shortest lifetime, since no `max-age` is known yet.
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            is_doubted: AtomicBool::new(false),
+            wants_early_refetch: AtomicBool::new(false),
             state: Mutex::new(State {
                 read: None,
-                due: Some(now + SHORTEST),
+                due: Some(now + LIFETIME_MIN),
                 freshness: Freshness::default(),
                 refused: None,
             }),
         }
     }
 
-    /// Notes that the agent was not found where its card says.
+    /// Requests an early refetch, because the agent is unreachable at its card's URL.
     pub fn doubt(&self) {
-        self.is_doubted.store(true, Ordering::Relaxed);
+        self.wants_early_refetch.store(true, Ordering::Relaxed);
     }
 
-    /// Whether to read the card again now; then by what to ask for it, and nobody else is told
-    /// so before [`Renewal::end`].
+    /// Starts a refetch if one is due, and returns the validators to send. Returns `None` for all
+    /// further calls until [`Renewal::end`].
     pub fn begin(&self, now: Instant) -> Option<Freshness> {
         let mut state = self.state.lock();
         let due = state.due?;
-        let is_rested = state.read.is_none_or(|read| now >= read + AGAIN);
-        if now < due && !(is_rested && self.is_doubted.load(Ordering::Relaxed)) {
+        let is_interval_over = state
+            .read
+            .is_none_or(|read| now >= read + EARLY_REFETCH_INTERVAL);
+        if now < due && !(is_interval_over && self.wants_early_refetch.load(Ordering::Relaxed)) {
             return None;
         }
-        self.is_doubted.store(false, Ordering::Relaxed);
+        self.wants_early_refetch.store(false, Ordering::Relaxed);
         state.due = None;
         Some(state.freshness.clone())
     }
 
-    /// Notes that it was read, and why what came is refused, if it is: then all of it is
-    /// wanted the next time, as the reason may be gone. True when the reason is news.
+    /// Ends a refetch. If the card was `refused`, the next fetch is unconditional, since the cause
+    /// may be gone by then. Returns whether the refusal is new.
     pub fn end(&self, now: Instant, freshness: Freshness, refused: Option<String>) -> bool {
         let mut state = self.state.lock();
-        let is_news = refused.is_some() && refused != state.refused;
+        let is_new = refused.is_some() && refused != state.refused;
         state.read = Some(now);
-        state.due = Some(now + freshness.lasts());
+        state.due = Some(now + freshness.lifetime());
         state.freshness = if refused.is_none() {
             freshness
         } else {
             Freshness::default()
         };
         state.refused = refused;
-        is_news
+        is_new
     }
 
-    /// Why the card that is at the URL now is not in force; none where it is.
+    /// Why the card that was last fetched was refused, if it was.
     pub fn refused(&self) -> Option<String> {
         self.state.lock().refused.clone()
     }
@@ -142,7 +143,7 @@ impl Renewal {
 mod tests {
     use super::*;
 
-    fn said(name: header::HeaderName, value: &'static str) -> Freshness {
+    fn from_header(name: header::HeaderName, value: &'static str) -> Freshness {
         let value = HeaderValue::from_static(value);
         Freshness::of(&HeaderMap::from_iter([(name, value)]))
     }
@@ -159,9 +160,9 @@ mod tests {
             ("s-maxage=600", 300),
             ("max-age=soon", 300),
         ] {
-            let freshness = said(header::CACHE_CONTROL, control);
+            let freshness = from_header(header::CACHE_CONTROL, control);
             assert_eq!(
-                freshness.lasts(),
+                freshness.lifetime(),
                 Duration::from_secs(seconds),
                 "{control:?}"
             );
@@ -169,33 +170,42 @@ mod tests {
     }
 
     #[test]
-    fn a_card_is_read_when_it_is_old_and_soon_when_its_agent_is_not_there() {
+    fn a_card_is_refetched_when_stale_or_unreachable() {
         let start = Instant::now();
         let renewal = Renewal::new(start);
         assert!(renewal.begin(start).is_none());
         renewal.doubt();
         assert_eq!(renewal.begin(start), Some(Freshness::default()));
         renewal.doubt();
-        assert!(renewal.begin(start + LONGEST).is_none(), "it is being read");
-        let tagged = said(header::ETAG, "\"1\"");
+        assert!(
+            renewal.begin(start + LIFETIME_MAX).is_none(),
+            "it is being read"
+        );
+        let tagged = from_header(header::ETAG, "\"1\"");
         assert!(!renewal.end(start, tagged.clone(), None));
-        assert!(renewal.begin(start + AGAIN / 2).is_none());
-        assert_eq!(renewal.begin(start + AGAIN), Some(tagged.clone()));
+        assert!(renewal.begin(start + EARLY_REFETCH_INTERVAL / 2).is_none());
+        assert_eq!(
+            renewal.begin(start + EARLY_REFETCH_INTERVAL),
+            Some(tagged.clone())
+        );
         assert!(!renewal.end(start, tagged.clone(), None));
-        assert!(renewal.begin(start + USUALLY / 2).is_none());
-        assert_eq!(renewal.begin(start + USUALLY), Some(tagged));
+        assert!(renewal.begin(start + LIFETIME_DEFAULT / 2).is_none());
+        assert_eq!(renewal.begin(start + LIFETIME_DEFAULT), Some(tagged));
     }
 
     #[test]
-    fn a_refusal_is_news_once_and_the_whole_card_is_wanted_after_it() {
+    fn a_refusal_is_reported_once_and_clears_the_validators() {
         let start = Instant::now();
         let renewal = Renewal::new(start);
-        let tagged = || said(header::ETAG, "\"1\"");
+        let tagged = || from_header(header::ETAG, "\"1\"");
         let why = || Some("unsigned".to_owned());
         assert!(renewal.end(start, tagged(), why()));
         assert!(!renewal.end(start, tagged(), why()));
         assert_eq!(renewal.refused(), why());
-        assert_eq!(renewal.begin(start + LONGEST), Some(Freshness::default()));
+        assert_eq!(
+            renewal.begin(start + LIFETIME_MAX),
+            Some(Freshness::default())
+        );
         assert!(!renewal.end(start, tagged(), None));
         assert_eq!(renewal.refused(), None);
     }

@@ -4,19 +4,19 @@ use kgents_card_signing::Verified;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// The signer of the mesh's own agents.
+/// The signer of built-in agents.
 pub const MESH: &str = "mesh";
 
-/// What signatures say of an agent's card.
+/// The result of verifying a card's signatures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SignatureStatus {
-    /// It is the mesh's own.
+    /// The card of a built-in agent.
     Own,
-    /// It has none.
+    /// The card has no signature.
     Unsigned,
-    /// Somebody signed it who counts.
+    /// A trusted signer signed it.
     Verified(Verified),
-    /// Its signatures do not count.
+    /// No signature could be verified with a trusted key.
     Unverified {
         /// Stable name of the reason.
         code: &'static str,
@@ -26,7 +26,7 @@ pub enum SignatureStatus {
 }
 
 impl SignatureStatus {
-    /// Who vouches for the card.
+    /// The name of the trusted signer, if there is one.
     pub fn signer(&self) -> Option<&str> {
         match self {
             Self::Own => Some(MESH),
@@ -35,7 +35,7 @@ impl SignatureStatus {
         }
     }
 
-    /// As REST shows it.
+    /// Converts it to its REST representation.
     pub fn shown(&self) -> Signature<'_> {
         match self {
             Self::Own => Signature::Own { signer: MESH },
@@ -52,31 +52,31 @@ impl SignatureStatus {
     }
 }
 
-/// What the signatures of a card say.
+/// The result of verifying a card's signatures.
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub enum Signature<'a> {
-    /// The card is the mesh's own.
+    /// The card belongs to a built-in agent.
     Own {
         /// `mesh`.
         signer: &'static str,
     },
-    /// The card has none.
+    /// The card has no signature.
     Unsigned,
-    /// Somebody signed it whose signatures count.
+    /// A trusted signer signed the card.
     Verified {
-        /// Who, by the name that policies know.
+        /// The signer's name in policies.
         signer: &'a str,
-        /// What of the card is signed: by the specification (`spec`) or as the SDKs do (`sdk`).
+        /// The signed form of the card: the specification's (`spec`) or the SDKs' (`sdk`).
         form: &'static str,
         /// `ES256`, `EdDSA` or `RS256`.
         algorithm: &'static str,
         /// `kid` of the key.
         key_id: &'a str,
-        /// Members of the card that anybody can have changed.
+        /// The card's fields that the signature does not cover.
         not_covered: &'a [String],
     },
-    /// Its signatures do not count.
+    /// No signature could be verified with a trusted key.
     Unverified {
         /// Stable name of the reason.
         code: &'a str,

@@ -5,27 +5,27 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Most entries of a piece. Measured with 100,000 entries: with more of them in a piece
-/// copying it costs more, with fewer copying the list of pieces does.
+/// The most entries in a chunk. Measured with 100,000 entries, it balances the cost of copying a
+/// chunk against that of copying the list of chunks.
 #[cfg(not(test))]
-const PIECE_MAX: usize = 256;
-/// Small in tests, so that pieces are cut and joined all the time.
+const CHUNK_MAX: usize = 256;
+/// Small in tests, so that chunks are split and merged often.
 #[cfg(test)]
-const PIECE_MAX: usize = 8;
+const CHUNK_MAX: usize = 8;
 
-/// Below this a changed piece is joined with the next one.
-const PIECE_MIN: usize = PIECE_MAX / 4;
+/// A changed chunk smaller than this is merged with the next.
+const CHUNK_MIN: usize = CHUNK_MAX / 4;
 
-/// Never empty, in the order of the keys.
-type Piece<K, V> = Arc<[(K, V)]>;
+/// A non-empty run of entries, sorted by key.
+type Chunk<K, V> = Arc<[(K, V)]>;
 
-/// A text as a key, in the order of texts. Its first bytes lie beside it, which tell most
-/// comparisons without a look into memory elsewhere.
+/// A string key with its first eight bytes inline, so most comparisons need no pointer chase.
+/// It sorts like the string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Text<T = Arc<str>>(u64, T);
 
 impl<T: Deref<Target = str>> Text<T> {
-    /// Of any text.
+    /// Wraps `text`.
     pub fn new(text: T) -> Self {
         let mut first = [0; 8];
         for (to, byte) in first.iter_mut().zip(text.bytes()) {
@@ -34,7 +34,7 @@ impl<T: Deref<Target = str>> Text<T> {
         Self(u64::from_be_bytes(first), text)
     }
 
-    /// The same, to be compared with one that is asked for.
+    /// Borrows it, for comparison with a lookup key.
     pub fn borrowed(&self) -> Text<&str> {
         Text(self.0, &self.1)
     }
@@ -42,14 +42,14 @@ impl<T: Deref<Target = str>> Text<T> {
 
 /// Entries in the order of their keys, each key once.
 pub struct Sorted<K, V> {
-    pieces: Vec<Piece<K, V>>,
+    chunks: Vec<Chunk<K, V>>,
     len: usize,
 }
 
 impl<K, V> Default for Sorted<K, V> {
     fn default() -> Self {
         Self {
-            pieces: Vec::new(),
+            chunks: Vec::new(),
             len: 0,
         }
     }
@@ -61,68 +61,68 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
         self.len
     }
 
-    /// The entries from the first on that is not before; `is_before` has to hold for
-    /// the first so many keys and for no later one.
+    /// Iterates from the first key for which `is_before` is false. As for `partition_point`, the
+    /// predicate must be true for a prefix of the keys only.
     pub fn from<'a, F: Fn(&K) -> bool>(
         &'a self,
         is_before: F,
     ) -> impl Iterator<Item = &'a (K, V)> + use<'a, K, V, F> {
         let begins_before =
-            |piece: &Piece<K, V>| piece.first().is_some_and(|(key, _)| is_before(key));
-        let after = self.pieces.partition_point(begins_before);
-        let pieces = self.pieces.get(after.saturating_sub(1)..);
-        let entries = pieces.unwrap_or_default().iter().flat_map(|p| p.iter());
-        let within = self.pieces.get(after.wrapping_sub(1));
-        let skip = within.map_or(0, |piece| piece.partition_point(|(key, _)| is_before(key)));
+            |chunk: &Chunk<K, V>| chunk.first().is_some_and(|(key, _)| is_before(key));
+        let after = self.chunks.partition_point(begins_before);
+        let chunks = self.chunks.get(after.saturating_sub(1)..);
+        let entries = chunks.unwrap_or_default().iter().flat_map(|p| p.iter());
+        let within = self.chunks.get(after.wrapping_sub(1));
+        let skip = within.map_or(0, |chunk| chunk.partition_point(|(key, _)| is_before(key)));
         entries.skip(skip)
     }
 
     /// All entries.
     pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
-        self.pieces.iter().flat_map(|piece| piece.iter())
+        self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
-    /// The map after the changes: each key gets its value, or goes where there is none.
+    /// Returns a new map with `changes` applied. `None` removes a key.
     pub fn changed(&self, changes: BTreeMap<K, Option<V>>) -> Self {
         let mut changes = changes.into_iter().peekable();
-        let mut pieces = Vec::with_capacity(self.pieces.len());
-        // Entries of changed pieces that are not in a new piece yet.
-        let mut open: Vec<(K, V)> = Vec::new();
-        let ends = self.pieces.iter().skip(1).map(|piece| piece.first());
-        for (piece, end) in self.pieces.iter().zip(ends.chain([None])) {
+        let mut chunks = Vec::with_capacity(self.chunks.len());
+        // Entries of changed chunks that are not in a new chunk yet.
+        let mut pending: Vec<(K, V)> = Vec::new();
+        let ends = self.chunks.iter().skip(1).map(|chunk| chunk.first());
+        for (chunk, end) in self.chunks.iter().zip(ends.chain([None])) {
             let is_here = |(key, _): &(K, _)| end.is_none_or(|(end, _)| key < end);
-            if open.is_empty() && !changes.peek().is_some_and(is_here) {
-                pieces.push(Arc::clone(piece));
+            if pending.is_empty() && !changes.peek().is_some_and(is_here) {
+                chunks.push(Arc::clone(chunk));
                 continue;
             }
-            let mut kept = piece.iter().peekable();
+            let mut kept = chunk.iter().peekable();
             while let Some((key, value)) = changes.next_if(is_here) {
                 while let Some(entry) = kept.next_if(|(known, _)| *known < key) {
-                    open.push(entry.clone());
+                    pending.push(entry.clone());
                 }
                 kept.next_if(|(known, _)| *known == key);
-                open.extend(value.map(|value| (key, value)));
+                pending.extend(value.map(|value| (key, value)));
             }
-            open.extend(kept.cloned());
-            if open.len() >= PIECE_MIN {
-                cut(&mut open, &mut pieces);
+            pending.extend(kept.cloned());
+            if pending.len() >= CHUNK_MIN {
+                split(&mut pending, &mut chunks);
             }
         }
-        // All that is left when there was no piece.
-        open.extend(changes.filter_map(|(key, value)| Some((key, value?))));
-        cut(&mut open, &mut pieces);
-        let len = pieces.iter().map(|piece| piece.len()).sum();
-        Self { pieces, len }
+        // Changes remain only if the map was empty.
+        pending.extend(changes.filter_map(|(key, value)| Some((key, value?))));
+        split(&mut pending, &mut chunks);
+        let len = chunks.iter().map(|chunk| chunk.len()).sum();
+        Self { chunks, len }
     }
 }
 
-/// Makes pieces of about the same size of the entries, none of none.
-fn cut<K, V>(entries: &mut Vec<(K, V)>, pieces: &mut Vec<Piece<K, V>>) {
-    let count = entries.len().div_ceil(PIECE_MAX);
+/// Drains `entries` into chunks of nearly equal size.
+fn split<K, V>(entries: &mut Vec<(K, V)>, chunks: &mut Vec<Chunk<K, V>>) {
+    let count = entries.len().div_ceil(CHUNK_MAX);
     let mut entries = std::mem::take(entries).into_iter();
     for left in (1..=count).rev() {
         let size = entries.len().div_ceil(left);
-        pieces.push(entries.by_ref().take(size).collect());
+        chunks.push(entries.by_ref().take(size).collect());
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
         }
 
         #[test]
-        fn it_holds_what_a_map_would_after_any_changes(
+        fn behaves_like_a_btree_map(
             steps in prop::collection::vec(any::<Changes>(), 0..12),
             from in any::<u8>(),
         ) {
@@ -160,31 +160,31 @@ mod tests {
                         None => map.remove(&key),
                     };
                 }
-                let wanted: Vec<(u8, u16)> = map.iter().map(|(key, value)| (*key, *value)).collect();
-                prop_assert_eq!(all(&sorted), wanted);
+                let expected: Vec<(u8, u16)> = map.iter().map(|(key, value)| (*key, *value)).collect();
+                prop_assert_eq!(all(&sorted), expected);
                 prop_assert_eq!(sorted.len(), map.len());
                 let found: Vec<u8> = sorted.from(|key| *key < from).map(|(key, _)| *key).collect();
-                let wanted: Vec<u8> = map.range(from..).map(|(key, _)| *key).collect();
-                prop_assert_eq!(found, wanted);
-                for piece in &sorted.pieces {
-                    prop_assert!((1..=PIECE_MAX).contains(&piece.len()));
+                let expected: Vec<u8> = map.range(from..).map(|(key, _)| *key).collect();
+                prop_assert_eq!(found, expected);
+                for chunk in &sorted.chunks {
+                    prop_assert!((1..=CHUNK_MAX).contains(&chunk.len()));
                 }
             }
         }
     }
 
     #[test]
-    fn a_change_shares_what_it_does_not_touch_and_leaves_no_crumbs() {
+    fn a_change_shares_untouched_chunks_and_merges_small_ones() {
         let all = (0..200).map(|key| (key, Some(0)));
         let mut map: Sorted<u16, u8> = Sorted::default().changed(all.collect());
         for key in (0..200).map(|n| n * 7 % 200).chain(0..200) {
             let is_in = map.from(|known| *known < key).next().map(|e| e.0) == Some(key);
             let next = map.changed(BTreeMap::from([(key, (!is_in).then_some(1))]));
             let shared =
-                |piece: &&Piece<u16, u8>| map.pieces.iter().any(|old| Arc::ptr_eq(old, piece));
-            let shared = next.pieces.iter().filter(shared).count();
-            assert!(next.pieces.len() - shared <= 3);
-            assert!(next.pieces.len() <= 2 + next.len() / (PIECE_MIN / 2));
+                |chunk: &&Chunk<u16, u8>| map.chunks.iter().any(|old| Arc::ptr_eq(old, chunk));
+            let shared = next.chunks.iter().filter(shared).count();
+            assert!(next.chunks.len() - shared <= 3);
+            assert!(next.chunks.len() <= 2 + next.len() / (CHUNK_MIN / 2));
             map = next;
         }
         assert_eq!(map.len(), 200);

@@ -4,39 +4,37 @@ use crate::agent::{Agent, Status, remote_name};
 use crate::directory::Directory;
 use std::sync::Arc;
 
-/// Successors of successors that are followed; a longer chain is nobody's plan.
+/// The longest chain of successors that is followed.
 pub const CHAIN_MAX: usize = 4;
 
-/// Whom a deprecated agent's questions go to: the first agent of the chain of
-/// successors that is not deprecated itself. `None` when the agent is not
-/// deprecated, when a successor does not exist, when the last one fails its probes,
-/// and when the chain is a circle or above four agents.
+/// Returns the agent that takes over from a deprecated one: the first successor that is not
+/// deprecated. Returns `None` if `agent` is not deprecated, a successor is missing, the last one
+/// has failed, or the chain is a cycle or longer than [`CHAIN_MAX`].
 ///
-/// Whether a caller may be led there is for the policies.
+/// The caller must still authorize the result.
 #[inline]
 pub fn successor<'a>(directory: &'a Directory, agent: &Agent) -> Option<&'a Arc<Agent>> {
     agent.card.deprecated()?;
     last(directory, agent).filter(|successor| successor.status() != Status::Failed)
 }
 
-/// Deprecated agents from whom nobody takes over, whatever anybody's health, with the
-/// successors that their cards name.
+/// Returns the deprecated agents whose chain of successors is broken, regardless of health, each
+/// with the successor that its card names.
 pub fn heirless(directory: &Directory) -> impl Iterator<Item = (&str, &str)> {
     directory.agents().filter_map(move |agent| {
         let successor = agent.card.deprecated()?.successor.as_deref()?;
-        let is_heirless = last(directory, agent).is_none();
-        is_heirless.then_some((agent.name.as_str(), successor))
+        let is_broken = last(directory, agent).is_none();
+        is_broken.then_some((agent.name.as_str(), successor))
     })
 }
 
-/// Those who take over one from the other, from the agent's own successor on, as far as
-/// they exist: at most [`CHAIN_MAX`].
+/// Iterates over the agent's chain of successors, up to a missing one or [`CHAIN_MAX`].
 pub fn succession<'a>(
     directory: &'a Directory,
     agent: &Agent,
 ) -> impl Iterator<Item = &'a Arc<Agent>> {
     let first = next(directory, agent);
-    std::iter::successors(first, move |one| next(directory, one)).take(CHAIN_MAX)
+    std::iter::successors(first, move |current| next(directory, current)).take(CHAIN_MAX)
 }
 
 fn next<'a>(directory: &'a Directory, agent: &Agent) -> Option<&'a Arc<Agent>> {

@@ -4,17 +4,17 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// So many reflexes in a row are remembered, and so often a circle may turn: more than
-/// any chain that somebody meant has links.
+/// The longest lineage kept, and the number of hops after which a cycle is cut. It is longer
+/// than any intended chain.
 pub const HOPS_MAX: usize = 16;
 
-/// Names of the reflexes that led to something, oldest first, at most [`HOPS_MAX`];
-/// none where a caller did.
+/// The names of the reflexes that caused an effect, oldest first, at most [`HOPS_MAX`]. Empty if
+/// a caller caused it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Lineage(Vec<String>);
 
-/// Reflexes that wake each other.
+/// A cycle of reflexes that trigger each other.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Circle(Vec<String>);
 
@@ -24,29 +24,26 @@ impl Lineage {
         self.0.is_empty()
     }
 
-    /// The one that did it, on account of those before.
+    /// The reflex that directly caused the effect.
     pub fn last(&self) -> Option<&str> {
         self.0.last().map(String::as_str)
     }
 
-    /// The one of these that says most of whether `reflex` is in a circle.
+    /// Picks the lineage that best reveals a cycle through `reflex`: the longest that contains it,
+    /// or else the longest.
     pub fn telling<'a>(all: impl Iterator<Item = &'a Self>, reflex: &str) -> Self {
-        let telling = all.max_by_key(|one| (one.holds(reflex), one.0.len()));
-        telling.cloned().unwrap_or_default()
+        let best = all.max_by_key(|lineage| (lineage.contains(reflex), lineage.0.len()));
+        best.cloned().unwrap_or_default()
     }
 
-    /// What `reflex` does on account of it.
-    ///
-    /// # Errors
-    /// When it goes round in a circle: as many links as are remembered, this reflex
-    /// among them.
+    /// Appends `reflex`. Fails if the lineage is full and already contains it.
     pub fn then(&self, reflex: &str) -> Result<Self, Circle> {
         let mut names = self.0.clone();
         if names.len() >= HOPS_MAX {
             if let Some(last) = names.iter().rposition(|name| name == reflex) {
-                let mut circle = names.split_off(last);
-                circle.push(reflex.to_owned());
-                return Err(Circle(circle));
+                let mut cycle = names.split_off(last);
+                cycle.push(reflex.to_owned());
+                return Err(Circle(cycle));
             }
             names.drain(..=names.len() - HOPS_MAX);
         }
@@ -54,16 +51,16 @@ impl Lineage {
         Ok(Self(names))
     }
 
-    fn holds(&self, reflex: &str) -> bool {
+    fn contains(&self, reflex: &str) -> bool {
         self.0.iter().any(|name| name == reflex)
     }
 }
 
 impl fmt::Display for Circle {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<String> = self.0.iter().map(|name| format!("`{name}`")).collect();
         write!(
-            to,
+            formatter,
             "reflexes trigger each other in a cycle: {}",
             names.join(" → ")
         )
@@ -74,20 +71,20 @@ impl fmt::Display for Circle {
 mod tests {
     use super::*;
 
-    /// How often the reflexes can act by turns.
+    /// Runs the reflexes in rotation. Returns the number of hops, and the cycle if one was cut.
     fn turns(names: &[&str]) -> (usize, Option<String>) {
         let mut lineage = Lineage::default();
         for (turn, name) in names.iter().cycle().take(1_000).enumerate() {
             match lineage.then(name) {
                 Ok(next) => lineage = next,
-                Err(circle) => return (turn, Some(circle.to_string())),
+                Err(cycle) => return (turn, Some(cycle.to_string())),
             }
         }
         (1_000, None)
     }
 
     #[test]
-    fn a_circle_is_cut_and_named() {
+    fn a_cycle_is_cut_and_named() {
         assert_eq!(
             turns(&["a"]),
             (
@@ -95,14 +92,14 @@ mod tests {
                 Some("reflexes trigger each other in a cycle: `a` → `a`".into())
             )
         );
-        let (turn, circle) = turns(&["a", "b", "c"]);
+        let (turn, cycle) = turns(&["a", "b", "c"]);
         assert_eq!(turn, 16);
         let expected = "reflexes trigger each other in a cycle: `b` → `c` → `a` → `b`";
-        assert_eq!(circle.as_deref(), Some(expected));
+        assert_eq!(cycle.as_deref(), Some(expected));
     }
 
     #[test]
-    fn who_only_hears_of_a_circle_is_not_cut() {
+    fn a_reflex_outside_the_cycle_is_not_cut() {
         let mut lineage = Lineage::default();
         while let Ok(next) = lineage.then("a") {
             lineage = next;
@@ -111,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lineage_that_tells_of_a_circle_is_taken() {
+    fn the_lineage_that_contains_the_reflex_is_preferred() {
         let of = |names: &[&str]| Lineage(names.iter().map(|n| (*n).to_owned()).collect());
         let all = [of(&["x", "y", "z"]), of(&["a"]), of(&[])];
         assert_eq!(Lineage::telling(all.iter(), "a"), of(&["a"]));

@@ -11,7 +11,7 @@ use prometheus_client::registry::Registry;
 /// One interaction.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct Interaction {
-    /// What was wanted: an operation's name.
+    /// The operation's name.
     pub method: &'static str,
     /// ALLOWED, DENIED or FAILED.
     pub outcome: &'static str,
@@ -20,7 +20,7 @@ pub struct Interaction {
 /// One routing decision.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct Decision {
-    /// The rung that decided.
+    /// The routing stage that decided.
     pub method: &'static str,
 }
 
@@ -38,21 +38,20 @@ pub struct Metrics {
     pub interactions: Family<Interaction, Counter>,
     /// From arrival to outcome.
     pub duration: HistogramWithExemplars<[(&'static str, String); 1]>,
-    /// Routing decisions by rung.
+    /// Routing decisions by stage.
     pub decisions: Family<Decision, Counter>,
-    /// Requests that are not audited: those no codec understood, and what
-    /// callers without identity send too often.
+    /// Requests that are not audited: undecodable ones, and unauthenticated ones above the rate.
     pub refused: Family<Refused, Counter>,
     /// Tokens that agents reported.
     pub tokens: Counter,
-    /// Interactions under way.
+    /// Interactions in flight.
     pub active: Gauge,
-    /// Registered agents, the mesh's own included.
+    /// Registered agents, including the built-in ones.
     pub agents: Gauge,
 }
 
 impl Metrics {
-    /// Makes and registers them.
+    /// Creates the metrics and adds them to `registry`.
     pub fn new(registry: &mut Registry) -> Self {
         let metrics = Self {
             interactions: Family::default(),
@@ -103,7 +102,7 @@ impl Metrics {
         self.decisions.get_or_create(&Decision { method }).inc();
     }
 
-    /// Tells how many agents there are now.
+    /// Sets the number of registered agents.
     pub fn count_agents(&self, count: usize) {
         self.agents.set(i64::try_from(count).unwrap_or(i64::MAX));
     }

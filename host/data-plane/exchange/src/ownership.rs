@@ -11,7 +11,7 @@ pub type Owned = BTreeMap<String, BTreeSet<String>>;
 /// See [`conversations_with`].
 const CONVERSATIONS: &str = "context/";
 
-/// A task and whose it is.
+/// An ownership record for a task or conversation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskOwner {
     /// The agent that runs it.
@@ -22,20 +22,20 @@ pub struct TaskOwner {
     pub caller: String,
 }
 
-/// Stands where tasks have their caller, since a conversation is looked up by its agent:
-/// what is asked is whether it is somebody else's. No caller is called so.
+/// Returns the key of an agent's conversations, stored in the `caller` field of [`TaskOwner`].
+/// Conversations are looked up by agent to find their owners. No real caller has such a name.
 pub fn conversations_with(agent: &str) -> String {
     format!("{CONVERSATIONS}{agent}")
 }
 
 impl TaskOwner {
-    /// Whether it is of a task, which has one owner, and not of a conversation.
+    /// Whether this records a task, which has one owner, rather than a conversation.
     pub fn is_task(&self) -> bool {
         !self.caller.starts_with(CONVERSATIONS)
     }
 
-    /// Whether this one has the place of an earlier one: an agent that numbers its tasks begins
-    /// anew when it starts, and the id is then another caller's.
+    /// Whether this record replaces `earlier`. An agent with sequential task ids reuses them after
+    /// a restart, and the id then belongs to another caller.
     pub fn displaces(&self, earlier: &Self) -> bool {
         (&self.agent, &self.task) == (&earlier.agent, &earlier.task)
             && self.caller != earlier.caller
@@ -43,7 +43,8 @@ impl TaskOwner {
             && earlier.is_task()
     }
 
-    /// A conversation with an agent, and whose it is; none if no caller can name it.
+    /// Builds the record of a conversation; `None` if `context` is not a valid id. The `agent` and
+    /// `caller` fields are swapped, see [`conversations_with`].
     pub fn of_conversation(agent: &str, context: &str, caller: String) -> Option<Self> {
         let is_short = (1..=ID_BYTES_MAX).contains(&context.len());
         (is_short && !context.chars().any(char::is_control)).then(|| Self {
@@ -54,18 +55,17 @@ impl TaskOwner {
     }
 }
 
-/// The caller as task owners are kept: kind and entity, so that a user and an
-/// agent of one name are two. Where the operator lets anonymous callers in,
-/// they are one caller, since nobody can tell them apart.
-pub fn caller(who: &Principal) -> String {
-    format!("{}/{}", who.kind().name(), who.entity())
+/// Returns the caller's key in ownership records. It includes the kind, so a user and an agent
+/// with the same name differ. All anonymous callers share one key.
+pub fn caller(principal: &Principal) -> String {
+    format!("{}/{}", principal.kind().name(), principal.entity())
 }
 
-/// By what a server tells a caller's clients from others: what it keeps for one caller is never
-/// another's. The anonymous, who are many, have no name there.
-pub fn session(who: &Principal, client: &str) -> String {
-    match who.svid() {
+/// Returns the key of a client's MCP session, prefixed by the caller so that callers never share
+/// one. Anonymous callers have an empty prefix.
+pub fn session(principal: &Principal, client: &str) -> String {
+    match principal.svid() {
         "" => format!("/{client}"),
-        _ => format!("{}/{client}", caller(who)),
+        _ => format!("{}/{client}", caller(principal)),
     }
 }

@@ -9,9 +9,9 @@ pub enum PrincipalKind {
     User,
     /// `/agents/<name>`: an agent.
     Agent,
-    /// `/gateways/<name>`: a front door of this mesh.
+    /// `/gateways/<name>`: a gateway of this mesh.
     Gateway,
-    /// `/reflexes/<name>`: a rule of the operator that acts by itself.
+    /// `/reflexes/<name>`: a reflex that acts on its own.
     Reflex,
 }
 
@@ -27,7 +27,7 @@ impl PrincipalKind {
     }
 }
 
-/// The user that callers without identity are, where the operator lets them in.
+/// The user name of unauthenticated callers, if the mesh allows them.
 const ANONYMOUS: &str = "anonymous";
 
 /// A verified caller. Cheap to clone.
@@ -46,7 +46,7 @@ struct Facts {
     visiting: Option<HomeCluster>,
     data_class: Option<String>,
     subject: Option<String>,
-    /// `None` if the SPIFFE ID says it all.
+    /// The policy cache key, if it differs from the SPIFFE ID.
     policy_key: Option<String>,
 }
 
@@ -77,7 +77,7 @@ pub enum Error {
          letters, digits, `.`, `_` and `-`"
     )]
     Name(String),
-    /// The user `anonymous`, which is whoever has no identity.
+    /// The user `anonymous`, which is reserved for unauthenticated callers.
     #[error("`{0}` is reserved: `anonymous` is the name of unauthenticated callers")]
     Reserved(String),
 }
@@ -95,9 +95,8 @@ impl Error {
 }
 
 impl Principal {
-    /// Reads a SPIFFE ID. `home` is the mesh's own trust domain: principals of
-    /// it are known to policies by their name, all others by their whole id, so
-    /// that nobody abroad can pass for somebody here.
+    /// Parses a SPIFFE ID. `home` is the mesh's trust domain. Policies identify its principals by
+    /// name and all others by their full ID, so a foreign principal cannot impersonate a local one.
     ///
     /// # Errors
     /// When it is not an id of a user, agent, gateway or reflex.
@@ -140,8 +139,7 @@ impl Principal {
         })))
     }
 
-    /// The caller nobody knows, for audit events of refused calls and for
-    /// meshes that say `anonymous: allow`.
+    /// The unauthenticated caller, for audit events of refused calls and for `anonymous: allow`.
     pub fn anonymous(home: &str) -> Self {
         Self(Arc::new(Facts {
             kind: PrincipalKind::User,
@@ -226,7 +224,7 @@ impl Principal {
         self.0.subject.as_deref()
     }
 
-    /// Its cluster, if that is another.
+    /// The caller's cluster, if the call comes from another one.
     pub fn home_cluster(&self) -> Option<&HomeCluster> {
         self.0.visiting.as_ref()
     }
@@ -246,7 +244,7 @@ impl Principal {
         self.0.policy_key.as_deref().unwrap_or(&self.0.svid)
     }
 
-    /// What it is.
+    /// Whether it is a user, agent, gateway or reflex.
     pub fn kind(&self) -> PrincipalKind {
         self.0.kind
     }
@@ -271,7 +269,7 @@ impl Principal {
         &self.0.trust_domain
     }
 
-    /// Whether it has an identity at all.
+    /// Whether it is authenticated.
     pub fn is_identified(&self) -> bool {
         !self.0.svid.is_empty()
     }
@@ -296,13 +294,13 @@ mod tests {
     #[test]
     fn a_foreign_principal_never_passes_for_a_local_one() {
         let home = Principal::parse("spiffe://mesh.local/users/ada", "mesh.local").unwrap();
-        let abroad = Principal::parse("spiffe://evil.example/users/ada", "mesh.local").unwrap();
+        let foreign = Principal::parse("spiffe://evil.example/users/ada", "mesh.local").unwrap();
         assert_eq!(home.entity(), "ada");
-        assert_eq!(abroad.entity(), "spiffe://evil.example/users/ada");
+        assert_eq!(foreign.entity(), "spiffe://evil.example/users/ada");
     }
 
     #[test]
-    fn ids_that_name_nothing_here_are_refused_by_reason() {
+    fn invalid_ids_are_refused_with_their_reason() {
         for (svid, code) in [
             ("https://mesh.local/users/ada", "spiffe-scheme"),
             ("spiffe://mesh.local", "spiffe-path"),

@@ -7,30 +7,29 @@ use kgents_types::{Failure, FailureKind, Payload, ResultMetadata, TaskList, Task
 use sha2::{Digest, Sha256};
 use std::cmp::Reverse;
 
-/// Tasks on a page if the caller does not say. Source: A2A 1.0.1, ListTasksRequest.
-const PAGE: u32 = 50;
+/// The default page size. Source: A2A 1.0.1, ListTasksRequest.
+const DEFAULT_PAGE_SIZE: u32 = 50;
 
-/// How a task is doing, and since when, in microseconds since the epoch (0 where the agent
-/// does not tell).
+/// A task's state and its timestamp, in microseconds since the epoch (0 if the agent gave none).
 pub type TaskProgress = (TaskState, u64);
 
-/// A task as its agent told it.
+/// A task as its agent reported it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListedTask {
     /// Its id.
     pub id: String,
     /// The conversation.
     pub context: Option<String>,
-    /// How it is doing.
+    /// Its state and status timestamp.
     pub standing: Option<TaskProgress>,
-    /// All of it.
+    /// The task's JSON.
     pub task: Payload,
-    /// Tells tasks of one moment apart, and different agents' of one id.
-    mark: u64,
+    /// A hash of agent and id, which orders tasks with equal timestamps.
+    tiebreak: u64,
 }
 
 impl ListedTask {
-    /// Reads a task of `agent`; none if it is no task.
+    /// Parses a task of `agent`; `None` if it lacks an id or a status.
     pub fn of(agent: &str, task: Payload) -> Option<Self> {
         let facts = ResultMetadata::of(&task);
         let id = facts.task_id?;
@@ -40,16 +39,16 @@ impl ListedTask {
             .chain_update([0])
             .chain_update(&id)
             .finalize();
-        let mark = digest
+        let tiebreak = digest
             .iter()
             .take(8)
-            .fold(0, |mark, byte| mark << 8 | u64::from(*byte));
+            .fold(0, |tiebreak, byte| tiebreak << 8 | u64::from(*byte));
         Some(Self {
             id,
             context: facts.context_id,
             standing: standing(&task),
             task,
-            mark,
+            tiebreak,
         })
     }
 
@@ -57,21 +56,21 @@ impl ListedTask {
         self.standing.map_or(0, |(_, at_us)| at_us)
     }
 
-    fn place(&self) -> Reverse<(u64, u64)> {
-        Reverse((self.at_us(), self.mark))
+    fn sort_key(&self) -> Reverse<(u64, u64)> {
+        Reverse((self.at_us(), self.tiebreak))
     }
 
-    /// As the caller wants it: agents may have given more.
-    fn fitted(&self, list: &TaskList) -> Payload {
+    /// Trims the artifacts and history to what the caller requested.
+    fn trimmed(&self, list: &TaskList) -> Payload {
         let mut changes = Vec::new();
         if !list.has_artifacts {
             changes.push(("artifacts", None));
         }
-        if let Some((most, history)) = list.history_length.zip(self.task.member("history")) {
+        if let Some((length_max, history)) = list.history_length.zip(self.task.member("history")) {
             let messages = history.elements();
-            let latest = messages.len().saturating_sub(most as usize);
+            let latest = messages.len().saturating_sub(length_max as usize);
             let latest = messages.get(latest..).unwrap_or_default();
-            let latest = (most > 0).then(|| Payload::of(&latest));
+            let latest = (length_max > 0).then(|| Payload::of(&latest));
             changes.push(("history", latest));
         }
         changes.retain(|(name, _)| self.task.member(name).is_some());
@@ -82,30 +81,30 @@ impl ListedTask {
     }
 }
 
-/// How the task is doing that an answer or event tells of, if it says that.
-pub fn standing(told: &Payload) -> Option<TaskProgress> {
-    let state = ResultMetadata::of(told).state?;
-    let whole = ["task", "statusUpdate"]
+/// Extracts the task's state and timestamp from a response or event, if it has a status.
+pub fn standing(payload: &Payload) -> Option<TaskProgress> {
+    let state = ResultMetadata::of(payload).state?;
+    let inner = ["task", "statusUpdate"]
         .into_iter()
-        .find_map(|name| told.member(name));
-    let status = whole.as_ref().unwrap_or(told).member("status")?;
+        .find_map(|name| payload.member(name));
+    let status = inner.as_ref().unwrap_or(payload).member("status")?;
     let at = status.member("timestamp");
     let at = at.and_then(|text| serde_json::from_slice::<String>(text.as_bytes()).ok());
     Some((state, at.and_then(|text| micros(&text)).unwrap_or(0)))
 }
 
-/// A moment as ProtoJSON and others write it, in microseconds since the epoch; none before.
+/// Parses an RFC 3339 timestamp to microseconds since the epoch; `None` if invalid or earlier.
 fn micros(text: &str) -> Option<u64> {
-    let moment = Timestamp::read_leniently(text)?;
-    let seconds = u64::try_from(moment.seconds).ok()?;
-    let nanos = u64::try_from(moment.nanos).ok()?;
+    let timestamp = Timestamp::read_leniently(text)?;
+    let seconds = u64::try_from(timestamp.seconds).ok()?;
+    let nanos = u64::try_from(timestamp.nanos).ok()?;
     Some(seconds * 1_000_000 + nanos / 1_000)
 }
 
 /// The page that the caller asks for, as a `ListTasksResponse`.
 ///
 /// # Errors
-/// `InvalidParams` for a moment or page token that cannot be read.
+/// `InvalidParams` for an invalid timestamp or page token.
 pub fn page(mut tasks: Vec<ListedTask>, list: &TaskList) -> Result<Payload, Failure> {
     let since = list.since.as_deref().map(|text| {
         let hint = "for example 2026-10-27T10:00:00Z";
@@ -113,40 +112,42 @@ pub fn page(mut tasks: Vec<ListedTask>, list: &TaskList) -> Result<Payload, Fail
             .ok_or_else(|| invalid("`statusTimestampAfter` is not a valid timestamp").hint(hint))
     });
     let since = since.transpose()?;
-    let behind = list.page_token.as_deref().map(|token| {
-        place(token).ok_or_else(|| {
+    let cursor = list.page_token.as_deref().map(|token| {
+        parse_page_token(token).ok_or_else(|| {
             invalid("`pageToken` was not issued by this mesh")
                 .hint("send `nextPageToken` unchanged")
         })
     });
-    let behind = behind.transpose()?;
+    let cursor = cursor.transpose()?;
     tasks.retain(|task| {
         (list.context_id.is_none() || task.context == list.context_id)
             && (list.state.is_none() || task.standing.map(|(state, _)| state) == list.state)
             && since.is_none_or(|since| task.at_us() >= since)
     });
-    tasks.sort_unstable_by_key(ListedTask::place);
-    tasks.dedup_by_key(|task| task.place());
-    let all = tasks.len();
-    let begin = behind.map_or(0, |last| tasks.partition_point(|task| task.place() <= last));
-    let size = list.page_size.unwrap_or(PAGE);
+    tasks.sort_unstable_by_key(ListedTask::sort_key);
+    tasks.dedup_by_key(|task| task.sort_key());
+    let total = tasks.len();
+    let begin = cursor.map_or(0, |last| {
+        tasks.partition_point(|task| task.sort_key() <= last)
+    });
+    let size = list.page_size.unwrap_or(DEFAULT_PAGE_SIZE);
     let rest = tasks.get(begin..).unwrap_or_default();
     let shown = rest.get(..size as usize).unwrap_or(rest);
     let next = shown.last().filter(|_| shown.len() < rest.len());
     let next = next.map_or_else(String::new, |last| {
-        format!("{:x}-{:x}", last.at_us(), last.mark)
+        format!("{:x}-{:x}", last.at_us(), last.tiebreak)
     });
-    let shown: Vec<Payload> = shown.iter().map(|task| task.fitted(list)).collect();
+    let shown: Vec<Payload> = shown.iter().map(|task| task.trimmed(list)).collect();
     Ok(Payload::of(&serde_json::json!({
-        "tasks": [], "nextPageToken": next, "pageSize": size, "totalSize": all,
+        "tasks": [], "nextPageToken": next, "pageSize": size, "totalSize": total,
     }))
     .amended(&[("tasks", Some(Payload::of(&shown)))]))
 }
 
-fn place(token: &str) -> Option<Reverse<(u64, u64)>> {
-    let (at, mark) = token.split_once('-')?;
+fn parse_page_token(token: &str) -> Option<Reverse<(u64, u64)>> {
+    let (at, tiebreak) = token.split_once('-')?;
     let number = |text| u64::from_str_radix(text, 16).ok();
-    Some(Reverse((number(at)?, number(mark)?)))
+    Some(Reverse((number(at)?, number(tiebreak)?)))
 }
 
 fn invalid(message: &str) -> Failure {
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn told(agent: &str, id: &str, second: u32, state: &str) -> ListedTask {
+    fn listed(agent: &str, id: &str, second: u32, state: &str) -> ListedTask {
         let at = format!("2026-12-01T10:00:{second:02}.5Z");
         let task = json!({ "id": id, "contextId": format!("c-{agent}"), "artifacts": [{}],
             "status": { "state": state, "timestamp": at }, "history": [1, 2, 3], "own": 1 });
@@ -181,10 +182,10 @@ mod tests {
     }
 
     #[test]
-    fn pages_hold_every_task_once_newest_first_whatever_comes_meanwhile() {
+    fn paging_is_stable_while_tasks_are_added() {
         let mut tasks: Vec<ListedTask> = (0..50)
             .map(|n| {
-                told(
+                listed(
                     ["a", "b"][n % 2],
                     &format!("t{n}"),
                     n as u32 / 5,
@@ -194,16 +195,16 @@ mod tests {
             .collect();
         let (mut seen, mut token) = (Vec::new(), Value::Null);
         loop {
-            let wanted = list(json!({ "page_size": 7, "page_token": token }));
-            let (ids, page) = read(&page(tasks.clone(), &wanted).unwrap());
+            let request = list(json!({ "page_size": 7, "page_token": token }));
+            let (ids, page) = read(&page(tasks.clone(), &request).unwrap());
             assert_eq!(page["totalSize"], tasks.len());
             seen.extend(ids);
             token = page["nextPageToken"].clone();
             if token == "" {
                 break;
             }
-            // A new task is before where the caller is by now.
-            tasks.push(told(
+            // A new task sorts before the current page.
+            tasks.push(listed(
                 "a",
                 &format!("new{}", seen.len()),
                 59,
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_the_same_in_every_zone() {
+    fn timestamps_are_normalized_to_utc() {
         for (text, expected) in [
             ("1970-01-01T10:00:01.5Z", Some(36_001_500_000)),
             ("1970-01-01T10:00:01.5", Some(36_001_500_000)),
@@ -237,11 +238,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_asked_for_is_left_out() {
+    fn filters_and_trimming_apply() {
         let tasks = vec![
-            told("a", "t1", 1, "TASK_STATE_WORKING"),
-            told("b", "t2", 2, "TASK_STATE_COMPLETED"),
-            told("b", "t3", 3, "TASK_STATE_WORKING"),
+            listed("a", "t1", 1, "TASK_STATE_WORKING"),
+            listed("b", "t2", 2, "TASK_STATE_COMPLETED"),
+            listed("b", "t3", 3, "TASK_STATE_WORKING"),
         ];
         for (params, ids) in [
             (json!({}), vec!["t3", "t2", "t1"]),
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused_by_name() {
+    fn an_invalid_parameter_is_named_in_the_error() {
         for (params, named) in [
             (json!({ "page_token": "x" }), "pageToken"),
             (json!({ "page_token": "1-x" }), "pageToken"),

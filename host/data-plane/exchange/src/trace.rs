@@ -37,7 +37,7 @@ impl Propagators {
     }
 }
 
-/// Where one interaction stands in its trace.
+/// The trace position of one interaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceContext {
     /// 32 lower-case hexadecimal digits, not all zero.
@@ -46,7 +46,7 @@ pub struct TraceContext {
     pub span_id: String,
     /// The caller's span, when there is one.
     pub parent_id: Option<String>,
-    /// The caller's wish that this be recorded; true for a new trace.
+    /// The caller's sampling flag; true for a new trace.
     pub sampled: bool,
     /// The caller's `tracestate` and `baggage`, which the agent gets unchanged.
     pub propagated: Vec<(String, String)>,
@@ -55,7 +55,7 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
-    /// The context that [`Self::traceparent`] came from, in a process that only hands a call on.
+    /// Rebuilds the context from its [`Self::traceparent`], in a process that only relays a call.
     pub fn resume(traceparent: &str, propagated: &[(String, String)]) -> Self {
         let mut trace = Self::new(Some(traceparent), [1; 24]).propagating(propagated);
         trace.forward(traceparent);

@@ -8,15 +8,15 @@ use kgents_exchange::principal::Principal;
 use kgents_types::{Failure, Payload};
 use std::sync::Arc;
 
-/// Whom the mesh knows.
+/// The identity port: picks the verifier for a token by its issuer.
 pub struct Authenticator {
     /// Verifies the tokens that the mesh issued.
     pub authority: Arc<Authority>,
-    /// Somebody else whose tokens count.
+    /// Verifies the tokens of an external OAuth server.
     pub issuer: Option<Arc<Issuer>>,
     /// Verifies the tokens of pods.
     pub service_accounts: Arc<ServiceAccounts>,
-    /// Whether those are let in who show nothing.
+    /// Whether callers without a token are allowed.
     pub anonymous: bool,
 }
 
@@ -28,8 +28,8 @@ impl Identity for Authenticator {
         match (token, &self.issuer) {
             (Some(token), Some(issuer)) if issuer.is_claimed(token) => issuer.verify(token, now_ms),
             (Some(token), issuer) => self.authority.verify(token, now_ms).map_err(|failure| {
-                let strange = issuer.as_ref().and_then(|issuer| issuer.disown(token));
-                strange.unwrap_or(failure)
+                let foreign = issuer.as_ref().and_then(|issuer| issuer.disown(token));
+                foreign.unwrap_or(failure)
             }),
             (None, _) if self.anonymous => Ok(Principal::anonymous(self.authority.trust_domain())),
             (None, _) => Err(kgents_a2a::ingress::no_identity()),
@@ -50,7 +50,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_token_of_neither_issuer_is_told_so() {
+    fn a_foreign_issuer_is_named_in_the_error() {
         let dir = tempfile::tempdir().unwrap();
         let settings = IssuerSettings {
             groups: None,
@@ -61,7 +61,7 @@ mod tests {
             subject: "sub".to_owned(),
             prefix: "oauth.".to_owned(),
         };
-        let door = Authenticator {
+        let authenticator = Authenticator {
             service_accounts: Arc::default(),
             authority: Arc::new(Authority::open(dir.path(), "mesh.local").unwrap()),
             issuer: Some(Arc::new(Issuer::new(settings, "mesh.local"))),
@@ -85,7 +85,7 @@ mod tests {
             (json!({}), "the token is not signed with ES256".to_owned()),
         ] {
             let token = encode(&Header::default(), &claims, &key).unwrap();
-            let failure = door.identify(Some(&token), 0).unwrap_err();
+            let failure = authenticator.identify(Some(&token), 0).unwrap_err();
             assert_eq!(failure.message, message);
             let is_ours = failure.hint.unwrap().contains("kgents token");
             assert_eq!(is_ours, claims.get("iss").is_none());

@@ -22,7 +22,7 @@ pub const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
 pub(crate) const VERIFIED_CAPACITY: usize = 16_384;
 /// Tokens longer than this are refused unread.
 pub(crate) const TOKEN_BYTES_MAX: usize = 32 * 1024;
-/// RFC 7515 §4.1.11: who does not understand what is critical refuses.
+/// RFC 7515 §4.1.11: a token with an unknown critical extension must be rejected.
 pub(crate) const CRITICAL: &str = "the token requires an unsupported extension (`crit`)";
 
 /// The authority cannot be opened or cannot issue.
@@ -43,7 +43,7 @@ pub enum Error {
         /// The key file.
         path: PathBuf,
     },
-    /// The subject asked for is not a SPIFFE ID of this mesh.
+    /// The requested subject is not a SPIFFE ID of this mesh.
     #[error(transparent)]
     Subject(#[from] principal::Error),
     /// Longer than [`TTL_MAX`] or zero.
@@ -67,14 +67,14 @@ impl Error {
     }
 }
 
-/// What a token should say.
+/// The claims of a token to issue.
 #[derive(Clone, Debug)]
 pub struct Grant {
     /// SPIFFE path: `/users/ada`, `/agents/b-gent`, `/gateways/spin`.
     pub path: String,
-    /// Who may accept it; a listener accepts the trust domain's name.
+    /// The `aud` claim. The mesh's listeners accept the trust domain's name.
     pub audience: String,
-    /// How long it is good for: one second to [`TTL_MAX`].
+    /// The lifetime: one second to [`TTL_MAX`].
     pub ttl: Duration,
 }
 
@@ -151,12 +151,12 @@ impl Authority {
         })
     }
 
-    /// The trust domain it speaks for.
+    /// Its trust domain.
     pub fn trust_domain(&self) -> &str {
         &self.trust_domain
     }
 
-    /// Whether its key was made at opening, so that nobody knows it yet.
+    /// Whether [`Self::open`] generated the key.
     pub const fn is_new(&self) -> bool {
         self.is_new
     }
@@ -212,12 +212,10 @@ impl Authority {
     }
 
     /// Verifies a token's signature, audience (the trust domain) and time.
-    /// A token once verified is remembered until it expires, so the signature
-    /// is checked once.
+    /// Verified tokens are cached until they expire.
     ///
     /// # Errors
-    /// `Unauthenticated`, with a hint that says what is wrong but nothing of
-    /// the token.
+    /// `Unauthenticated`, with a reason that never quotes the token.
     pub fn verify(&self, token: &str, now_ms: u64) -> Result<Principal, Failure> {
         if let Some(hit) = self.verified.get(token) {
             if now_ms < hit.expires_ms {
@@ -286,7 +284,7 @@ fn refuse(message: &str) -> Failure {
         .hint("send `Authorization: Bearer $(kgents token)`")
 }
 
-/// The key, and whether it is this one that was made.
+/// Creates the key file. Returns the key, and false if another process created it first.
 fn create_key(dir: &Path, path: &Path) -> io::Result<(Vec<u8>, bool)> {
     let rng = ring::rand::SystemRandom::new();
     let document = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &rng)
@@ -390,17 +388,17 @@ mod tests {
     fn bad_tokens_are_refused_each_for_its_reason() {
         let (_dir, ours) = authority();
         let (_other, theirs) = authority();
-        let elsewhere = ours.issue(&grant("/users/ada", "other"), 0).unwrap();
+        let other_audience = ours.issue(&grant("/users/ada", "other"), 0).unwrap();
         let forged = theirs.issue(&grant("/users/ada", "mesh.local"), 0).unwrap();
-        let mut cut = ours.issue(&grant("/users/ada", "mesh.local"), 0).unwrap();
-        let claims = jsonwebtoken::dangerous::insecure_decode_claims::<Claims>(&cut).unwrap();
+        let mut truncated = ours.issue(&grant("/users/ada", "mesh.local"), 0).unwrap();
+        let claims = jsonwebtoken::dangerous::insecure_decode_claims::<Claims>(&truncated).unwrap();
         let mut header = Header::new(Algorithm::ES256);
         header.crit = Some(vec!["urn:must".to_owned()]);
         let critical = jsonwebtoken::encode(&header, &claims, &ours.encoding).unwrap();
-        cut.truncate(cut.len() - 4);
+        truncated.truncate(truncated.len() - 4);
         for (token, message) in [
             (
-                elsewhere.as_str(),
+                other_audience.as_str(),
                 "the token is meant for another audience",
             ),
             (&forged, "the token was not signed by this mesh"),
@@ -413,13 +411,13 @@ mod tests {
             assert_eq!(failure.kind, FailureKind::Unauthenticated);
             assert_eq!(failure.message, message);
         }
-        // What is left of a signature is mostly no base64, and never a signature.
-        let failure = ours.verify(&cut, 1).unwrap_err();
+        // A truncated signature is usually invalid base64, and never verifies.
+        let failure = ours.verify(&truncated, 1).unwrap_err();
         assert_eq!(failure.kind, FailureKind::Unauthenticated);
     }
 
     #[test]
-    fn nobody_is_granted_a_path_outside_the_three_collections() {
+    fn invalid_paths_and_lifetimes_are_refused() {
         let (_dir, authority) = authority();
         for path in ["/roots/x", "/users/", "users/x", "/users/a/b"] {
             assert!(

@@ -5,8 +5,8 @@ use serde_json::{Map, Value};
 /// Where Entra, Okta, Dex and Keycloak put them. Source of the first two: RFC 9068 §2.2.3.1.
 const DEFAULT_CLAIMS: [&str; 3] = ["groups", "roles", "realm_access.roles"];
 
-/// The values of the `configured` claims, or of the default ones. A name is a claim's own, or a
-/// path with dots.
+/// Returns the values of the `configured` claims, or of the default ones. Each is a claim name or
+/// a dotted path.
 ///
 /// # Errors
 /// When the issuer has left a configured claim out for its size, as Entra does above 200 groups:
@@ -20,8 +20,8 @@ pub(super) fn of(
         None => DEFAULT_CLAIMS.to_vec(),
     };
     let is_left_out = |name: &&&str| {
-        let elsewhere = claims.get("_claim_names").and_then(|all| all.get(**name));
-        elsewhere.is_some() || (**name == "groups" && claims.contains_key("hasgroups"))
+        let reference = claims.get("_claim_names").and_then(|all| all.get(**name));
+        reference.is_some() || (**name == "groups" && claims.contains_key("hasgroups"))
     };
     if let Some(name) = names
         .iter()
@@ -70,7 +70,7 @@ fn group_names(claim: &Value) -> Vec<String> {
     }
 }
 
-/// A text, or a list of them.
+/// Reads a claim that is a string or a list of strings.
 pub(super) fn texts(value: Option<&Value>) -> Vec<&str> {
     match value {
         Some(Value::Array(values)) => values.iter().filter_map(Value::as_str).collect(),

@@ -22,49 +22,49 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How far its clock and ours may be apart.
+/// The tolerated clock skew.
 const LEEWAY_MS: u64 = 60_000;
-/// How often its keys are fetched,
-const EVERY: Duration = Duration::from_secs(3600);
-/// how soon again where they did not come,
-const RETRY: Duration = Duration::from_secs(10);
-/// and how soon at the earliest because a token names a key that is not among them.
-const AGAIN: Duration = Duration::from_secs(60);
-/// Longest name of a stranger that is repeated.
+/// How often the keys are refreshed.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
+/// The delay after a failed fetch.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The shortest time between fetches, when a token names an unknown key.
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(60);
+/// The longest foreign issuer name that an error message quotes.
 const SHOWN_BYTES_MAX: usize = 128;
 const WRONG_ISSUER: &str = "the token is from another issuer";
 const MISSING_CLAIMS: &str = "the token lacks iss, aud or exp";
 const UNKNOWN_KEY: &str = "the token's key is not among its issuer's published keys";
 const NOT_SIGNED: &str = "the token was not signed by its issuer";
 const NOT_ACCESS_TOKEN: &str = "the token is not an access token";
-/// What an access token may say that it is; one that says nothing may be one too.
-/// Source: RFC 9068 §2.1, and issuers that are older.
-const KINDS: [&str; 3] = ["at+jwt", "application/at+jwt", "JWT"];
+/// The accepted `typ` headers. A token without one is accepted too.
+/// Source: RFC 9068 §2.1; older issuers use `JWT`.
+const ACCESS_TOKEN_TYPES: [&str; 3] = ["at+jwt", "application/at+jwt", "JWT"];
 
-/// Whose tokens count, and what they say.
+/// The trusted issuer, and how its claims map to users.
 #[derive(Clone, Debug)]
 pub struct IssuerSettings {
-    /// Their `iss`.
+    /// The `iss` claim of its tokens.
     pub issuer: String,
     /// Its public keys.
     pub keys: IssuerKeys,
-    /// An `aud` that means this mesh, beside its own addresses.
+    /// An accepted `aud`, in addition to `addresses`.
     pub audience: Option<String>,
-    /// Addresses of the mesh, without a slash at the end: tokens for one of them, or for a
-    /// server of tools below it, are meant for the mesh.
+    /// The mesh's URLs, without a trailing slash. Each is an accepted `aud`, and so are the MCP
+    /// endpoints below it.
     pub addresses: Vec<String>,
     /// The claim that names the user.
     pub subject: String,
     /// The claims that list a user's groups; `None` for the usual ones.
     pub groups: Option<Vec<String>>,
-    /// What the names of its users and groups begin with here.
+    /// The prefix added to the names of its users and groups.
     pub prefix: String,
 }
 
 /// Where an issuer's keys are.
 #[derive(Clone, Debug)]
 pub enum IssuerKeys {
-    /// Here.
+    /// Given in the configuration.
     Known(JwkSet),
     /// At this URL.
     At(String),
@@ -72,10 +72,7 @@ pub enum IssuerKeys {
     Protected(KeyEndpoint),
 }
 
-/// Reads a JWKS.
-///
-/// # Errors
-/// Why it is none, as a phrase.
+/// Parses a JWKS. Fails if it is invalid or has no key.
 pub fn key_set(bytes: &[u8]) -> Result<JwkSet, String> {
     let keys: JwkSet =
         serde_json::from_slice(bytes).map_err(|error| format!("invalid JWKS: {error}"))?;
@@ -90,7 +87,7 @@ pub struct Issuer {
     settings: IssuerSettings,
     trust_domain: String,
     keys: ArcSwap<JwkSet>,
-    /// Told when a token names a key that is not known.
+    /// Notified when a token names an unknown key.
     pub(crate) missed: Notify,
     /// By the token's digest, since a token may have 32 KiB.
     verified: quick_cache::sync::Cache<[u8; 32], Verified>,
@@ -118,32 +115,33 @@ impl Issuer {
         }
     }
 
-    /// Whether a token claims to be this issuer's, which says nothing yet.
+    /// Whether the token's unverified `iss` claim names this issuer.
     pub fn is_claimed(&self, token: &str) -> bool {
-        named(token).as_ref() == Some(&self.settings.issuer)
+        claimed_issuer(token).as_ref() == Some(&self.settings.issuer)
     }
 
-    /// The answer for a token that names another issuer; the mesh's own name none.
+    /// Returns the failure for a token with a foreign `iss`; `None` if it has no `iss`, like the
+    /// mesh's own tokens.
     pub fn disown(&self, token: &str) -> Option<Failure> {
-        let named = named(token)?;
-        let is_shown = named.len() <= SHOWN_BYTES_MAX
-            && named
+        let claimed_issuer = claimed_issuer(token)?;
+        let is_shown = claimed_issuer.len() <= SHOWN_BYTES_MAX
+            && claimed_issuer
                 .bytes()
                 .all(|byte| byte.is_ascii_graphic() && byte != b'`');
         let shown = if is_shown {
-            format!(" `{named}`")
+            format!(" `{claimed_issuer}`")
         } else {
             String::new()
         };
-        let ours = &self.settings.issuer;
-        let message = format!("the token's issuer{shown} is neither `{ours}` nor this mesh");
+        let trusted = &self.settings.issuer;
+        let message = format!("the token's issuer{shown} is neither `{trusted}` nor this mesh");
         Some(refuse(&message))
     }
 
-    /// Verifies a token's signature, issuer, audience and time, and tells whose it is.
+    /// Verifies a token's signature, issuer, audience and validity period, and returns its user.
     ///
     /// # Errors
-    /// `Unauthenticated`, with what is wrong but nothing of the token; `Unavailable` until the
+    /// `Unauthenticated`, with a reason that never quotes the token; `Unavailable` until the
     /// issuer's keys are known.
     pub fn verify(&self, token: &str, now_ms: u64) -> Result<Principal, Failure> {
         let digest: [u8; 32] = Sha256::digest(token).into();
@@ -183,7 +181,7 @@ impl Issuer {
         Ok(principal)
     }
 
-    /// What a token says that its issuer has signed.
+    /// Verifies the signature and the issuer, and returns the claims.
     fn claims(&self, token: &str) -> Result<Map<String, Value>, Failure> {
         if let Some(header) = es512::header(token) {
             return self.es512_claims(token, &header);
@@ -192,24 +190,24 @@ impl Issuer {
             jsonwebtoken::decode_header(token).map_err(|_| refuse("the token is not a JWT"))?;
         check_header(header.crit.is_some(), header.typ.as_deref())?;
         let mut rules = Validation::new(header.alg);
-        // Time and audience are checked against what we are given.
+        // `verify` checks these, with the caller's clock and the mesh's audiences.
         rules.validate_exp = false;
         rules.validate_nbf = false;
         rules.validate_aud = false;
         rules.set_required_spec_claims(&["iss", "aud", "exp"]);
         rules.set_issuer(&[&self.settings.issuer]);
-        let mut wrong = UNKNOWN_KEY;
+        let mut refusal = UNKNOWN_KEY;
         for key in self.keys(&header)? {
             match jsonwebtoken::decode::<Map<String, Value>>(token, &key, &rules) {
                 Ok(read) => return Ok(read.claims),
-                Err(error) => wrong = reason(error.kind()),
+                Err(error) => refusal = reason(error.kind()),
             }
-            // These are found where the signature is good: it was the right key.
-            if [WRONG_ISSUER, MISSING_CLAIMS].contains(&wrong) {
+            // These errors occur only after the signature has verified, so no other key fits.
+            if [WRONG_ISSUER, MISSING_CLAIMS].contains(&refusal) {
                 break;
             }
         }
-        Err(refuse(wrong))
+        Err(refuse(refusal))
     }
 
     fn es512_claims(
@@ -248,26 +246,25 @@ impl Issuer {
         Ok(keys)
     }
 
-    /// The keys with which a token may have been signed, by what it says: several where it
-    /// does not name one.
+    /// Returns the keys that match the token's `alg` and `kid`; several if it has no `kid`.
     fn keys(&self, header: &Header) -> Result<Vec<DecodingKey>, Failure> {
         let keys = self.known_keys()?;
-        let may_be = |key: &&Jwk| {
+        let matches_header = |key: &&Jwk| {
             let algorithm = key.common.key_algorithm;
             (header.kid.is_none() || key.common.key_id == header.kid)
                 && algorithm.is_none_or(|algorithm| algorithm == KeyAlgorithm::from(header.alg))
         };
-        let fitting = keys.keys.iter().filter(may_be).filter_map(|key| {
+        let matching = keys.keys.iter().filter(matches_header).filter_map(|key| {
             let key = DecodingKey::from_jwk(key).ok()?;
-            // With a shared secret anybody could sign who reads the set.
+            // Anyone who can read the JWKS could sign with an HMAC key in it.
             let is_public = key.family() != AlgorithmFamily::Hmac;
             (is_public && key.family() == header.alg.family()).then_some(key)
         });
-        let fitting: Vec<DecodingKey> = fitting.collect();
-        if fitting.is_empty() {
+        let matching: Vec<DecodingKey> = matching.collect();
+        if matching.is_empty() {
             self.missed.notify_one();
         }
-        Ok(fitting)
+        Ok(matching)
     }
 
     fn is_our_audience(&self, audience: &str) -> bool {
@@ -287,7 +284,7 @@ impl Issuer {
         Ok(principal.in_groups(groups.iter().map(prefixed).collect()))
     }
 
-    /// The user that a subject is here.
+    /// Maps the subject claim to a user of this mesh.
     fn user(&self, subject: Option<&Value>) -> Result<Principal, Failure> {
         let IssuerSettings {
             subject: claim,
@@ -309,8 +306,8 @@ impl Issuer {
         })
     }
 
-    /// Keeps its keys fresh for as long as the mesh runs, where they are published.
-    pub async fn keep_up(&self, dial: &dyn Upstream) {
+    /// Refreshes the issuer's keys from their URL, forever. Returns at once if they are static.
+    pub async fn keep_up(&self, upstream: &dyn Upstream) {
         let (url, protected) = match &self.settings.keys {
             IssuerKeys::Known(_) => return,
             IssuerKeys::At(url) => (url, None),
@@ -319,35 +316,35 @@ impl Issuer {
         loop {
             let fetched = match protected {
                 Some(endpoint) => endpoint.fetch().await,
-                None => dial
+                None => upstream
                     .fetch_card(url)
                     .await
                     .map(|body| body.as_bytes().clone())
                     .map_err(|failure| failure.message),
             };
             match fetched.and_then(|body| key_set(&body)) {
-                Ok(keys) => self.learn(keys),
+                Ok(keys) => self.set_keys(keys),
                 Err(why) => {
                     tracing::warn!(
                         url,
                         why,
                         "failed to load the keys for verifying `oauth` tokens"
                     );
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
             }
-            tokio::time::sleep(AGAIN).await;
-            let _ = tokio::time::timeout(EVERY, self.missed.notified()).await;
+            tokio::time::sleep(REFRESH_INTERVAL_MIN).await;
+            let _ = tokio::time::timeout(REFRESH_INTERVAL, self.missed.notified()).await;
         }
     }
 
-    fn learn(&self, keys: JwkSet) {
+    fn set_keys(&self, keys: JwkSet) {
         if **self.keys.load() == keys {
             return;
         }
         self.keys.store(Arc::new(keys));
-        // What a key verified that is gone is not known any more.
+        // Cached tokens may have been verified with a key that is now removed.
         self.verified.clear();
     }
 }
@@ -362,13 +359,15 @@ fn check_header(has_crit: bool, kind: Option<&str>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether a token of this kind is for access.
+/// Whether a `typ` header denotes an access token.
 fn is_for_access(kind: &str) -> bool {
-    KINDS.iter().any(|known| known.eq_ignore_ascii_case(kind))
+    ACCESS_TOKEN_TYPES
+        .iter()
+        .any(|known| known.eq_ignore_ascii_case(kind))
 }
 
-/// The issuer that a token names, whoever made it.
-fn named(token: &str) -> Option<String> {
+/// Returns the token's unverified `iss` claim.
+fn claimed_issuer(token: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct Claims {
         iss: Option<String>,
@@ -379,8 +378,8 @@ fn named(token: &str) -> Option<String> {
     insecure_decode_claims::<Claims>(token).ok()?.iss
 }
 
-/// A subject as part of a SPIFFE path: letters, digits, `.` and `-` stay, any other byte is
-/// `_` and its two hexadecimal digits, so that no two subjects come to one name.
+/// Escapes a subject as a SPIFFE path segment. Every byte except letters, digits, `.` and `-`
+/// becomes `_` and two hexadecimal digits, so distinct subjects never collide.
 pub(crate) fn segment(subject: &str) -> String {
     let written = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' => char::from(byte).to_string(),
@@ -443,27 +442,27 @@ mod tests {
     }
 
     impl Server {
-        /// A good token, but for these claims.
-        fn token(&self, but: Value) -> String {
-            self.signed("k1", but)
+        /// A valid token, with `overrides` applied to its claims.
+        fn token(&self, overrides: Value) -> String {
+            self.signed("k1", overrides)
         }
 
-        fn signed(&self, key_id: &str, but: Value) -> String {
-            self.signed_by(Some(key_id), but)
+        fn signed(&self, key_id: &str, overrides: Value) -> String {
+            self.signed_by(Some(key_id), overrides)
         }
 
-        fn signed_by(&self, key_id: Option<&str>, but: Value) -> String {
+        fn signed_by(&self, key_id: Option<&str>, overrides: Value) -> String {
             let mut header = Header::new(Algorithm::ES256);
             header.kid = key_id.map(str::to_owned);
-            self.headed(&header, but)
+            self.with_header(&header, overrides)
         }
 
-        fn headed(&self, header: &Header, but: Value) -> String {
+        fn with_header(&self, header: &Header, overrides: Value) -> String {
             let mut claims = json!({
                 "iss": ISSUER, "sub": "ada@login.example", "exp": NOW_MS / 1000 + 60,
                 "aud": ["other", "https://mesh.example/mcp"],
             });
-            for (name, value) in but.as_object().unwrap() {
+            for (name, value) in overrides.as_object().unwrap() {
                 claims[name] = value.clone();
             }
             encode(header, &claims, &self.key).unwrap()
@@ -477,12 +476,12 @@ mod tests {
     }
 
     #[test]
-    fn a_token_says_that_it_is_for_access_or_nothing_of_what_it_is_for() {
+    fn typ_is_an_access_token_type_or_absent() {
         let server = server();
-        let mut silent = Header::new(Algorithm::ES256);
-        silent.typ = None;
-        for header in [silent, of_kind("at+jwt"), of_kind("application/AT+JWT")] {
-            let token = server.headed(&header, json!({}));
+        let mut untyped = Header::new(Algorithm::ES256);
+        untyped.typ = None;
+        for header in [untyped, of_kind("at+jwt"), of_kind("application/AT+JWT")] {
+            let token = server.with_header(&header, json!({}));
             assert!(server.issuer.verify(&token, NOW_MS).is_ok(), "{header:?}");
         }
     }
@@ -498,9 +497,9 @@ mod tests {
             let token = server.token(json!({ "aud": aud }));
             assert!(server.issuer.is_claimed(&token));
             for _ in 0..2 {
-                let who = server.issuer.verify(&token, NOW_MS).unwrap();
-                assert_eq!(who.entity(), "oauth.ada_40login.example");
-                assert_eq!(who.trust_domain(), "mesh.local");
+                let principal = server.issuer.verify(&token, NOW_MS).unwrap();
+                assert_eq!(principal.entity(), "oauth.ada_40login.example");
+                assert_eq!(principal.trust_domain(), "mesh.local");
             }
             let late = server.issuer.verify(&token, NOW_MS + 121_000).unwrap_err();
             assert_eq!(late.message, "the token has expired");
@@ -543,9 +542,9 @@ mod tests {
                 server.signed("k2", json!({})),
                 "the token's key is not among its issuer's published keys",
             ),
-            (server.headed(&critical, json!({})), CRITICAL),
+            (server.with_header(&critical, json!({})), CRITICAL),
             (
-                server.headed(&of_kind("logout+jwt"), json!({})),
+                server.with_header(&of_kind("logout+jwt"), json!({})),
                 NOT_ACCESS_TOKEN,
             ),
             ("a.b.c".to_owned(), "the token is not a JWT"),
@@ -558,11 +557,11 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_names_no_key_may_be_of_any() {
+    fn a_token_without_kid_is_tried_with_every_key() {
         let (one, other) = (server(), self::server());
         let keys = [&one, &other].map(|server| server.issuer.keys.load().keys.clone());
         let keys = keys.concat();
-        one.issuer.learn(JwkSet { keys });
+        one.issuer.set_keys(JwkSet { keys });
         for server in [&one, &other] {
             let token = server.signed_by(None, json!({}));
             assert!(one.issuer.verify(&token, NOW_MS).is_ok());
@@ -576,28 +575,28 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_gone_takes_its_tokens_along() {
+    fn removing_a_key_invalidates_its_cached_tokens() {
         let (server, other) = (server(), self::server());
         let token = server.token(json!({}));
         assert!(server.issuer.verify(&token, NOW_MS).is_ok());
         server
             .issuer
-            .learn(JwkSet::clone(&other.issuer.keys.load()));
+            .set_keys(JwkSet::clone(&other.issuer.keys.load()));
         assert!(server.issuer.verify(&token, NOW_MS).is_err());
     }
 
     #[test]
-    fn a_token_is_not_called_bad_before_there_are_keys() {
+    fn verification_is_unavailable_until_keys_are_fetched() {
         let server = server();
         let token = server.token(json!({}));
-        server.issuer.learn(JwkSet::default());
+        server.issuer.set_keys(JwkSet::default());
         let failure = server.issuer.verify(&token, NOW_MS).unwrap_err();
         assert_eq!(failure.kind, FailureKind::Unavailable);
     }
 
     proptest! {
         #[test]
-        fn no_two_subjects_come_to_one_name(one in "[a_@.0-9]{1,4}", other in "[a_@.0-9]{1,4}") {
+        fn escaped_subjects_never_collide(one in "[a_@.0-9]{1,4}", other in "[a_@.0-9]{1,4}") {
             prop_assert_eq!(segment(&one) == segment(&other), one == other);
             let name = format!("x{}", segment(&one));
             prop_assert!(kgents_exchange::principal::is_segment(&name));

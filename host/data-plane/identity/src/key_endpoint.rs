@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The largest key set that is read.
 const BYTES_MAX: usize = 1024 * 1024;
-/// A key set is served at once.
+/// The timeout for connecting, and for the whole request.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Where a JWKS is, and how to get it. Both files are read for each request, since Kubernetes
@@ -31,7 +31,7 @@ impl KeyEndpoint {
     /// # Errors
     /// Which file cannot be used, and why.
     pub fn client(&self) -> Result<(InternalHttpClient, HeaderMap), String> {
-        let poster = match &self.ca_file {
+        let client = match &self.ca_file {
             Some(file) => InternalHttpClient::trusting(file, TIMEOUT)
                 .map_err(|error| format!("`{}`: {error}", file.display())),
             None => InternalHttpClient::new(TIMEOUT).map_err(|error| error.to_string()),
@@ -44,13 +44,13 @@ impl KeyEndpoint {
             let (name, value) = bearer.map_err(|why| format!("`{file}`: {why}"))?;
             headers.insert(name, value);
         }
-        Ok((poster, headers))
+        Ok((client, headers))
     }
 
     pub(super) async fn fetch(&self) -> Result<Bytes, String> {
-        let (poster, headers) = self.client()?;
-        let getting = poster.get_with(self.url.clone(), headers, BYTES_MAX);
-        match tokio::time::timeout(TIMEOUT, getting).await {
+        let (client, headers) = self.client()?;
+        let request = client.get_with(self.url.clone(), headers, BYTES_MAX);
+        match tokio::time::timeout(TIMEOUT, request).await {
             Err(_) => Err(format!("timed out after {} s", TIMEOUT.as_secs())),
             Ok(Err(error)) => Err(error.to_string()),
             Ok(Ok((status, body))) if status.is_success() => Ok(body),

@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// How old the newest key gets before another is made.
+/// The age of the newest key at which the next one is generated.
 const RENEWED_AFTER_MS: u64 = 90 * DAY_MS;
-/// How long a key is published before it signs: key sets are kept for hours.
+/// How long a key is published before it signs, since clients cache key sets for hours.
 const ANNOUNCED_MS: u64 = DAY_MS;
-/// How long a key stays published once another signs: so long a card may be kept.
+/// How long a key stays published after its successor signs, since clients may cache a card.
 const KEPT_MS: u64 = 30 * DAY_MS;
-/// How their files end, after the purpose and when they were made, in milliseconds.
-const ENDING: &str = ".p8";
+/// Key files are named `PURPOSE-CREATED_MS.p8`.
+const EXTENSION: &str = ".p8";
 
 /// The mesh's own keys cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -42,32 +42,35 @@ struct ActiveKeys {
     published: Payload,
 }
 
-/// What is to be done with keys that were made then.
+/// The rotation steps that are due. Keys are identified by their creation time.
 #[derive(Debug, PartialEq)]
 struct RotationPlan {
-    /// Whether another is due.
+    /// Whether to generate a key.
     make: bool,
     /// Which one signs.
     signing: Option<u64>,
-    /// Which ones nobody needs any more.
+    /// The keys to delete.
     drop: Vec<u64>,
 }
 
-/// `made` in ascending order. Source: our decision; RFC 7517 leaves it to us.
-fn plan(made: &[u64], now_ms: u64) -> RotationPlan {
-    let signs_from = |made: u64| made.saturating_add(ANNOUNCED_MS);
-    let ready = made.iter().rev().find(|made| signs_from(**made) <= now_ms);
-    let followed = made.iter().zip(made.iter().skip(1));
-    let is_over = |next: u64| signs_from(next).saturating_add(KEPT_MS) <= now_ms;
+/// Plans the rotation. `created` is ascending. The schedule is ours; RFC 7517 prescribes none.
+fn plan(created: &[u64], now_ms: u64) -> RotationPlan {
+    let signs_from = |created: u64| created.saturating_add(ANNOUNCED_MS);
+    let ready = created
+        .iter()
+        .rev()
+        .find(|created| signs_from(**created) <= now_ms);
+    let with_successor = created.iter().zip(created.iter().skip(1));
+    let is_expired = |next: u64| signs_from(next).saturating_add(KEPT_MS) <= now_ms;
     RotationPlan {
-        make: made
+        make: created
             .last()
             .is_none_or(|newest| newest.saturating_add(RENEWED_AFTER_MS) <= now_ms),
-        // The very first key has nobody who knew another one.
-        signing: ready.or(made.first()).copied(),
-        drop: followed
-            .filter(|(_, next)| is_over(**next))
-            .map(|(made, _)| *made)
+        // The first key signs at once, since no client has cached an earlier key set.
+        signing: ready.or(created.first()).copied(),
+        drop: with_successor
+            .filter(|(_, next)| is_expired(**next))
+            .map(|(created, _)| *created)
             .collect(),
     }
 }
@@ -83,7 +86,7 @@ impl Keyring {
         })
     }
 
-    /// Makes, changes and drops keys as it is time to.
+    /// Generates, activates and deletes keys as the schedule requires.
     pub fn renew(&self, now_ms: u64) -> Result<(), Error> {
         let current = load(&self.dir, self.purpose, now_ms)?;
         self.current.store(Arc::new(current));
@@ -113,28 +116,28 @@ fn load(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<ActiveKeys, Er
         move |error: std::io::Error| fail(&path, error.to_string())
     };
     std::fs::create_dir_all(dir).map_err(io(dir))?;
-    let mut made = Vec::new();
+    let mut created = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(io(dir))? {
         let name = entry.map_err(io(dir))?.file_name();
         let name = name.to_str().and_then(|name| name.strip_prefix(&prefix));
-        let time = name.and_then(|name| name.strip_suffix(ENDING));
-        made.extend(time.and_then(|time| time.parse::<u64>().ok()));
+        let time = name.and_then(|name| name.strip_suffix(EXTENSION));
+        created.extend(time.and_then(|time| time.parse::<u64>().ok()));
     }
-    made.sort_unstable();
-    let file = |made: u64| dir.join(format!("{prefix}{made}{ENDING}"));
-    if plan(&made, now_ms).make {
+    created.sort_unstable();
+    let file = |created: u64| dir.join(format!("{prefix}{created}{EXTENSION}"));
+    if plan(&created, now_ms).make {
         let key = PrivateKey::generate().map_err(|error| fail(dir, error.to_string()))?;
         write(&file(now_ms), &key).map_err(io(&file(now_ms)))?;
-        made.push(now_ms);
+        created.push(now_ms);
     }
-    let plan = plan(&made, now_ms);
+    let plan = plan(&created, now_ms);
     for old in &plan.drop {
         std::fs::remove_file(file(*old)).map_err(io(&file(*old)))?;
     }
-    made.retain(|made| !plan.drop.contains(made));
+    created.retain(|created| !plan.drop.contains(created));
     let mut keys = Vec::new();
-    for made in made {
-        let path = file(made);
+    for created in created {
+        let path = file(created);
         let der = std::fs::read(&path).map_err(io(&path))?;
         let key = PrivateKey::of_pkcs8(&der);
         let key = key.map_err(|error| {
@@ -143,10 +146,12 @@ fn load(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<ActiveKeys, Er
                 format!("{error}; move it away to generate a new one"),
             )
         })?;
-        keys.push((made, Arc::new(key)));
+        keys.push((created, Arc::new(key)));
     }
     let published = jwks(keys.iter().map(|(_, key)| &**key));
-    let signing = keys.iter().find(|(made, _)| Some(*made) == plan.signing);
+    let signing = keys
+        .iter()
+        .find(|(created, _)| Some(*created) == plan.signing);
     let signing = signing.map(|(_, key)| Arc::clone(key));
     Ok(ActiveKeys {
         signing: signing.ok_or_else(|| fail(dir, "no signing key found".to_owned()))?,
@@ -172,14 +177,18 @@ mod tests {
     #[test]
     fn keys_overlap_before_and_after_they_sign() {
         let day = |days: u64| days * DAY_MS;
-        let check = |made: &[u64], now, make, signing, drop: &[u64]| {
-            let made: Vec<u64> = made.iter().map(|made| day(*made)).collect();
+        let check = |created: &[u64], now, make, signing, drop: &[u64]| {
+            let created: Vec<u64> = created.iter().map(|created| day(*created)).collect();
             let expected = RotationPlan {
                 make,
                 signing: Option::<u64>::map(signing, day),
-                drop: drop.iter().map(|made| day(*made)).collect(),
+                drop: drop.iter().map(|created| day(*created)).collect(),
             };
-            assert_eq!(plan(&made, day(now)), expected, "{made:?} on day {now}");
+            assert_eq!(
+                plan(&created, day(now)),
+                expected,
+                "{created:?} on day {now}"
+            );
         };
         check(&[], 0, true, None, &[]);
         check(&[10], 10, false, Some(10), &[]);
@@ -189,18 +198,18 @@ mod tests {
         check(&[10, 100], 101, false, Some(100), &[]);
         check(&[10, 100], 130, false, Some(100), &[]);
         check(&[10, 100], 131, false, Some(100), &[10]);
-        // A clock that was put back, and a mesh that slept for a year.
+        // A clock that was set back, and a mesh that was stopped for a year.
         check(&[10, 100], 5, false, Some(10), &[]);
         check(&[10, 100], 500, true, Some(100), &[10]);
     }
 
     #[test]
-    fn keys_outlive_the_process_and_are_the_owners_alone() {
+    fn keys_persist_with_owner_only_permissions() {
         let dir = tempfile::tempdir().unwrap();
         let first = Keyring::open(dir.path(), "cards", DAY_MS).unwrap();
         let again = Keyring::open(dir.path(), "cards", 2 * DAY_MS).unwrap();
         assert_eq!(first.signing().id, again.signing().id);
-        let file = dir.path().join(format!("cards-{DAY_MS}{ENDING}"));
+        let file = dir.path().join(format!("cards-{DAY_MS}{EXTENSION}"));
         #[cfg(unix)]
         {
             use std::os::unix::fs::PermissionsExt as _;

@@ -22,15 +22,12 @@ impl Client {
         let has_tls = providers
             .iter()
             .any(|provider| provider.url.starts_with("https:"));
-        let tls = kgents_http_client::client_config(if has_tls {
+        let roots = if has_tls {
             kgents_http_client::Roots::System
         } else {
             kgents_http_client::Roots::Empty
-        })?;
-        let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT);
+        };
+        let client = kgents_http_client::builder(roots)?.connect_timeout(CONNECT_TIMEOUT);
         Ok(Self {
             http: client.build().map_err(std::io::Error::other)?,
             backoff_until: Mutex::default(),

@@ -9,42 +9,42 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 
-/// Puts `beat` wherever `pieces` are silent for so long.
-pub(super) fn beating(
-    pieces: BoxStream<'static, Bytes>,
-    beat: Bytes,
-    after: Duration,
+/// Inserts `heartbeat` whenever `chunks` is idle for `interval`.
+pub(super) fn with_heartbeats(
+    chunks: BoxStream<'static, Bytes>,
+    heartbeat: Bytes,
+    interval: Duration,
 ) -> BoxStream<'static, Bytes> {
-    let silence = Box::pin(tokio::time::sleep(after));
-    Beating {
-        pieces,
-        beat,
-        after,
-        silence,
+    let timer = Box::pin(tokio::time::sleep(interval));
+    WithHeartbeats {
+        chunks,
+        heartbeat,
+        interval,
+        timer,
     }
     .boxed()
 }
 
-struct Beating {
-    pieces: BoxStream<'static, Bytes>,
-    beat: Bytes,
-    after: Duration,
-    silence: Pin<Box<Sleep>>,
+struct WithHeartbeats {
+    chunks: BoxStream<'static, Bytes>,
+    heartbeat: Bytes,
+    interval: Duration,
+    timer: Pin<Box<Sleep>>,
 }
 
-impl Stream for Beating {
+impl Stream for WithHeartbeats {
     type Item = Bytes;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let next = match self.pieces.poll_next_unpin(context) {
-            Poll::Ready(piece) => piece,
-            Poll::Pending => match self.silence.as_mut().poll(context) {
-                Poll::Ready(()) => Some(self.beat.clone()),
+        let next = match self.chunks.poll_next_unpin(context) {
+            Poll::Ready(chunk) => chunk,
+            Poll::Pending => match self.timer.as_mut().poll(context) {
+                Poll::Ready(()) => Some(self.heartbeat.clone()),
                 Poll::Pending => return Poll::Pending,
             },
         };
-        let until = Instant::now() + self.after;
-        self.silence.as_mut().reset(until);
+        let until = Instant::now() + self.interval;
+        self.timer.as_mut().reset(until);
         Poll::Ready(next)
     }
 }
@@ -54,18 +54,18 @@ mod tests {
     use super::*;
     use tokio::sync::mpsc;
 
-    fn open(after: Duration) -> (mpsc::UnboundedSender<Bytes>, BoxStream<'static, Bytes>) {
+    fn open(interval: Duration) -> (mpsc::UnboundedSender<Bytes>, BoxStream<'static, Bytes>) {
         let (sender, receiver) = mpsc::unbounded_channel::<Bytes>();
-        let pieces = futures_util::stream::unfold(receiver, |mut receiver| async move {
-            let piece = receiver.recv().await?;
-            Some((piece, receiver))
+        let chunks = futures_util::stream::unfold(receiver, |mut receiver| async move {
+            let chunk = receiver.recv().await?;
+            Some((chunk, receiver))
         });
-        let beat = Bytes::from_static(b"beat");
-        (sender, beating(pieces.boxed(), beat, after))
+        let heartbeat = Bytes::from_static(b"beat");
+        (sender, with_heartbeats(chunks.boxed(), heartbeat, interval))
     }
 
     #[tokio::test]
-    async fn silence_is_told_again_and_again_until_something_is_said() {
+    async fn heartbeats_repeat_while_the_stream_is_idle() {
         let (sender, mut stream) = open(Duration::from_millis(1));
         for _ in 0..3 {
             assert_eq!(stream.next().await.unwrap(), "beat");
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_said_comes_before_a_heartbeat_that_is_due() {
+    async fn data_precedes_a_due_heartbeat() {
         let (sender, mut stream) = open(Duration::ZERO);
         for word in ["a", "b"] {
             sender.send(Bytes::from_static(word.as_bytes())).unwrap();
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_that_speaks_in_time_gets_no_heartbeat() {
+    async fn an_active_stream_gets_no_heartbeat() {
         let (sender, mut stream) = open(Duration::from_secs(3600));
         sender.send(Bytes::from_static(b"word")).unwrap();
         drop(sender);

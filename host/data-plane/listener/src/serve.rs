@@ -19,30 +19,29 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// How long a caller may take to send the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long calls under way may take to finish when the mesh stops.
+/// How long calls in flight may take to finish on shutdown.
 pub const GRACE: Duration = Duration::from_secs(10);
-/// How long connections may take to end after that: whoever is cut off is told so.
+/// Extra time after [`GRACE`] for aborted calls to send their error responses.
 pub const FAREWELL: Duration = Duration::from_secs(1);
-/// How long to wait when no more sockets can be opened.
-const OUT_OF_SOCKETS: Duration = Duration::from_secs(1);
-/// Connections of one listener at the same time, if the system allows as many;
-/// others wait until one ends. Some 20 KiB each.
+/// The delay after a failed accept, usually for lack of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The most concurrent connections per listener, at about 20 KiB each. Further ones wait.
 const CONNECTIONS_MAX: usize = 16_384;
-/// Of the files that the process may open, the share that callers of one
-/// listener may take: the others are for agents and the disk.
+/// One listener may use a third of the file descriptor limit. The rest is for upstream
+/// connections and files.
 const FILES_SHARE: u64 = 3;
-/// Of so many files [`CONNECTIONS_MAX`] is that share.
+/// The file descriptor limit that allows [`CONNECTIONS_MAX`] connections.
 #[cfg(unix)]
 const FILES_MAX: u64 = CONNECTIONS_MAX as u64 * FILES_SHARE;
-/// What an HTTP/2 connection begins with. Source: RFC 9113 §3.4.
+/// The HTTP/2 connection preface. Source: RFC 9113 §3.4.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Between two looks at a connection that has begun to say what it speaks.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
-/// How often a silent HTTP/2 connection is asked whether it is alive.
-const ALIVE_EVERY: Duration = Duration::from_secs(20);
+/// The poll interval while only part of the preface has arrived.
+const PEEK_INTERVAL: Duration = Duration::from_millis(20);
+/// The interval of HTTP/2 keep-alive pings.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Serves plaintext connections with `answer`, which is told the caller's address, until `stop`
-/// turns true.
+/// Serves plaintext connections until `stop` turns true. `answer` gets each request and its
+/// remote address.
 pub async fn serve<A, F, B>(listener: TcpListener, stop: watch::Receiver<bool>, answer: A)
 where
     A: Fn(Request<Incoming>, SocketAddr) -> F + Clone + Send + 'static,
@@ -54,7 +53,7 @@ where
     serve_with(listener, None, stop, answer).await;
 }
 
-/// The same, with TLS for the clients that start it.
+/// Like [`serve`], but also accepts TLS on the same port.
 pub async fn serve_with<A, F, B>(
     listener: TcpListener,
     tls: Option<Arc<dyn Tls>>,
@@ -68,27 +67,27 @@ pub async fn serve_with<A, F, B>(
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     let graceful = GracefulShutdown::new();
-    let room = Arc::new(Semaphore::new(connections_max()));
+    let permits = Arc::new(Semaphore::new(connections_max()));
     loop {
         let accepted = tokio::select! {
-            accepted = accept(&listener, &room) => accepted,
+            accepted = accept(&listener, &permits) => accepted,
             _ = stop.wait_for(|stop| *stop) => break,
         };
-        let (socket, caller, place) = match accepted {
+        let (socket, remote, permit) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(OUT_OF_SOCKETS).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        // Small answers must not wait for acknowledgements.
+        // Nagle's algorithm would delay small responses.
         let _ = socket.set_nodelay(true);
         let (answer, tls) = (answer.clone(), tls.clone());
         let (watcher, mut stopping) = (graceful.watcher(), stop.clone());
         tokio::spawn(async move {
-            let _place = place;
-            let opening = tokio::time::timeout(HEAD_TIMEOUT, open(socket, tls.as_deref(), caller));
+            let _permit = permit;
+            let opening = tokio::time::timeout(HEAD_TIMEOUT, open(socket, tls.as_deref(), remote));
             let opened = tokio::select! {
                 opened = opening => opened,
                 _ = stopping.wait_for(|stop| *stop) => return,
@@ -97,14 +96,15 @@ pub async fn serve_with<A, F, B>(
                 return;
             };
             let client = Arc::new(connection);
-            let known = (!matches!(*client, Connection::Plaintext)).then(|| Arc::clone(&client));
+            let extension =
+                (!matches!(*client, Connection::Plaintext)).then(|| Arc::clone(&client));
             let service = service_fn(move |mut request: Request<Incoming>| {
-                if let Some(known) = &known {
-                    request.extensions_mut().insert(Arc::clone(known));
+                if let Some(extension) = &extension {
+                    request.extensions_mut().insert(Arc::clone(extension));
                 }
                 let is_head = request.method() == Method::HEAD;
-                let answering = answer(request, caller);
-                async move { Ok::<_, Infallible>(sent(answering.await, is_head)) }
+                let response = answer(request, remote);
+                async move { Ok::<_, Infallible>(strip_head_body(response.await, is_head)) }
             });
             let server = builder(is_http2);
             let connection = server.serve_connection(TokioIo::new(io), service);
@@ -136,7 +136,7 @@ fn builder(is_http2: bool) -> auto::Builder<TokioExecutor> {
     server
         .http2()
         .timer(TokioTimer::new())
-        .keep_alive_interval(ALIVE_EVERY)
+        .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(HEAD_TIMEOUT)
         // Room for an access token of 32 KiB beside the headers that reflexes see.
         .max_header_list_size(64 * 1024)
@@ -148,18 +148,18 @@ fn builder(is_http2: bool) -> auto::Builder<TokioExecutor> {
     }
 }
 
-/// An admitted connection, and whether it speaks HTTP/2.
+/// Detects TLS and admits the connection. Also returns whether it is HTTP/2.
 async fn open(
     socket: TcpStream,
     tls: Option<&dyn Tls>,
-    from: SocketAddr,
+    remote: SocketAddr,
 ) -> Option<(Box<dyn Io>, Connection, bool)> {
-    let (first, is_http2) = speaks(&socket).await?;
+    let (first, is_http2) = detect_protocol(&socket).await?;
     let admitted = match tls {
         Some(tls) if first == tls::HANDSHAKE => {
-            return Box::pin(tls::accept(tls, socket, from)).await;
+            return Box::pin(tls::accept(tls, socket, remote)).await;
         }
-        Some(tls) => tls.admit(from, Handshake::Plaintext),
+        Some(tls) => tls.admit(remote, Handshake::Plaintext),
         None => Some(Connection::Plaintext),
     };
     let Some(connection) = admitted else {
@@ -169,9 +169,12 @@ async fn open(
     Some((Box::new(socket), connection, is_http2))
 }
 
-/// What leaves of an answer: to HEAD its head alone, with the length that the
-/// body would have. Over HTTP/2 the body would be sent otherwise.
-fn sent<B: Body>(response: Response<B>, is_head: bool) -> Response<Either<B, Empty<B::Data>>> {
+/// Removes the body of a response to HEAD and keeps its `Content-Length`. Over HTTP/2, hyper
+/// would send the body.
+fn strip_head_body<B: Body>(
+    response: Response<B>,
+    is_head: bool,
+) -> Response<Either<B, Empty<B::Data>>> {
     if !is_head {
         return response.map(Either::Left);
     }
@@ -186,21 +189,23 @@ fn sent<B: Body>(response: Response<B>, is_head: bool) -> Response<Either<B, Emp
     response
 }
 
-/// The next connection, once there is room for it.
+/// Accepts the next connection once a permit is free.
 async fn accept(
     listener: &TcpListener,
-    room: &Arc<Semaphore>,
+    permits: &Arc<Semaphore>,
 ) -> std::io::Result<(TcpStream, SocketAddr, OwnedSemaphorePermit)> {
-    let place = Arc::clone(room).acquire_owned().await;
-    let place = place.map_err(std::io::Error::other)?;
-    let (socket, caller) = listener.accept().await?;
-    Ok((socket, caller, place))
+    let permit = Arc::clone(permits).acquire_owned().await;
+    let permit = permit.map_err(std::io::Error::other)?;
+    let (socket, remote) = listener.accept().await?;
+    Ok((socket, remote, permit))
 }
 
 fn connections_max() -> usize {
     #[cfg(unix)]
     {
-        let share = files().map_or(u64::MAX, |files| files / FILES_SHARE).max(1);
+        let share = raise_file_limit()
+            .map_or(u64::MAX, |files| files / FILES_SHARE)
+            .max(1);
         usize::try_from(share)
             .unwrap_or(usize::MAX)
             .min(CONNECTIONS_MAX)
@@ -209,42 +214,43 @@ fn connections_max() -> usize {
     CONNECTIONS_MAX
 }
 
-/// How many files this process may open; none where that is not limited. Shells and services
-/// begin with few, for the sake of programs that wait by `select`: what may be had beyond them
-/// is taken, as far as it is of use.
+/// Raises the soft limit on open files towards [`FILES_MAX`], and returns it; `None` if
+/// unlimited. The default is low only for the sake of programs that use `select`.
 #[cfg(unix)]
-fn files() -> Option<u64> {
+fn raise_file_limit() -> Option<u64> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    let wanted = limit.maximum.map_or(FILES_MAX, |most| most.min(FILES_MAX));
-    let current = limit.current.filter(|current| *current < wanted);
+    let target = limit
+        .maximum
+        .map_or(FILES_MAX, |hard_limit| hard_limit.min(FILES_MAX));
+    let current = limit.current.filter(|current| *current < target);
     if current.is_none() {
         return limit.current;
     }
-    let more = Rlimit {
-        current: Some(wanted),
+    let raised = Rlimit {
+        current: Some(target),
         ..limit
     };
-    if let Err(error) = setrlimit(Resource::Nofile, more) {
+    if let Err(error) = setrlimit(Resource::Nofile, raised) {
         tracing::debug!(%error, "cannot raise the limit on open files");
         return current;
     }
-    Some(wanted)
+    Some(target)
 }
 
 /// A connection's first byte, and whether it starts with the preface of HTTP/2; `None` if it ends
 /// before that is clear. This has no timeout.
-async fn speaks(socket: &TcpStream) -> Option<(u8, bool)> {
-    let mut begun = [0; PREFACE.len()];
+async fn detect_protocol(socket: &TcpStream) -> Option<(u8, bool)> {
+    let mut buffer = [0; PREFACE.len()];
     loop {
-        let count = socket.peek(&mut begun).await.ok()?;
-        let said = begun.get(..count)?;
-        let first = *said.first()?;
-        if said.len() == PREFACE.len() || !PREFACE.starts_with(said) {
-            return Some((first, said == PREFACE));
+        let count = socket.peek(&mut buffer).await.ok()?;
+        let peeked = buffer.get(..count)?;
+        let first = *peeked.first()?;
+        if peeked.len() == PREFACE.len() || !PREFACE.starts_with(peeked) {
+            return Some((first, peeked == PREFACE));
         }
-        // What was seen stays there, so there is nothing to be woken by.
-        tokio::time::sleep(LOOK_AGAIN).await;
+        // Peeked data keeps the socket readable, so waiting for readiness would spin.
+        tokio::time::sleep(PEEK_INTERVAL).await;
     }
 }
 
@@ -256,23 +262,25 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn as_many_files_are_taken_as_the_system_lets() {
+    fn the_open_file_limit_is_raised() {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
         let limit = getrlimit(Resource::Nofile);
-        let most = limit.maximum.map_or(FILES_MAX, |most| most.min(FILES_MAX));
-        let current = Some(most / 2);
+        let hard_limit = limit
+            .maximum
+            .map_or(FILES_MAX, |hard_limit| hard_limit.min(FILES_MAX));
+        let current = Some(hard_limit / 2);
         setrlimit(Resource::Nofile, Rlimit { current, ..limit }).unwrap();
-        assert_eq!(files(), Some(most));
-        assert_eq!(getrlimit(Resource::Nofile).current, Some(most));
+        assert_eq!(raise_file_limit(), Some(hard_limit));
+        assert_eq!(getrlimit(Resource::Nofile).current, Some(hard_limit));
     }
 
     #[test]
     fn an_answer_to_head_has_the_length_of_its_body_and_not_the_body() {
         let answer = || Response::new(Full::new(Bytes::from_static(b"card")));
-        let head = sent(answer(), true);
+        let head = strip_head_body(answer(), true);
         assert!(head.body().is_end_stream());
         assert_eq!(head.headers().get(header::CONTENT_LENGTH).unwrap(), "4");
-        let get = sent(answer(), false);
+        let get = strip_head_body(answer(), false);
         assert_eq!(get.body().size_hint().exact(), Some(4));
         assert!(get.headers().is_empty());
     }

@@ -1,4 +1,4 @@
-//! Tells TLS from plaintext on one port, and does the handshake.
+//! Accepts TLS on a port that also serves plaintext.
 
 use kgents_exchange::exchange::RevocationCheck;
 use kgents_exchange::principal::Principal;
@@ -22,7 +22,7 @@ const TLS_REQUIRED: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 53\r\n\r\n\
     this port requires mutual TLS; call through the mesh\n";
 
-/// A listener's certificates, and its rule for who may connect.
+/// A listener's certificates and admission rule.
 pub trait Tls: Send + Sync {
     /// The configuration for a client that asked for this server name.
     fn config(&self, server_name: Option<&str>) -> Option<Arc<ServerConfig>>;
@@ -58,7 +58,7 @@ pub enum Connection {
         agent: Option<Principal>,
         /// When its certificate expires, in milliseconds since the epoch.
         expires_ms: u64,
-        /// When the token was issued that it got the certificate for.
+        /// When the token that was exchanged for the certificate was issued.
         granted_ms: u64,
         /// Fails once the certificate is revoked.
         revocation: RevocationCheck,
@@ -69,7 +69,7 @@ pub enum Connection {
         id: [u8; 32],
         /// When its certificate expires.
         expires_ms: u64,
-        /// Fails once that cluster is no member.
+        /// Fails once that cluster has left the federation.
         revocation: RevocationCheck,
     },
 }

@@ -211,12 +211,12 @@ fn exporter(settings: &Export) -> Result<SpanExporter, Box<dyn std::error::Error
         }
         return Ok(builder.build()?);
     }
-    let tls = kgents_http_client::client_config(authority.as_deref().map_or(
+    let roots = authority.as_deref().map_or(
         kgents_http_client::Roots::SystemOrEmpty,
         kgents_http_client::Roots::Pem,
-    ))?;
-    let client = reqwest::Client::builder()
-        .tls_backend_preconfigured(tls)
+    );
+    let client = kgents_http_client::builder(roots)?
+        .redirect(reqwest::redirect::Policy::default())
         .default_headers(settings.headers.clone())
         .timeout(settings.timeout)
         .build()?;

@@ -129,7 +129,8 @@ impl ControlPlane for Control {
         exchange: &'a Exchange,
         interaction: &'a mut Interaction,
         _who: &'a Principal,
-        (agent, _): (&'a str, &'a Message),
+        agent: &'a str,
+        _message: &'a Message,
         call: &'a Call,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
         let call = Call {

@@ -71,9 +71,9 @@ fn replaced(card: &Payload, endpoint: &str) -> Payload {
         let interfaces = list.elements();
         let preferred = interfaces
             .iter()
-            .find(|one| !is_grpc(one))
+            .find(|interface| !is_grpc(interface))
             .or(interfaces.first());
-        preferred.map(|one| Payload::of(&[at_endpoint(one)]))
+        preferred.map(|interface| Payload::of(&[at_endpoint(interface)]))
     };
     if let Some(spec) = card
         .member("spec")
@@ -129,7 +129,7 @@ fn resolved(card: &Payload, source: &Url) -> Payload {
     card
 }
 
-/// What an endpoint means in a card from `source`; `None` where it stays as written.
+/// Resolves an endpoint in a card fetched from `source`; `None` to keep it as written.
 fn resolve_url(written: &str, source: &Url, is_grpc: bool) -> Option<Url> {
     let authority = written.split('/').next().unwrap_or_default();
     let port = authority
@@ -205,7 +205,10 @@ mod tests {
 
     fn urls(card: &serde_json::Value, endpoint: Option<&str>) -> Vec<String> {
         let card = Card::parse(resolve(Payload::of(card), Some(SOURCE), endpoint)).unwrap();
-        card.interfaces.into_iter().map(|one| one.url).collect()
+        card.interfaces
+            .into_iter()
+            .map(|interface| interface.url)
+            .collect()
     }
 
     #[test]

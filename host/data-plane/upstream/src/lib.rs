@@ -9,9 +9,9 @@
 //! - A call drives its own HTTP/1.1 connection, so a response wakes one task instead of two.
 //! - An agent is called in the caller's encoding if it supports that, which saves two
 //!   translations.
-//! - A program is named by a card, so that it can be added while the mesh runs.
-//! - Over stdio, an older MCP server does not say which call its question is about. It reaches
-//!   a caller only when no other can be meant. A process per caller would be unbounded.
+//! - A stdio server's command is part of its card, so that it can be added while the mesh runs.
+//! - Over stdio, an older MCP server does not say which call an elicitation belongs to. It is
+//!   forwarded only if one caller is possible. A process per caller would be unbounded.
 
 pub mod dial;
 pub mod endpoint;

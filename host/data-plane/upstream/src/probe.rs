@@ -3,9 +3,9 @@
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
 
-/// Asks whether an agent answers.
+/// Checks whether an agent responds.
 pub trait Probe: Send + Sync {
-    /// One probe of its interface, within the probe's own budget.
+    /// Probes the agent's interface once, within the probe timeout.
     fn probe<'a>(
         &'a self,
         agent: &'a Agent,

@@ -179,12 +179,9 @@ async fn fetch(base: &str) -> Result<Card, String> {
             kgents_client::chain(error)
         )
     };
-    let tls = kgents_http_client::client_config(kgents_http_client::Roots::Empty)
-        .map_err(|e| failed(&e))?;
-    let http = reqwest::Client::builder()
-        .tls_backend_preconfigured(tls)
+    let http = kgents_http_client::builder(kgents_http_client::Roots::Empty)
+        .map_err(|e| failed(&e))?
         .no_proxy()
-        .redirect(reqwest::redirect::Policy::none())
         .timeout(FETCH_TIMEOUT);
     let http = http.build().map_err(|error| failed(&error))?;
     for url in kgents_upstream::endpoint::card_urls(base).iter().skip(1) {

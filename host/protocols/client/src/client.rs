@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::{Method, StatusCode, header};
 use kgents_a2a::passthrough;
 use kgents_http_client::Roots;
-use reqwest::{RequestBuilder, Response, Url, redirect};
+use reqwest::{RequestBuilder, Response, Url};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -41,12 +41,9 @@ impl Client {
             true => Roots::System,
             false => Roots::Empty,
         };
-        let tls =
-            kgents_http_client::client_config(roots).map_err(|e| Error::unreachable(url, e))?;
-        let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
+        let http = kgents_http_client::builder(roots)
+            .map_err(|error| Error::unreachable(url, error))?
             .no_proxy()
-            .redirect(redirect::Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)
             .build()
             .map_err(|error| Error::unreachable(url, error))?;

@@ -1,4 +1,5 @@
-//! Builds the rustls configuration of every outgoing TLS connection.
+//! Sets up outgoing HTTP clients. [`builder`] starts a reqwest client, and [`client_config`]
+//! gives the same TLS configuration to clients that use hyper directly.
 //!
 //! Invariants: certificates are always verified, the crypto provider is ring, and the
 //! system's roots are loaded once per process. No ALPN protocol is set, so a configuration
@@ -7,6 +8,7 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
+use reqwest::{ClientBuilder, redirect};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, RootCertStore};
@@ -22,6 +24,20 @@ pub enum Roots<'a> {
     Pem(&'a [u8]),
     /// None, for a client that uses plain HTTP only. Every handshake fails.
     Empty,
+}
+
+/// Starts a reqwest client that trusts `roots` and follows no redirects, so that a request and
+/// its credentials go only to the URL that the caller chose.
+///
+/// It has no timeouts, and uses the proxy that the environment names unless the caller adds
+/// `no_proxy`.
+///
+/// # Errors
+/// As [`client_config`].
+pub fn builder(roots: Roots<'_>) -> io::Result<ClientBuilder> {
+    Ok(reqwest::Client::builder()
+        .tls_backend_preconfigured(client_config(roots)?)
+        .redirect(redirect::Policy::none()))
 }
 
 /// A client configuration that trusts `roots` and presents no certificate.
@@ -80,6 +96,12 @@ mod tests {
         for roots in [Roots::Empty, Roots::SystemOrEmpty] {
             assert!(client_config(roots).unwrap().alpn_protocols.is_empty());
         }
+    }
+
+    // reqwest checks the type of a preconfigured TLS backend only when the client is built.
+    #[test]
+    fn reqwest_accepts_the_tls_configuration() {
+        builder(Roots::Empty).unwrap().build().unwrap();
     }
 
     #[test]

@@ -8,7 +8,7 @@ use http::{HeaderValue, StatusCode, Uri, header};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use indicatif::ProgressBar;
 use kgents_http_client::Roots;
-use reqwest::{Client, Response, Url, redirect};
+use reqwest::{Client, Response, Url};
 
 use kgents_cli_base::client::chain;
 use kgents_cli_base::exit::Failure;
@@ -94,12 +94,9 @@ async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response, Stri
 }
 
 fn client(url: &Url) -> Result<Client, String> {
-    let tls = kgents_http_client::client_config(Roots::System)
-        .map_err(|error| format!("cannot load the system's root certificates: {error}"))?;
-    let mut builder = Client::builder()
-        .tls_backend_preconfigured(tls)
+    let mut builder = kgents_http_client::builder(Roots::System)
+        .map_err(|error| format!("cannot load the system's root certificates: {error}"))?
         .user_agent(concat!("kgents/", env!("CARGO_PKG_VERSION")))
-        .redirect(redirect::Policy::none())
         .read_timeout(IDLE_TIMEOUT);
     let uri = url
         .as_str()

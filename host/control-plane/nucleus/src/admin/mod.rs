@@ -148,7 +148,8 @@ impl ControlPlane for Services {
         exchange: &'a Exchange,
         interaction: &'a mut Interaction,
         who: &'a Principal,
-        (agent, message): (&'a str, &'a Message),
+        agent: &'a str,
+        message: &'a Message,
         _call: &'a Call,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
         Box::pin(async move {

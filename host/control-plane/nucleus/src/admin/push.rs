@@ -33,7 +33,7 @@ impl Admin {
         push: &PushCall,
     ) -> Result<Done, Failure> {
         let task = push.task_id.as_str();
-        let agent = self.runner(interaction, principal, call, (task, Action::ReadTask))?;
+        let agent = self.runner(interaction, principal, call, task, Action::ReadTask)?;
         let key = Key {
             caller: caller(principal),
             task: task.to_owned(),

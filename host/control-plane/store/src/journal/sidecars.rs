@@ -48,7 +48,9 @@ impl Journal {
         let (answer, appended) = {
             let (now_ms, state) = (self.clock.now_ms(), &mut *self.state.lock());
             let grant = &mut state.sidecars.entry(id.to_owned()).or_default().grant;
-            let (answer, renewal) = grant.renew(&mut state.ledger, request, limits, now_ms);
+            let (principal, report) = request;
+            let (answer, renewal) =
+                grant.renew(&mut state.ledger, principal, report, limits, now_ms);
             let appended = match renewal.entries.is_empty() {
                 // A repeated report must not be answered before the first is durable.
                 true => Ok(state.last),

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, Report};
 use crate::{Entry, Ledger};
 
-/// The ledger's record of one lease. The tokens that its holder has are `reserved` in the
-/// account.
+/// The ledger's record of one lease. The holder's tokens count as `reserved` in the account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     lease: u64,
@@ -26,7 +25,7 @@ pub struct Grant {
 /// The limits of a renewal.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseLimits {
-    /// The number of sidecars that may ask too.
+    /// The number of sidecars that share the account.
     pub holders: usize,
     /// The most tokens that one call may claim.
     pub claim_tokens_max: u64,
@@ -37,16 +36,17 @@ pub struct LeaseLimits {
 pub struct Renewal {
     /// The entries that were applied.
     pub entries: Vec<Entry>,
-    /// The tokens that the report claimed, if its calls may not claim that many.
+    /// The usage that the report claimed, if it was capped.
     pub claimed_tokens: Option<u64>,
 }
 
 impl Grant {
-    /// Applies a report of `who` to its grant and the ledger.
+    /// Applies a report of `principal` to its grant and the ledger.
     pub fn renew(
         &mut self,
         ledger: &mut Ledger,
-        (who, report): (&Principal, Report),
+        principal: &Principal,
+        report: Report,
         limits: LeaseLimits,
         now_ms: u64,
     ) -> (Answer, Renewal) {
@@ -59,7 +59,7 @@ impl Grant {
             renewal.entries.extend(self.forfeit(ledger, now_ms));
             self.lease = report.lease;
         }
-        let quote = ledger.quote(who, now_ms);
+        let quote = ledger.quote(principal, now_ms);
         let payer = quote.account;
         (self.consumer, self.namespace) = (quote.consumer, quote.namespace);
         if self.held() == 0 {
@@ -72,7 +72,7 @@ impl Grant {
         if self.held() == 0 {
             self.account.clone_from(&payer);
         }
-        // After a budget was cut, or the consumer got one of its own, the tokens must come back.
+        // Recall the tokens if the budget was cut, or the consumer now has its own account.
         let is_usable = self.account == payer
             && ledger.known(&payer).is_ok()
             && !ledger.is_overdrawn(&payer, now_ms);
@@ -116,7 +116,7 @@ impl Grant {
             .saturating_sub(self.returned)
     }
 
-    /// Takes in the totals. Returns their settlement, and their claim if that was cut.
+    /// Applies the report's totals. Returns the settlement, and the claimed usage if it was capped.
     fn settle(&mut self, report: Report, claim_tokens_max: u64) -> (Option<Entry>, Option<u64>) {
         let claimed = report.used.saturating_sub(self.used);
         let returned = report.returned.saturating_sub(self.returned);

@@ -92,15 +92,14 @@ fn simulate(seed: u64, has_faults: bool) -> u64 {
                 sidecar.delayed = Some(report);
                 continue;
             }
-            let (answer, _) =
-                grant.renew(&mut ledger, (&agent(), report), limits(SIDECARS), now_ms);
+            let (answer, _) = grant.renew(&mut ledger, &agent(), report, limits(SIDECARS), now_ms);
             *seen_ms = now_ms;
             if let Some(late) = sidecar
                 .delayed
                 .take()
                 .filter(|late| late.lease == report.lease)
             {
-                grant.renew(&mut ledger, (&agent(), late), limits(SIDECARS), now_ms);
+                grant.renew(&mut ledger, &agent(), late, limits(SIDECARS), now_ms);
             }
             // One answer in ten is lost.
             if !has_faults || random.u8(..10) > 0 {
@@ -142,7 +141,7 @@ fn a_cut_budget_recalls_the_lease() {
     let (mut ledger, mut grant, mut wallet) = (ledger(TOKENS), Grant::default(), Wallet::new(1));
     let mut renew = |ledger: &mut Ledger, wallet: &mut Wallet| {
         let report = wallet.report(0);
-        let (answer, _) = grant.renew(ledger, (&agent(), report), limits(1), 0);
+        let (answer, _) = grant.renew(ledger, &agent(), report, limits(1), 0);
         wallet.answered(&report, answer);
         answer
     };
@@ -179,7 +178,7 @@ fn a_report_is_charged_no_more_than_its_calls_may_claim() {
             calls,
             ..Report::default()
         };
-        let (_, renewal) = grant.renew(&mut ledger, (&agent(), report), limits(1), 0);
+        let (_, renewal) = grant.renew(&mut ledger, &agent(), report, limits(1), 0);
         let account = ledger.account(MESH_ACCOUNT, 0).unwrap();
         assert_eq!((account.spent, renewal.claimed_tokens), (spent, claimed));
     }

@@ -2,7 +2,7 @@
 
 use super::{Answer, Report};
 
-/// What an idle sidecar asks for: 32 calls at the default reservation.
+/// The lease size of an idle sidecar: 32 calls at the default reservation.
 const WANTED_MIN: u64 = 3200;
 /// A lease should last this long at the recent rate of spending: a minute without the nucleus,
 /// even when it is half used and due for renewal.
@@ -50,7 +50,7 @@ impl Wallet {
         is_covered
     }
 
-    /// Ends a reservation with what the call used.
+    /// Releases a reservation and records the call's usage.
     pub fn settle(&mut self, reserved: u64, used: u64, now_ms: u64) {
         self.reserved = self.reserved.saturating_sub(reserved);
         if used > 0 {
@@ -82,7 +82,7 @@ impl Wallet {
         }
     }
 
-    /// Takes in the answer to `report`.
+    /// Applies the ledger's answer to `report`.
     pub fn answered(&mut self, report: &Report, answer: Answer) {
         match answer {
             _ if report.lease != self.totals.lease => {}
@@ -117,7 +117,7 @@ impl Wallet {
         if self.is_closing { 0 } else { wanted }
     }
 
-    /// Nothing until it holds well over its limit, so that small changes cause no reports.
+    /// The tokens to return. Zero up to twice the limit, so that small changes cause no reports.
     fn excess(&self, now_ms: u64) -> u64 {
         let limit = self.wanted(now_ms).saturating_mul(2).min(self.keep);
         match self.held() > limit.saturating_mul(2) {

@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::time::Instant;
 
-/// Name of the caller nobody could identify, in audit events.
+/// The caller's name in the audit event of an unauthenticated request.
 const UNKNOWN: &str = "unknown";
-/// What stands in the trail for a target that no agent can be called.
+/// Recorded in place of a target that is not a valid agent name.
 const NO_NAME: &str = "(not a name)";
 
 /// The facts about one request that its audit event and response headers are made from.
@@ -29,10 +29,9 @@ pub struct AuditContext {
     pub caller_event: Option<String>,
     /// The caller, if authenticated.
     pub who: Option<Principal>,
-    /// When it began, in milliseconds since the epoch; a clock may be set back,
-    /// so how long it took is measured from `started`.
+    /// Wall-clock start, in milliseconds since the Unix epoch.
     pub began_ms: u64,
-    /// When it began, on the monotonic clock.
+    /// Monotonic start, from which latency is measured.
     pub started: Instant,
     /// The action type in the audit event, such as `INVOKE`.
     pub kind: &'static str,
@@ -40,7 +39,7 @@ pub struct AuditContext {
     pub target: String,
     /// The protocol method.
     pub method: &'static str,
-    /// What one of the mesh's own agents was asked to do, once understood.
+    /// The operation that a built-in agent parsed from the message.
     pub operation: Option<String>,
     /// The keyed hash of the request.
     pub input_hash: String,
@@ -52,34 +51,34 @@ pub struct AuditContext {
     pub routing: Option<Routing>,
     /// The deciding policy result.
     pub judgement: Option<PolicyDecision>,
-    /// Tokens set aside, once they are.
+    /// The number of tokens reserved, if any.
     pub reserved: Option<u64>,
     /// The agent that answers, once known.
     pub agent: Option<String>,
-    /// What it declared, and where it went.
+    /// The declared data class, purpose and subject, and where the data was sent.
     pub processing: Processing,
-    /// The encoder that the routing rests on, and why it rests on less than it should.
+    /// The encoder that routing used.
     pub encoder: Option<Arc<str>>,
     /// Why routing used less evidence than usual.
     pub degraded: Option<&'static str>,
-    /// The deprecated agent that a message was for.
+    /// The deprecated agent that the message was meant for.
     pub deprecated: Option<String>,
     /// Whether the caller may not know that the target exists.
     pub hidden: bool,
-    /// Agents that did not answer, where several were asked.
+    /// The agents that did not respond to a fan-out request.
     pub missing: Vec<String>,
-    /// The extensions that the agent says it used.
+    /// The A2A extensions that the agent activated.
     pub extensions: Option<String>,
-    /// How many like this were left out of the trail before it.
+    /// How many similar refusals were left out of the audit log before this one.
     pub left_out: u64,
-    /// The reflexes that led to it; none where a caller did.
+    /// The reflexes that caused the request; empty if a caller sent it.
     pub lineage: Lineage,
-    /// Whether it is a message: only then an answer may begin a task and cost
-    /// tokens. Reading a task tells again what a message has cost.
+    /// Whether the request is a message. Only a message can start a task or use tokens; reading
+    /// a task repeats usage that was already charged.
     pub is_message: bool,
-    /// The conversation that the caller says a message belongs to.
+    /// The message's `contextId`.
     pub context: Option<String>,
-    /// Whom the caller wants to be notified of the task that a message begins.
+    /// The message's push notification config.
     pub notified: Option<Payload>,
     /// Set if its spans are exported.
     pub timings: Option<Timings>,
@@ -88,10 +87,10 @@ pub struct AuditContext {
 }
 
 impl AuditContext {
-    /// The facts that are known when `call` arrives.
+    /// Collects the facts that are known when `call` arrives.
     pub fn open(
         call: &Call,
-        who: Option<Principal>,
+        principal: Option<Principal>,
         input_hash: String,
         now_ms: u64,
         random: &dyn Random,
@@ -106,7 +105,7 @@ impl AuditContext {
         };
         let target = match &call.target {
             Target::Mesh => "mesh",
-            // What callers make up stays out of the trail.
+            // Keeps arbitrary caller input out of the audit log.
             Target::Agent(name) if !kgents_types::is_label(name) => NO_NAME,
             Target::Agent(name) => name,
         };
@@ -124,14 +123,14 @@ impl AuditContext {
             event: event_name(now_ms, name_random),
             caller_event: None,
             processing: Processing {
-                data_class: who
+                data_class: principal
                     .as_ref()
-                    .and_then(|who| who.data_class())
+                    .and_then(|principal| principal.data_class())
                     .map(str::to_owned),
-                purpose: super::declared::purpose(call).filter(|_| who.is_some()),
+                purpose: super::declared::purpose(call).filter(|_| principal.is_some()),
                 ..Processing::default()
             },
-            who,
+            who: principal,
             began_ms: now_ms,
             started: Instant::now(),
             kind: kind(&call.operation),
@@ -164,7 +163,7 @@ impl AuditContext {
         }
     }
 
-    /// The record that is written before anything is done.
+    /// Builds the write-ahead record that precedes the call.
     pub fn intent(&self) -> Intent {
         Intent {
             event: self.event.clone(),
@@ -176,7 +175,7 @@ impl AuditContext {
         }
     }
 
-    /// The audit event that records how it ended.
+    /// Builds the audit event that records the outcome.
     pub fn outcome(
         &self,
         cluster: &str,
@@ -231,7 +230,7 @@ impl AuditContext {
         event
     }
 
-    /// What the caller is told of it, which is nothing of what is hidden.
+    /// Builds the response headers. They reveal nothing about an agent hidden from the caller.
     pub fn head(&self, cluster: &str) -> ReplyHead {
         let routing = self.routing.as_ref().filter(|_| !self.hidden);
         ReplyHead {
@@ -255,7 +254,7 @@ impl AuditContext {
         }
     }
 
-    /// Notes how the target was found.
+    /// Records how the target was chosen.
     pub fn routed(&mut self, method: &str, confidence: f32, fallback: bool) {
         self.routing = Some(Routing {
             method: method.to_owned(),
@@ -281,13 +280,13 @@ impl AuditContext {
         }
     }
 
-    /// Notes that the router, which was asked at `asked`, has answered.
-    pub fn end_routing(&mut self, asked: Instant) {
-        let took = asked.elapsed();
-        self.routing_us = u64::try_from(took.as_micros()).ok();
+    /// Records the latency of a routing call that began at `started`.
+    pub fn end_routing(&mut self, started: Instant) {
+        let elapsed = started.elapsed();
+        self.routing_us = u64::try_from(elapsed.as_micros()).ok();
         self.end_step(
             "router.resolve",
-            self.start_step().and_then(|now| now.checked_sub(took)),
+            self.start_step().and_then(|now| now.checked_sub(elapsed)),
         );
     }
 
@@ -311,7 +310,7 @@ impl AuditContext {
     }
 }
 
-/// A reason, with the number of like refusals that were not recorded before it.
+/// Appends to `reason` the number of similar refusals that were not recorded.
 pub(super) fn with_count(reason: &str, left_out: u64) -> String {
     match left_out {
         0 => reason.to_owned(),

@@ -12,11 +12,11 @@ use kgents_types::{Failure, FailureKind, Target};
 use std::sync::Arc;
 
 impl Exchange {
-    /// The agent a path names, if the caller may see it.
+    /// Returns the agent that `target` names, if the caller may list it.
     pub fn visible(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         target: &Target,
     ) -> Result<Arc<Agent>, Failure> {
         let Target::Agent(name) = target else {
@@ -24,98 +24,112 @@ impl Exchange {
         };
         let directory = self.evidence.directory();
         let agent = directory.agent(name).ok_or_else(|| unknown(name))?;
-        let ask = PolicyRequest::new(Action::List, Resource::Agent(agent));
-        if self.judge(it, who, ask)? {
+        let request = PolicyRequest::new(Action::List, Resource::Agent(agent));
+        if self.judge(interaction, principal, request)? {
             Ok(Arc::clone(agent))
         } else {
-            it.hidden = true;
+            interaction.hidden = true;
             Err(unknown(name))
         }
     }
 
-    /// Asks the policies one thing, and notes their answer for the trail.
+    /// Evaluates one policy request and keeps the decision for the audit event.
     pub fn judge(
         &self,
-        case: &mut AuditContext,
-        who: &Principal,
-        ask: PolicyRequest<'_>,
+        audit_context: &mut AuditContext,
+        principal: &Principal,
+        request: PolicyRequest<'_>,
     ) -> Result<bool, Failure> {
-        let start = case.start_step();
-        let mut judged = self.evaluate_all(who, &[ask])?;
-        case.end_step("policy.evaluate", start);
-        let judgement = judged.pop().unwrap_or_else(PolicyDecision::none);
+        let start = audit_context.start_step();
+        let mut decisions = self.evaluate_all(principal, &[request])?;
+        audit_context.end_step("policy.evaluate", start);
+        let judgement = decisions.pop().unwrap_or_else(PolicyDecision::none);
         let allowed = judgement.allowed;
-        case.judgement = Some(judgement);
+        audit_context.judgement = Some(judgement);
         Ok(allowed)
     }
 
     /// Evaluates several policy requests in one batch, without recording them.
     pub fn evaluate_all(
         &self,
-        who: &Principal,
-        asks: &[PolicyRequest<'_>],
+        principal: &Principal,
+        requests: &[PolicyRequest<'_>],
     ) -> Result<Vec<PolicyDecision>, Failure> {
-        let _span = tracing::debug_span!("policy.evaluate", asks = asks.len()).entered();
-        self.policy.judge(who, asks)
+        let _span = tracing::debug_span!("policy.evaluate", asks = requests.len()).entered();
+        self.policy.judge(principal, requests)
     }
 
-    /// Fails unless the caller may do this; `what` is what they are told of it.
+    /// Fails unless policy allows `request`. `resource_name` appears in the denial.
     pub fn authorize(
         &self,
-        case: &mut AuditContext,
-        who: &Principal,
-        ask: PolicyRequest<'_>,
-        what: &str,
+        audit_context: &mut AuditContext,
+        principal: &Principal,
+        request: PolicyRequest<'_>,
+        resource_name: &str,
     ) -> Result<(), Failure> {
-        let action = ask.action;
-        if self.judge(case, who, ask)? {
+        let action = request.action;
+        if self.judge(audit_context, principal, request)? {
             Ok(())
         } else {
-            Err(denied(who, action, what, case.judgement.as_ref()))
+            Err(denied(
+                principal,
+                action,
+                resource_name,
+                audit_context.judgement.as_ref(),
+            ))
         }
     }
 
-    /// Whether the caller may do this to that agent. Who may not even see it
-    /// is told there is none.
+    /// Fails unless the caller may perform `action` on `agent`. An agent that the caller may not
+    /// list is reported as unknown.
     pub fn authorize_agent(
         &self,
-        case: &mut AuditContext,
-        who: &Principal,
+        audit_context: &mut AuditContext,
+        principal: &Principal,
         agent: &Agent,
         action: Action,
     ) -> Result<(), Failure> {
-        let asks = [
+        let requests = [
             PolicyRequest::new(Action::List, Resource::Agent(agent)),
             PolicyRequest::new(action, Resource::Agent(agent)),
         ];
-        let start = case.start_step();
-        let mut answers = self.evaluate_all(who, &asks)?.into_iter();
-        case.end_step("policy.evaluate", start);
-        let list = answers.next().unwrap_or_else(PolicyDecision::none);
-        let wanted = answers.next().unwrap_or_else(PolicyDecision::none);
+        let start = audit_context.start_step();
+        let mut decisions = self.evaluate_all(principal, &requests)?.into_iter();
+        audit_context.end_step("policy.evaluate", start);
+        let list = decisions.next().unwrap_or_else(PolicyDecision::none);
+        let decision = decisions.next().unwrap_or_else(PolicyDecision::none);
         if !list.allowed {
-            case.judgement = Some(list);
-            case.hidden = true;
+            audit_context.judgement = Some(list);
+            audit_context.hidden = true;
             return Err(unknown(&agent.name));
         }
-        let allowed = wanted.allowed;
-        case.judgement = Some(wanted);
+        let allowed = decision.allowed;
+        audit_context.judgement = Some(decision);
         if allowed {
             Ok(())
         } else {
-            Err(denied(who, action, &agent.name, case.judgement.as_ref()))
+            Err(denied(
+                principal,
+                action,
+                &agent.name,
+                audit_context.judgement.as_ref(),
+            ))
         }
     }
 }
 
-/// The answer to who may not.
+/// Builds the failure for a policy denial, with a hint on how to permit the action.
 pub fn denied(
-    who: &Principal,
+    principal: &Principal,
     action: Action,
-    what: &str,
+    resource_name: &str,
     decision: Option<&PolicyDecision>,
 ) -> Failure {
-    let message = format!("`{}` may not {} `{what}`", who.name(), action.name());
+    let message = format!(
+        "`{}` may not {} `{resource_name}`",
+        principal.name(),
+        action.name()
+    );
     let failure = Failure::new(FailureKind::Denied, message);
     if let Some(decision) = decision.filter(|decision| decision.is_forbidden()) {
         return failure.hint(format!(

@@ -40,8 +40,8 @@ pub trait Inference: Send + Sync {
     /// usage even after the caller has left.
     fn serve(
         self: Arc<Self>,
-        it: Interaction,
-        who: Principal,
+        interaction: Interaction,
+        principal: Principal,
         call: InferenceCall,
     ) -> BoxFuture<'static, Reply>;
 }
@@ -54,7 +54,7 @@ pub trait ControlPlane: Send + Sync {
     /// The owner of the task whose webhook has this secret, if there is one.
     fn webhook_owner(&self, secret: &str) -> Option<Principal>;
 
-    /// Whether every call of `who` goes to [`Self::perform`], as in a sidecar that cannot run a reflex.
+    /// Whether every call of `principal` goes to [`Self::perform`], as in a sidecar that cannot run a reflex.
     fn performs_all(&self, _who: &Principal) -> bool {
         false
     }
@@ -74,8 +74,8 @@ pub trait ControlPlane: Send + Sync {
     fn perform<'a>(
         &'a self,
         exchange: &'a Exchange,
-        it: &'a mut Interaction,
-        who: &'a Principal,
+        interaction: &'a mut Interaction,
+        principal: &'a Principal,
         call: &'a Call,
         base_url: &'a Address,
     ) -> BoxFuture<'a, Result<Done, Failure>>;
@@ -84,9 +84,10 @@ pub trait ControlPlane: Send + Sync {
     fn builtin<'a>(
         &'a self,
         exchange: &'a Exchange,
-        it: &'a mut Interaction,
-        who: &'a Principal,
-        to: (&'a str, &'a Message),
+        interaction: &'a mut Interaction,
+        principal: &'a Principal,
+        name: &'a str,
+        message: &'a Message,
         call: &'a Call,
     ) -> BoxFuture<'a, Result<Done, Failure>>;
 
@@ -94,12 +95,12 @@ pub trait ControlPlane: Send + Sync {
     fn notify<'a>(
         &'a self,
         exchange: &'a Exchange,
-        wanted: PushRequest<'a>,
+        request: PushRequest<'a>,
         answer: &'a Payload,
     ) -> BoxFuture<'a, Result<(), Failure>>;
 
     /// Remembers the routing decision of audit event `event`, so that feedback can refer to it.
-    fn routed(&self, event: &str, who: &Principal, text: &str, route: &Route);
+    fn routed(&self, event: &str, principal: &Principal, text: &str, route: &Route);
 
     /// The current change counters.
     fn changes(&self) -> ChangeCounts;

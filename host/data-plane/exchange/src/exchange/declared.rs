@@ -19,7 +19,7 @@ fn header<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
 }
 
 /// The caller with the data class and subject that its request declares.
-pub(super) fn with_data_class(who: Principal, call: &Call) -> Result<Principal, Failure> {
+pub(super) fn with_data_class(principal: Principal, call: &Call) -> Result<Principal, Failure> {
     let is_invalid = |name: &&str| header(call, name).is_some_and(|value| !is_label(value));
     if let Some(name) = [DATA_CLASS_HEADER, PURPOSE_HEADER]
         .into_iter()
@@ -31,17 +31,17 @@ pub(super) fn with_data_class(who: Principal, call: &Call) -> Result<Principal, 
         )
         .hint("use lower-case letters, digits and `-`, for example `eu-personal`"));
     }
-    let who = match header(call, SUBJECT_HEADER) {
-        Some(subject) if is_subject(subject) => who.about(subject),
+    let principal = match header(call, SUBJECT_HEADER) {
+        Some(subject) if is_subject(subject) => principal.about(subject),
         Some(_) => {
             let message = format!("`{SUBJECT_HEADER}` {SUBJECT_RULE}");
             return Err(Failure::new(FailureKind::InvalidParams, message));
         }
-        None => who,
+        None => principal,
     };
     Ok(header(call, DATA_CLASS_HEADER)
         .into_iter()
-        .fold(who, Principal::declaring))
+        .fold(principal, Principal::declaring))
 }
 
 pub(super) fn purpose(call: &Call) -> Option<String> {
@@ -51,9 +51,14 @@ pub(super) fn purpose(call: &Call) -> Option<String> {
 }
 
 impl Exchange {
-    /// Notes that a request of `who` goes to this agent.
-    pub(super) fn note_sent(&self, processing: &mut Processing, who: &Principal, agent: &Agent) {
-        let (home, label) = (who.home_cluster(), |name| {
+    /// Records that the request is sent to `agent`, with its data class, purpose and regions.
+    pub(super) fn note_sent(
+        &self,
+        processing: &mut Processing,
+        principal: &Principal,
+        agent: &Agent,
+    ) {
+        let (home, label) = (principal.home_cluster(), |name| {
             agent.card.labels.get(name).cloned()
         });
         *processing = Processing {
@@ -76,15 +81,15 @@ impl Exchange {
         };
     }
 
-    /// Puts the event under its subject's key. A sidecar has no such keys, and records nothing
-    /// of the request.
+    /// Pseudonymizes the event with the data subject's key. A sidecar has no such keys, so it
+    /// records no hash of the input.
     pub(super) async fn note_subject(
         &self,
-        case: &mut AuditContext,
+        audit_context: &mut AuditContext,
         subject: &str,
         call: &Call,
     ) -> Result<(), Failure> {
-        case.input_hash = self.audit.input_hash(&[]);
+        audit_context.input_hash = self.audit.input_hash(&[]);
         if let Some(subjects) = self.control.subjects().cloned() {
             let subject = subject.trim().to_owned();
             let key = super::blocking(move || {
@@ -97,8 +102,8 @@ impl Exchange {
                 })
             });
             let key = key.await?;
-            case.processing.subject = Some(key.pseudonym());
-            case.input_hash = key.input_hash(input(&call.operation));
+            audit_context.processing.subject = Some(key.pseudonym());
+            audit_context.input_hash = key.input_hash(input(&call.operation));
         }
         Ok(())
     }

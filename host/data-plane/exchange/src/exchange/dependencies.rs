@@ -12,13 +12,13 @@ use kgents_types::{Call, Failure, Payload, ReplyHead};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A request as a listener hands it over.
+/// A request that a listener passes to the exchange.
 pub struct InboundCall {
-    /// What the codec made of it, or why it refused.
+    /// The decoded call, or the decoding failure.
     pub call: Result<Call, Failure>,
-    /// The caller's bearer token, if one came.
+    /// The caller's bearer token, if any.
     pub token: Option<String>,
-    /// The caller, if it proved who it is by mutual TLS. The token is then ignored.
+    /// The caller, if mutual TLS authenticated it. The token is then ignored.
     pub peer: Option<Peer>,
     /// How callers reach this mesh, `http://host:port`, for cards.
     pub base_url: Address,
@@ -45,10 +45,7 @@ impl RevocationCheck {
         Self(Arc::new(check))
     }
 
-    /// Checks now.
-    ///
-    /// # Errors
-    /// Why the peer is no longer accepted.
+    /// Fails if the peer is no longer accepted.
     pub fn check(&self) -> Result<(), Failure> {
         self.0()
     }
@@ -60,23 +57,23 @@ impl std::fmt::Debug for RevocationCheck {
     }
 }
 
-/// What goes back.
+/// The response to an [`InboundCall`].
 pub struct Reply {
     /// For the `kgents-*` headers.
     pub head: ReplyHead,
-    /// The answer.
+    /// The result or the event stream.
     pub body: ReplyBody,
 }
 
-/// An answer at once, or event by event.
+/// A unary or streamed response.
 pub enum ReplyBody {
-    /// At once.
+    /// A single result.
     Once(Result<Payload, Failure>),
-    /// Event by event.
+    /// A stream of events.
     Events(EventStream),
 }
 
-/// How long an interaction may take, and what it may claim.
+/// The timeouts and the token limit of an interaction.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// From arrival to the answer, or to the first event of a stream.
@@ -90,31 +87,31 @@ pub struct Limits {
 /// The ports and settings of the exchange.
 #[derive(Clone)]
 pub struct Parts {
-    /// Who is calling?
+    /// Authenticates callers.
     pub identity: Arc<dyn Identity>,
-    /// Where could it go?
+    /// Looks up agents, task owners and conversations.
     pub evidence: Arc<dyn Catalog>,
     /// Picks the agent.
     pub router: Arc<dyn Router>,
     /// Runs request reflexes.
     pub interceptor: Arc<dyn Interceptor>,
-    /// Serves what is asked of the mesh itself.
+    /// Serves the mesh's own API and built-in agents.
     pub control: Arc<dyn ControlPlane>,
-    /// May they?
+    /// Authorizes actions.
     pub policy: Arc<dyn Policy>,
-    /// Who pays?
+    /// Quotes the tokens to reserve for a call.
     pub budget: Arc<dyn Budget>,
-    /// The trail, and what rides on it.
+    /// Writes the audit log, and with it reservations and task ownership.
     pub audit: Arc<dyn Audit>,
     /// Calls agents.
     pub dial: Arc<dyn Upstream>,
-    /// What time is it?
+    /// The wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Ids of spans and events.
+    /// Generates span and event ids.
     pub random: Arc<dyn Random>,
-    /// What is counted.
+    /// Request metrics.
     pub metrics: Metrics,
-    /// How long an interaction may take.
+    /// Timeouts and the token limit.
     pub limits: Limits,
     /// This cluster's name.
     pub cluster: String,

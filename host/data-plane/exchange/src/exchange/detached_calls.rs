@@ -24,70 +24,75 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument, Span};
 
-/// So long after it got a message an agent is heard out at most.
+/// How long to keep waiting for an agent's response, from when the message was sent.
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
-/// Agents that are heard out for one caller at once; any more are hung up on.
+/// Slots per caller for detached calls. When they are used up, the agent is disconnected.
 const SLOTS: usize = 1_024;
-/// Bytes of a message that one place has room for: each is held until its answer is there. A
-/// larger one takes more places, so that a caller has 256 MiB held at most.
+/// Message bytes per slot. A message stays in memory until its response arrives, so a large one
+/// takes several slots. That limits each caller to 256 MiB.
 const SLOT_BYTES: usize = 256 * 1024;
 
-/// An answer, and the extensions that the agent says it used.
-type Answered = (Answer, Option<String>);
-type Answering = BoxFuture<'static, Result<Answered, Failure>>;
+/// A response, and the extensions that the agent activated.
+type Response = (Answer, Option<String>);
+type PendingResponse = BoxFuture<'static, Result<Response, Failure>>;
 
 impl Exchange {
-    /// Resolves when no agent is heard out any more whose caller is gone. A mesh that stops
-    /// before that does not know whose tasks these began.
+    /// Resolves when no detached call is pending. Stopping earlier loses the owners of the tasks
+    /// that those calls started.
     pub async fn detached_calls_finished(&self) {
-        let mut taken = self.0.heard.0.subscribe();
-        // It cannot fail: what tells it is held here.
+        let mut taken = self.0.detached_calls.0.subscribe();
+        // Cannot fail: `self` holds the sender.
         let _ = taken.wait_for(HashMap::is_empty).await;
     }
 
-    /// Sends a message to an agent of A2A's, and waits for as long as its caller does.
+    /// Sends a message to an A2A agent. If the caller stops waiting, the call is detached.
     pub(super) async fn send(
         &self,
-        it: &mut Interaction,
-        (who, agent): (&Principal, &Arc<Agent>),
+        interaction: &mut Interaction,
+        principal: &Principal,
+        agent: &Arc<Agent>,
         call: &Call,
         span: Span,
     ) -> Result<Answer, Failure> {
-        let deadline = self.deadline(it);
-        let (dial, to) = (Arc::clone(&self.dial), Arc::clone(agent));
-        let asking = ask(
-            dial,
-            (who.clone(), to),
+        let deadline = self.deadline(interaction);
+        let upstream = Arc::clone(&self.dial);
+        let request = call_upstream(
+            upstream,
+            principal.clone(),
+            Arc::clone(agent),
             call.clone(),
-            (it.trace.clone(), it.event.clone()),
+            interaction.trace.clone(),
+            interaction.event.clone(),
         );
         let sent = SentMessage {
             exchange: self,
-            it,
-            who,
+            interaction,
+            principal,
             agent,
             bytes: input(&call.operation).len(),
-            answering: Some(Box::pin(asking.instrument(span))),
+            pending: Some(Box::pin(request.instrument(span))),
         };
-        let answered = timeout_at(deadline, sent.answer()).await;
-        let (answer, extensions) = answered.map_err(|_| at_work(&agent.name))??;
-        it.extensions = extensions;
+        let response = timeout_at(deadline, sent.answer()).await;
+        let (answer, extensions) = response.map_err(|_| timed_out(&agent.name))??;
+        interaction.extensions = extensions;
         Ok(answer)
     }
 }
 
-async fn ask(
-    dial: Arc<dyn Upstream>,
-    (who, agent): (Principal, Arc<Agent>),
+async fn call_upstream(
+    upstream: Arc<dyn Upstream>,
+    principal: Principal,
+    agent: Arc<Agent>,
     call: Call,
-    (trace, event): (TraceContext, String),
-) -> Result<Answered, Failure> {
+    trace: TraceContext,
+    event: String,
+) -> Result<Response, Failure> {
     let activated = OnceLock::new();
-    let about = CallContext {
+    let call_context = CallContext {
         trace: &trace,
         extensions: call.extensions.as_deref(),
         activated: Some(&activated),
-        who: Some(&who),
+        who: Some(&principal),
         deadline: Instant::now() + WAIT_MAX,
         activity: None,
         is_routed: false,
@@ -96,44 +101,51 @@ async fn ask(
             headers: &call.headers,
         }),
     };
-    let answer = dial.dial(&agent, &call.operation, &about).await?;
+    let answer = upstream
+        .dial(&agent, &call.operation, &call_context)
+        .await?;
     Ok((answer, activated.into_inner()))
 }
 
-/// A message that an agent has. Dropped before the answer is there, it has the agent heard out.
+/// A message awaiting its response. Dropping it early turns it into a [`DetachedCall`].
 struct SentMessage<'a> {
     exchange: &'a Exchange,
-    it: &'a Interaction,
-    who: &'a Principal,
+    interaction: &'a Interaction,
+    principal: &'a Principal,
     agent: &'a Arc<Agent>,
-    /// How large the message is.
+    /// The size of the message.
     bytes: usize,
-    answering: Option<Answering>,
+    pending: Option<PendingResponse>,
 }
 
 impl SentMessage<'_> {
-    async fn answer(mut self) -> Result<Answered, Failure> {
-        let Some(answering) = &mut self.answering else {
+    async fn answer(mut self) -> Result<Response, Failure> {
+        let Some(pending) = &mut self.pending else {
             return Err(bug());
         };
-        let answered = answering.await;
-        self.answering = None;
-        answered
+        let response = pending.await;
+        self.pending = None;
+        response
     }
 }
 
 impl Drop for SentMessage<'_> {
     fn drop(&mut self) {
-        let answering = self.answering.take();
-        // What has panicked does not go on.
-        let Some(answering) = answering.filter(|_| !std::thread::panicking()) else {
+        let pending = self.pending.take();
+        // Do not detach a call that panicked.
+        let Some(pending) = pending.filter(|_| !std::thread::panicking()) else {
             return;
         };
         let Ok(runtime) = Handle::try_current() else {
             return;
         };
-        let Some(place) = self.exchange.0.heard.place(caller(self.who), self.bytes) else {
-            let (caller, agent) = (self.who.name(), &self.agent.name);
+        let Some(slot) = self
+            .exchange
+            .0
+            .detached_calls
+            .acquire(caller(self.principal), self.bytes)
+        else {
+            let (caller, agent) = (self.principal.name(), &self.agent.name);
             tracing::warn!(
                 caller,
                 agent,
@@ -142,68 +154,68 @@ impl Drop for SentMessage<'_> {
             );
             return;
         };
-        let late = DetachedCall {
+        let detached = DetachedCall {
             exchange: self.exchange.clone(),
-            who: self.who.clone(),
+            principal: self.principal.clone(),
             agent: Arc::clone(self.agent),
-            notified: self.it.notified.clone(),
-            judgement: self.it.judgement.clone(),
-            traceparent: self.it.trace.traceparent(),
-            _place: place,
+            notified: self.interaction.notified.clone(),
+            judgement: self.interaction.judgement.clone(),
+            traceparent: self.interaction.trace.traceparent(),
+            _slot: slot,
         };
-        runtime.spawn(late.hear(answering));
+        runtime.spawn(detached.wait(pending));
     }
 }
 
-/// A message whose caller does not wait any more.
+/// A call that continues after its caller stopped waiting.
 struct DetachedCall {
     exchange: Exchange,
-    who: Principal,
+    principal: Principal,
     agent: Arc<Agent>,
-    /// Whom the message names.
+    /// The message's push notification config.
     notified: Option<Payload>,
-    /// What let the caller send it.
+    /// The policy decision that allowed the message.
     judgement: Option<PolicyDecision>,
     traceparent: String,
-    _place: Slot,
+    _slot: Slot,
 }
 
 impl DetachedCall {
-    async fn hear(self, answering: Answering) {
-        let answered = tokio::select! {
+    async fn wait(self, pending: PendingResponse) {
+        let response = tokio::select! {
             biased;
             () = self.exchange.stopped() => {
-                let (caller, agent) = (self.who.name(), &self.agent.name);
+                let (caller, agent) = (self.principal.name(), &self.agent.name);
                 tracing::warn!(caller, agent, "shutting down before a late response arrived; any task the agent started \
                      is lost");
                 return;
             }
-            answered = answering => answered,
+            response = pending => response,
         };
-        if let Ok((Answer::Once(answer), _)) = answered {
-            self.take_in(answer).await;
+        if let Ok((Answer::Once(answer), _)) = response {
+            self.handle_response(answer).await;
         }
     }
 
-    async fn take_in(self, answer: Payload) {
+    async fn handle_response(self, answer: Payload) {
         let facts = ResultMetadata::of(&answer);
         let Some(task) = &facts.task_id else {
             return;
         };
-        let it = self.record(&answer, task, facts.context_id.as_deref());
+        let interaction = self.record(&answer, task, facts.context_id.as_deref());
         let Some(config) = &self.notified else {
             return;
         };
-        let wanted = PushRequest {
-            who: &self.who,
+        let request = PushRequest {
+            who: &self.principal,
             agent: &self.agent,
             config,
-            trace: &it.trace,
+            trace: &interaction.trace,
         };
         if let Err(failure) = self
             .exchange
             .control
-            .notify(&self.exchange, wanted, &answer)
+            .notify(&self.exchange, request, &answer)
             .await
         {
             let (agent, code) = (&self.agent.name, failure.kind.code());
@@ -216,7 +228,7 @@ impl DetachedCall {
         }
     }
 
-    /// Notes whose the task is, in the trail too. What it cost was settled with the call.
+    /// Records and audits the task's owner. The original call already settled the cost.
     fn record(&self, answer: &Payload, task: &str, context: Option<&str>) -> Interaction {
         let exchange = &self.exchange;
         let notice = PushNotification {
@@ -232,37 +244,43 @@ impl DetachedCall {
             extensions: None,
             headers: Vec::new(),
         };
-        let (who, now_ms) = (Some(self.who.clone()), exchange.clock.now_ms());
+        let (principal, now_ms) = (Some(self.principal.clone()), exchange.clock.now_ms());
         let input_hash = exchange.audit.input_hash(answer.as_bytes());
-        let case = AuditContext::open(&call, who, input_hash, now_ms, exchange.random.as_ref());
-        let mut it = Interaction::begin(exchange, case);
-        it.agent = Some(self.agent.name.clone());
-        it.judgement.clone_from(&self.judgement);
-        it.own(task);
+        let audit_context = AuditContext::open(
+            &call,
+            principal,
+            input_hash,
+            now_ms,
+            exchange.random.as_ref(),
+        );
+        let mut interaction = Interaction::begin(exchange, audit_context);
+        interaction.agent = Some(self.agent.name.clone());
+        interaction.judgement.clone_from(&self.judgement);
+        interaction.own(task);
         if let Some(context) = context {
-            it.own_conversation(context);
+            interaction.own_conversation(context);
         }
-        // Nobody waits for this to be durable, and what is lost was logged.
-        let _ = it.succeed();
-        it
+        // Nothing waits for durability here, and the audit adapter logs a failure.
+        let _ = interaction.succeed();
+        interaction
     }
 }
 
-/// How many places are taken, by caller.
+/// The number of slots in use, by caller.
 #[derive(Clone, Default)]
 pub(super) struct DetachedCalls(watch::Sender<HashMap<String, usize>>);
 
-/// Room for one message; free again when it is dropped.
+/// The slots of one message, released on drop.
 struct Slot {
-    heard: DetachedCalls,
+    detached_calls: DetachedCalls,
     caller: String,
-    /// How many places it takes.
+    /// The number of slots.
     size: usize,
 }
 
 impl DetachedCalls {
-    /// Room for a message of so many bytes; none where the caller has not enough left.
-    fn place(&self, caller: String, bytes: usize) -> Option<Slot> {
+    /// Takes the slots for a message of this size; `None` if the caller has too few left.
+    fn acquire(&self, caller: String, bytes: usize) -> Option<Slot> {
         let size = bytes / SLOT_BYTES + 1;
         let has_room = self.0.send_if_modified(|taken| {
             let count = taken.get(&caller).copied().unwrap_or_default() + size;
@@ -272,7 +290,7 @@ impl DetachedCalls {
             count <= SLOTS
         });
         has_room.then(|| Slot {
-            heard: self.clone(),
+            detached_calls: self.clone(),
             caller,
             size,
         })
@@ -281,7 +299,7 @@ impl DetachedCalls {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.heard.0.send_modify(|taken| {
+        self.detached_calls.0.send_modify(|taken| {
             let Some(count) = taken.get_mut(&self.caller) else {
                 return;
             };
@@ -293,8 +311,8 @@ impl Drop for Slot {
     }
 }
 
-/// What a caller is told when the agent took too long.
-fn at_work(agent: &str) -> Failure {
+/// The timeout failure for an agent that may still be working.
+fn timed_out(agent: &str) -> Failure {
     let message = format!("`{agent}` did not answer in time");
     Failure::new(FailureKind::TimedOut, message).hint(
         "it may still be working: once it responds, ListTasks shows the task; to wait longer, \
@@ -307,23 +325,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_caller_has_places_of_its_own_and_gets_them_back() {
-        let heard = DetachedCalls::default();
-        let place = |caller: &str| heard.place(caller.to_owned(), 100);
-        let taken: Vec<_> = (0..1_024).map(|_| place("ada").unwrap()).collect();
-        assert!(place("ada").is_none() && place("eve").is_some());
+    fn slots_are_per_caller_and_released_on_drop() {
+        let detached_calls = DetachedCalls::default();
+        let acquire = |caller: &str| detached_calls.acquire(caller.to_owned(), 100);
+        let taken: Vec<_> = (0..1_024).map(|_| acquire("ada").unwrap()).collect();
+        assert!(acquire("ada").is_none() && acquire("eve").is_some());
         drop(taken);
-        assert!(heard.0.borrow().is_empty());
-        assert!(place("ada").is_some());
+        assert!(detached_calls.0.borrow().is_empty());
+        assert!(acquire("ada").is_some());
     }
 
     #[test]
-    fn a_large_message_takes_the_room_of_several() {
-        let heard = DetachedCalls::default();
-        let place = |bytes| heard.place("ada".to_owned(), bytes);
-        let taken: Vec<_> = std::iter::from_fn(|| place(4 * 1024 * 1024)).collect();
+    fn a_large_message_takes_several_slots() {
+        let detached_calls = DetachedCalls::default();
+        let acquire = |bytes| detached_calls.acquire("ada".to_owned(), bytes);
+        let taken: Vec<_> = std::iter::from_fn(|| acquire(4 * 1024 * 1024)).collect();
         assert_eq!(taken.len(), 60);
         drop(taken);
-        assert!(heard.0.borrow().is_empty());
+        assert!(detached_calls.0.borrow().is_empty());
     }
 }

@@ -14,71 +14,71 @@ use std::ops::{Deref, DerefMut};
 use std::time::SystemTime;
 use tracing::Span;
 
-/// Why a call has no other outcome: nobody waits for it any more.
+/// The outcome reason of a call whose caller disconnected.
 const CANCELLED: &str = "CANCELLED";
 
-/// A case with its outcome still to come. Dropping it is an outcome too.
+/// A request whose outcome is not recorded yet. Dropping it records a cancellation.
 pub struct Interaction {
     pub(super) exchange: Exchange,
-    case: AuditContext,
-    /// Tells when its stream must end.
+    audit_context: AuditContext,
+    /// Decides when its stream must end.
     pub reauthorization: Reauthorization,
-    /// Tokens used in all, once the agent has told.
+    /// Total token usage, once the agent has reported it.
     tokens: Option<u64>,
-    /// Tokens that count as used although nobody told of them.
-    untold: u64,
-    /// A task that began, and that the trail has to carry.
+    /// Tokens to charge if the agent reports no usage.
+    unreported_tokens: u64,
+    /// A new task's owner, to be stored with the outcome.
     task: Option<TaskOwner>,
-    /// Conversations that began, and that the trail has to carry.
+    /// The owners of new conversations, to be stored with the outcome.
     conversations: Vec<TaskOwner>,
-    /// Whether the task of this interaction was looked at.
+    /// Whether the task's owner was recorded.
     has_task: bool,
-    /// Whether its conversation was.
+    /// Whether a response has named the conversation.
     has_context: bool,
-    /// Whether an agent may be at work for it.
-    dialled: bool,
-    /// The span of the call, open until it is known how that went.
-    invoke: Span,
+    /// Whether the request may have reached an agent.
+    called_upstream: bool,
+    /// The span of the upstream call, open until the outcome is known.
+    invoke_span: Span,
     /// The event of a traced interaction, and when it was appended.
     traced: Option<Box<(AgentAuditEvent, SystemTime)>>,
     open: bool,
 }
 
 impl Interaction {
-    pub(super) fn begin(exchange: &Exchange, case: AuditContext) -> Self {
+    pub(super) fn begin(exchange: &Exchange, audit_context: AuditContext) -> Self {
         exchange.metrics.active.inc();
         Self {
             exchange: exchange.clone(),
-            case,
+            audit_context,
             reauthorization: Reauthorization::default(),
             tokens: None,
-            untold: 0,
+            unreported_tokens: 0,
             task: None,
             conversations: Vec::new(),
             has_task: false,
             has_context: false,
-            dialled: false,
-            invoke: Span::none(),
+            called_upstream: false,
+            invoke_span: Span::none(),
             traced: None,
             open: true,
         }
     }
 
-    /// Its exchange.
+    /// The exchange that serves this request.
     pub const fn exchange(&self) -> &Exchange {
         &self.exchange
     }
 
-    /// Sets the tokens that it is charged.
+    /// Sets the number of tokens to charge.
     pub const fn used(&mut self, tokens: u64) {
         self.tokens = Some(tokens);
     }
 
-    /// The part of a reported usage that is believed. A larger claim is noted in the audit event,
-    /// where it raises an anomaly.
+    /// Caps reported usage at `claim_tokens_max`. A larger claim is noted in the audit event, where
+    /// it raises an anomaly.
     pub fn bound_claim(&mut self, claimed: u64) -> u64 {
         let tokens_max = self.exchange.limits.claim_tokens_max;
-        self.case.processing.claimed_tokens = (claimed > tokens_max).then_some(claimed);
+        self.audit_context.processing.claimed_tokens = (claimed > tokens_max).then_some(claimed);
         claimed.min(tokens_max)
     }
 
@@ -89,19 +89,18 @@ impl Interaction {
         }
     }
 
-    /// An agent is called from here on.
+    /// Marks the start of the upstream call.
     pub fn dial(&mut self, span: Span) {
-        self.dialled = true;
-        self.invoke = span;
+        self.called_upstream = true;
+        self.invoke_span = span;
     }
 
-    /// Takes in what an answer, or one event of it, tells: tokens used, and a
-    /// task that has an owner from now on.
+    /// Records the token usage, task and conversation in a response or stream event.
     pub fn note(&mut self, facts: &ResultMetadata) {
-        if !self.case.is_message {
+        if !self.audit_context.is_message {
             return;
         }
-        // An agent may tell its usage more than once; the last is the total.
+        // An agent may report usage more than once; the last report is the total.
         if let Some(claimed) = facts.tokens {
             self.tokens = Some(self.bound_claim(claimed));
         }
@@ -116,80 +115,91 @@ impl Interaction {
         }
     }
 
-    /// Notes that a task began, which is its caller's from now on.
+    /// Records the caller as the owner of `task`.
     pub fn own(&mut self, task: &str) {
         if self.has_task {
             return;
         }
-        if let (Some(who), Some(agent)) = (&self.case.who, &self.case.agent) {
+        if let (Some(principal), Some(agent)) = (&self.audit_context.who, &self.audit_context.agent)
+        {
             self.has_task = true;
-            self.case.processing.task = Some(task.to_owned());
+            self.audit_context.processing.task = Some(task.to_owned());
             let owner = TaskOwner {
                 agent: agent.clone(),
                 task: task.to_owned(),
-                caller: crate::ownership::caller(who),
+                caller: crate::ownership::caller(principal),
             };
             self.task = self.exchange.evidence.own(&owner).then_some(owner);
         }
     }
 
-    /// Notes that a conversation is its caller's from now on: one that nobody else had, or
-    /// that the agent gave.
+    /// Records the caller as an owner of the conversation `context`, which must be unowned or
+    /// come from the agent.
     pub fn own_conversation(&mut self, context: &str) {
-        if let (Some(who), Some(agent)) = (&self.case.who, &self.case.agent) {
-            let owner = TaskOwner::of_conversation(agent, context, crate::ownership::caller(who));
-            let news = owner.filter(|owner| self.exchange.evidence.own(owner));
-            self.conversations.extend(news);
+        if let (Some(principal), Some(agent)) = (&self.audit_context.who, &self.audit_context.agent)
+        {
+            let owner =
+                TaskOwner::of_conversation(agent, context, crate::ownership::caller(principal));
+            let new_owner = owner.filter(|owner| self.exchange.evidence.own(owner));
+            self.conversations.extend(new_owner);
         }
     }
 
-    /// Remembers who answers in a conversation, for its next question. Where the answer
-    /// names none it is the caller's own, unless a later event tells another. Who takes what
-    /// nobody takes has no conversation by that: the next question is anybody's again.
+    /// Remembers which agent answered in a conversation, so that follow-ups are routed to it.
+    /// Uses the request's `contextId` until a response names one. A fallback agent is not
+    /// remembered, so the next message is routed afresh.
     pub fn converse(&mut self, facts: &ResultMetadata) {
-        let is_fallback = self.case.routing.as_ref().is_some_and(|it| it.fallback);
+        let is_fallback = self
+            .audit_context
+            .routing
+            .as_ref()
+            .is_some_and(|routing| routing.fallback);
         if self.has_context || is_fallback {
             return;
         }
-        let context = facts.context_id.as_ref().or(self.case.context.as_ref());
-        if let (Some(context), Some(who), Some(agent)) = (context, &self.case.who, &self.case.agent)
+        let context = facts
+            .context_id
+            .as_ref()
+            .or(self.audit_context.context.as_ref());
+        if let (Some(context), Some(principal), Some(agent)) =
+            (context, &self.audit_context.who, &self.audit_context.agent)
         {
             self.has_context = facts.context_id.is_some();
-            let (evidence, caller) = (&self.exchange.evidence, crate::ownership::caller(who));
-            evidence.answered(&caller, context, agent);
+            let caller = crate::ownership::caller(principal);
+            self.exchange.evidence.answered(&caller, context, agent);
         }
     }
 
-    /// It ended well: recorded when this returns, durable at the place.
+    /// Records success. Returns the log position to wait on for durability.
     pub fn succeed(&mut self) -> Result<LogPosition, Failure> {
         self.close(DecisionOutcome::Allowed, None)
     }
 
-    /// It ended with this failure.
+    /// Records `failure`. Returns the log position to wait on for durability.
     pub fn fail(&mut self, failure: &Failure) -> Result<LogPosition, Failure> {
-        // After that nobody listens to what the agent may still tell. No agent fails as
-        // `Unavailable`: it is the mesh that cannot go on.
-        let unheard = matches!(
+        // In these cases the mesh stops reading before the agent can report its usage.
+        // `Unavailable` always comes from the mesh, never from an agent.
+        let is_abandoned = matches!(
             failure.kind,
             FailureKind::TimedOut | FailureKind::Internal | FailureKind::Unavailable
         );
-        if unheard {
-            self.count_as_used();
+        if is_abandoned {
+            self.charge_reservation();
         }
-        let outcome = outcome_of(&self.case, failure);
+        let outcome = outcome_of(&self.audit_context, failure);
         self.close(outcome, Some(failure.codes().reason))
     }
 
-    /// Notes why its stream is cut off, and returns the failure to end it with.
+    /// Records why the stream is revoked, and returns the failure to end it with.
     pub fn revoke(&mut self, revocation: Revocation) -> Failure {
-        self.count_as_used();
+        self.charge_reservation();
         if let Some((decision, is_hidden)) = revocation.denial.map(|denial| *denial) {
-            (self.case.judgement, self.case.hidden) = (Some(decision), is_hidden);
+            (self.audit_context.judgement, self.audit_context.hidden) = (Some(decision), is_hidden);
         }
         revocation.failure
     }
 
-    /// It ended well, and the record of that is appended already.
+    /// Closes an interaction whose success event was already appended to the log.
     pub fn recorded(&mut self) {
         self.open = false;
         self.count(DecisionOutcome::Allowed);
@@ -201,21 +211,21 @@ impl Interaction {
         });
     }
 
-    /// Resolves when the record cannot be lost any more.
+    /// Resolves when the record at `position` is durable.
     pub async fn kept(&self, place: LogPosition) -> Result<(), Failure> {
         self.exchange.audit.durable(place).await
     }
 
-    /// Whether its outcome is still to come.
+    /// Whether the outcome is not recorded yet.
     pub const fn is_open(&self) -> bool {
         self.open
     }
 
-    /// What an agent does not report counts as used, or hanging up early would
-    /// be a way not to pay.
-    fn count_as_used(&mut self) {
-        if self.dialled && self.tokens.is_none() {
-            self.untold = self.case.reserved.unwrap_or(0);
+    /// Charges the whole reservation if the agent reported no usage. Otherwise a caller could avoid
+    /// the charge by disconnecting early.
+    fn charge_reservation(&mut self) {
+        if self.called_upstream && self.tokens.is_none() {
+            self.unreported_tokens = self.audit_context.reserved.unwrap_or(0);
         }
     }
 
@@ -225,19 +235,21 @@ impl Interaction {
         reason: Option<&str>,
     ) -> Result<LogPosition, Failure> {
         self.open = false;
-        self.invoke
+        self.invoke_span
             .record("result.success", outcome == DecisionOutcome::Allowed);
         if let Some(tokens) = self.tokens {
             self.exchange.metrics.tokens.inc_by(tokens);
-            self.invoke.record("result.tokens", tokens);
+            self.invoke_span.record("result.tokens", tokens);
         }
-        self.invoke = Span::none();
+        self.invoke_span = Span::none();
         self.count(outcome);
-        self.case.processing.tokens = self.tokens;
-        let event = self.case.outcome(&self.exchange.cluster, outcome, reason);
+        self.audit_context.processing.tokens = self.tokens;
+        let event = self
+            .audit_context
+            .outcome(&self.exchange.cluster, outcome, reason);
         self.traced = self.start_step().map(|now| Box::new((event.clone(), now)));
         let effects = Effects {
-            used: self.tokens.unwrap_or(self.untold),
+            used: self.tokens.unwrap_or(self.unreported_tokens),
             task: self.task.take(),
             conversations: std::mem::take(&mut self.conversations),
         };
@@ -253,11 +265,11 @@ impl Interaction {
             DecisionOutcome::Failed => "FAILED",
         };
         let labels = Labels {
-            method: self.case.method,
+            method: self.audit_context.method,
             outcome,
         };
         metrics.interactions.get_or_create(&labels).inc();
-        let elapsed = self.case.started.elapsed();
+        let elapsed = self.audit_context.started.elapsed();
         let exemplar = self
             .timings
             .as_ref()
@@ -271,21 +283,21 @@ impl Interaction {
 impl Drop for Interaction {
     fn drop(&mut self) {
         if self.open {
-            self.count_as_used();
+            self.charge_reservation();
             let reason = if std::thread::panicking() {
                 FailureKind::Internal.code()
             } else {
                 CANCELLED
             };
-            // Nobody waits for this to be durable. The next group takes it along.
+            // Nothing waits for durability here; the next group commit includes the record.
             let _ = self.close(DecisionOutcome::Failed, Some(reason));
         }
         if let Some((event, appended)) = self.traced.take().map(|traced| *traced) {
             self.end_step("audit.commit", Some(appended));
-            if let Some((sink, timings)) = sink().zip(self.case.timings.take()) {
+            if let Some((sink, timings)) = sink().zip(self.audit_context.timings.take()) {
                 sink.record(Finished {
                     event,
-                    parent_id: self.case.trace.parent_id.take(),
+                    parent_id: self.audit_context.trace.parent_id.take(),
                     timings,
                 });
             }
@@ -297,24 +309,24 @@ impl Deref for Interaction {
     type Target = AuditContext;
 
     fn deref(&self) -> &AuditContext {
-        &self.case
+        &self.audit_context
     }
 }
 
 impl DerefMut for Interaction {
     fn deref_mut(&mut self) -> &mut AuditContext {
-        &mut self.case
+        &mut self.audit_context
     }
 }
 
-fn outcome_of(case: &AuditContext, failure: &Failure) -> DecisionOutcome {
+fn outcome_of(audit_context: &AuditContext, failure: &Failure) -> DecisionOutcome {
     match failure.kind {
         FailureKind::Unauthenticated
         | FailureKind::Denied
         | FailureKind::BudgetExhausted
         | FailureKind::RateLimited => DecisionOutcome::Denied,
-        // Refused to see it, which the caller is told as "there is none".
-        FailureKind::UnknownAgent if case.hidden => DecisionOutcome::Denied,
+        // A denial, although the caller is told that the agent does not exist.
+        FailureKind::UnknownAgent if audit_context.hidden => DecisionOutcome::Denied,
         _ => DecisionOutcome::Failed,
     }
 }

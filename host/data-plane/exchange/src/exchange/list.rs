@@ -16,204 +16,210 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Agents that are asked at once.
+/// How many agents are queried concurrently.
 const AGENTS_AT_ONCE: usize = 32;
-/// Tasks that one agent is asked for at once.
+/// How many tasks are fetched from one agent concurrently.
 const TASKS_AT_ONCE: usize = 8;
-/// Up to so many tasks are read one by one: an agent's list holds every caller's.
-const FEW: usize = 8;
-/// Pages of an agent's list that are read, and how many tasks are on each.
+/// Up to this many tasks are fetched individually, since an agent's list holds every caller's.
+const INDIVIDUAL_READS_PREFERRED: usize = 8;
+/// The most pages of an agent's list to read, and their size.
 const PAGES_MAX: usize = 10;
-const PAGE: u32 = 100;
-/// Tasks of one agent that are read one by one, at most.
+const PAGE_SIZE: u32 = 100;
+/// The most tasks to fetch individually from one agent.
 const READ_MAX: usize = 256;
-/// How long an agent may hold up what others have told already, and not longer than a
-/// quarter of what the caller waits at most.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long one slow agent may delay a fan-out. Also capped at a quarter of the request timeout.
+const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What one agent told.
+/// One agent's part of the result.
 struct AgentTasks {
     tasks: Vec<ListedTask>,
-    /// Why that is not all.
-    lacks: Option<Failure>,
+    /// Why `tasks` is incomplete, if it is.
+    failure: Option<Failure>,
 }
 
 impl Exchange {
     pub(super) async fn list_tasks(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
         list: &TaskList,
     ) -> Result<Done, Failure> {
-        self.run_pre_route_rules(it, who, call)?;
-        // What cannot be read is refused before anybody is asked.
+        self.run_pre_route_rules(interaction, principal, call)?;
+        // Validates the paging parameters before any agent is called.
         page(Vec::new(), list)?;
-        let (evidence, caller) = (Arc::clone(&self.evidence), caller(who));
-        let mut owned = blocking(move || evidence.owned(&caller)).await?;
-        let mut patience = Instant::now() + PATIENCE.min(self.limits.answer / 4);
+        let (catalog, caller) = (Arc::clone(&self.evidence), caller(principal));
+        let mut owned = blocking(move || catalog.owned(&caller)).await?;
+        let mut fan_out_deadline = Instant::now() + FAN_OUT_TIMEOUT.min(self.limits.answer / 4);
         let agents = match &call.target {
             Target::Agent(name) => {
                 let agent = self.router.by_name(name)?.0;
-                it.target.clone_from(&agent.name);
-                self.authorize_agent(it, who, &agent, Action::ReadTask)?;
-                it.agent = Some(agent.name.clone());
-                patience = self.deadline(it);
+                interaction.target.clone_from(&agent.name);
+                self.authorize_agent(interaction, principal, &agent, Action::ReadTask)?;
+                interaction.agent = Some(agent.name.clone());
+                fan_out_deadline = self.deadline(interaction);
                 vec![agent]
             }
-            Target::Mesh => self.readable(it, who, call, owned.keys())?,
+            Target::Mesh => self.readable_agents(interaction, principal, call, owned.keys())?,
         };
-        self.intend(it).await?;
-        let patience = patience.min(self.deadline(it));
-        let asked = agents.into_iter().map(|agent| {
+        self.intend(interaction).await?;
+        let fan_out_deadline = fan_out_deadline.min(self.deadline(interaction));
+        let queries = agents.into_iter().map(|agent| {
             let tasks = owned.remove(&agent.name).unwrap_or_default();
             (agent, tasks)
         });
-        let about = CallContext {
-            trace: &it.trace,
+        let call_context = CallContext {
+            trace: &interaction.trace,
             extensions: call.extensions.as_deref(),
             activated: None,
-            who: Some(who),
-            deadline: patience,
+            who: Some(principal),
+            deadline: fan_out_deadline,
             activity: None,
             is_routed: false,
             origin: Some(CallOrigin {
-                event: &it.event,
+                event: &interaction.event,
                 headers: &call.headers,
             }),
         };
-        let heard: Vec<(Arc<Agent>, AgentTasks)> = stream::iter(asked)
+        let results: Vec<(Arc<Agent>, AgentTasks)> = stream::iter(queries)
             .map(|(agent, tasks)| async {
-                let heard = self.read_tasks(&agent, tasks, list, &about).await;
-                (agent, heard)
+                let result = self.read_tasks(&agent, tasks, list, &call_context).await;
+                (agent, result)
             })
             .buffer_unordered(AGENTS_AT_ONCE)
             .collect()
             .await;
         let mut tasks = Vec::new();
-        let mut lacks = Vec::new();
-        for (agent, heard) in heard {
-            tasks.extend(heard.tasks);
-            lacks.extend(heard.lacks.map(|why| (agent.name.clone(), why)));
+        let mut failures = Vec::new();
+        for (agent, result) in results {
+            tasks.extend(result.tasks);
+            failures.extend(result.failure.map(|failure| (agent.name.clone(), failure)));
         }
         if tasks.is_empty()
-            && let Some((_, why)) = lacks.pop()
+            && let Some((_, failure)) = failures.pop()
         {
-            return Err(why);
+            return Err(failure);
         }
-        lacks.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        it.missing = lacks.into_iter().map(|(agent, _)| agent).collect();
+        failures.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        interaction.missing = failures.into_iter().map(|(agent, _)| agent).collect();
         page(tasks, list).map(Done::Once)
     }
 
-    /// Those of these agents whose tasks the caller may read, as policies and reflexes say.
-    fn readable<'a>(
+    /// Filters `names` to the agents whose tasks policies and reflexes let the caller read.
+    fn readable_agents<'a>(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
         names: impl Iterator<Item = &'a String>,
     ) -> Result<Vec<Arc<Agent>>, Failure> {
         let directory = self.evidence.directory();
         let agents = names.filter_map(|name| directory.agent(name));
-        // Tasks of servers of tools are none of A2A's.
+        // The tasks of MCP servers are not A2A tasks.
         let agents: Vec<_> = agents.filter(|agent| !agent.card.is_server()).collect();
-        let asks = agents.iter().flat_map(|agent| {
+        let requests = agents.iter().flat_map(|agent| {
             [Action::List, Action::ReadTask].map(|a| PolicyRequest::new(a, Resource::Agent(agent)))
         });
-        let judged = self.evaluate_all(who, &asks.collect::<Vec<_>>())?;
-        it.judgement = judged.iter().find(|judgement| judgement.allowed).cloned();
-        let may = judged.chunks(2).map(|two| two.iter().all(|j| j.allowed));
-        let agents = agents.into_iter().zip(may);
+        let decisions = self.evaluate_all(principal, &requests.collect::<Vec<_>>())?;
+        interaction.judgement = decisions
+            .iter()
+            .find(|judgement| judgement.allowed)
+            .cloned();
+        let is_allowed = decisions.chunks(2).map(|two| two.iter().all(|j| j.allowed));
+        let agents = agents.into_iter().zip(is_allowed);
         Ok(agents
-            .filter(|(agent, may)| {
-                *may && self
-                    .refused_at(it, who, call, (&agent.name, None))
-                    .is_none()
+            .filter(|(agent, is_allowed)| {
+                *is_allowed
+                    && self
+                        .post_route_denial(interaction, principal, call, &agent.name, None)
+                        .is_none()
             })
             .map(|(agent, _)| Arc::clone(agent))
             .collect())
     }
 
-    /// What an agent tells of these tasks.
+    /// Fetches the tasks with the ids in `remaining` from `agent`.
     async fn read_tasks(
         &self,
         agent: &Arc<Agent>,
-        mut left: BTreeSet<String>,
+        mut remaining: BTreeSet<String>,
         list: &TaskList,
-        about: &CallContext<'_>,
+        call_context: &CallContext<'_>,
     ) -> AgentTasks {
-        let mut heard = AgentTasks {
+        let mut result = AgentTasks {
             tasks: Vec::new(),
-            lacks: None,
+            failure: None,
         };
-        if left.len() > FEW
+        if remaining.len() > INDIVIDUAL_READS_PREFERRED
             && self
-                .read_task_pages(agent, &mut left, list, about, &mut heard)
+                .read_task_pages(agent, &mut remaining, list, call_context, &mut result)
                 .await
         {
-            return heard;
+            return result;
         }
-        if left.len() > READ_MAX {
+        if remaining.len() > READ_MAX {
             let message = format!(
                 "`{}` has too many of your tasks to read in one request",
                 agent.name
             );
-            heard.lacks = Some(Failure::new(FailureKind::Unavailable, message));
+            result.failure = Some(Failure::new(FailureKind::Unavailable, message));
         }
-        let mut reading = stream::iter(left.into_iter().take(READ_MAX))
-            .map(|task| self.read_task(agent, task, list, about))
+        let mut reading = stream::iter(remaining.into_iter().take(READ_MAX))
+            .map(|task| self.read_task(agent, task, list, call_context))
             .buffer_unordered(TASKS_AT_ONCE);
         while let Some(read) = reading.next().await {
             match read {
-                Ok(task) => heard.tasks.extend(ListedTask::of(&agent.name, task)),
+                Ok(task) => result.tasks.extend(ListedTask::of(&agent.name, task)),
                 // The agent has forgotten it.
                 Err(failure) if failure.codes().reason == FailureKind::TaskNotFound.code() => {}
                 Err(failure) => {
-                    let is_lost = failure.kind != FailureKind::Agent;
-                    heard.lacks = Some(failure);
-                    if is_lost {
+                    let is_unreachable = failure.kind != FailureKind::Agent;
+                    result.failure = Some(failure);
+                    if is_unreachable {
                         break;
                     }
                 }
             }
         }
-        heard
+        result
     }
 
-    /// Goes through an agent's own list; whether that told of all there is.
+    /// Pages through the agent's ListTasks. Returns whether the result is complete.
     async fn read_task_pages(
         &self,
         agent: &Arc<Agent>,
-        left: &mut BTreeSet<String>,
+        remaining: &mut BTreeSet<String>,
         list: &TaskList,
-        about: &CallContext<'_>,
-        heard: &mut AgentTasks,
+        call_context: &CallContext<'_>,
+        result: &mut AgentTasks,
     ) -> bool {
         let mut token = None;
         for _ in 0..PAGES_MAX {
             let params = list.params.amended(&[
-                ("pageSize", Some(Payload::of(&PAGE))),
+                ("pageSize", Some(Payload::of(&PAGE_SIZE))),
                 ("pageToken", token.take()),
             ]);
-            let asked = TaskList {
+            let query = TaskList {
                 params,
                 ..list.clone()
             };
-            let Ok(told) = self.tell(agent, &Operation::ListTasks(asked), about).await else {
+            let Ok(response) = self
+                .tell(agent, &Operation::ListTasks(query), call_context)
+                .await
+            else {
                 return false;
             };
-            let tasks = told.member("tasks").map(|tasks| tasks.elements());
+            let tasks = response.member("tasks").map(|tasks| tasks.elements());
             for task in tasks.unwrap_or_default() {
                 let task = ListedTask::of(&agent.name, task);
-                heard
+                result
                     .tasks
-                    .extend(task.filter(|task| left.remove(&task.id)));
+                    .extend(task.filter(|task| remaining.remove(&task.id)));
             }
-            token = told
+            token = response
                 .member("nextPageToken")
                 .filter(|next| next.as_bytes().as_ref() != b"\"\"");
-            if token.is_none() || left.is_empty() {
+            if token.is_none() || remaining.is_empty() {
                 return true;
             }
         }
@@ -225,29 +231,29 @@ impl Exchange {
         agent: &Arc<Agent>,
         task_id: String,
         list: &TaskList,
-        about: &CallContext<'_>,
+        call_context: &CallContext<'_>,
     ) -> Result<Payload, Failure> {
         let length = list.history_length.map(|length| Payload::of(&length));
         let params = Payload::of(&serde_json::json!({ "id": task_id }))
             .amended(&[("historyLength", length)]);
         let get = Operation::GetTask(TaskCall { task_id, params });
-        self.tell(agent, &get, about).await
+        self.tell(agent, &get, call_context).await
     }
 
-    /// Asks an agent something as part of an interaction, and waits no longer than said.
+    /// Makes a unary call to `agent` within an interaction, up to `call_context.deadline`.
     pub async fn tell(
         &self,
         agent: &Arc<Agent>,
         operation: &Operation,
-        about: &CallContext<'_>,
+        call_context: &CallContext<'_>,
     ) -> Result<Payload, Failure> {
-        let silent = || {
+        let timed_out = || {
             let message = format!("`{}` did not answer in time", agent.name);
             Failure::new(FailureKind::TimedOut, message)
         };
-        let asking = self.dial.dial(agent, operation, about);
-        let answer = tokio::time::timeout_at(about.deadline, asking).await;
-        match answer.map_err(|_| silent())?? {
+        let request = self.dial.dial(agent, operation, call_context);
+        let answer = tokio::time::timeout_at(call_context.deadline, request).await;
+        match answer.map_err(|_| timed_out())?? {
             Answer::Once(payload) => Ok(payload),
             Answer::Events(_) => Err(Failure::new(
                 FailureKind::InvalidAgentResponse,

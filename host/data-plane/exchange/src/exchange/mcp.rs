@@ -14,61 +14,64 @@ use std::sync::Arc;
 impl Exchange {
     pub(super) async fn mcp(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
-        asked: &McpCall,
+        request: &McpCall,
     ) -> Result<Done, Failure> {
-        self.run_pre_route_rules(it, who, call)?;
+        self.run_pre_route_rules(interaction, principal, call)?;
         let Target::Agent(name) = &call.target else {
             return Err(bug());
         };
         let agent = self.router.by_name(name)?.0;
-        it.target.clone_from(&agent.name);
-        self.authorize_agent(it, who, &agent, Action::Invoke)?;
-        it.agent = Some(agent.name.clone());
+        interaction.target.clone_from(&agent.name);
+        self.authorize_agent(interaction, principal, &agent, Action::Invoke)?;
+        interaction.agent = Some(agent.name.clone());
         if !agent.card.is_server() {
             let message = format!("agent `{name}` is not an MCP server");
             return Err(Failure::new(FailureKind::Unsupported, message)
                 .hint("its skills are available as tools at /mcp"));
         }
-        for task in asked.tasks() {
-            self.check_owner(who, &agent, &task)?;
+        for task in request.tasks() {
+            self.check_owner(principal, &agent, &task)?;
         }
         let audit = Arc::clone(&self.audit);
         let seal = Seal {
-            caller: caller(who),
+            caller: caller(principal),
             server: agent.name.clone(),
             hash: move |bytes: &[u8]| audit.input_hash(bytes),
         };
-        let params = seal.open(&asked.params)?;
-        if asked.acts() {
-            self.check_rate_limit(it, who, &agent).await?;
-            self.reserve(it, who, &agent).await?;
+        let params = seal.open(&request.params)?;
+        if request.acts() {
+            self.check_rate_limit(interaction, principal, &agent)
+                .await?;
+            self.reserve(interaction, principal, &agent).await?;
         } else {
-            self.intend(it).await?;
+            self.intend(interaction).await?;
         }
-        let session = session(who, &asked.session);
+        let session = session(principal, &request.session);
         let operation = Operation::Mcp(McpCall {
             params,
             session,
-            ..asked.clone()
+            ..request.clone()
         });
         let call = Call {
             operation,
             ..call.clone()
         };
-        Ok(match self.forward(it, who, &call, &agent).await? {
-            Done::Once(piece) => Done::Once(seal.close(piece)),
-            Done::Recorded(piece) => Done::Recorded(seal.close(piece)),
-            Done::Events(pieces) => {
-                Done::Events(pieces.map_ok(move |piece| seal.close(piece)).boxed())
-            }
-        })
+        Ok(
+            match self.forward(interaction, principal, &call, &agent).await? {
+                Done::Once(message) => Done::Once(seal.close(message)),
+                Done::Recorded(message) => Done::Recorded(seal.close(message)),
+                Done::Events(messages) => {
+                    Done::Events(messages.map_ok(move |message| seal.close(message)).boxed())
+                }
+            },
+        )
     }
 
-    /// A question in plain words to a server, for the one of its tools that resembles it
-    /// most; nothing where the call is not one, or names its tool.
+    /// Turns a plain-text message to an MCP server into a call of the best matching tool. Returns
+    /// `None` for other calls, and for a message that names its tool or carries data.
     pub(super) fn select_mcp_tool(&self, call: &Call, agent: &Agent) -> Option<Call> {
         let (Operation::SendMessage(message) | Operation::StreamMessage(message)) = &call.operation
         else {
@@ -94,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn anonymous_callers_have_no_name_by_which_one_could_be_taken_for_another() {
+    fn sessions_are_prefixed_by_the_caller_unless_anonymous() {
         let ada = Principal::parse("spiffe://local/users/ada", "local").unwrap();
         assert_eq!(session(&ada, "1"), "user/ada/1");
         assert_eq!(session(&Principal::anonymous("local"), ""), "/");

@@ -2,7 +2,7 @@
 
 use super::interaction::Interaction;
 use super::request_rules::{LEASE_ATTEMPTS, rule};
-use super::subscription::began;
+use super::subscription::check_task_not_finished;
 use super::{Done, Exchange};
 use crate::ownership::caller;
 use crate::ports::Route;
@@ -21,218 +21,233 @@ impl Exchange {
     /// Routes, authorizes and forwards a message.
     pub async fn message(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
         message: &Message,
     ) -> Result<Done, Failure> {
-        let led = self.run_pre_route_rules(it, who, call)?;
-        let agent = self.find(it, who, call, message, led.as_ref()).await?;
-        it.target.clone_from(&agent.name);
-        self.authorize_agent(it, who, &agent, Action::Invoke)?;
-        self.run_post_route_rules(it, who, call, &agent.name)
+        let route_override = self.run_pre_route_rules(interaction, principal, call)?;
+        let agent = self
+            .resolve_target(
+                interaction,
+                principal,
+                call,
+                message,
+                route_override.as_ref(),
+            )
             .await?;
-        it.agent = Some(agent.name.clone());
+        interaction.target.clone_from(&agent.name);
+        self.authorize_agent(interaction, principal, &agent, Action::Invoke)?;
+        self.run_post_route_rules(interaction, principal, call, &agent.name)
+            .await?;
+        interaction.agent = Some(agent.name.clone());
         if agent.card.deprecated().is_some() {
-            it.deprecated = Some(agent.name.clone());
+            interaction.deprecated = Some(agent.name.clone());
         }
         for task in message.task_id.iter().chain(&message.reference_task_ids) {
-            self.check_owner(who, &agent, task)?;
+            self.check_owner(principal, &agent, task)?;
         }
-        self.check_rate_limit(it, who, &agent).await?;
+        self.check_rate_limit(interaction, principal, &agent)
+            .await?;
         if agent.is_builtin() {
-            self.note_sent(&mut it.processing, who, &agent);
+            self.note_sent(&mut interaction.processing, principal, &agent);
             let done = self
                 .control
-                .builtin(self, it, who, (&agent.name, message), call)
+                .builtin(self, interaction, principal, &agent.name, message, call)
                 .await?;
             if let Done::Once(payload) = &done {
-                it.converse(&ResultMetadata::of(payload));
+                interaction.converse(&ResultMetadata::of(payload));
             }
             return Ok(done);
         }
         if let Some(context) = &message.context_id {
-            self.check_conversation(who, &agent, context)?;
-            // Before the agent has it: nobody may come in between.
-            it.own_conversation(context);
+            self.check_conversation(principal, &agent, context)?;
+            // Claim it before forwarding, so that no other caller can take it meanwhile.
+            interaction.own_conversation(context);
         }
-        let whole = without_stream(call, &agent)?;
-        let call = whole.as_ref().unwrap_or(call);
-        self.reserve(it, who, &agent).await?;
-        let aimed = self.select_mcp_tool(call, &agent);
-        let call = aimed.as_ref().unwrap_or(call);
-        self.forward(it, who, call, &agent).await
+        let unary = without_stream(call, &agent)?;
+        let call = unary.as_ref().unwrap_or(call);
+        self.reserve(interaction, principal, &agent).await?;
+        let tool_call = self.select_mcp_tool(call, &agent);
+        let call = tool_call.as_ref().unwrap_or(call);
+        self.forward(interaction, principal, call, &agent).await
     }
 
-    /// Where to: the agent that was named, the one that has the task, or the
-    /// one the router finds.
-    async fn find(
+    /// Picks the target: the named agent, else the task's agent, else the router's choice.
+    async fn resolve_target(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
         message: &Message,
-        led: Option<&RouteOverride>,
+        route_override: Option<&RouteOverride>,
     ) -> Result<Arc<Agent>, Failure> {
         if let Target::Agent(name) = &call.target {
             let (agent, method, confidence) = self.router.by_name(name)?;
-            it.routed(method, confidence, false);
+            interaction.routed(method, confidence, false);
             return Ok(agent);
         }
         if let Some(task) = &message.task_id {
-            let agent = self.owner_of(who, task)?;
-            it.routed("exact", 1.0, false);
+            let agent = self.owner_of(principal, task)?;
+            interaction.routed("exact", 1.0, false);
             return Ok(agent);
         }
         self.authorize(
-            it,
-            who,
+            interaction,
+            principal,
             PolicyRequest::new(Action::Ask, Resource::Mesh),
             "the mesh",
         )?;
-        let asking = RouteRequest {
+        let request = RouteRequest {
             text: &message.text,
             context: message.context_id.as_deref(),
-            rule: led.map(rule),
+            rule: route_override.map(rule),
             explain: false,
-            event: &it.event,
+            event: &interaction.event,
             without: None,
         };
-        let asked = tokio::time::Instant::now();
-        let routed = Arc::clone(&self.router).route(who, &asking).await?;
-        it.end_routing(asked);
-        self.decided(it, who, &message.text, &routed);
-        it.deprecated.clone_from(&routed.instead_of);
+        let started = tokio::time::Instant::now();
+        let route = Arc::clone(&self.router).route(principal, &request).await?;
+        interaction.end_routing(started);
+        self.decided(interaction, principal, &message.text, &route);
+        interaction.deprecated.clone_from(&route.instead_of);
         if let Some(context) = message.context_id.as_deref()
-            && routed.ends_conversation
+            && route.ends_conversation
         {
-            self.evidence.ended(&caller(who), context);
+            self.evidence.ended(&caller(principal), context);
         }
-        match routed.agent {
+        match route.agent {
             Some(agent) => Ok(agent),
             None => {
-                self.permit_denied(it, who, &routed)?;
-                Err(nobody(&routed))
+                self.check_denied_name(interaction, principal, &route)?;
+                Err(no_route(&route))
             }
         }
     }
 
-    /// Fails as who calls it by name would, where the very words name an agent that policies
-    /// keep from the caller.
-    fn permit_denied(
+    /// Returns the policy denial if the text is exactly the name of an agent that the caller may
+    /// not use.
+    fn check_denied_name(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
-        routed: &Route,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        route: &Route,
     ) -> Result<(), Failure> {
         let directory = self.evidence.directory();
-        let denied = routed.denied.as_deref();
+        let denied = route.denied.as_deref();
         let Some(agent) = denied.and_then(|name| directory.agent(name)) else {
             return Ok(());
         };
-        it.target.clone_from(&agent.name);
-        self.authorize_agent(it, who, agent, Action::Invoke)?;
-        self.authorize_agent(it, who, agent, Action::Route)
+        interaction.target.clone_from(&agent.name);
+        self.authorize_agent(interaction, principal, agent, Action::Invoke)?;
+        self.authorize_agent(interaction, principal, agent, Action::Route)
     }
 
     /// Records a routing decision: in the metrics, for the audit event, and for later feedback.
-    pub fn decided(&self, it: &mut Interaction, who: &Principal, text: &str, route: &Route) {
+    pub fn decided(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        text: &str,
+        route: &Route,
+    ) {
         self.metrics.count_decision(route.method);
-        self.control.routed(&it.event, who, text, route);
-        it.routed(route.method, route.confidence, route.fallback);
-        it.encoder.clone_from(&route.encoder);
-        it.degraded = route.degraded;
+        self.control
+            .routed(&interaction.event, principal, text, route);
+        interaction.routed(route.method, route.confidence, route.fallback);
+        interaction.encoder.clone_from(&route.encoder);
+        interaction.degraded = route.degraded;
     }
 
-    /// Reserve and intend: what may be spent is set aside, and the trail says
-    /// what is about to happen, before it does.
+    /// Reserves tokens and writes the intent to the audit log, before the call is made.
     pub(super) async fn reserve(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         agent: &Agent,
     ) -> Result<(), Failure> {
-        if who.home_cluster().is_some() {
+        if principal.home_cluster().is_some() {
             // The caller's own cluster pays.
-            return self.intend(it).await;
+            return self.intend(interaction).await;
         }
-        let mut reserved = self.try_reserve(it, who, agent);
+        let mut reserved = self.try_reserve(interaction, principal, agent);
         for _ in 0..LEASE_ATTEMPTS {
-            let is_short = matches!(&reserved, Err(it) if it.kind == FailureKind::BudgetExhausted);
-            let Some(asking) = is_short.then(|| self.budget.replenish()).flatten() else {
+            let is_exhausted =
+                matches!(&reserved, Err(failure) if failure.kind == FailureKind::BudgetExhausted);
+            let Some(replenishing) = is_exhausted.then(|| self.budget.replenish()).flatten() else {
                 break;
             };
-            let may_help = asking.await;
-            reserved = self.try_reserve(it, who, agent);
+            let may_help = replenishing.await;
+            reserved = self.try_reserve(interaction, principal, agent);
             if !may_help {
                 break;
             }
         }
-        self.intended(it, reserved?).await
+        self.intended(interaction, reserved?).await
     }
 
     fn try_reserve(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         agent: &Agent,
     ) -> Result<crate::ports::LogPosition, Failure> {
         let span = tracing::debug_span!("budget.reserve", tokens = tracing::field::Empty);
         let _entered = span.enter();
-        let mut reservation = self.budget.quote(who, agent);
+        let mut reservation = self.budget.quote(principal, agent);
         // The card names the amount, and a call that is cut off is charged all of it.
         reservation.tokens = reservation.tokens.min(self.limits.claim_tokens_max);
         let tokens = reservation.tokens;
         span.record("tokens", tokens);
-        let place = self.audit.intend(it.intent(), Some(reservation))?;
-        it.reserved = Some(tokens);
+        let place = self.audit.intend(interaction.intent(), Some(reservation))?;
+        interaction.reserved = Some(tokens);
         Ok(place)
     }
 
-    /// Says in the trail what is about to be done, when nothing is spent on it.
-    pub async fn intend(&self, it: &Interaction) -> Result<(), Failure> {
-        let place = self.audit.intend(it.intent(), None)?;
-        self.intended(it, place).await
+    /// Writes the intent of a call that reserves no tokens.
+    pub async fn intend(&self, interaction: &Interaction) -> Result<(), Failure> {
+        let place = self.audit.intend(interaction.intent(), None)?;
+        self.intended(interaction, place).await
     }
 
     /// Waits until the intent at `place` is durable, if that is required.
     pub async fn intended(
         &self,
-        it: &Interaction,
+        interaction: &Interaction,
         place: crate::ports::LogPosition,
     ) -> Result<(), Failure> {
-        let is_required = it
+        let is_required = interaction
             .judgement
             .as_ref()
             .is_some_and(|decision| decision.audit_required);
-        // A log that has just failed would leave calls without a trace.
+        // If the log is failing, a call that does not wait could go unrecorded.
         if self.strict || is_required || self.audit.is_failing() {
             self.audit.durable(place).await?;
         }
         Ok(())
     }
 
-    /// Do: send it on and take the answer back.
+    /// Forwards the call, and records the task and usage in the response or its first event.
     pub(super) async fn forward(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
         agent: &Arc<Agent>,
     ) -> Result<Done, Failure> {
-        match self.call_agent(it, who, call, agent).await? {
+        match self.call_agent(interaction, principal, call, agent).await? {
             Answer::Once(payload) => {
-                began(call, &payload)?;
-                it.note(&ResultMetadata::of(&payload));
+                check_task_not_finished(call, &payload)?;
+                interaction.note(&ResultMetadata::of(&payload));
                 Ok(Done::Once(payload))
             }
             Answer::Events(mut events) => match events.next().await {
-                // What fails before its first event is answered like a call.
+                // A failure before the first event is returned as a unary failure.
                 Some(Err(failure)) => Err(failure),
                 Some(Ok(first)) => {
-                    began(call, &first)?;
-                    // It has an owner before anybody asks for it, or is notified of it.
-                    it.note(&ResultMetadata::of(&first));
+                    check_task_not_finished(call, &first)?;
+                    // Record the task's owner before the task can be queried or notified.
+                    interaction.note(&ResultMetadata::of(&first));
                     let events = stream::iter([Ok(first)]).chain(events);
                     Ok(Done::Events(events.boxed()))
                 }
@@ -241,22 +256,22 @@ impl Exchange {
         }
     }
 
-    /// Calls the agent; its answer is not looked at yet.
+    /// Calls the agent and returns its response uninspected.
     pub(super) async fn call_agent(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
         agent: &Arc<Agent>,
     ) -> Result<Answer, Failure> {
-        let routing = it.routing.as_ref();
+        let routing = interaction.routing.as_ref();
         let span = tracing::debug_span!(
             "agent.invoke",
-            agent.source = who.name(),
+            agent.source = principal.name(),
             agent.target = agent.name,
             routing.method = routing.map(|routing| routing.method.as_str()),
             routing.score = routing.map(|routing| routing.confidence),
-            span_id = it.trace.span_id,
+            span_id = interaction.trace.span_id,
             result.success = tracing::field::Empty,
             result.tokens = tracing::field::Empty,
         );
@@ -264,39 +279,39 @@ impl Exchange {
             .card
             .labels
             .get(super::SUBJECT_LABEL)
-            .filter(|_| who.subject().is_none())
+            .filter(|_| principal.subject().is_none())
         {
-            self.note_subject(it, subject, call).await?;
+            self.note_subject(interaction, subject, call).await?;
         }
-        self.note_sent(&mut it.processing, who, agent);
-        it.dial(span.clone());
-        it.reauthorization.calls_agent(call, agent);
+        self.note_sent(&mut interaction.processing, principal, agent);
+        interaction.dial(span.clone());
+        interaction.reauthorization.calls_agent(call, agent);
         if matches!(call.operation, Operation::SendMessage(_)) && !agent.card.is_server() {
-            return self.send(it, (who, agent), call, span).await;
+            return self.send(interaction, principal, agent, call, span).await;
         }
         let activated = OnceLock::new();
-        let about = CallContext {
-            trace: &it.trace,
+        let call_context = CallContext {
+            trace: &interaction.trace,
             extensions: call.extensions.as_deref(),
             activated: Some(&activated),
-            who: Some(who),
-            deadline: self.deadline(it),
-            activity: it.activity.as_ref(),
+            who: Some(principal),
+            deadline: self.deadline(interaction),
+            activity: interaction.activity.as_ref(),
             is_routed: call.target == Target::Mesh,
             origin: Some(CallOrigin {
-                event: &it.event,
+                event: &interaction.event,
                 headers: &call.headers,
             }),
         };
-        let dialling = self.dial.dial(agent, &call.operation, &about);
-        let answer = dialling.instrument(span).await?;
-        it.extensions = activated.into_inner();
+        let request = self.dial.dial(agent, &call.operation, &call_context);
+        let answer = request.instrument(span).await?;
+        interaction.extensions = activated.into_inner();
         Ok(answer)
     }
 }
 
-/// The call as an agent without streams takes it, for who asked the mesh, whose own card
-/// promises them: the one answer is an event then. Who names the agent can read its card.
+/// Downgrades a routed streaming message to a unary one if the agent cannot stream, since the
+/// mesh's own card promises streaming. A caller that names the agent gets an error instead.
 /// Source: A2A 1.0.1 §3.3.4.
 fn without_stream(call: &Call, agent: &Agent) -> Result<Option<Call>, Failure> {
     let Operation::StreamMessage(message) = &call.operation else {
@@ -314,7 +329,7 @@ fn without_stream(call: &Call, agent: &Agent) -> Result<Option<Call>, Failure> {
     }))
 }
 
-/// The answer to who wants a stream of an agent whose card has none.
+/// The failure for a streaming call to an agent that does not support streaming.
 pub(super) fn no_streams(agent: &Agent) -> Failure {
     let message = format!(
         "`{}` does not support streaming, according to its card",
@@ -330,23 +345,23 @@ fn empty_stream(agent: &str) -> Failure {
     )
 }
 
-fn nobody(routed: &Route) -> Failure {
-    let near: Vec<String> = routed
+fn no_route(route: &Route) -> Failure {
+    let nearest: Vec<String> = route
         .alternatives
         .iter()
         .map(|(agent, confidence)| format!("{agent} {:.2}", hundredths(*confidence)))
         .collect();
-    let mut failure = Failure::new(FailureKind::NobodyFound, routed.reason.clone()).hint(
+    let mut failure = Failure::new(FailureKind::NobodyFound, route.reason.clone()).hint(
         "rephrase the request, name an agent, or set `fallback` to an agent that you may call",
     );
-    if !near.is_empty() {
-        failure = failure.fact("nearest", near.join(", "));
+    if !nearest.is_empty() {
+        failure = failure.fact("nearest", nearest.join(", "));
     }
     failure
 }
 
-/// A confidence to two digits as the router's reasons have it: rounded down, so that none
-/// reads as having reached a threshold that it is below.
+/// Rounds a confidence down to two digits, as the router's reasons do, so that it never appears
+/// to reach a threshold that it is below.
 fn hundredths(confidence: f32) -> f32 {
     // The small addend keeps 0.29 (stored as 0.28999999) from reading 0.28.
     (confidence * 100.0 + 1e-3).floor() / 100.0
@@ -357,9 +372,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_are_told_as_the_reason_tells_them() {
-        for (confidence, told) in [(0.068, "0.06"), (0.29, "0.29"), (0.7999, "0.79")] {
-            assert_eq!(format!("{:.2}", hundredths(confidence)), told);
+    fn confidences_are_rounded_down() {
+        for (confidence, expected) in [(0.068, "0.06"), (0.29, "0.29"), (0.7999, "0.79")] {
+            assert_eq!(format!("{:.2}", hundredths(confidence)), expected);
         }
     }
 }

@@ -72,23 +72,23 @@ use unauthenticated_limit::UnauthenticatedLimit;
 #[derive(Clone)]
 pub struct Exchange(Arc<Inner>);
 
-/// The ports, and what the exchange keeps for itself.
+/// The ports, and the exchange's own state.
 #[derive(Clone)]
 struct Inner {
     parts: Parts,
-    strangers: Arc<UnauthenticatedLimit>,
+    unauthenticated_limit: Arc<UnauthenticatedLimit>,
     stop: Arc<Stop>,
-    heard: Arc<DetachedCalls>,
+    detached_calls: Arc<DetachedCalls>,
     stream_checks: Arc<StreamChecks>,
 }
 
-/// How an interaction went well.
+/// The successful result of an operation.
 pub enum Done {
-    /// Answered; the outcome is still to be recorded.
+    /// A response whose outcome is not recorded yet.
     Once(Payload),
-    /// Answered, and recorded already.
+    /// A response whose outcome is already recorded.
     Recorded(Payload),
-    /// Answers come.
+    /// A stream of events.
     Events(BoxStream<'static, Result<Payload, Failure>>),
 }
 
@@ -103,37 +103,36 @@ impl std::ops::Deref for Exchange {
 impl Exchange {
     /// An exchange over its ports.
     pub fn new(parts: Parts) -> Self {
-        let strangers = Arc::new(UnauthenticatedLimit::new(Instant::now()));
+        let unauthenticated_limit = Arc::new(UnauthenticatedLimit::new(Instant::now()));
         Self(Arc::new(Inner {
             parts,
-            strangers,
+            unauthenticated_limit,
             stop: Arc::default(),
-            heard: Arc::default(),
+            detached_calls: Arc::default(),
             stream_checks: Arc::default(),
         }))
     }
 
-    /// Takes one request through the path. Dropping the future cancels it,
-    /// unless it changes the mesh itself.
-    pub async fn run(&self, arrival: InboundCall) -> Reply {
-        if !arrival.call.as_ref().is_ok_and(changes_the_mesh) {
-            return self.authenticate(arrival).await;
+    /// Serves one request. Dropping the future cancels it, unless it modifies the mesh.
+    pub async fn run(&self, inbound: InboundCall) -> Reply {
+        if !inbound.call.as_ref().is_ok_and(changes_the_mesh) {
+            return self.authenticate(inbound).await;
         }
         let exchange = self.clone();
-        let finishing = tokio::spawn(async move { exchange.authenticate(arrival).await });
-        finishing.await.unwrap_or_else(|error| {
+        let task = tokio::spawn(async move { exchange.authenticate(inbound).await });
+        task.await.unwrap_or_else(|error| {
             tracing::error!(%error, "an admin operation was interrupted");
             Reply::plain(Err(stopping()))
         })
     }
 
-    async fn authenticate(&self, arrival: InboundCall) -> Reply {
+    async fn authenticate(&self, inbound: InboundCall) -> Reply {
         let InboundCall {
             call,
             token,
             peer,
             base_url,
-        } = arrival;
+        } = inbound;
         if let Some(public) = call
             .as_ref()
             .ok()
@@ -145,7 +144,7 @@ impl Exchange {
         let identified = {
             let _span = tracing::debug_span!("identity.verify").entered();
             match call.as_ref().map(|call| &call.operation) {
-                // An agent that tells of a task speaks for whose it is, and of that task only.
+                // A push notification acts as the task's owner, for that task only.
                 Ok(Operation::Notify(notice)) => self
                     .control
                     .webhook_owner(&notice.secret)
@@ -154,28 +153,31 @@ impl Exchange {
             }
         };
         let identified = match &call {
-            Ok(call) => identified.and_then(|who| declared::with_data_class(who, call)),
+            Ok(call) => identified.and_then(|principal| declared::with_data_class(principal, call)),
             Err(_) => identified,
         };
         match (call, identified) {
-            (Ok(call), Ok(who)) => {
+            (Ok(call), Ok(principal)) => {
                 let caller_event = peer.as_ref().and_then(|peer| peer.event.clone());
-                let (caller, origin) = (
-                    (who, Credential { peer, token }),
-                    (Lineage::default(), caller_event),
-                );
-                self.interact(caller, &call, origin, &base_url).await
+                let credential = Credential { peer, token };
+                let lineage = Lineage::default();
+                self.interact(
+                    principal,
+                    credential,
+                    &call,
+                    lineage,
+                    caller_event,
+                    &base_url,
+                )
+                .await
             }
-            (Ok(call), Err(failure)) => self.turn_away(&call, failure, now_ms).await,
-            // Who is nobody here learns nothing of what was wrong.
+            (Ok(call), Err(failure)) => self.refuse_unauthenticated(&call, failure, now_ms).await,
+            // An unauthenticated caller gets the authentication failure, not the decoding one.
             (Err(_), Err(failure)) | (Err(failure), Ok(_)) => self.refuse(failure),
         }
     }
 
-    /// The caller: the peer of its connection, else the subject of its token.
-    ///
-    /// # Errors
-    /// As [`Identity::identify`](crate::ports::Identity::identify).
+    /// Authenticates the caller by its connection's certificate, or else by its token.
     pub fn identify(&self, peer: Option<&Peer>, token: Option<&str>) -> Result<Principal, Failure> {
         match peer {
             Some(peer) => peer.revocation.check().map(|()| peer.who.clone()),
@@ -183,18 +185,20 @@ impl Exchange {
         }
     }
 
-    /// Takes the request of somebody who is known through the path.
+    /// Serves a request from a caller that is already authenticated.
     pub async fn open_interaction(
         &self,
-        who: Principal,
+        principal: Principal,
         call: &Call,
         lineage: Lineage,
         base_url: &Address,
     ) -> Reply {
         self.interact(
-            (who, Credential::default()),
+            principal,
+            Credential::default(),
             call,
-            (lineage, None),
+            lineage,
+            None,
             base_url,
         )
         .await
@@ -202,64 +206,75 @@ impl Exchange {
 
     async fn interact(
         &self,
-        (who, credential): (Principal, Credential),
+        principal: Principal,
+        credential: Credential,
         call: &Call,
-        (lineage, caller_event): (Lineage, Option<String>),
+        lineage: Lineage,
+        caller_event: Option<String>,
         base_url: &Address,
     ) -> Reply {
         let input_hash = self.audit.input_hash(input(&call.operation));
         let now_ms = self.clock.now_ms();
-        let mut case = AuditContext::open(
+        let mut audit_context = AuditContext::open(
             call,
-            Some(who.clone()),
+            Some(principal.clone()),
             input_hash,
             now_ms,
             self.random.as_ref(),
         );
-        (case.lineage, case.caller_event) = (lineage, caller_event);
-        let span = case.log_span();
-        let mut it = Interaction::begin(self, case);
-        it.reauthorization = Reauthorization::of(self, &who, call, credential);
-        if let Some(subject) = who.subject()
-            && let Err(failure) = self.note_subject(&mut it, subject, call).await
+        (audit_context.lineage, audit_context.caller_event) = (lineage, caller_event);
+        let span = audit_context.log_span();
+        let mut interaction = Interaction::begin(self, audit_context);
+        interaction.reauthorization = Reauthorization::of(self, &principal, call, credential);
+        if let Some(subject) = principal.subject()
+            && let Err(failure) = self.note_subject(&mut interaction, subject, call).await
         {
-            let recorded = it.fail(&failure);
-            return self.answered(&it, recorded, Err(failure)).await;
+            let recorded = interaction.fail(&failure);
+            return self.answered(&interaction, recorded, Err(failure)).await;
         }
-        if let Operation::Infer(asked) = &call.operation
+        if let Operation::Infer(request) = &call.operation
             && let Some(inference) = self.control.inference()
         {
             return inference
-                .serve(it, who, asked.clone())
+                .serve(interaction, principal, request.clone())
                 .instrument(span)
                 .await;
         }
-        self.with_deadline(it, call, base_url)
+        self.with_deadline(interaction, call, base_url)
             .instrument(span)
             .await
     }
 
-    async fn with_deadline(&self, mut it: Interaction, call: &Call, base_url: &Address) -> Reply {
-        let deadline = self.deadline(&it);
-        let (activity, reauthorization) = (it.activity.clone(), it.reauthorization.clone());
-        let performing = AssertUnwindSafe(self.dispatch(&mut it, call, base_url)).catch_unwind();
+    async fn with_deadline(
+        &self,
+        mut interaction: Interaction,
+        call: &Call,
+        base_url: &Address,
+    ) -> Reply {
+        let deadline = self.deadline(&interaction);
+        let (activity, reauthorization) = (
+            interaction.activity.clone(),
+            interaction.reauthorization.clone(),
+        );
+        let performing =
+            AssertUnwindSafe(self.dispatch(&mut interaction, call, base_url)).catch_unwind();
         let performed = if changes_the_mesh(call) {
             performing.await
         } else {
             tokio::select! {
                 biased;
                 performed = until_idle(activity.as_ref(), deadline, self.limits.idle, performing) => {
-                    performed.unwrap_or_else(|_| Ok(Err(self.too_late())))
+                    performed.unwrap_or_else(|_| Ok(Err(self.timed_out())))
                 }
                 () = self.stopped() => Ok(Err(stopping())),
-                revocation = reauthorization.revoked() => Ok(Err(it.revoke(revocation))),
+                revocation = reauthorization.revoked() => Ok(Err(interaction.revoke(revocation))),
             }
         };
         match performed.unwrap_or_else(|_| Err(bug())) {
             Ok(Done::Events(events)) => {
-                let head = it.head(&self.cluster);
+                let head = interaction.head(&self.cluster);
                 let events = EventStream::relayed(stream::Relay::new(
-                    it,
+                    interaction,
                     events,
                     StreamOptions::of(call, self.limits.idle),
                 ));
@@ -267,26 +282,26 @@ impl Exchange {
                 Reply { head, body }
             }
             Ok(Done::Once(payload)) => {
-                let recorded = it.succeed();
-                self.answered(&it, recorded, Ok(payload)).await
+                let recorded = interaction.succeed();
+                self.answered(&interaction, recorded, Ok(payload)).await
             }
             Ok(Done::Recorded(payload)) => Reply {
-                head: it.head(&self.cluster),
+                head: interaction.head(&self.cluster),
                 body: ReplyBody::Once(Ok(payload)),
             },
-            // A change whose record was lost has been taken back.
-            Err(failure) if !it.is_open() => Reply {
-                head: it.head(&self.cluster),
+            // A change whose audit record was lost has been rolled back.
+            Err(failure) if !interaction.is_open() => Reply {
+                head: interaction.head(&self.cluster),
                 body: ReplyBody::Once(Err(failure)),
             },
             Err(failure) => {
-                let recorded = it.fail(&failure);
-                self.answered(&it, recorded, Err(failure)).await
+                let recorded = interaction.fail(&failure);
+                self.answered(&interaction, recorded, Err(failure)).await
             }
         }
     }
 
-    /// Lets an answer go once its outcome cannot be lost.
+    /// Returns `answer` once its outcome is durable.
     pub async fn answered(
         &self,
         interaction: &Interaction,
@@ -294,57 +309,79 @@ impl Exchange {
         answer: Result<Payload, Failure>,
     ) -> Reply {
         let head = interaction.head(&self.cluster);
-        let kept = match recorded {
+        let durable = match recorded {
             Ok(place) => self.audit.durable(place).await,
-            Err(lost) => Err(lost),
+            Err(failure) => Err(failure),
         };
-        let body = ReplyBody::Once(kept.and(answer));
+        let body = ReplyBody::Once(durable.and(answer));
         Reply { head, body }
     }
 
     async fn dispatch(
         &self,
-        it: &mut Interaction,
+        interaction: &mut Interaction,
         call: &Call,
         base_url: &Address,
     ) -> Result<Done, Failure> {
-        let Some(who) = it.who.clone() else {
+        let Some(principal) = interaction.who.clone() else {
             return Err(bug());
         };
         if let Some(tenant) = &call.tenant {
-            let agent = self.visible(it, &who, &call.target)?;
+            let agent = self.visible(interaction, &principal, &call.target)?;
             agent.card.check_tenant(tenant)?;
         }
         match &call.operation {
-            _ if self.control.performs_all(&who) => {
-                self.control.perform(self, it, &who, call, base_url).await
+            _ if self.control.performs_all(&principal) => {
+                self.control
+                    .perform(self, interaction, &principal, call, base_url)
+                    .await
             }
             Operation::SendMessage(message) | Operation::StreamMessage(message)
                 if message.push.is_none() =>
             {
-                self.message(it, &who, call, message).await
+                self.message(interaction, &principal, call, message).await
             }
             Operation::GetTask(task) | Operation::SubscribeToTask(task) => {
-                let asked = (task.task_id.as_str(), Action::ReadTask);
-                self.task(it, &who, call, asked).await
+                self.task(
+                    interaction,
+                    &principal,
+                    call,
+                    &task.task_id,
+                    Action::ReadTask,
+                )
+                .await
             }
             Operation::CancelTask(task) => {
-                let asked = (task.task_id.as_str(), Action::CancelTask);
-                self.task(it, &who, call, asked).await
+                self.task(
+                    interaction,
+                    &principal,
+                    call,
+                    &task.task_id,
+                    Action::CancelTask,
+                )
+                .await
             }
-            // Boxed, as what is rare should not make every call's future larger.
-            Operation::ListTasks(list) => Box::pin(self.list_tasks(it, &who, call, list)).await,
-            Operation::Mcp(asked) => Box::pin(self.mcp(it, &who, call, asked)).await,
-            _ => self.control.perform(self, it, &who, call, base_url).await,
+            // Boxed, so that rare operations do not enlarge every call's future.
+            Operation::ListTasks(list) => {
+                Box::pin(self.list_tasks(interaction, &principal, call, list)).await
+            }
+            Operation::Mcp(request) => {
+                Box::pin(self.mcp(interaction, &principal, call, request)).await
+            }
+            _ => {
+                self.control
+                    .perform(self, interaction, &principal, call, base_url)
+                    .await
+            }
         }
     }
 
-    /// When the caller is told that it took too long.
-    pub fn deadline(&self, case: &AuditContext) -> Instant {
-        case.started + self.limits.answer
+    /// The time at which the request times out.
+    pub fn deadline(&self, audit_context: &AuditContext) -> Instant {
+        audit_context.started + self.limits.answer
     }
 
-    fn too_late(&self) -> Failure {
+    fn timed_out(&self) -> Failure {
         let seconds = self.limits.answer.as_secs_f32();
         let message = format!("timed out after {seconds} s waiting for a response");
         Failure::new(FailureKind::TimedOut, message)
@@ -361,8 +398,8 @@ impl Reply {
     }
 }
 
-/// What is finished once it is begun, whoever goes away: half a registration
-/// with the outcome "cancelled" would be a trail that lies.
+/// Whether `call` modifies the mesh. Such a call always runs to completion: cancelling it could
+/// leave half a change that the audit log records as cancelled.
 fn changes_the_mesh(call: &Call) -> bool {
     if let Operation::Admin(admin) = &call.operation {
         return admin.operation.route().method != "GET";
@@ -385,7 +422,7 @@ pub fn bug() -> Failure {
     )
 }
 
-/// The answer to who tells of a task that nobody watches.
+/// The failure for a push notification whose secret matches no task.
 pub fn unknown_webhook() -> Failure {
     let message = "unknown notification URL";
     Failure::new(FailureKind::Unauthenticated, message).hint(

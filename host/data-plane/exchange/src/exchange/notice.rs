@@ -10,7 +10,7 @@ use kgents_audit::{
 use kgents_types::FailureKind;
 use tokio::time::Instant;
 
-/// What such an event says.
+/// The contents of such an event.
 #[derive(Clone, Copy, Debug)]
 pub struct Notice<'a> {
     /// The action type, such as `CONNECT`.
@@ -93,7 +93,7 @@ impl Exchange {
     /// Audits that a peer was refused before it made a call, up to the rate for unauthenticated
     /// callers. `svid` is empty unless it is verified.
     pub fn refuse_peer(&self, svid: &str, target: &str, operation: &str, reason: &str) {
-        let Some(left_out) = self.0.strangers.record(Instant::now()) else {
+        let Some(left_out) = self.0.unauthenticated_limit.record(Instant::now()) else {
             let code = FailureKind::Unauthenticated.code();
             self.metrics.refused.get_or_create(&Refused { code }).inc();
             return;

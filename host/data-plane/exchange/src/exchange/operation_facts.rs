@@ -30,7 +30,7 @@ pub fn is_call_kind(kind: &str) -> bool {
     KINDS.contains(&kind) || admin.any(|operation| operation.route().kind == kind)
 }
 
-/// The closed list of what audit events are about.
+/// Returns the action type of `operation` in audit events.
 // INVARIANT: `is_call_kind` accepts each of them.
 pub(super) fn kind(operation: &Operation) -> &'static str {
     match operation {
@@ -67,7 +67,7 @@ pub(super) fn kind(operation: &Operation) -> &'static str {
     }
 }
 
-/// What of an operation is hashed into the trail.
+/// Returns the bytes of `operation` that are hashed into its audit event.
 pub(super) fn input(operation: &Operation) -> &[u8] {
     match operation {
         Operation::SendMessage(message) | Operation::StreamMessage(message) => {

@@ -38,7 +38,7 @@ pub struct Revocation {
 
 struct OpenStream {
     exchange: Exchange,
-    who: Principal,
+    principal: Principal,
     /// Whether it is an MCP subscription. That has no end of its own, so it ends with its token
     /// or its server. Any other stream may finish its work.
     is_endless: bool,
@@ -94,23 +94,23 @@ impl From<Failure> for Revocation {
 }
 
 impl Reauthorization {
-    /// For a call of `who`.
+    /// Starts tracking `call`, if it may stream.
     pub(super) fn of(
         exchange: &Exchange,
-        who: &Principal,
+        principal: &Principal,
         call: &Call,
         credential: Credential,
     ) -> Self {
         let is_endless = match &call.operation {
             // A server may answer any request with a stream.
-            Operation::Mcp(asked) => asked.listens(),
+            Operation::Mcp(request) => request.listens(),
             operation if operation.streams() => false,
             _ => return Self(None),
         };
         let opened_ms = exchange.clock.now_ms();
         Self(Some(Arc::new(OpenStream {
             exchange: exchange.clone(),
-            who: who.clone(),
+            principal: principal.clone(),
             is_endless,
             credential,
             opened_ms,
@@ -197,7 +197,7 @@ impl OpenStream {
             Source::Model(_) => None,
         });
         for check in exchange.0.stream_checks.0.read().iter() {
-            check(&self.who, agent)?;
+            check(&self.principal, agent)?;
         }
         Ok(())
     }
@@ -224,7 +224,7 @@ impl OpenStream {
     }
 
     fn authorize(&self, source: &Source) -> Result<(), Revocation> {
-        let (name, asks) = match source {
+        let (name, requests) = match source {
             Source::Model(model) => (model, vec![PolicyRequest::concerning(Action::Infer, model)]),
             Source::Agent {
                 agent,
@@ -232,24 +232,27 @@ impl OpenStream {
                 is_routed,
             } => {
                 let on_agent = |action| PolicyRequest::new(action, Resource::Agent(agent));
-                let mut asks = vec![on_agent(Action::List), on_agent(*action)];
+                let mut requests = vec![on_agent(Action::List), on_agent(*action)];
                 if *is_routed {
-                    asks.push(on_agent(Action::Route));
-                    asks.push(PolicyRequest::new(Action::Ask, Resource::Mesh));
+                    requests.push(on_agent(Action::Route));
+                    requests.push(PolicyRequest::new(Action::Ask, Resource::Mesh));
                 }
-                (&agent.name, asks)
+                (&agent.name, requests)
             }
         };
-        let mut decisions = self.exchange.evaluate_all(&self.who, &asks)?.into_iter();
-        for PolicyRequest { action, .. } in asks {
+        let mut decisions = self
+            .exchange
+            .evaluate_all(&self.principal, &requests)?
+            .into_iter();
+        for PolicyRequest { action, .. } in requests {
             let decision = decisions.next().unwrap_or_else(PolicyDecision::none);
             if decision.allowed {
                 continue;
             }
             let failure = match action {
                 Action::List => unknown(name),
-                Action::Ask => denied(&self.who, action, "the mesh", Some(&decision)),
-                _ => denied(&self.who, action, name, Some(&decision)),
+                Action::Ask => denied(&self.principal, action, "the mesh", Some(&decision)),
+                _ => denied(&self.principal, action, name, Some(&decision)),
             };
             let denial = Some(Box::new((decision, action == Action::List)));
             return Err(Revocation { failure, denial });

@@ -16,13 +16,19 @@ impl Exchange {
     }
 
     /// Refuses an unauthenticated caller, with an audit event up to a rate.
-    pub(super) async fn turn_away(&self, call: &Call, failure: Failure, now_ms: u64) -> Reply {
-        let Some(left_out) = self.0.strangers.record(Instant::now()) else {
+    pub(super) async fn refuse_unauthenticated(
+        &self,
+        call: &Call,
+        failure: Failure,
+        now_ms: u64,
+    ) -> Reply {
+        let Some(left_out) = self.0.unauthenticated_limit.record(Instant::now()) else {
             return self.refuse(failure);
         };
         let input_hash = self.audit.input_hash(input(&call.operation));
-        let case = AuditContext::open(call, None, input_hash, now_ms, self.random.as_ref());
-        let mut interaction = Interaction::begin(self, case);
+        let audit_context =
+            AuditContext::open(call, None, input_hash, now_ms, self.random.as_ref());
+        let mut interaction = Interaction::begin(self, audit_context);
         interaction.left_out = left_out;
         let recorded = interaction.fail(&failure);
         self.answered(&interaction, recorded, Err(failure)).await

@@ -16,60 +16,61 @@ use std::sync::Arc;
 pub(super) const LEASE_ATTEMPTS: usize = 8;
 
 impl Exchange {
-    /// Lets the reflexes see a request before it is routed; tells where one leads it.
+    /// Runs the pre-route reflexes. Returns the route override that one of them set, if any.
     pub fn run_pre_route_rules(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
     ) -> Result<Option<RouteOverride>, Failure> {
         let verdict = self.interceptor.run_pre_route_rules(&InterceptedCall {
-            who,
+            who: principal,
             call,
-            lineage: &it.lineage,
-            event: &it.event,
+            lineage: &interaction.lineage,
+            event: &interaction.event,
         });
         let Some(refused) = verdict.refused else {
             return Ok(verdict.led);
         };
-        // Who may not see the agent is told what it would be told without the reflex.
+        // An agent hidden from the caller is reported as unknown, not as denied by a reflex.
         if matches!(call.target, Target::Agent(_)) {
-            self.visible(it, who, &call.target)?;
+            self.visible(interaction, principal, &call.target)?;
         }
-        Err(refusal(it, &refused))
+        Err(refusal(interaction, &refused))
     }
 
-    /// Lets the reflexes that guard an agent see a request that was led there, by whatever
-    /// way. Where one leads it on is not followed, as where the caller names the agent.
+    /// Runs the reflexes that guard `agent`, however it was chosen. Their route overrides are
+    /// ignored, as they are when the caller names the agent.
     pub async fn run_post_route_rules(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
         agent: &str,
     ) -> Result<(), Failure> {
-        let skill = match self.interceptor.needs_skill(who, call, agent) {
+        let skill = match self.interceptor.needs_skill(principal, call, agent) {
             true => self.routed_skill(call, agent).await?,
             false => None,
         };
-        self.screen_at(it, who, call, (agent, skill))
+        self.check_post_route_rules(interaction, principal, call, agent, skill)
     }
 
-    /// The same once the skill is known, or where there is none.
-    pub(super) fn screen_at(
+    /// Fails if a post-route reflex denies the request to `agent` and `skill`.
+    pub(super) fn check_post_route_rules(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
-        to: (&str, Option<String>),
+        agent: &str,
+        skill: Option<String>,
     ) -> Result<(), Failure> {
-        match self.refused_at(it, who, call, to) {
-            Some(refused) => Err(refusal(it, &refused)),
+        match self.post_route_denial(interaction, principal, call, agent, skill) {
+            Some(refused) => Err(refusal(interaction, &refused)),
             None => Ok(()),
         }
     }
 
-    /// The id of the agent's skill that is nearest to the words of a request.
+    /// Returns the id of the agent's skill that best matches the request's text.
     async fn routed_skill(&self, call: &Call, agent: &str) -> Result<Option<String>, Failure> {
         let text = match &call.operation {
             Operation::SendMessage(message) | Operation::StreamMessage(message) => {
@@ -78,68 +79,72 @@ impl Exchange {
             Operation::Route(route) => route.text.clone(),
             _ => return Ok(None),
         };
-        let (evidence, agent) = (Arc::clone(&self.evidence), agent.to_owned());
+        let (catalog, agent) = (Arc::clone(&self.evidence), agent.to_owned());
         blocking(move || {
-            let directory = evidence.directory();
+            let directory = catalog.directory();
             Ok(directory
                 .agent(&agent)
                 .and_then(|agent| match agent.card.skills.as_slice() {
                     [only] => Some(only.id.clone()),
-                    // The tool that will run is chosen by words alone.
+                    // MCP tools are selected by lexical match only.
                     _ if agent.card.is_server() => directory.nearest_skill(agent, &text, None),
                     _ => directory.nearest_skill(
                         agent,
                         &text,
-                        evidence.question(&text).vector.as_ref(),
+                        catalog.question(&text).vector.as_ref(),
                     ),
                 }))
         })
         .await
     }
 
-    /// Which reflex keeps a request from an agent that the caller did not name, or from its skill.
-    pub(super) fn refused_at(
+    /// Returns the denial of the first post-route reflex that refuses the request.
+    pub(super) fn post_route_denial(
         &self,
-        it: &Interaction,
-        who: &Principal,
+        interaction: &Interaction,
+        principal: &Principal,
         call: &Call,
-        (agent, skill): (&str, Option<String>),
+        agent: &str,
+        skill: Option<String>,
     ) -> Option<RuleDenial> {
-        let seen = InterceptedCall {
-            who,
+        let intercepted = InterceptedCall {
+            who: principal,
             call,
-            lineage: &it.lineage,
-            event: &it.event,
+            lineage: &interaction.lineage,
+            event: &interaction.event,
         };
-        self.interceptor.run_post_route_rules(&seen, agent, skill)
+        self.interceptor
+            .run_post_route_rules(&intercepted, agent, skill)
     }
 
-    /// Holds a message back where a reflex has put a limit in force.
+    /// Fails with `RateLimited` if the message exceeds a limit that a reflex has set.
     pub(super) async fn check_rate_limit(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         agent: &Agent,
     ) -> Result<(), Failure> {
-        let mut checked = self.interceptor.check_rate_limit(&agent.name, who);
+        let mut checked = self.interceptor.check_rate_limit(&agent.name, principal);
         for _ in 0..LEASE_ATTEMPTS {
-            let held = checked.as_ref().err();
-            let Some(asking) = held.and_then(|held| self.interceptor.replenish(held)) else {
+            let throttled = checked.as_ref().err();
+            let Some(replenishing) =
+                throttled.and_then(|throttled| self.interceptor.replenish(throttled))
+            else {
                 break;
             };
-            if !asking.await {
+            if !replenishing.await {
                 break;
             }
-            checked = self.interceptor.check_rate_limit(&agent.name, who);
+            checked = self.interceptor.check_rate_limit(&agent.name, principal);
         }
-        let Err(held) = checked else {
+        let Err(throttled) = checked else {
             return Ok(());
         };
-        it.judgement = Some(by_reflex(&held.reflex));
-        let seconds = held.wait.as_millis().div_ceil(1_000).max(1);
+        interaction.judgement = Some(reflex_decision(&throttled.reflex));
+        let seconds = throttled.wait.as_millis().div_ceil(1_000).max(1);
         let message = format!(
             "the rule `{}` is rate-limiting requests to `{}`",
-            held.reflex, agent.name
+            throttled.reflex, agent.name
         );
         Err(Failure::new(FailureKind::RateLimited, message)
             .hint(format!("try again in {seconds} s"))
@@ -147,26 +152,26 @@ impl Exchange {
     }
 }
 
-/// Where a reflex leads a request, as the router is told.
-pub fn rule(led: &RouteOverride) -> Rule<'_> {
+/// Converts a reflex's route override to the router's input.
+pub fn rule(route_override: &RouteOverride) -> Rule<'_> {
     Rule {
-        name: &led.reflex,
-        agent: &led.agent,
+        name: &route_override.reflex,
+        agent: &route_override.agent,
     }
 }
 
-/// Notes for the trail which reflex refuses a request; what the caller is told.
-fn refusal(it: &mut Interaction, refused: &RuleDenial) -> Failure {
-    it.judgement = Some(by_reflex(&refused.reflex));
+/// Records the reflex's denial for the audit event, and returns the caller's failure.
+fn refusal(interaction: &mut Interaction, denial: &RuleDenial) -> Failure {
+    interaction.judgement = Some(reflex_decision(&denial.reflex));
     let message = format!(
         "the rule `{}` denied the request: {}",
-        refused.reflex, refused.reason
+        denial.reflex, denial.reason
     );
     Failure::new(FailureKind::Denied, message)
 }
 
-/// What the trail calls what decided where a reflex did.
-fn by_reflex(reflex: &str) -> PolicyDecision {
+/// Builds the audit decision for a denial by `reflex`.
+fn reflex_decision(reflex: &str) -> PolicyDecision {
     let policy: Arc<str> = format!("reflex:{reflex}").into();
     PolicyDecision {
         audit_required: false,

@@ -6,10 +6,10 @@
 use kgents_types::{Failure, FailureKind, Payload};
 
 const STATE: &str = "requestState";
-/// Stands between the hash, which has none, and the server's state.
-const BETWEEN: char = '.';
+/// Separates the hash, which never contains it, from the server's state.
+const SEPARATOR: char = '.';
 
-/// Of one caller at one server.
+/// Signs and verifies the states of one caller at one server.
 pub(super) struct Seal<H> {
     pub caller: String,
     pub server: String,
@@ -18,33 +18,31 @@ pub(super) struct Seal<H> {
 }
 
 impl<H: Fn(&[u8]) -> String> Seal<H> {
-    /// A piece of the server's answer as the caller gets it.
-    pub fn close(&self, piece: Payload) -> Payload {
+    /// Signs the `requestState` in a message from the server, if it has one.
+    pub fn close(&self, message: Payload) -> Payload {
         let closed = || {
-            // Most have none, and are not parsed for it.
-            let text = std::str::from_utf8(piece.as_bytes()).ok();
+            // Avoids parsing the many messages that have no state.
+            let text = std::str::from_utf8(message.as_bytes()).ok();
             text.filter(|text| text.contains(STATE))?;
-            let result = piece.member("result")?;
+            let result = message.member("result")?;
             let state: String = serde_json::from_slice(result.member(STATE)?.as_bytes()).ok()?;
-            let sealed = Payload::of(&format!("{}{BETWEEN}{state}", self.tag(&state)));
+            let sealed = Payload::of(&format!("{}{SEPARATOR}{state}", self.tag(&state)));
             let result = result.amended(&[(STATE, Some(sealed))]);
-            Some(piece.amended(&[("result", Some(result))]))
+            Some(message.amended(&[("result", Some(result))]))
         };
-        closed().unwrap_or(piece)
+        closed().unwrap_or(message)
     }
 
-    /// A request's parameters as the server gets them.
-    ///
-    /// # Errors
-    /// `InvalidParams` for a state that this server did not give to this caller.
+    /// Verifies and strips the signature of the `requestState` in `params`. Fails with
+    /// `InvalidParams` if this server did not issue the state to this caller.
     pub fn open(&self, params: &Payload) -> Result<Payload, Failure> {
         let given = params.member(STATE);
         let Some(given) = given.filter(|given| given.as_bytes() != "null") else {
             return Ok(params.clone());
         };
         let sealed: String = serde_json::from_slice(given.as_bytes()).unwrap_or_default();
-        let (tag, state) = sealed.split_once(BETWEEN).unwrap_or_default();
-        // Hashed once more, so that the time of comparing tells nothing.
+        let (tag, state) = sealed.split_once(SEPARATOR).unwrap_or_default();
+        // Comparing hashes of the tags prevents a timing attack.
         if (self.hash)(tag.as_bytes()) != (self.hash)(self.tag(state).as_bytes()) {
             let message = format!("`{STATE}` was not issued to you by `{}`", self.server);
             return Err(Failure::new(FailureKind::InvalidParams, message)
@@ -54,7 +52,7 @@ impl<H: Fn(&[u8]) -> String> Seal<H> {
     }
 
     fn tag(&self, state: &str) -> String {
-        // The byte is in no UTF-8, so in no part and in no input whose hash the trail shows.
+        // 0xff never occurs in UTF-8, so these bytes cannot collide with an audited input.
         let parts = [STATE, &self.caller, &self.server, state].map(str::as_bytes);
         (self.hash)(&parts.join(&0xff))
     }
@@ -75,16 +73,16 @@ mod tests {
 
     #[test]
     fn a_state_goes_back_only_from_its_caller_to_its_server() {
-        let asked = json!({ "requestState": "a.b", "x": 1 });
-        let hers = seal("ada", "bank");
-        let piece = hers.close(Payload::of(&json!({ "result": asked })));
-        let again = piece.member("result").unwrap();
-        assert_eq!(hers.open(&again).unwrap(), Payload::of(&asked));
+        let params = json!({ "requestState": "a.b", "x": 1 });
+        let ada = seal("ada", "bank");
+        let message = ada.close(Payload::of(&json!({ "result": params })));
+        let sealed = message.member("result").unwrap();
+        assert_eq!(ada.open(&sealed).unwrap(), Payload::of(&params));
         for (seal, params) in [
-            (seal("eve", "bank"), again.clone()),
-            (seal("ada", "shop"), again),
-            (seal("ada", "bank"), Payload::of(&asked)),
-            (hers, Payload::of(&json!({ "requestState": 1 }))),
+            (seal("eve", "bank"), sealed.clone()),
+            (seal("ada", "shop"), sealed),
+            (seal("ada", "bank"), Payload::of(&params)),
+            (ada, Payload::of(&json!({ "requestState": 1 }))),
         ] {
             assert_eq!(
                 seal.open(&params).unwrap_err().kind,
@@ -94,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_state_stays_as_it_is() {
+    fn a_message_without_state_is_unchanged() {
         let seal = seal("ada", "bank");
         for plain in [
             json!({ "result": { "text": "requestState" } }),

@@ -4,7 +4,7 @@ use super::Exchange;
 use kgents_types::{Failure, FailureKind};
 use tokio::sync::watch;
 
-/// Whether it has come.
+/// The shutdown flag.
 pub(super) struct Stop(watch::Sender<bool>);
 
 impl Default for Stop {
@@ -14,23 +14,23 @@ impl Default for Stop {
 }
 
 impl Exchange {
-    /// Cuts off what is under way, and what still comes, but for changes of the mesh itself:
-    /// callers are told `Unavailable`, and that is recorded.
+    /// Fails current and future requests with `Unavailable`, and audits that. Requests that modify
+    /// the mesh still complete.
     pub fn cut_off(&self) {
         self.0.stop.0.send_replace(true);
     }
 
-    /// Resolves when what is under way is cut off.
+    /// Resolves once [`Self::cut_off`] is called.
     pub(super) fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stop = self.0.stop.0.subscribe();
         async move {
-            // It is as good as true when nobody can say so any more.
+            // A dropped sender also means shutdown.
             let _ = stop.wait_for(|stop| *stop).await;
         }
     }
 }
 
-/// What whoever is cut off is told.
+/// The failure of a request that shutdown aborts.
 pub(super) fn stopping() -> Failure {
     Failure::new(FailureKind::Unavailable, "the mesh is shutting down")
 }

@@ -29,72 +29,72 @@ use tokio::time::{Instant, timeout};
 /// last event, after its outcome is durable.
 const CLOSE_WITHIN: Duration = Duration::from_millis(100);
 
-/// How a stream goes.
+/// The rules that depend on the operation being streamed.
 pub(super) struct StreamOptions {
-    /// Between two events no more than this may pass.
+    /// The idle timeout between events.
     idle: Duration,
     /// Whether an event is the last.
-    ends: fn(&Payload, &ResultMetadata) -> bool,
-    /// The task that an event begins, where that is none of A2A's.
-    begins: fn(&Payload) -> Option<String>,
+    is_last: fn(&Payload, &ResultMetadata) -> bool,
+    /// Extracts the id of an MCP task that an event starts.
+    started_task: fn(&Payload) -> Option<String>,
     /// Its task, once the request or an event has named it.
     task: Option<String>,
 }
 
-/// Longer than anything runs: for who listens until something changes.
-const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+/// An idle timeout that never fires, for subscriptions and waiting tasks.
+const NO_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 impl StreamOptions {
-    /// Of the answer to this call.
+    /// Returns the options for the response to `call`.
     pub fn of(call: &Call, idle: Duration) -> Self {
         match &call.operation {
-            Operation::Mcp(asked) => Self {
-                idle: if asked.listens() { FOR_EVER } else { idle },
-                ends: |event, _| McpCall::is_end(event),
-                begins: McpCall::begun,
+            Operation::Mcp(request) => Self {
+                idle: if request.listens() { NO_TIMEOUT } else { idle },
+                is_last: |event, _| McpCall::is_end(event),
+                started_task: McpCall::begun,
                 task: None,
             },
             Operation::Infer(_) => Self {
                 idle,
-                ends: |event, _| kgents_types::InferenceCall::is_end(event),
-                begins: |_| None,
+                is_last: |event, _| kgents_types::InferenceCall::is_end(event),
+                started_task: |_| None,
                 task: None,
             },
-            Operation::SubscribeToTask(asked) => Self {
+            Operation::SubscribeToTask(request) => Self {
                 idle,
-                ends: |_, facts| facts.terminal,
-                begins: |_| None,
-                task: Some(asked.task_id.clone()),
+                is_last: |_, facts| facts.terminal,
+                started_task: |_| None,
+                task: Some(request.task_id.clone()),
             },
             operation => Self {
                 idle,
-                ends: |_, facts| ends_stream(facts),
-                begins: |_| None,
-                task: continued(operation),
+                is_last: |_, facts| ends_stream(facts),
+                started_task: |_| None,
+                task: continued_task(operation),
             },
         }
     }
 }
 
-/// An agent's events. Dropping it cancels the call, which is recorded as failed, unless the task
-/// waits for somebody.
+/// Relays an agent's events. Dropping it cancels the call and records a failure, unless the task
+/// is waiting for input or credentials.
 pub(super) struct Relay {
-    /// Boxed, since an answer at once should not be as large as this.
+    /// Boxed to keep unary replies small.
     interaction: Box<Interaction>,
     events: BoxStream<'static, Result<Payload, Failure>>,
-    course: StreamOptions,
-    /// Whether the task waits for somebody: the agent may be silent for long then, and may
-    /// end the stream.
-    waits: bool,
+    options: StreamOptions,
+    /// Whether the task waits for input or credentials. The agent may then stay idle or close the
+    /// stream.
+    is_waiting: bool,
     /// A message that may be the last event.
     held: Option<Payload>,
     /// The event that came after it.
     peeked: Option<Result<Payload, Failure>>,
-    /// Whether the last event that left was a message.
+    /// Whether the last relayed event was a message.
     after_message: bool,
     /// Whether an event has given the state of the stream's task.
     has_task: bool,
-    /// What is still to be waited for before the last event leaves.
+    /// The last event, and the log position that must be durable before it is sent.
     last: Option<(LogPosition, Result<Payload, Failure>)>,
     ended: bool,
 }
@@ -103,13 +103,13 @@ impl Relay {
     pub(super) fn new(
         interaction: Interaction,
         events: BoxStream<'static, Result<Payload, Failure>>,
-        course: StreamOptions,
+        options: StreamOptions,
     ) -> Self {
         Self {
             interaction: Box::new(interaction),
             events,
-            course,
-            waits: false,
+            options,
+            is_waiting: false,
             held: None,
             peeked: None,
             after_message: false,
@@ -119,57 +119,56 @@ impl Relay {
         }
     }
 
-    /// The next event; `None` when all is said. A failure is the last event.
-    /// Losing the future before it resolves loses no event.
+    /// Returns the next event, or `None` at the end. A failure is the last event. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<Payload, Failure>> {
         if let Some((place, _)) = &self.last {
             let place = *place;
-            return self.leave(place).await;
+            return self.send_last(place).await;
         }
         if self.ended {
             return None;
         }
         if self.held.is_some() {
-            return self.release().await;
+            return self.release_held().await;
         }
-        let is_whole = self.after_message && !self.has_task;
-        let idle = if self.waits {
-            FOR_EVER
+        let is_complete = self.after_message && !self.has_task;
+        let idle = if self.is_waiting {
+            NO_TIMEOUT
         } else {
-            self.course.idle
+            self.options.idle
         };
         let stopped = self.interaction.exchange.stopped();
-        let arrived = tokio::select! {
+        let received = tokio::select! {
             biased;
-            arrived = self.arriving(idle) => arrived,
+            received = self.receive(idle) => received,
             () = stopped => Ok(Some(Err(stopping()))),
         };
-        let event = match arrived {
+        let event = match received {
             Ok(Some(event)) => event,
-            Ok(None) if self.waits || self.after_message => return self.end_quietly().await,
-            Err(_) if is_whole => return self.end_quietly().await,
+            Ok(None) if self.is_waiting || self.after_message => return self.end_quietly().await,
+            Err(_) if is_complete => return self.end_quietly().await,
             Ok(None) => Err(self.unfinished()),
-            Err(_) => Err(self.silent()),
+            Err(_) => Err(self.idle_timeout()),
         };
         match event {
             Ok(payload) => {
                 let facts = ResultMetadata::of(&payload);
                 self.interaction.note(&facts);
-                if let Some(task) = (self.course.begins)(&payload) {
+                if let Some(task) = (self.options.started_task)(&payload) {
                     self.interaction.own(&task);
                 }
-                if self.is_of_another(&facts) {
+                if self.is_other_task(&facts) {
                     return Some(Ok(payload));
                 }
                 self.after_message = false;
                 self.has_task |= facts.state.is_some();
                 if facts.terminal && facts.state.is_none() {
                     self.held = Some(payload);
-                    return self.release().await;
+                    return self.release_held().await;
                 }
-                if !(self.course.ends)(&payload, &facts) {
-                    let waits = facts.state.map(TaskState::is_interrupted);
-                    self.waits = waits.unwrap_or(self.waits);
+                if !(self.options.is_last)(&payload, &facts) {
+                    let is_waiting = facts.state.map(TaskState::is_interrupted);
+                    self.is_waiting = is_waiting.unwrap_or(self.is_waiting);
                     return Some(Ok(payload));
                 }
                 let recorded = self.interaction.succeed();
@@ -182,8 +181,8 @@ impl Relay {
         }
     }
 
-    /// Lets the held message go: as the last event if the agent closes the stream right after it.
-    async fn release(&mut self) -> Option<Result<Payload, Failure>> {
+    /// Returns the held message, as the last event if the agent closes the stream right after it.
+    async fn release_held(&mut self) -> Option<Result<Payload, Failure>> {
         let next = timeout(CLOSE_WITHIN, self.events.next()).await;
         let message = Ok(self.held.take()?);
         match next {
@@ -198,41 +197,41 @@ impl Relay {
         Some(message)
     }
 
-    /// What comes next, unless the caller may not have it any more.
-    async fn arriving(
+    /// Waits for the next upstream event, and checks that the caller is still authorized.
+    async fn receive(
         &mut self,
         idle: Duration,
     ) -> Result<Option<Result<Payload, Failure>>, Elapsed> {
         let interaction = &mut self.interaction;
         let (activity, deadline) = (interaction.activity.as_ref(), Instant::now() + idle);
-        let arrived = match self.peeked.take() {
+        let received = match self.peeked.take() {
             Some(event) => Ok(Ok(Some(event))),
             None => tokio::select! {
                 biased;
-                arrived = until_idle(activity, deadline, idle, self.events.next()) => Ok(arrived),
+                received = until_idle(activity, deadline, idle, self.events.next()) => Ok(received),
                 revocation = interaction.reauthorization.revoked() => Err(revocation),
             },
         };
-        let checked = arrived.and_then(|arrived| {
+        let checked = received.and_then(|received| {
             interaction.reauthorization.check()?;
-            match arrived {
+            match received {
                 // The sidecar or cluster at the other end saw the change first.
                 Ok(Some(Err(failure))) if failure.kind == FailureKind::Denied => {
                     Err(failure.into())
                 }
-                arrived => Ok(arrived),
+                received => Ok(received),
             }
         });
         checked.unwrap_or_else(|revocation| Ok(Some(Err(interaction.revoke(revocation)))))
     }
 
-    /// Whether an event tells how another task is doing.
-    fn is_of_another(&mut self, facts: &ResultMetadata) -> bool {
+    /// Whether an event reports the state of a task other than the stream's.
+    fn is_other_task(&mut self, facts: &ResultMetadata) -> bool {
         let Some(task) = &facts.task_id else {
             return false;
         };
-        let own = self.course.task.get_or_insert_with(|| task.clone());
-        facts.state.is_some() && *own != *task
+        let stream_task = self.options.task.get_or_insert_with(|| task.clone());
+        facts.state.is_some() && *stream_task != *task
     }
 
     async fn end(
@@ -241,32 +240,32 @@ impl Relay {
         event: Result<Payload, Failure>,
     ) -> Option<Result<Payload, Failure>> {
         self.ended = true;
-        // The agent has nothing more to say to this caller: hang up.
+        // Closes the upstream connection.
         self.events = stream::empty().boxed();
         match recorded {
             Ok(place) => {
                 self.last = Some((place, event));
-                self.leave(place).await
+                self.send_last(place).await
             }
-            Err(lost) => Some(Err(lost)),
+            Err(failure) => Some(Err(failure)),
         }
     }
 
-    /// Ends without a last event, once the outcome cannot be lost.
+    /// Ends the stream without a final event, once the outcome is durable.
     async fn end_quietly(&mut self) -> Option<Result<Payload, Failure>> {
         self.ended = true;
-        let kept = match self.interaction.succeed() {
+        let durable = match self.interaction.succeed() {
             Ok(place) => self.interaction.kept(place).await,
-            Err(lost) => Err(lost),
+            Err(failure) => Err(failure),
         };
-        kept.err().map(Err)
+        durable.err().map(Err)
     }
 
-    /// Lets the last event go, once its outcome cannot be lost.
-    async fn leave(&mut self, place: LogPosition) -> Option<Result<Payload, Failure>> {
-        let kept = self.interaction.kept(place).await;
+    /// Returns the last event once its outcome is durable.
+    async fn send_last(&mut self, place: LogPosition) -> Option<Result<Payload, Failure>> {
+        let durable = self.interaction.kept(place).await;
         let (_, event) = self.last.take()?;
-        Some(kept.and(event))
+        Some(durable.and(event))
     }
 
     fn agent(&self) -> &str {
@@ -282,9 +281,9 @@ impl Relay {
             .hint("the task may still be running: check it with GetTask")
     }
 
-    fn silent(&self) -> Failure {
+    fn idle_timeout(&self) -> Failure {
         let agent = self.agent();
-        let seconds = self.course.idle.as_secs_f32();
+        let seconds = self.options.idle.as_secs_f32();
         let message =
             format!("timed out after {seconds} s waiting for the next event from `{agent}`");
         Failure::new(FailureKind::TimedOut, message)
@@ -294,15 +293,15 @@ impl Relay {
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        // Who goes to get the credentials, or to answer, has heard all there was.
-        if (self.waits || self.after_message) && self.interaction.is_open() {
+        // The response is complete, so a disconnect here is not a cancellation.
+        if (self.is_waiting || self.after_message) && self.interaction.is_open() {
             let _ = self.interaction.succeed();
         }
     }
 }
 
-/// The task that a message goes on with.
-fn continued(operation: &Operation) -> Option<String> {
+/// Returns the task that a message continues.
+fn continued_task(operation: &Operation) -> Option<String> {
     match operation {
         Operation::StreamMessage(message) => message.task_id.clone(),
         _ => None,

@@ -18,54 +18,55 @@ use std::future::ready;
 use std::sync::Arc;
 
 impl Exchange {
-    /// Subscribes at an agent that tells only of what comes after: the task itself is asked
-    /// for. The stream is opened before, so that nothing gets lost between the two.
+    /// Subscribes to an agent whose stream omits the current task, and fetches that with GetTask.
+    /// The stream is opened first, so that no event is lost in between.
     pub(super) async fn subscribe(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
-        (agent, task): (&Arc<Agent>, &TaskCall),
+        agent: &Arc<Agent>,
+        task: &TaskCall,
     ) -> Result<Done, Failure> {
-        let opened = match self.call_agent(it, who, call, agent).await {
-            // Its word for a task that has ended may be any: the task tells.
+        let opened = match self.call_agent(interaction, principal, call, agent).await {
+            // Agents use various errors for a finished task, so GetTask decides below.
             Err(failure) if failure.kind != FailureKind::Agent => return Err(failure),
             opened => opened,
         };
-        let about = CallContext {
-            trace: &it.trace,
+        let call_context = CallContext {
+            trace: &interaction.trace,
             extensions: call.extensions.as_deref(),
             activated: None,
-            who: Some(who),
-            deadline: self.deadline(it),
+            who: Some(principal),
+            deadline: self.deadline(interaction),
             activity: None,
             is_routed: false,
             origin: None,
         };
         let get = Operation::GetTask(task.clone());
-        let first = body_of_task(&self.tell(agent, &get, &about).await?);
-        began(call, &first)?;
+        let first = body_of_task(&self.tell(agent, &get, &call_context).await?);
+        check_task_not_finished(call, &first)?;
         let later = match opened? {
             Answer::Events(events) => events,
             Answer::Once(event) => stream::iter([Ok(event)]).boxed(),
         };
-        let later = unrepeated(&first, later);
-        let ending = self
-            .clone()
-            .ending(Arc::clone(agent), get, it.trace.clone());
-        let later = later.chain(stream::once(ending).filter_map(ready).map(Ok));
+        let later = without_repeated_task(&first, later);
+        let final_status =
+            self.clone()
+                .final_status(Arc::clone(agent), get, interaction.trace.clone());
+        let later = later.chain(stream::once(final_status).filter_map(ready).map(Ok));
         Ok(Done::Events(stream::iter([Ok(first)]).chain(later).boxed()))
     }
 
-    /// How a task has ended whose stream ended without a word, as the official server of 0.3
-    /// has it for one that is cancelled; none where it has not.
-    async fn ending(
+    /// Fetches the task's terminal status, if it has one, after the stream closes. The official
+    /// A2A 0.3 server closes the stream of a cancelled task without a final event.
+    async fn final_status(
         self,
         agent: Arc<Agent>,
         get: Operation,
         trace: TraceContext,
     ) -> Option<Payload> {
-        let about = CallContext {
+        let call_context = CallContext {
             trace: &trace,
             extensions: None,
             activated: None,
@@ -75,7 +76,7 @@ impl Exchange {
             is_routed: false,
             origin: None,
         };
-        let task = self.tell(&agent, &get, &about).await.ok()?;
+        let task = self.tell(&agent, &get, &call_context).await.ok()?;
         let empty = Payload::of(&serde_json::json!({}));
         let update = empty.amended(&[
             ("taskId", task.member("id")),
@@ -87,9 +88,9 @@ impl Exchange {
     }
 }
 
-/// An agent's events without the task that some begin with as well, if that tells no other
-/// state than `first`: the official client of A2A 0.3 takes a task only once.
-fn unrepeated(
+/// Drops a leading task event that repeats the state of `first`. The official A2A 0.3 client
+/// accepts the task only once.
+fn without_repeated_task(
     first: &Payload,
     events: BoxStream<'static, Result<Payload, Failure>>,
 ) -> BoxStream<'static, Result<Payload, Failure>> {
@@ -105,16 +106,17 @@ fn unrepeated(
 }
 
 /// Whether an agent's stream for this subscription begins without the task, as in A2A 0.3.
-pub(super) fn lacks_task(call: &Call, agent: &Agent) -> bool {
-    let came = upstream::dialect(&call.operation);
-    let interface = agent.card.interface_for(came);
-    interface.is_some_and(|to| matches!(to.dialect(), Dialect::Json03 | Dialect::Rest03))
+pub(super) fn omits_initial_task(call: &Call, agent: &Agent) -> bool {
+    let inbound_dialect = upstream::dialect(&call.operation);
+    let interface = agent.card.interface_for(inbound_dialect);
+    interface
+        .is_some_and(|interface| matches!(interface.dialect(), Dialect::Json03 | Dialect::Rest03))
 }
 
-/// Fails where a subscription begins with a task that had ended before.
-pub(super) fn began(call: &Call, first: &Payload) -> Result<(), Failure> {
-    let is_over = || first.member("task").is_some() && ResultMetadata::of(first).terminal;
-    if !matches!(call.operation, Operation::SubscribeToTask(_)) || !is_over() {
+/// Fails if the first event of a subscription is a finished task.
+pub(super) fn check_task_not_finished(call: &Call, first: &Payload) -> Result<(), Failure> {
+    let is_finished = || first.member("task").is_some() && ResultMetadata::of(first).terminal;
+    if !matches!(call.operation, Operation::SubscribeToTask(_)) || !is_finished() {
         return Ok(());
     }
     Err(Failure::new(

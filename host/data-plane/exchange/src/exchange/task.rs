@@ -3,7 +3,7 @@
 
 use super::interaction::Interaction;
 use super::message::no_streams;
-use super::subscription::lacks_task;
+use super::subscription::omits_initial_task;
 use super::{Done, Exchange};
 use crate::ownership::caller;
 use crate::ownership::conversations_with;
@@ -16,49 +16,55 @@ use std::sync::Arc;
 impl Exchange {
     pub(super) async fn task(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
-        asked: (&str, Action),
+        task_id: &str,
+        action: Action,
     ) -> Result<Done, Failure> {
-        let agent = self.runner(it, who, call, asked)?;
+        let agent = self.runner(interaction, principal, call, task_id, action)?;
         if call.operation.streams() && !agent.card.streaming {
             return Err(no_streams(&agent).hint("poll the task with GetTask"));
         }
-        self.intend(it).await?;
+        self.intend(interaction).await?;
         if let Operation::SubscribeToTask(task) = &call.operation
-            && lacks_task(call, &agent)
+            && omits_initial_task(call, &agent)
         {
-            return Box::pin(self.subscribe(it, who, call, (&agent, task))).await;
+            return Box::pin(self.subscribe(interaction, principal, call, &agent, task)).await;
         }
-        self.forward(it, who, call, &agent).await
+        self.forward(interaction, principal, call, &agent).await
     }
 
-    /// The agent that runs a task, if it is the caller's, who may do that to it.
+    /// Returns the agent that runs `task`, if the caller owns the task and may perform `action`.
     pub fn runner(
         &self,
-        it: &mut Interaction,
-        who: &Principal,
+        interaction: &mut Interaction,
+        principal: &Principal,
         call: &Call,
-        (task, action): (&str, Action),
+        task: &str,
+        action: Action,
     ) -> Result<Arc<Agent>, Failure> {
-        self.run_pre_route_rules(it, who, call)?;
+        self.run_pre_route_rules(interaction, principal, call)?;
         let agent = match &call.target {
             Target::Agent(name) => self.router.by_name(name)?.0,
-            Target::Mesh => self.owner_of(who, task)?,
+            Target::Mesh => self.owner_of(principal, task)?,
         };
-        it.target.clone_from(&agent.name);
-        self.authorize_agent(it, who, &agent, action)?;
-        self.screen_at(it, who, call, (&agent.name, None))?;
-        it.agent = Some(agent.name.clone());
-        self.check_owner(who, &agent, task)?;
-        it.processing.task = Some(task.to_owned());
+        interaction.target.clone_from(&agent.name);
+        self.authorize_agent(interaction, principal, &agent, action)?;
+        self.check_post_route_rules(interaction, principal, call, &agent.name, None)?;
+        interaction.agent = Some(agent.name.clone());
+        self.check_owner(principal, &agent, task)?;
+        interaction.processing.task = Some(task.to_owned());
         Ok(agent)
     }
 
     /// The one agent on which the caller owns this task.
-    pub(super) fn owner_of(&self, who: &Principal, task: &str) -> Result<Arc<Agent>, Failure> {
-        let agents = self.evidence.owners(&caller(who), task)?;
+    pub(super) fn owner_of(
+        &self,
+        principal: &Principal,
+        task: &str,
+    ) -> Result<Arc<Agent>, Failure> {
+        let agents = self.evidence.owners(&caller(principal), task)?;
         let directory = self.evidence.directory();
         match agents.as_slice() {
             [one] => directory.agent(one).cloned().ok_or_else(|| not_found(task)),
@@ -71,17 +77,17 @@ impl Exchange {
         }
     }
 
-    /// Fails for a conversation that others have with this agent: for the agent the mesh is
-    /// one client, and it could answer from what they said. One that nobody has is free.
+    /// Fails if another caller owns the conversation. The agent sees the mesh as one client, so it
+    /// could leak that caller's messages. Any caller may take an unowned conversation.
     pub(super) fn check_conversation(
         &self,
-        who: &Principal,
+        principal: &Principal,
         agent: &Agent,
         context: &str,
     ) -> Result<(), Failure> {
-        let with = conversations_with(&agent.name);
-        let owners = self.evidence.owners(&with, context)?;
-        if owners.is_empty() || owners.contains(&caller(who)) {
+        let key = conversations_with(&agent.name);
+        let owners = self.evidence.owners(&key, context)?;
+        if owners.is_empty() || owners.contains(&caller(principal)) {
             return Ok(());
         }
         let message = format!("conversation `{context}` not found");
@@ -92,11 +98,11 @@ impl Exchange {
     /// Fails as if the task did not exist when it is not the caller's.
     pub(super) fn check_owner(
         &self,
-        who: &Principal,
+        principal: &Principal,
         agent: &Agent,
         task: &str,
     ) -> Result<(), Failure> {
-        let owners = self.evidence.owners(&caller(who), task)?;
+        let owners = self.evidence.owners(&caller(principal), task)?;
         if owners.contains(&agent.name) {
             Ok(())
         } else {

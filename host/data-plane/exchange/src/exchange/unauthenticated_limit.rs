@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// So many are recorded at once: more than anybody mistypes in a row.
-const AT_ONCE: u32 = 100;
-/// After that one in this time: 86,400 a day, some 60 MB.
-const ONE_IN: Duration = Duration::from_secs(1);
+/// The burst size: more than a run of honest mistakes.
+const BURST: u32 = 100;
+/// The sustained rate is one per interval: 86,400 a day, about 60 MB.
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Limits how many refusals of unauthenticated callers are audited.
 pub(super) struct UnauthenticatedLimit {
-    began: Instant,
+    started: Instant,
     limiter: RateLimiter,
     left_out: AtomicU64,
 }
@@ -23,15 +23,15 @@ pub(super) struct UnauthenticatedLimit {
 impl UnauthenticatedLimit {
     pub fn new(now: Instant) -> Self {
         Self {
-            began: now,
-            limiter: RateLimiter::new(1, ONE_IN, AT_ONCE),
+            started: now,
+            limiter: RateLimiter::new(1, INTERVAL, BURST),
             left_out: AtomicU64::new(0),
         }
     }
 
     /// `Some` if this refusal is to be audited, with the number left out since the last one.
     pub fn record(&self, now: Instant) -> Option<u64> {
-        if self.limiter.take(now - self.began).is_err() {
+        if self.limiter.take(now - self.started).is_err() {
             self.left_out.fetch_add(1, Ordering::Relaxed);
             return None;
         }
@@ -44,15 +44,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_is_counted_and_the_next_record_tells_of_it() {
+    fn the_next_record_carries_the_count_of_skipped_refusals() {
         let start = Instant::now();
-        let strangers = UnauthenticatedLimit::new(start);
+        let unauthenticated_limit = UnauthenticatedLimit::new(start);
         let recorded = (0..1_000)
-            .filter(|_| strangers.record(start).is_some())
+            .filter(|_| unauthenticated_limit.record(start).is_some())
             .count();
         assert_eq!(recorded, 100);
-        assert_eq!(strangers.record(start + ONE_IN), Some(900));
-        assert_eq!(strangers.record(start + ONE_IN), None);
-        assert_eq!(strangers.record(start + ONE_IN * 2), Some(1));
+        assert_eq!(unauthenticated_limit.record(start + INTERVAL), Some(900));
+        assert_eq!(unauthenticated_limit.record(start + INTERVAL), None);
+        assert_eq!(unauthenticated_limit.record(start + INTERVAL * 2), Some(1));
     }
 }

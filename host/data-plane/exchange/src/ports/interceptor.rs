@@ -9,9 +9,9 @@ use std::time::Duration;
 
 /// A request that reflexes may see.
 pub struct InterceptedCall<'a> {
-    /// Who asks.
+    /// The caller.
     pub who: &'a Principal,
-    /// What is asked.
+    /// The decoded request.
     pub call: &'a Call,
     /// The reflexes that led to it.
     pub lineage: &'a Lineage,
@@ -19,16 +19,16 @@ pub struct InterceptedCall<'a> {
     pub event: &'a str,
 }
 
-/// What the reflexes say of a request.
+/// The combined result of the pre-route reflexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// Where it is led, and by which reflex; the first one has the say.
+    /// The first route override.
     pub led: Option<RouteOverride>,
-    /// Why it is refused, and by which reflex.
+    /// The denial, if a reflex refused the request.
     pub refused: Option<RuleDenial>,
 }
 
-/// A reflex leads a request to an agent.
+/// A reflex's choice of agent for a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouteOverride {
     /// The reflex.
@@ -37,16 +37,16 @@ pub struct RouteOverride {
     pub agent: String,
 }
 
-/// A reflex refuses a request.
+/// A reflex's denial of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleDenial {
     /// The reflex.
     pub reflex: Arc<str>,
-    /// What the caller is told.
+    /// The message for the caller.
     pub reason: String,
 }
 
-/// A request is held back.
+/// A request exceeded a reflex's rate limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Throttled {
     /// The reflex whose limit it is.
@@ -58,18 +58,18 @@ pub struct Throttled {
 /// Runs request rules.
 pub trait Interceptor: Send + Sync {
     /// Runs the rules that see a request before it is routed.
-    fn run_pre_route_rules(&self, seen: &InterceptedCall<'_>) -> Verdict;
+    fn run_pre_route_rules(&self, call: &InterceptedCall<'_>) -> Verdict;
 
     /// Runs the rules that guard `agent`, or that waited for the skill, after routing.
     fn run_post_route_rules(
         &self,
-        seen: &InterceptedCall<'_>,
+        call: &InterceptedCall<'_>,
         agent: &str,
         skill: Option<String>,
     ) -> Option<RuleDenial>;
 
     /// Whether a rule needs to know which skill of `agent` the request is for.
-    fn needs_skill(&self, who: &Principal, call: &Call, agent: &str) -> bool;
+    fn needs_skill(&self, principal: &Principal, call: &Call, agent: &str) -> bool;
 
     /// Counts a request against the rate limits that rules have set.
     ///

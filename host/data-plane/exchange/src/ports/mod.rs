@@ -27,13 +27,13 @@ use kgents_types::{Failure, Payload};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Who is calling?
+/// Authenticates callers.
 pub trait Identity: Send + Sync {
     /// The principal behind a token, or the anonymous one where the operator
     /// allows it.
     ///
     /// # Errors
-    /// `Unauthenticated`; `Unavailable` where that cannot be told yet.
+    /// `Unauthenticated`; `Unavailable` if the token cannot be verified yet.
     fn identify(&self, token: Option<&str>, now_ms: u64) -> Result<Principal, Failure>;
 
     /// The JWKS that verifies the tokens this mesh issues; `None` if it issues none.
@@ -42,29 +42,26 @@ pub trait Identity: Send + Sync {
     }
 }
 
-/// Where could it go? What the router asks for, rung by rung, and the agents
-/// themselves. It gathers and decides nothing.
+/// The data that routing reads: agents, query embeddings, task owners and conversations. It
+/// makes no decisions.
 pub trait Catalog: Send + Sync {
-    /// The agents at one revision: exact names, search, and the agents. One
-    /// interaction looks at one of these from beginning to end.
+    /// Returns an immutable snapshot of the agents.
     fn directory(&self) -> Arc<Directory>;
 
-    /// The vector of a question; takes milliseconds of a core, or waits for an
-    /// endpoint. None without an encoder, and when it fails: words alone decide by
-    /// then.
+    /// Embeds a query. Blocks for milliseconds of CPU, or on a remote encoder. There is no vector
+    /// if the encoder is absent or fails, and routing is then lexical only.
     fn question(&self, text: &str) -> QueryEmbedding;
 
-    /// Whether there is an encoder, so that a question's vector takes its time.
+    /// Whether there is an encoder, in which case [`Self::question`] blocks.
     fn has_encoder(&self) -> bool;
 
-    /// Why the encoder gives no vectors as far as is known, without asking it; none where there
-    /// is no encoder.
+    /// The encoder's last known failure, without calling it; `None` if there is no encoder.
     fn encoder_failure(&self) -> Option<&'static str>;
 
     /// Name of the encoder, if there is one.
     fn encoder(&self) -> Option<&str>;
 
-    /// Name of the agent that takes what nobody else takes, if one is set.
+    /// The agent that gets requests that match no other agent, if one is set.
     fn fallback(&self) -> Option<&str>;
 
     /// The agents on which `caller` owns a task of this id.
@@ -73,36 +70,33 @@ pub trait Catalog: Send + Sync {
     /// `Unavailable` when that cannot be read.
     fn owners(&self, caller: &str, task: &str) -> Result<Vec<String>, Failure>;
 
-    /// All tasks of `caller`, by their agents. Blocks for as long as there are tasks.
+    /// Returns all tasks of `caller`, by agent. Blocks, in proportion to their number.
     ///
     /// # Errors
     /// `Unavailable` when that cannot be read.
     fn owned(&self, caller: &str) -> Result<Owned, Failure>;
 
-    /// Notes whose a task is, for follow-ups. True when that is news, which
-    /// the trail still has to carry.
+    /// Records an owner in memory. Returns true if the record is new and must still be written to
+    /// the audit log.
     fn own(&self, owner: &TaskOwner) -> bool;
 
-    /// The agent that answered `caller` last in the conversation `context`, as far
-    /// as it is remembered.
+    /// The agent that last answered `caller` in the conversation `context`, if still remembered.
     fn holder(&self, caller: &str, context: &str) -> Option<String>;
 
     /// Notes that `agent` answered `caller` in the conversation `context`.
     fn answered(&self, caller: &str, context: &str, agent: &str);
 
-    /// Notes that a question of `caller` left the conversation `context` for nobody: the
-    /// next one is anybody's.
+    /// Forgets the agent of the conversation `context`, so that the next message is routed afresh.
     fn ended(&self, caller: &str, context: &str);
 }
 
-/// Who pays for a call, and how much may it cost?
+/// Determines the account and the amount to reserve for a call.
 ///
-/// It quotes and changes nothing: what it quotes is set aside by
-/// [`Audit::intend`] and settled by [`Audit::conclude`], so that the ledger and
-/// the log cannot tell different stories, and no call waits for two commits.
+/// It changes no state. [`Audit::intend`] makes the reservation and [`Audit::conclude`] settles
+/// it, so the ledger and the log always agree, and no call waits for two commits.
 pub trait Budget: Send + Sync {
-    /// What has to be set aside before this caller may call that agent.
-    fn quote(&self, who: &Principal, agent: &Agent) -> Reservation;
+    /// Returns the reservation for a call of `agent`.
+    fn quote(&self, principal: &Principal, agent: &Agent) -> Reservation;
 
     /// After a reservation was refused: asks for more tokens, where they are leased. Resolves to
     /// whether trying again may help.
@@ -111,14 +105,14 @@ pub trait Budget: Send + Sync {
     }
 }
 
-/// Tokens set aside for one interaction.
+/// Tokens reserved for one interaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
-    /// Who pays.
+    /// The account to charge.
     pub account: String,
-    /// Who uses them.
+    /// The caller that uses the tokens.
     pub consumer: String,
-    /// How many.
+    /// The number of tokens.
     pub tokens: u64,
     /// Their price at most, in millionths of the currency.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -132,11 +126,11 @@ fn is_zero(value: &u64) -> bool {
     *value == 0
 }
 
-/// What an interaction changes beside the log; applied with its outcome, and
-/// again when the log is replayed.
+/// The state changes of an interaction. They are applied with its outcome, and again when the
+/// log is replayed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Effects {
-    /// Tokens that were used; settles what the intent had set aside.
+    /// The tokens used, which settle the reservation.
     pub used: u64,
     /// A task that began.
     pub task: Option<TaskOwner>,
@@ -144,12 +138,12 @@ pub struct Effects {
     pub conversations: Vec<TaskOwner>,
 }
 
-/// Place of a record in the log.
+/// The position of a record in the audit log.
 pub type LogPosition = kgents_audit::Position;
 
-/// Leaves the trail, and applies what rides on it.
+/// Writes the audit log, and applies the reservations and effects that its records carry.
 pub trait Audit: Send + Sync {
-    /// Writes that something is about to be done, with what it reserves.
+    /// Appends the intent of a call and makes its reservation.
     ///
     /// # Errors
     /// `BudgetExhausted` when the reservation is not covered, `Unavailable`
@@ -160,23 +154,21 @@ pub trait Audit: Send + Sync {
         reserve: Option<Reservation>,
     ) -> Result<LogPosition, Failure>;
 
-    /// Writes how it ended, settles what its intent had set aside, and applies
-    /// its effects. More than was set aside is charged in full.
+    /// Appends the outcome, settles the reservation and applies the effects. Usage above the
+    /// reservation is charged in full.
     ///
     /// # Errors
-    /// `Unavailable` when the log cannot take it; the effects hold nevertheless,
-    /// since what is done is done.
+    /// `Unavailable` when the append fails. The effects still apply, since the call has happened.
     fn conclude(
         &self,
         event: kgents_audit::AgentAuditEvent,
         effects: Effects,
     ) -> Result<LogPosition, Failure>;
 
-    /// Resolves when the record cannot be lost any more.
+    /// Resolves when the record at `position` is durable.
     fn durable(&self, place: LogPosition) -> BoxFuture<'_, Result<(), Failure>>;
 
-    /// Whether the last records could not be written: then nothing is done any
-    /// more whose intent is not durable first.
+    /// Whether the latest writes failed. Every call must then wait for its intent to be durable.
     fn is_failing(&self) -> bool;
 
     /// The keyed hash of what was sent, `hmac-sha256:` and hexadecimal digits.

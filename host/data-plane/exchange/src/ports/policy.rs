@@ -5,28 +5,28 @@ use kgents_directory::Agent;
 use kgents_types::Failure;
 use std::sync::Arc;
 
-/// What someone wants to do, as policies name it. A closed list.
+/// An action in policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
     /// See that an agent exists.
     List,
     /// Be routed to an agent.
     Route,
-    /// Ask the mesh a question without naming who answers.
+    /// Send a message without naming an agent.
     Ask,
     /// Send an agent messages.
     Invoke,
-    /// Read an own task.
+    /// Read one of the caller's tasks.
     ReadTask,
-    /// Cancel an own task.
+    /// Cancel one of the caller's tasks.
     CancelTask,
     /// Add or replace an agent.
     Register,
-    /// Take an agent out.
+    /// Remove an agent.
     Remove,
     /// Offer an agent to other clusters.
     Export,
-    /// Take in an agent of another cluster.
+    /// Import an agent from another cluster.
     Import,
     /// Read an account.
     Balance,
@@ -34,27 +34,27 @@ pub enum Action {
     Allocate,
     /// Charge an account.
     Settle,
-    /// Read who used most.
+    /// List the largest consumers of tokens.
     TopConsumers,
     /// Emit a pheromone.
     Emit,
     /// Sense pheromones.
     Sense,
-    /// Say who should answer what, and read what others said.
+    /// Give and read routing feedback.
     Teach,
-    /// Take back what somebody else said.
+    /// Undo another caller's feedback.
     Overrule,
-    /// Read how the mesh is doing.
+    /// Read the mesh's status.
     Observe,
-    /// As a reflex: lead requests to an agent.
+    /// As a reflex: route requests to an agent.
     Lead,
-    /// As a reflex: refuse requests, or let them pass unseen by further reflexes.
+    /// As a reflex: deny requests, or let them skip the remaining reflexes.
     Screen,
-    /// As a reflex: hold requests back.
+    /// As a reflex: rate-limit requests.
     Limit,
     /// As a reflex: set an agent's health.
     Mark,
-    /// As a reflex: write into the log, and count.
+    /// As a reflex: write log lines and metrics.
     Report,
     /// As a reflex: record a Kubernetes Event on an agent's AgentCard.
     RecordEvent,
@@ -79,7 +79,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// All of them.
+    /// Every action.
     pub const ALL: &[Self] = &[
         Self::List,
         Self::Route,
@@ -158,7 +158,7 @@ impl Action {
     }
 }
 
-/// What an action is done to.
+/// The resource of a policy request.
 #[derive(Clone, Debug)]
 pub enum Resource<'a> {
     /// A registered agent.
@@ -173,25 +173,25 @@ pub enum Resource<'a> {
     Mesh,
 }
 
-/// One question to the policies.
+/// One authorization request.
 #[derive(Clone, Debug)]
 pub struct PolicyRequest<'a> {
-    /// What.
+    /// The action to authorize.
     pub action: Action,
-    /// To what.
+    /// The resource acted on.
     pub resource: Resource<'a>,
     /// How many tokens, for actions on accounts.
     pub tokens: Option<u64>,
     /// A pheromone's target, a proposal's, or the model of `infer`.
     pub target: Option<&'a str>,
-    /// How strong a pheromone is meant to be, 0 to 100.
+    /// The intensity of an emitted pheromone, 0 to 100.
     pub intensity_percent: Option<u8>,
     /// How many pods, for `scale`.
     pub replicas: Option<u16>,
 }
 
 impl<'a> PolicyRequest<'a> {
-    /// An action on a resource, without more.
+    /// A request without context attributes.
     pub const fn new(action: Action, resource: Resource<'a>) -> Self {
         Self {
             action,
@@ -211,8 +211,8 @@ impl<'a> PolicyRequest<'a> {
         }
     }
 
-    /// Emitting a pheromone for `target`, or for everybody; what is not a number from 0
-    /// to 1 is refused by the decider.
+    /// A request to emit a pheromone, optionally for one `target`. `intensity` is clamped here;
+    /// the pheromone decider rejects values outside 0 to 1.
     pub fn emit(kind: &'a str, target: Option<&'a str>, intensity: Option<f64>) -> Self {
         let percent = intensity.unwrap_or(1.0).clamp(0.0, 1.0) * 100.0;
         Self {
@@ -223,10 +223,10 @@ impl<'a> PolicyRequest<'a> {
     }
 }
 
-/// The policies' answer.
+/// The result of a [`PolicyRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct PolicyDecision {
-    /// Whether it may be.
+    /// Whether the action is permitted.
     pub allowed: bool,
     /// The deciding policy, or `default-deny`.
     pub policy: Arc<str>,
@@ -234,12 +234,12 @@ pub struct PolicyDecision {
     pub checked: Arc<[Arc<str>]>,
     /// Whether one of them has `@audit`, so that the intent must be durable first.
     pub audit_required: bool,
-    /// The decision with the `@shadow` policies in force, if it differs.
+    /// The decision if the `@shadow` policies were enforced, if it differs.
     pub shadow: Option<Arc<kgents_audit::Shadow>>,
 }
 
 impl PolicyDecision {
-    /// The answer where no policy was asked: nothing is allowed by that.
+    /// The default denial, for when no policy was evaluated.
     pub fn none() -> Self {
         Self {
             allowed: false,
@@ -256,22 +256,21 @@ impl PolicyDecision {
     }
 }
 
-/// May they?
+/// Authorizes actions.
 pub trait Policy: Send + Sync {
-    /// One answer per question, in order.
+    /// Returns one decision per request, in order.
     ///
     /// # Errors
-    /// `Unavailable` when the decider failed; that allows nothing.
+    /// `Unavailable` when the decider fails. Treat that as a denial.
     fn judge(
         &self,
-        who: &Principal,
-        asks: &[PolicyRequest<'_>],
+        principal: &Principal,
+        requests: &[PolicyRequest<'_>],
     ) -> Result<Vec<PolicyDecision>, Failure>;
 
-    /// Number of the policies in force, for caches.
+    /// The version of the active policy set, for in-process caches.
     fn generation(&self) -> u64;
 
-    /// Digest of the policies in force, for caches that outlive this process or
-    /// meet those of others: of what they say.
+    /// A hash of the active policies' content, for persistent or shared caches.
     fn digest(&self) -> [u8; 32];
 }

@@ -6,30 +6,29 @@ use kgents_directory::Agent;
 use kgents_types::Failure;
 use std::sync::Arc;
 
-/// What somebody wants to know.
+/// The input of a routing decision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RouteRequest<'a> {
-    /// Their words.
+    /// The text to route by.
     pub text: &'a str,
-    /// The conversation that the words belong to, if any.
+    /// The conversation that the text belongs to, if any.
     pub context: Option<&'a str>,
-    /// Where a rule leads the request, if one does.
+    /// A reflex's route override, if any.
     pub rule: Option<Rule<'a>>,
-    /// Whether to tell what every rung says, and not the first that decides alone.
+    /// Whether to report the result of every stage, not only of the one that decides.
     pub explain: bool,
-    /// Name of the audit event under which history keeps it; empty: it does not.
+    /// The audit event under which the routing history stores the decision; empty to skip that.
     pub event: &'a str,
     /// An agent to leave out. Such a decision is not cached.
     pub without: Option<&'a str>,
 }
 
-/// A rule that leads a request to an agent; whether the caller may go there is asked
-/// like of any other.
+/// A reflex's route override. Policy still decides whether the caller may use the agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rule<'a> {
     /// The rule's name.
     pub name: &'a str,
-    /// The agent's.
+    /// The agent to route to.
     pub agent: &'a str,
 }
 
@@ -68,19 +67,18 @@ pub trait Router: Send + Sync {
     /// `UnknownAgent`; `Unavailable` when the decider fails.
     fn by_name(&self, name: &str) -> Result<(Arc<Agent>, &'static str, f32), Failure>;
 
-    /// Routes a request by its text, among the agents that `who` may call.
+    /// Routes a request by its text, among the agents that `principal` may call.
     ///
     /// # Errors
     /// `Unavailable` when a decider fails.
     fn route<'a>(
         self: Arc<Self>,
-        who: &'a Principal,
-        asking: &'a RouteRequest<'a>,
+        principal: &'a Principal,
+        request: &'a RouteRequest<'a>,
     ) -> BoxFuture<'a, Result<Route, Failure>>;
 }
 
-/// A confidence to four digits: what is beyond means nothing, and a number of
-/// 32 bits written with 64 shows digits that nobody computed.
+/// Rounds a confidence to four digits, so that widening to `f64` adds no spurious ones.
 pub fn rounded(confidence: f32) -> f64 {
     (f64::from(confidence) * 10_000.0).round() / 10_000.0
 }

@@ -10,34 +10,33 @@ use kgents_types::{Failure, Operation, Payload, PushTarget};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// What an agent answers.
+/// An agent's response.
 pub enum Answer {
-    /// Once.
+    /// A single result.
     Once(Payload),
-    /// Event by event.
+    /// A stream of events.
     Events(BoxStream<'static, Result<Payload, Failure>>),
 }
 
-/// What travels with an operation.
+/// The metadata of an upstream call.
 #[derive(Clone, Copy, Debug)]
 pub struct CallContext<'a> {
     /// The trace it belongs to.
     pub trace: &'a TraceContext,
     /// The `A2A-Extensions` the caller wants.
     pub extensions: Option<&'a str>,
-    /// Takes those that the agent says it used; none where nobody is told.
+    /// Receives the extensions that the agent activated; `None` to ignore them.
     pub activated: Option<&'a OnceLock<String>>,
-    /// Who asks, for agents of which each caller has a session of its own.
+    /// The caller, for servers that keep one session per caller.
     pub who: Option<&'a Principal>,
-    /// When the caller is told that it took too long: nobody waits for an
-    /// answer after that. For a stream, for its first event. For a message to an
-    /// agent, when that is heard out no more, whoever waits.
+    /// The deadline for the response or the first stream event. For a unary message it is later
+    /// than the caller's timeout, since the call continues detached.
     pub deadline: tokio::time::Instant,
     /// Records the keep-alive comments of a stream.
     pub activity: Option<&'a Activity>,
     /// Whether the router chose the agent, not the caller.
     pub is_routed: bool,
-    /// The request behind it; none for what the mesh asks by itself.
+    /// The inbound request that caused the call; `None` for the mesh's own calls.
     pub origin: Option<CallOrigin<'a>>,
 }
 
@@ -65,8 +64,8 @@ pub struct ServerStatus {
 
 /// Calls agents.
 pub trait Upstream: Send + Sync {
-    /// Sends an operation to an agent's registered interface. Dropping what it
-    /// returns, or the stream that comes, hangs up.
+    /// Sends an operation to an agent's registered interface. Dropping the future or the stream
+    /// cancels the call.
     ///
     /// # Errors
     /// What the agent answered, `Unreachable`, `TimedOut`,
@@ -75,11 +74,11 @@ pub trait Upstream: Send + Sync {
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,
-        about: &'a CallContext<'a>,
+        call_context: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>>;
 
-    /// Whether an interface may be called at all, as far as its URL tells: names
-    /// are resolved, and judged, when they are called.
+    /// Checks `url` against the egress allowlist. Host names are resolved and checked later, on
+    /// connect.
     ///
     /// # Errors
     /// `Refused`, naming the address.
@@ -88,37 +87,37 @@ pub trait Upstream: Send + Sync {
     /// Fetches the JSON at exactly this URL, such as a key set.
     fn fetch_card<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Payload, Failure>>;
 
-    /// Fetches an agent card by its URL or its agent's base URL, unless it is the one known.
+    /// Fetches an agent card by its URL or its agent's base URL, unless it matches `known`.
     fn fetch_newer<'a>(&'a self, url: &'a str, known: &'a Freshness) -> BoxFuture<'a, Newer>;
 
-    /// Asks a server of the Model Context Protocol what it is, and gives a card for it.
+    /// Queries an MCP server and builds an agent card for it.
     fn fetch_server<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Payload, Failure>>;
 
-    /// What such a server offered when it was last read: `kgents_mcp`'s `Offer`.
+    /// The cached tools, prompts and resources of an MCP server: `kgents_mcp`'s `Offer`.
     fn offer(&self, agent: &Agent) -> Option<Payload>;
 
-    /// How listing such a server's tools went.
+    /// The result of the last attempt to list an MCP server's tools.
     fn server_status(&self, _agent: &Agent) -> ServerStatus {
         ServerStatus::default()
     }
 
-    /// A number that grows each time that a server is found to offer something else.
+    /// A counter that grows whenever any MCP server's offer changes.
     fn offers(&self) -> u64;
 
-    /// Resolves when a server tells that it offers something else; never where it tells nothing.
+    /// Resolves when the MCP server sends a list-changed notification.
     fn offer_changed<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, ()>;
 
-    /// Reads what it offers.
+    /// Fetches an MCP server's tools, prompts and resources.
     fn read_offer<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, Result<Payload, Failure>>;
 
-    /// Forgets such servers, and ends their sessions, but for those that these agents are.
+    /// Drops every MCP server that is not in `agents`, and closes its sessions.
     fn keep_servers(&self, agents: &[Arc<Agent>]);
 
-    /// Ends the sessions with such servers of a client that is gone: `kgents_mcp`'s
+    /// Closes the upstream MCP sessions of a disconnected client. See `kgents_mcp`'s
     /// `Service::release`.
     fn release(&self, session: &str);
 
-    /// Ends such servers that are processes of the mesh, and waits for that.
+    /// Stops the MCP servers that are child processes, and waits for them to exit.
     fn close_servers(&self) -> BoxFuture<'_, ()>;
 }
 
@@ -131,9 +130,9 @@ pub trait SvidIssuer: Send + Sync {
     fn svid_for(&self, agent: &str, ttl: Duration, now_ms: u64) -> Result<String, String>;
 }
 
-/// Posts to addresses that callers named.
+/// Posts push notifications to callers' webhooks.
 pub trait WebhookSender: Send + Sync {
-    /// Whether a URL may be notified, as far as it tells by itself.
+    /// Validates a webhook URL without resolving it.
     ///
     /// # Errors
     /// `InvalidParams`, with what is wrong about it.
@@ -150,14 +149,14 @@ pub trait WebhookSender: Send + Sync {
     ) -> BoxFuture<'a, Result<(), DeliveryError>>;
 }
 
-/// Why an event was not taken.
+/// Why a push notification was not delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeliveryError {
-    /// The mesh may not call there: not tried again.
+    /// The egress rules forbid the address. Not retried.
     Forbidden,
-    /// Whoever is there does not want it: not tried again.
+    /// The webhook rejected the event. Not retried.
     Refused,
-    /// Nobody is there, or not able now.
+    /// The webhook is unreachable or temporarily failing.
     Unreachable,
 }
 

@@ -63,11 +63,11 @@ mod tests {
     use super::*;
 
     const FAILURES: u32 = 3;
-    const REST: Duration = Duration::from_secs(10);
+    const COOLDOWN: Duration = Duration::from_secs(10);
 
     #[test]
-    fn three_failures_in_a_row_are_followed_by_a_rest() {
-        let (mut breaker, start) = (CircuitBreaker::new(FAILURES, REST), Instant::now());
+    fn three_consecutive_failures_open_the_breaker() {
+        let (mut breaker, start) = (CircuitBreaker::new(FAILURES, COOLDOWN), Instant::now());
         for _ in 0..2 {
             breaker.failed(start);
             breaker.failed(start);
@@ -78,20 +78,20 @@ mod tests {
             breaker.failed(start);
         });
         assert!(!breaker.try_call(start));
-        assert!(!breaker.try_call(start + REST - Duration::from_millis(1)));
+        assert!(!breaker.try_call(start + COOLDOWN - Duration::from_millis(1)));
     }
 
     #[test]
-    fn after_a_rest_one_question_goes_first() {
-        let (mut breaker, start) = (CircuitBreaker::new(FAILURES, REST), Instant::now());
+    fn one_trial_call_is_admitted_after_the_cooldown() {
+        let (mut breaker, start) = (CircuitBreaker::new(FAILURES, COOLDOWN), Instant::now());
         (0..FAILURES).for_each(|_| {
             breaker.failed(start);
         });
-        let later = start + REST;
+        let later = start + COOLDOWN;
         assert!(breaker.try_call(later) && !breaker.try_call(later));
         breaker.failed(later);
         assert!(!breaker.try_call(later));
-        let again = later + REST;
+        let again = later + COOLDOWN;
         assert!(breaker.try_call(again));
         breaker.succeeded();
         assert!(breaker.try_call(again) && breaker.try_call(again));
@@ -99,12 +99,12 @@ mod tests {
 
     #[test]
     fn an_outage_and_the_recovery_are_each_reported_once() {
-        let (mut breaker, start) = (CircuitBreaker::new(1, REST), Instant::now());
+        let (mut breaker, start) = (CircuitBreaker::new(1, COOLDOWN), Instant::now());
         assert!(breaker.is_closed(start) && !breaker.succeeded());
         assert!(breaker.failed(start) && !breaker.failed(start));
-        assert!(!breaker.is_closed(start + REST / 2));
-        assert!(breaker.is_closed(start + REST));
+        assert!(!breaker.is_closed(start + COOLDOWN / 2));
+        assert!(breaker.is_closed(start + COOLDOWN));
         assert!(breaker.succeeded() && !breaker.succeeded());
-        assert!(breaker.failed(start + REST));
+        assert!(breaker.failed(start + COOLDOWN));
     }
 }

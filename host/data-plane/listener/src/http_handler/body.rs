@@ -1,50 +1,50 @@
 //! Reads request bodies, within a limit.
 
-use Unread::{Broken, TooLong};
+use BodyError::{Broken, TooLong};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use kgents_a2a::ingress;
 
 /// Why a body was not read.
-pub(super) enum Unread {
+pub(super) enum BodyError {
     TooLong,
     Broken,
 }
 
 /// The whole body, if it has at most `max` bytes. A body of one frame is not
 /// copied.
-pub(super) async fn within(body: &mut Incoming, max: usize) -> Result<Bytes, Unread> {
+pub(super) async fn read_limited(body: &mut Incoming, max: usize) -> Result<Bytes, BodyError> {
     let mut first = Bytes::new();
-    let mut whole = BytesMut::new();
+    let mut buffer = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame.map_err(|_| Broken)?.into_data() else {
             continue;
         };
-        if first.len() + whole.len() + data.len() > max {
+        if first.len() + buffer.len() + data.len() > max {
             return Err(TooLong);
         }
-        if first.is_empty() && whole.is_empty() {
+        if first.is_empty() && buffer.is_empty() {
             first = data;
         } else {
-            whole.extend_from_slice(&std::mem::take(&mut first));
-            whole.extend_from_slice(&data);
+            buffer.extend_from_slice(&std::mem::take(&mut first));
+            buffer.extend_from_slice(&data);
         }
     }
-    Ok(if whole.is_empty() {
+    Ok(if buffer.is_empty() {
         first
     } else {
-        whole.freeze()
+        buffer.freeze()
     })
 }
 
-/// Reads on and throws away.
+/// Discards the rest of the body, up to `DRAIN_BYTES_MAX`.
 pub(super) async fn drain(body: &mut Incoming) {
-    let mut left = ingress::DRAIN_BYTES_MAX;
+    let mut remaining = ingress::DRAIN_BYTES_MAX;
     while let Some(Ok(frame)) = body.frame().await {
         let bytes = frame.data_ref().map_or(0, Bytes::len);
-        left = match left.checked_sub(bytes) {
-            Some(left) => left,
+        remaining = match remaining.checked_sub(bytes) {
+            Some(remaining) => remaining,
             None => return,
         };
     }

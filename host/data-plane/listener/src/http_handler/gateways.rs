@@ -3,8 +3,8 @@
 //! `spiffe://<trust domain>/gateways/<name>` may call it. The original caller's token travels
 //! inside and is verified here.
 
-use super::{Body, HttpHandler, elsewhere, refused, streamed, text, whole};
-use crate::heartbeat::beating;
+use super::{Body, HttpHandler, gateway_required, refused, streamed, text, whole};
+use crate::heartbeat::with_heartbeats;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -35,41 +35,38 @@ pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Respon
         Ok(body) => body,
         Err(failure) => return refused(&failure),
     };
-    let carried = match ExchangeRequest::read(&body) {
-        Ok(carried) => carried,
+    let decoded = match ExchangeRequest::read(&body) {
+        Ok(decoded) => decoded,
         Err(failure) => return refused(&failure),
     };
-    let arrival = InboundCall {
+    let inbound = InboundCall {
         peer: None,
-        call: Ok(carried.call),
-        token: carried.token,
-        base_url: carried.base_url.into(),
+        call: Ok(decoded.call),
+        token: decoded.token,
+        base_url: decoded.base_url.into(),
     };
     let exchange = handler.exchange.clone();
-    respond(async move { exchange.run(arrival).await }, HEARTBEAT_AFTER).await
+    respond(async move { exchange.run(inbound).await }, HEARTBEAT_AFTER).await
 }
 
-/// A request as its caller sent it, where a gateway passed it on unread; one that came by
-/// itself is that already, and refused where callers have another front door.
-///
-/// # Errors
-/// The refusal.
-pub fn unpacked(
+/// Restores the caller's original request if a gateway passed it through. A direct request is
+/// returned unchanged, unless the mesh serves only gateways. `Err` holds the refusal.
+pub fn unwrap_passthrough(
     handler: &HttpHandler,
     mut request: Request<Incoming>,
 ) -> Result<Request<Incoming>, Box<Response<Body>>> {
     if !request.headers().contains_key(passthrough::GATEWAY) {
         return match handler.gateway_only {
-            true => Err(Box::new(refused(&elsewhere()))),
+            true => Err(Box::new(refused(&gateway_required()))),
             false => Ok(request),
         };
     }
     let token = bearer_in(request.headers(), passthrough::GATEWAY);
     if let Err(failure) = admit(handler, token.as_deref()) {
         let mut response = refused(&failure);
-        // Tells the gateway that this is about itself, and not for its caller.
-        let no = HeaderValue::from_static("refused");
-        response.headers_mut().insert(passthrough::GATEWAY, no);
+        // Marks the refusal as being about the gateway's token, not the caller's.
+        let marker = HeaderValue::from_static("refused");
+        response.headers_mut().insert(passthrough::GATEWAY, marker);
         return Err(Box::new(response));
     }
     passthrough::arrived(request.headers_mut());
@@ -85,25 +82,25 @@ pub fn is_from_gateway(handler: &HttpHandler, headers: &http::HeaderMap) -> bool
 
 fn admit(handler: &HttpHandler, token: Option<&str>) -> Result<(), Failure> {
     let now = handler.exchange.clock.now_ms();
-    let who = handler.exchange.identity.identify(token, now)?;
-    if who.kind() == PrincipalKind::Gateway {
+    let principal = handler.exchange.identity.identify(token, now)?;
+    if principal.kind() == PrincipalKind::Gateway {
         return Ok(());
     }
     Err(Failure::new(
         FailureKind::Denied,
-        format!("`{}` is not a gateway", who.name()),
+        format!("`{}` is not a gateway", principal.name()),
     )
     .hint("this needs a gateway token: kgents token --gateway NAME"))
 }
 
-/// Answers with what the exchange replies, in lines.
+/// Sends the exchange's reply in the line format of `exchange_wire`.
 pub async fn respond_in_lines(
     running: impl Future<Output = Reply> + Send + 'static,
 ) -> Response<Body> {
     respond(running, HEARTBEAT_AFTER).await
 }
 
-/// An agent's answer in lines, for a call that did not pass the exchange here.
+/// Encodes an agent's response in the line format, for a call that bypassed the exchange.
 pub fn answer_lines(head: ReplyHead, answer: Result<Answer, Failure>) -> Response<Body> {
     let result = match answer {
         Ok(Answer::Once(payload)) => Ok(payload),
@@ -125,26 +122,32 @@ fn whole_lines(head: ReplyHead, result: Result<Payload, Failure>) -> Response<Bo
     whole(&ReplyHead::default(), encoded)
 }
 
-/// Answers with what `running` comes to. What is there soon leaves in one piece;
-/// whoever waits longer than `after` is told by heartbeats that it is worked on.
+/// Sends the reply of `running`. A unary reply within `after` goes out as one body; otherwise
+/// the response is streamed, with heartbeats.
 async fn respond(
     running: impl Future<Output = Reply> + Send + 'static,
     after: Duration,
 ) -> Response<Body> {
     let mut running = Box::pin(running);
-    let beat = || Line::Heartbeat.encode();
-    let none = ReplyHead::default();
+    let heartbeat = || Line::Heartbeat.encode();
+    let empty_head = ReplyHead::default();
     match tokio::time::timeout(after, &mut running).await {
         Ok(Reply {
             head,
             body: ReplyBody::Once(result),
         }) => whole_lines(head, result),
-        Ok(reply) => streamed(&none, LINES, beating(lines(reply), beat(), after)),
+        Ok(reply) => streamed(
+            &empty_head,
+            LINES,
+            with_heartbeats(lines(reply), heartbeat(), after),
+        ),
         Err(_) => {
             let rest = stream::once(running).flat_map(lines).boxed();
-            let first = stream::iter([beat()]);
-            let pieces = first.chain(beating(rest, beat(), after)).boxed();
-            streamed(&none, LINES, pieces)
+            let first = stream::iter([heartbeat()]);
+            let chunks = first
+                .chain(with_heartbeats(rest, heartbeat(), after))
+                .boxed();
+            streamed(&empty_head, LINES, chunks)
         }
     }
 }
@@ -170,7 +173,7 @@ fn event_lines(
     head.chain(events).chain(end).boxed()
 }
 
-/// All lines of an answer at once.
+/// Encodes all lines of a unary reply.
 fn once(head: ReplyHead, result: Result<Payload, Failure>) -> Bytes {
     let stream = false;
     let outcome = match result {
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_there_soon_leaves_in_one_piece_and_reads_back() {
+    async fn a_fast_reply_is_one_frame_and_round_trips() {
         let mut response = respond(async { reply() }, NEVER).await;
         let whole = response.body_mut().frame().await.unwrap().unwrap();
         let mut reading = ExchangeReader::new(1000);
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_long_is_told_that_it_is_worked_on() {
+    async fn a_slow_reply_is_preceded_by_heartbeats() {
         let (finish, finished) = oneshot::channel();
         let late = async move {
             let _ = finished.await;
@@ -240,9 +243,9 @@ mod tests {
         }
         finish.send(()).unwrap();
         let last = loop {
-            let piece = next().await.unwrap();
-            if piece != Line::Heartbeat.encode() {
-                break piece;
+            let chunk = next().await.unwrap();
+            if chunk != Line::Heartbeat.encode() {
+                break chunk;
             }
         };
         assert!(last.ends_with(b"\n{\"end\":true}\n"), "{last:?}");
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_gateway_that_goes_away_takes_its_call_with_it() {
+    async fn a_disconnect_cancels_the_call() {
         struct Gone(Option<oneshot::Sender<()>>);
         impl Drop for Gone {
             fn drop(&mut self) {

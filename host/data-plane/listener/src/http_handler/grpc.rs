@@ -13,12 +13,12 @@ use kgents_exchange::exchange::{EventStream, InboundCall, Reply, ReplyBody};
 use kgents_types::{Failure, FailureKind, Payload, ReplyHead};
 use tokio::time::{Instant, timeout_at};
 
-/// Whether a request is one of gRPC, whatever it asks for.
+/// Whether a request is gRPC, for any method.
 pub fn is_call(request: &Request<Incoming>) -> bool {
     request.version() == Version::HTTP_2 && grpc::is_grpc(request.headers())
 }
 
-/// Answers a call of gRPC.
+/// Serves a gRPC call.
 pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Response<Body> {
     let token = ingress::bearer(request.headers());
     let base_url = handler.base_url(&request);
@@ -61,9 +61,9 @@ async fn read(handler: &HttpHandler, body: Incoming, max: usize) -> Result<Bytes
     grpc::only_message(&body, max)
 }
 
-/// What the exchange answers, if the caller still waits for it by then.
-async fn run(handler: &HttpHandler, arrival: InboundCall, deadline: Option<Instant>) -> Reply {
-    let running = handler.exchange.run(arrival);
+/// Runs the call through the exchange, up to the caller's `grpc-timeout`.
+async fn run(handler: &HttpHandler, inbound: InboundCall, deadline: Option<Instant>) -> Reply {
+    let running = handler.exchange.run(inbound);
     let Some(deadline) = deadline else {
         return running.await;
     };
@@ -71,11 +71,11 @@ async fn run(handler: &HttpHandler, arrival: InboundCall, deadline: Option<Insta
         .await
         .unwrap_or_else(|_| Reply {
             head: ReplyHead::default(),
-            body: ReplyBody::Once(Err(too_late())),
+            body: ReplyBody::Once(Err(deadline_exceeded())),
         })
 }
 
-fn too_late() -> Failure {
+fn deadline_exceeded() -> Failure {
     Failure::new(FailureKind::TimedOut, "the caller's deadline was exceeded")
 }
 
@@ -106,7 +106,7 @@ fn respond(
     }
 }
 
-/// Events as messages, and after the last one how it ended.
+/// Encodes events as gRPC messages, followed by the status trailers.
 fn framed(
     events: EventStream,
     method: &'static Method,
@@ -117,7 +117,7 @@ fn framed(
         let next = match deadline {
             Some(deadline) => timeout_at(deadline, events.next())
                 .await
-                .unwrap_or_else(|_| Some(Err(too_late()))),
+                .unwrap_or_else(|_| Some(Err(deadline_exceeded()))),
             None => events.next().await,
         };
         let message = next.map(|event: Result<Payload, Failure>| {
@@ -141,7 +141,7 @@ fn headers(head: &ReplyHead) -> HeaderMap {
     headers
 }
 
-/// An answer that is its status alone.
+/// Builds a trailers-only response.
 fn failed(head: &ReplyHead, failure: &Failure) -> Response<Body> {
     let mut response = Response::new(Either::Left(Full::new(Bytes::new())));
     *response.headers_mut() = headers(head);

@@ -25,36 +25,36 @@ use kgents_mcp::{Fault, Reply, fault};
 use kgents_types::{Call, Failure, FailureKind};
 use std::sync::Arc;
 
-/// The exchange, for whoever shows this token.
+/// Runs MCP calls through the exchange with one HTTP request's credentials.
 struct Caller {
     exchange: Exchange,
     token: Option<String>,
     peer: Option<Peer>,
     base_url: Address,
-    /// What rules may go by of the request's headers.
+    /// The request headers that reflexes may read.
     headers: Vec<(String, String)>,
     /// The trace context in the request's headers.
     traceparent: Option<String>,
     propagated: Vec<(String, String)>,
 }
 
-/// Answers a request to a server, or about who gives tokens for it.
+/// Serves an MCP endpoint or its OAuth metadata, with CORS.
 pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Response<Body> {
-    let request = match gateways::unpacked(handler, request) {
+    let request = match gateways::unwrap_passthrough(handler, request) {
         Ok(request) => request,
         Err(refusal) => return *refusal,
     };
     let Some(page) = handler.mcp.guard.page(request.headers()) else {
         return serve(handler, request).await;
     };
-    let asked = header::ACCESS_CONTROL_REQUEST_HEADERS;
-    let asked = request.headers().get(asked).cloned();
+    let requested_headers = header::ACCESS_CONTROL_REQUEST_HEADERS;
+    let requested_headers = request.headers().get(requested_headers).cloned();
     let mut response = if request.method() == Method::OPTIONS {
         respond(Reply::empty(StatusCode::NO_CONTENT))
     } else {
         serve(handler, request).await
     };
-    share(response.headers_mut(), page, asked);
+    share(response.headers_mut(), page, requested_headers);
     response
 }
 
@@ -90,17 +90,17 @@ async fn serve(handler: &HttpHandler, request: Request<Incoming>) -> Response<Bo
         traceparent: http_head.traceparent(),
         propagated: http_head.propagated(),
     };
-    let who = match handler
+    let principal = match handler
         .exchange
         .identify(caller.peer.as_ref(), token.as_deref())
     {
-        Ok(who) => who,
+        Ok(principal) => principal,
         Err(failure) => {
-            // The trail hears of strangers as it does at the other doors.
+            // Audits the unauthenticated request, as the other protocols do.
             let call = kgents_mcp::mesh::unauthenticated_call();
             let _ = caller.run(call).await;
             if failure.kind == FailureKind::Unavailable {
-                // The issuer's keys are not here yet: no other token would help.
+                // The issuer's keys are not loaded yet, so a 401 would be misleading.
                 let fault = Fault::new(fault::INTERNAL, failure.to_string())
                     .status(StatusCode::SERVICE_UNAVAILABLE);
                 return refuse(handler, body, Reply::fault(None, fault)).await;
@@ -113,17 +113,17 @@ async fn serve(handler: &HttpHandler, request: Request<Incoming>) -> Response<Bo
     };
     caller.headers = match http_head.kept() {
         Ok(headers) => headers,
-        Err(failure) => return refuse(handler, body, unreadable(&failure)).await,
+        Err(failure) => return refuse(handler, body, parse_error(&failure)).await,
     };
     let body = match parts.method {
         Method::POST => match handler.read(body, handler.body_max).await {
             Ok(body) => body,
-            Err(failure) => return respond(unreadable(&failure)),
+            Err(failure) => return respond(parse_error(&failure)),
         },
         _ => Bytes::new(),
     };
-    let to = Serving {
-        caller: who.svid().to_owned(),
+    let serving = Serving {
+        caller: principal.svid().to_owned(),
         service: match passthrough::server(path) {
             Some(passthrough::Server::Agent(agent)) => {
                 Arc::new(Passthrough::new(Arc::new(caller), agent.to_owned()))
@@ -134,10 +134,10 @@ async fn serve(handler: &HttpHandler, request: Request<Incoming>) -> Response<Bo
             },
         },
     };
-    respond(handler.mcp.answer(head, &body, to).await)
+    respond(handler.mcp.answer(head, &body, serving).await)
 }
 
-/// Who gives tokens for a server; public, since whoever reads it has none yet.
+/// Serves the protected resource metadata. It is public: clients read it to get a token.
 /// Source: RFC 9728 §2.
 fn metadata(method: &Method, resource: &str, oauth: Option<&OAuth>) -> Response<Body> {
     if method != Method::GET {
@@ -161,15 +161,15 @@ fn metadata(method: &Method, resource: &str, oauth: Option<&OAuth>) -> Response<
     json(&metadata)
 }
 
-/// Answers a request that is not taken. Its body is read all the same: a connection that is
-/// closed on unread bytes is reset, and the answer with it.
+/// Sends a refusal after reading the body. Closing a connection with unread data resets it, and
+/// the response would be lost.
 async fn refuse(handler: &HttpHandler, body: Incoming, reply: Reply) -> Response<Body> {
     let bytes = kgents_a2a::ingress::body_bytes(handler.body_max, false);
     let _ = handler.read(body, bytes).await;
     respond(reply)
 }
 
-/// Tells where to get a token, and what is wrong with one that came.
+/// Builds a 401 whose challenge points to the metadata and flags an invalid token.
 /// Source: RFC 6750 §3, RFC 9728 §5.1.
 fn unauthorized(
     failure: &Failure,
@@ -188,7 +188,7 @@ fn unauthorized(
     Reply::fault(None, fault).header("www-authenticate", &challenge)
 }
 
-fn unreadable(failure: &Failure) -> Reply {
+fn parse_error(failure: &Failure) -> Reply {
     let status = StatusCode::from_u16(failure.codes().status).unwrap_or(StatusCode::BAD_REQUEST);
     Reply::fault(
         None,
@@ -199,8 +199,8 @@ fn unreadable(failure: &Failure) -> Reply {
 fn respond(reply: Reply) -> Response<Body> {
     let body = match reply.body {
         kgents_mcp::Body::Whole(body) => Either::Left(Full::new(body)),
-        kgents_mcp::Body::Stream(pieces) => Either::Right(StreamBody::new(
-            pieces.map(|piece| Ok(Frame::data(piece))).boxed(),
+        kgents_mcp::Body::Stream(chunks) => Either::Right(StreamBody::new(
+            chunks.map(|chunk| Ok(Frame::data(chunk))).boxed(),
         )),
     };
     let mut response = Response::new(body);
@@ -227,14 +227,14 @@ impl kgents_mcp::mesh::Exchange for Caller {
                 call.propagated.push((name.clone(), value.clone()));
             }
         }
-        let arrival = InboundCall {
+        let inbound = InboundCall {
             call: Ok(call),
             token: self.token.clone(),
             peer: self.peer.clone(),
             base_url: self.base_url.clone(),
         };
         Box::pin(async move {
-            let reply = exchange.run(arrival).await;
+            let reply = exchange.run(inbound).await;
             let body = match reply.body {
                 ReplyBody::Once(result) => Answered::Once(result),
                 ReplyBody::Events(events) => {
@@ -268,7 +268,7 @@ impl kgents_mcp::mesh::Exchange for Caller {
         };
         match directory.agent(part) {
             Some(agent) if agent_part(&agent.name) == part => vec![known(agent)],
-            // Only a long name is another one there.
+            // A long agent name is shortened in tool names, so search by prefix.
             _ => {
                 let named = directory
                     .agents()
@@ -288,7 +288,7 @@ impl kgents_mcp::mesh::Exchange for Caller {
     fn revision(&self) -> Revision {
         let cards = self.exchange.evidence.directory().revision;
         let offers = self.exchange.dial.offers();
-        // All only grow, so their sum is another one after every change.
+        // The counters only grow, so their sum changes whenever one does.
         let found = cards
             .wrapping_add(offers)
             .wrapping_add(self.exchange.policy.generation());

@@ -34,17 +34,18 @@ pub fn metrics(registry: &Registry, request: &HeaderMap) -> Response<Body> {
 /// a higher weight, or is named and has the same. Source: RFC 9110 §12.5.1.
 fn prefers_open_metrics(accept: &str) -> bool {
     let accept = accept.to_ascii_lowercase();
-    let weight = |wanted: &str| {
+    let weight = |media_type: &str| {
         let weights = accept.split(',').filter_map(|range| {
             let mut parts = range.split(';').map(str::trim);
-            (parts.next() == Some(wanted)).then(|| {
+            (parts.next() == Some(media_type)).then(|| {
                 let q = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok());
                 q.unwrap_or(1.0)
             })
         });
         weights.reduce(f32::max)
     };
-    let most_specific = |ranges: &[&str]| ranges.iter().find_map(|it| weight(it)).unwrap_or(0.0);
+    let most_specific =
+        |ranges: &[&str]| ranges.iter().find_map(|range| weight(range)).unwrap_or(0.0);
     let plain = most_specific(&["text/plain", "text/*", "*/*"]);
     match weight("application/openmetrics-text") {
         Some(named) => named > 0.0 && named >= plain,

@@ -12,11 +12,11 @@ pub mod peers;
 pub use gateways::{answer_lines, respond_in_lines};
 pub use metrics::metrics;
 
-use crate::heartbeat::beating;
+use crate::heartbeat::with_heartbeats;
 use crate::serve::serve_with;
 use crate::tls::{Connection, Tls};
-use body::Unread::{Broken, TooLong};
-use body::{drain, within};
+use body::BodyError::{Broken, TooLong};
+use body::{drain, read_limited};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -38,7 +38,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// The body of an answer: whole, or streamed.
+/// A buffered or streamed response body.
 pub type Body =
     Either<Full<Bytes>, StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
 
@@ -51,23 +51,23 @@ pub struct OAuth {
     pub scopes: Vec<String>,
 }
 
-/// What the handler works with.
+/// Serves the HTTP requests of one listener.
 pub struct HttpHandler {
-    /// The path of every interaction.
+    /// Runs every decoded call.
     pub exchange: Exchange,
     /// For `/readyz`.
     pub policies: Arc<PolicyStore>,
     /// Largest request body, in bytes.
     pub body_max: usize,
-    /// How callers reach us, when the operator says; else from `Host`.
+    /// The configured public URL. Without one, the `Host` header is used.
     pub public_url: Option<String>,
     /// Where we listen, for callers that send no `Host`.
     pub listen_url: String,
-    /// Whether only gateways are served: callers have another front door.
+    /// Whether direct callers are refused, so that all must come through a gateway.
     pub gateway_only: bool,
-    /// Where the Model Context Protocol is spoken.
+    /// The MCP endpoint.
     pub mcp: kgents_mcp::Endpoint,
-    /// Who gives tokens for it, beside the mesh.
+    /// An external OAuth server that issues tokens for the mesh.
     pub oauth: Option<OAuth>,
     /// Serves sidecars.
     pub sidecars: Option<Arc<dyn peers::Routes>>,
@@ -118,14 +118,14 @@ impl HttpHandler {
             ingress::READY_PATH => return self.ready(),
             exchange_wire::PATH => return gateways::answer(self, request).await,
             path if passthrough::is_passed(path) => return mcp::answer(self, request).await,
-            // Agents tell of tasks where the mesh itself is.
+            // Agents post push notifications directly, not through a gateway.
             path if self.gateway_only
                 && !path.starts_with(ingress::NOTIFICATIONS_PATH)
                 && !gateways::is_from_gateway(self, request.headers()) =>
             {
-                return refused(&elsewhere());
+                return refused(&gateway_required());
             }
-            // No browser speaks it, so there are no pages to look for.
+            // Browsers cannot send gRPC, so it needs no origin check.
             _ if grpc::is_call(&request) => return grpc::answer(self, request).await,
             _ => {}
         }
@@ -147,7 +147,7 @@ impl HttpHandler {
         };
         let (call, shape) = ingress::read_request(head, read).await;
         let call = self
-            .check_page(token.as_deref(), &parts)
+            .check_origin(token.as_deref(), &parts)
             .and(call)
             .map(|call| self.addressed(call));
         let reply = self
@@ -172,39 +172,39 @@ impl HttpHandler {
         }
     }
 
-    /// Whoever is let in without a token is so for being near. A browser here is, but not the
-    /// page that has it call.
-    fn check_page(&self, token: Option<&str>, parts: &Parts) -> Result<(), Failure> {
+    /// Checks the origin of an anonymous request. Anonymous access relies on network locality, which
+    /// a foreign web page could borrow from a local browser (CSRF, DNS rebinding).
+    fn check_origin(&self, token: Option<&str>, parts: &Parts) -> Result<(), Failure> {
         let now = self.exchange.clock.now_ms();
         let authority = parts.uri.authority().map(|authority| authority.as_str());
-        // Browsers always say whom they call.
-        let may_be = authority.is_some() || parts.headers.contains_key(header::HOST);
-        if !may_be || token.is_some() || self.exchange.identity.identify(None, now).is_err() {
+        // Browsers always send a host.
+        let may_be_browser = authority.is_some() || parts.headers.contains_key(header::HOST);
+        if !may_be_browser || token.is_some() || self.exchange.identity.identify(None, now).is_err()
+        {
             return Ok(());
         }
         let checked = self.mcp.guard.check(&parts.headers, authority);
         checked.map_err(|why| Failure::new(FailureKind::Denied, why))
     }
 
-    /// How large a body may be for who shows this token, or posts to what only an agent
-    /// knows.
+    /// Returns the body size limit, which is lower unless the request has valid credentials or a
+    /// webhook secret.
     pub(super) fn body_bytes(&self, peer: Option<&Peer>, token: Option<&str>, path: &str) -> usize {
-        let tells = |secret| self.exchange.control.webhook_owner(secret).is_some();
-        let known = self.exchange.identify(peer, token).is_ok()
+        let is_webhook = |secret| self.exchange.control.webhook_owner(secret).is_some();
+        let is_authenticated = self.exchange.identify(peer, token).is_ok()
             || path
                 .strip_prefix(ingress::NOTIFICATIONS_PATH)
-                .is_some_and(tells);
-        ingress::body_bytes(self.body_max, known)
+                .is_some_and(is_webhook);
+        ingress::body_bytes(self.body_max, is_authenticated)
     }
 
-    /// Reads a whole body of at most `max` bytes. What is beyond is read too and
-    /// thrown away, within bounds, before that is said: a connection that is
-    /// closed on unread bytes is reset, and the answer with it.
+    /// Reads a body of at most `max` bytes. An oversized body is drained, within limits, before the
+    /// failure is returned: closing a connection with unread data would lose the response.
     ///
     /// # Errors
     /// When it is too large, truncated or late.
     pub async fn read(&self, mut body: Incoming, max: usize) -> Result<Bytes, Failure> {
-        match tokio::time::timeout(ingress::BODY_TIMEOUT, within(&mut body, max)).await {
+        match tokio::time::timeout(ingress::BODY_TIMEOUT, read_limited(&mut body, max)).await {
             Ok(Ok(whole)) => Ok(whole),
             Ok(Err(TooLong)) => {
                 let _ = tokio::time::timeout(ingress::DRAIN_TIMEOUT, drain(&mut body)).await;
@@ -215,7 +215,7 @@ impl HttpHandler {
         }
     }
 
-    /// How this caller reaches us, for the URLs in cards.
+    /// Returns the URL at which this caller reaches the mesh, for the URLs in cards.
     pub(super) fn base_url(&self, request: &Request<Incoming>) -> Address {
         let host = request.headers().get(header::HOST);
         let host = host.and_then(|value| value.to_str().ok());
@@ -232,19 +232,18 @@ impl HttpHandler {
 
     fn ready(&self) -> Response<Body> {
         if self.exchange.audit.is_failing() {
-            let words = "the audit log cannot be written, so all requests are refused; run kgents audit \
+            let message = "the audit log cannot be written, so all requests are refused; run kgents audit \
                  verify\n";
-            return text(StatusCode::SERVICE_UNAVAILABLE, words);
+            return text(StatusCode::SERVICE_UNAVAILABLE, message);
         }
-        let (status, words) = readiness(&self.policies.status());
-        text(status, &words)
+        let (status, message) = readiness(&self.policies.status());
+        text(status, &message)
     }
 }
 
-/// What `/readyz` says: a mesh that denies everybody because its policies are
-/// broken is not ready.
+/// Builds the `/readyz` response. The mesh is not ready if broken policies left none loaded.
 fn readiness(policies: &PolicyStatus) -> (StatusCode, String) {
-    let (status, mut words) = match (policies.problems.is_empty(), policies.in_force) {
+    let (status, mut message) = match (policies.problems.is_empty(), policies.in_force) {
         (true, _) => (StatusCode::OK, "ready\n".to_owned()),
         (false, 0) => (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -256,21 +255,21 @@ fn readiness(policies: &PolicyStatus) -> (StatusCode, String) {
         ),
     };
     for problem in &policies.problems {
-        words.push_str(problem);
-        words.push('\n');
+        message.push_str(problem);
+        message.push('\n');
     }
-    (status, words)
+    (status, message)
 }
 
-/// What is said to callers of a mesh that serves gateways only.
-pub(super) fn elsewhere() -> Failure {
+/// The failure for a direct caller of a mesh that serves only gateways.
+pub(super) fn gateway_required() -> Failure {
     let message =
         "this mesh has no public listener; it serves only /v1/exchange and /mcp, for gateways";
     Failure::new(FailureKind::UnknownMethod, message)
         .hint("it was started with `kgents up --gateway-only`; call its gateway instead")
 }
 
-/// Puts an answer into the words of the binding that asked.
+/// Encodes a reply in the request's protocol binding.
 fn respond(reply: Reply, shape: ReplyShape) -> Response<Body> {
     let head = reply.head;
     match reply.body {
@@ -281,14 +280,15 @@ fn respond(reply: Reply, shape: ReplyShape) -> Response<Body> {
             }
         },
         ReplyBody::Events(events) => {
-            let beat = shape.heartbeat();
-            let pieces = beating(framed(events, shape), beat, ingress::HEARTBEAT_AFTER);
-            streamed(&head, EVENT_STREAM, pieces)
+            let heartbeat = shape.heartbeat();
+            let chunks =
+                with_heartbeats(framed(events, shape), heartbeat, ingress::HEARTBEAT_AFTER);
+            streamed(&head, EVENT_STREAM, chunks)
         }
     }
 }
 
-/// A response whose body is there.
+/// Builds a response with a buffered body.
 pub fn whole(head: &ReplyHead, encoded: Encoded) -> Response<Body> {
     let headers = ingress::whole_headers(head, &encoded);
     let mut response = Response::new(Either::Left(Full::new(encoded.body)));
@@ -297,7 +297,7 @@ pub fn whole(head: &ReplyHead, encoded: Encoded) -> Response<Body> {
     response
 }
 
-/// A refusal in the words of REST.
+/// Builds a REST error response.
 pub fn refused(failure: &Failure) -> Response<Body> {
     let shape = ReplyShape {
         binding: ReplyBinding::Rest,
@@ -315,13 +315,13 @@ fn framed(events: EventStream, shape: ReplyShape) -> BoxStream<'static, Bytes> {
     .boxed()
 }
 
-/// A response whose body comes piece by piece.
+/// Builds a response with a streamed body.
 pub(super) fn streamed(
     head: &ReplyHead,
     content_type: &'static str,
-    pieces: BoxStream<'static, Bytes>,
+    chunks: BoxStream<'static, Bytes>,
 ) -> Response<Body> {
-    let frames = pieces.map(|piece| Ok(Frame::data(piece))).boxed();
+    let frames = chunks.map(|chunk| Ok(Frame::data(chunk))).boxed();
     let mut response = Response::new(Either::Right(StreamBody::new(frames)));
     *response.headers_mut() = ingress::stream_headers(head, content_type);
     response
@@ -337,9 +337,9 @@ pub fn json(value: &serde_json::Value) -> Response<Body> {
     response
 }
 
-/// A short answer in words.
-pub fn text(status: StatusCode, words: &str) -> Response<Body> {
-    whole(&ReplyHead::default(), ingress::plain(status, words))
+/// Builds a plain-text response.
+pub fn text(status: StatusCode, message: &str) -> Response<Body> {
+    whole(&ReplyHead::default(), ingress::plain(status, message))
 }
 
 #[cfg(test)]
@@ -348,19 +348,19 @@ mod tests {
 
     #[test]
     fn a_mesh_whose_broken_policies_leave_none_in_force_is_not_ready() {
-        let say = |in_force, problems: &[&str]| {
+        let check = |in_force, problems: &[&str]| {
             let problems = problems.iter().map(ToString::to_string).collect();
             readiness(&PolicyStatus { in_force, problems })
         };
-        assert_eq!(say(0, &[]), (StatusCode::OK, "ready\n".to_owned()));
-        let (status, words) = say(0, &["a.cedar:1: no"]);
+        assert_eq!(check(0, &[]), (StatusCode::OK, "ready\n".to_owned()));
+        let (status, message) = check(0, &["a.cedar:1: no"]);
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(
-            words,
+            message,
             "no policy is loaded, so all requests are denied:\na.cedar:1: no\n"
         );
-        let (status, words) = say(1, &["a.cedar:1: no"]);
+        let (status, message) = check(1, &["a.cedar:1: no"]);
         assert_eq!(status, StatusCode::OK);
-        assert!(words.starts_with("ready, but"), "{words}");
+        assert!(message.starts_with("ready, but"), "{message}");
     }
 }

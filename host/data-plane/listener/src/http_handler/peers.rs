@@ -1,4 +1,4 @@
-//! What a request's connection says about its caller, and the routes between sidecars.
+//! The TLS identity of a request's connection, and the routes between sidecars.
 
 use super::{Body, HttpHandler, json, refused};
 use crate::tls::Connection;
@@ -36,11 +36,11 @@ pub fn connection(extensions: &Extensions) -> &Connection {
 pub fn peer(extensions: &Extensions) -> Option<Peer> {
     match connection(extensions) {
         Connection::Mutual {
-            agent: Some(who),
+            agent: Some(principal),
             revocation,
             ..
         } => Some(Peer {
-            who: who.clone(),
+            who: principal.clone(),
             event: None,
             revocation: revocation.clone(),
         }),
@@ -85,7 +85,7 @@ pub(super) fn refusal(
                     )
                 }
             };
-            let svid = agent.as_ref().map_or("", |who| who.svid());
+            let svid = agent.as_ref().map_or("", |principal| principal.svid());
             let target = handler.agent.as_deref().unwrap_or("mesh");
             handler
                 .exchange

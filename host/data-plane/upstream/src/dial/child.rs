@@ -3,7 +3,7 @@
 //! environment variables and the few that `launch` passes on.
 
 use super::launch::{self, LastOutput};
-use super::multiplexer::{AHEAD, PendingRequests, is_handshake};
+use super::multiplexer::{PendingRequests, QUEUE_CAPACITY, is_handshake};
 use super::process_group::ProcessGroup;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -21,25 +21,25 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-/// Longest message that is read,
+/// The largest JSON-RPC message that is read.
 const LINE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// and so much of a line that is for people.
-const WORDS_BYTES_MAX: usize = 4096;
-/// A process that ended is started again after this at the earliest,
-const REST_MIN: Duration = Duration::from_millis(500);
-/// and after twice as long each time that it does not live, up to this.
-const REST_MAX: Duration = Duration::from_secs(60);
-/// Whoever lives so long was well.
-const WELL: Duration = Duration::from_secs(30);
+/// Lines on standard error are truncated to this.
+const STDERR_LINE_BYTES_MAX: usize = 4096;
+/// The shortest restart backoff.
+const BACKOFF_MIN: Duration = Duration::from_millis(500);
+/// The longest restart backoff. It doubles after each early exit.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// A process that ran this long resets the backoff.
+const HEALTHY_UPTIME: Duration = Duration::from_secs(30);
 
-/// A way to a server that is a process of ours.
+/// The transport to an MCP server that runs as a child process.
 pub(super) struct StdioTransport(Arc<Supervisor>);
 
 struct Supervisor {
     name: String,
     program: Program,
     state: tokio::sync::Mutex<State>,
-    /// Told of each process.
+    /// Notified on each process start.
     started: watch::Sender<()>,
     output: Arc<LastOutput>,
 }
@@ -47,30 +47,30 @@ struct Supervisor {
 #[derive(Default)]
 struct State {
     running: Option<Running>,
-    /// When it was started last, and how long to wait before the next time.
+    /// The time of the last start. The next must be at least `backoff` later.
     started: Option<Instant>,
-    rest: Duration,
+    backoff: Duration,
 }
 
 struct Running {
     lines: mpsc::Sender<Bytes>,
     pending: Arc<PendingRequests>,
-    /// What reads and writes its streams,
+    /// The tasks that read and write its standard streams.
     streams: JoinSet<()>,
-    /// and of that what holds its input.
+    /// The task that owns its standard input.
     input: AbortHandle,
-    /// None once it is being ended.
+    /// `None` once it is being stopped.
     process: Option<ProcessGroup>,
 }
 
 impl Running {
-    /// Ends its input, and by that the process.
+    /// Stops the process, starting by closing its standard input.
     fn end(&mut self) -> BoxFuture<'static, ()> {
         self.pending.close();
         self.input.abort();
         let (process, streams) = (self.process.take(), std::mem::take(&mut self.streams));
         Box::pin(async move {
-            // Its last words are read: it may fail where nobody does.
+            // Keep reading its output: a closed pipe could make it fail while it exits.
             let _streams = streams;
             if let Some(process) = process {
                 process.end().await;
@@ -82,7 +82,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         let ending = self.end();
-        // Where nothing runs any more, it is killed at once.
+        // Without a runtime, dropping the future kills the process.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(ending);
         }
@@ -90,7 +90,7 @@ impl Drop for Running {
 }
 
 impl StdioTransport {
-    /// Tells `started` of each process.
+    /// Creates the transport without starting the process. Each start notifies `started`.
     pub fn new(
         name: String,
         program: Program,
@@ -108,9 +108,9 @@ impl StdioTransport {
 }
 
 impl Wire for StdioTransport {
-    fn send(&self, out: Outgoing) -> BoxFuture<'static, Result<Received, Fault>> {
-        let keeper = Arc::clone(&self.0);
-        Box::pin(async move { keeper.send(out).await })
+    fn send(&self, outgoing: Outgoing) -> BoxFuture<'static, Result<Received, Fault>> {
+        let supervisor = Arc::clone(&self.0);
+        Box::pin(async move { supervisor.send(outgoing).await })
     }
 
     fn is_shared(&self) -> bool {
@@ -118,9 +118,9 @@ impl Wire for StdioTransport {
     }
 
     fn close(&self) -> BoxFuture<'static, ()> {
-        let keeper = Arc::clone(&self.0);
+        let supervisor = Arc::clone(&self.0);
         Box::pin(async move {
-            let running = keeper.state.lock().await.running.take();
+            let running = supervisor.state.lock().await.running.take();
             if let Some(mut running) = running {
                 running.end().await;
             }
@@ -129,21 +129,21 @@ impl Wire for StdioTransport {
 }
 
 impl Supervisor {
-    async fn send(&self, out: Outgoing) -> Result<Received, Fault> {
-        let is_handshake = out.body.as_deref().is_some_and(is_handshake);
+    async fn send(&self, outgoing: Outgoing) -> Result<Received, Fault> {
+        let is_handshake = outgoing.body.as_deref().is_some_and(is_handshake);
         let (lines, pending) = self.running(is_handshake).await?;
         pending
-            .send(out, lines)
+            .send(outgoing, lines)
             .await
             .ok_or_else(|| self.not_sent())
     }
 
-    /// Nothing of a request has reached it, so that it can be sent to the next.
+    /// The fault for a request that was not sent, and so is safe to retry.
     fn not_sent(&self) -> Fault {
         Fault::unsent(format!("MCP server `{}` is not running", self.name))
     }
 
-    /// The process; started if need be, by a message that one begins with.
+    /// Returns the running process. Only a handshake message starts a new one.
     async fn running(
         &self,
         is_handshake: bool,
@@ -162,14 +162,14 @@ impl Supervisor {
         }
         let now = Instant::now();
         if let Some(started) = state.started {
-            let lived = now.saturating_duration_since(started);
-            if lived < state.rest {
+            let uptime = now.saturating_duration_since(started);
+            if uptime < state.backoff {
                 return Err(not_running(&self.name));
             }
-            state.rest = if lived >= WELL {
-                REST_MIN
+            state.backoff = if uptime >= HEALTHY_UPTIME {
+                BACKOFF_MIN
             } else {
-                (state.rest * 2).clamp(REST_MIN, REST_MAX)
+                (state.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX)
             };
         }
         state.started = Some(now);
@@ -198,12 +198,16 @@ impl Supervisor {
             return Err(failed(&"cannot open the standard streams of the process"));
         };
         tracing::info!(server = self.name, pid = child.id(), "started");
-        let (lines, to_write) = mpsc::channel(AHEAD);
+        let (lines, to_write) = mpsc::channel(QUEUE_CAPACITY);
         let pending = Arc::<PendingRequests>::default();
         let mut streams = JoinSet::new();
         let input = streams.spawn(write(input, to_write));
-        let heard = (Arc::clone(&pending), lines.clone());
-        streams.spawn(read(self.name.clone(), output, heard));
+        streams.spawn(read(
+            self.name.clone(),
+            output,
+            Arc::clone(&pending),
+            lines.clone(),
+        ));
         streams.spawn(log_stderr(
             self.name.clone(),
             errors,
@@ -236,20 +240,21 @@ async fn write(mut input: ChildStdin, mut lines: mpsc::Receiver<Bytes>) {
 async fn read(
     name: String,
     output: impl AsyncRead + Unpin,
-    (pending, lines): (Arc<PendingRequests>, mpsc::Sender<Bytes>),
+    pending: Arc<PendingRequests>,
+    lines: mpsc::Sender<Bytes>,
 ) {
     let mut output = BufReader::new(output);
     while let Some(line) = next_line(&mut output, LINE_BYTES_MAX).await {
         match Message::read(&line) {
             Ok(message) => pending.take(message, &lines),
-            Err(unread) => {
+            Err(invalid) => {
                 tracing::warn!(
                     server = name,
                     "MCP server wrote a line that is not a JSON-RPC message"
                 );
-                // Other lines are for people, by programs that write to the wrong stream.
-                if unread.id.is_some() || line.len() >= LINE_BYTES_MAX {
-                    pending.fail_unparsable(unread.id.as_ref());
+                // Ignore other lines: some servers log to standard output.
+                if invalid.id.is_some() || line.len() >= LINE_BYTES_MAX {
+                    pending.fail_unparsable(invalid.id.as_ref());
                 }
             }
         }
@@ -260,7 +265,7 @@ async fn read(
     }
 }
 
-/// Logs what it says to people, and keeps the last lines, with `secrets` masked.
+/// Logs standard error and keeps its last lines, with `secrets` masked.
 async fn log_stderr(
     name: String,
     errors: ChildStderr,
@@ -270,14 +275,14 @@ async fn log_stderr(
     // The last line of a program that exits may have no line end.
     let mut errors = BufReader::new(errors.chain(b"\n".as_slice()));
     let mut is_first = true;
-    while let Some(line) = next_line(&mut errors, WORDS_BYTES_MAX).await {
+    while let Some(line) = next_line(&mut errors, STDERR_LINE_BYTES_MAX).await {
         let line = launch::masked(&String::from_utf8_lossy(&line), &secrets);
         tracing::debug!(server = name, %line, "MCP server stderr");
         output.push(line, std::mem::take(&mut is_first));
     }
 }
 
-/// The next line that is not blank, as far as it has `max` bytes; nothing at the end.
+/// Reads the next non-blank line, truncated to `max` bytes; `None` at the end.
 async fn next_line(output: &mut (impl AsyncBufRead + Unpin), max: usize) -> Option<Vec<u8>> {
     let mut line = Vec::new();
     loop {
@@ -322,7 +327,7 @@ mod tests {
 
     #[cfg(unix)]
     #[tokio::test]
-    async fn a_process_that_has_ended_leaves_nobody_waiting() {
+    async fn an_exit_ends_pending_requests() {
         let program = Program {
             cwd: None,
             command: ["sh", "-c", ONCE].map(str::to_owned).to_vec(),
@@ -345,25 +350,25 @@ mod tests {
         let mut first = send(1, "initialize").await.unwrap().messages;
         let answer = first.next().await;
         assert!(matches!(answer, Some(Ok(Message::Response { .. }))));
-        // Whether it is told before it has asked, or after.
+        // The exit may be noticed before or after the request is sent.
         match send(2, "tools/list").await {
             Ok(received) => assert_eq!(received.messages.count().await, 0),
             Err(fault) => assert!(fault.is_unsent()),
         }
     }
 
-    /// Ends with its input, but for what it has started.
+    /// Exits when its input closes, and leaves a child running.
     #[cfg(unix)]
     const LEAVES: &str = r#"(echo up; exec sleep 1000) > "$PIPE" & cat > /dev/null"#;
 
     #[cfg(unix)]
     #[tokio::test]
-    async fn what_a_process_has_started_ends_with_it() {
+    async fn closing_kills_descendant_processes() {
         use std::io::Read;
         let dir = tempfile::tempdir().unwrap();
         let pipe = dir.path().join("pipe");
-        let mut made = std::process::Command::new("mkfifo");
-        assert!(made.arg(&pipe).status().unwrap().success());
+        let mut mkfifo = std::process::Command::new("mkfifo");
+        assert!(mkfifo.arg(&pipe).status().unwrap().success());
         let program = Program {
             cwd: None,
             command: ["sh", "-c", LEAVES].map(str::to_owned).to_vec(),
@@ -372,12 +377,12 @@ mod tests {
                 EnvValue::Text(pipe.display().to_string()),
             )]),
         };
-        // The pipe ends when nobody is left who has it open.
-        let (tell, mut told) = mpsc::channel(1);
+        // The pipe reaches its end once every process that holds it has exited.
+        let (opened_tx, mut opened_rx) = mpsc::channel(1);
         std::thread::spawn(move || {
             let mut pipe = std::fs::File::open(pipe).unwrap();
             pipe.read_exact(&mut [0; 3]).unwrap();
-            tell.blocking_send(()).unwrap();
+            opened_tx.blocking_send(()).unwrap();
             pipe.read_to_end(&mut Vec::new()).unwrap();
         });
         let wire = StdioTransport::new(
@@ -387,7 +392,7 @@ mod tests {
             Arc::default(),
         );
         let id = Id::number(1);
-        let asked = wire.send(Outgoing {
+        let request = wire.send(Outgoing {
             body: Some(message::request(
                 id.as_ref(),
                 "initialize",
@@ -396,54 +401,54 @@ mod tests {
             id,
             ..Outgoing::default()
         });
-        let _asked = asked.await.unwrap();
-        assert_eq!(told.recv().await, Some(()));
+        let _request = request.await.unwrap();
+        assert_eq!(opened_rx.recv().await, Some(()));
         wire.close().await;
-        let left = tokio::time::timeout(Duration::from_secs(60), told.recv());
+        let left = tokio::time::timeout(Duration::from_secs(60), opened_rx.recv());
         assert_eq!(left.await, Ok(None), "it still runs");
     }
 
     #[tokio::test]
-    async fn lines_are_told_apart_and_cut_where_they_are_too_long() {
-        let mut said: &[u8] = b"one\n\n \r\ntwo and more\nthree\nfour";
+    async fn lines_are_split_and_truncated() {
+        let mut output: &[u8] = b"one\n\n \r\ntwo and more\nthree\nfour";
         let mut lines = Vec::new();
-        while let Some(line) = next_line(&mut said, 5).await {
+        while let Some(line) = next_line(&mut output, 5).await {
             lines.push(String::from_utf8(line).unwrap());
         }
         assert_eq!(lines, ["one", "two a", "three"]);
     }
 
     #[tokio::test]
-    async fn whoever_waits_for_an_answer_that_cannot_be_read_is_told() {
+    async fn an_unparsable_response_fails_its_request() {
         let large = vec![b'x'; LINE_BYTES_MAX + 1];
         let null = br#"{"jsonrpc":"2.0","id":1,"result":null}"#;
-        for (said, is_told) in [
+        for (output, expects_failure) in [
             (null.as_slice(), true),
             (large.as_slice(), true),
             (b"listening".as_slice(), false),
         ] {
             let (pending, (lines, _written)) =
                 (Arc::<PendingRequests>::default(), mpsc::channel(1));
-            let (to, mut from) = mpsc::channel(AHEAD);
+            let (to, mut from) = mpsc::channel(QUEUE_CAPACITY);
             let id = Id::number(1).unwrap();
             let body = message::request(Some(&id), "tools/list", &Object::default());
-            let _asked = pending.wait((id, None), body, to, lines.clone()).unwrap();
-            let line = [said, b"\n"].concat();
-            read("files".to_owned(), line.as_slice(), (pending, lines)).await;
-            let told = from.recv().await;
+            let _request = pending.wait(id, None, body, to, lines.clone()).unwrap();
+            let line = [output, b"\n"].concat();
+            read("files".to_owned(), line.as_slice(), pending, lines).await;
+            let message = from.recv().await;
             let is_failure = matches!(
-                told,
+                message,
                 Some(Message::Response {
                     outcome: Err(_),
                     ..
                 })
             );
-            assert_eq!(is_failure, is_told, "{} bytes", said.len());
+            assert_eq!(is_failure, expects_failure, "{} bytes", output.len());
         }
     }
 
     #[test]
-    fn what_is_shown_of_a_program_holds_no_secret() {
+    fn debug_output_hides_secrets() {
         let program = Program {
             cwd: None,
             command: vec!["server".to_owned(), "--key=hush".to_owned()],

@@ -21,7 +21,7 @@ use tower_service::Service;
 
 /// Opens connections, with TLS where the URL says https.
 pub(super) type Connector = HttpsConnector<HttpConnector<FilteringResolver>>;
-/// What it opens.
+/// A TCP or TLS stream.
 pub(super) type Socket = MaybeHttpsStream<TokioIo<TcpStream>>;
 
 /// Resolves names and lets only allowed addresses through.
@@ -31,7 +31,7 @@ pub(super) struct FilteringResolver {
     allow: Arc<Allow>,
 }
 
-/// Which HTTP is to be spoken over a connection.
+/// The HTTP version that a connector negotiates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HttpVersion {
     Http1,
@@ -39,12 +39,8 @@ pub(super) enum HttpVersion {
     Http2,
 }
 
-/// A connector that gives up on an address after `connect`. Where the system has no
-/// certificate roots, as in the smallest containers, nobody is trusted over TLS and
-/// the log says so; plain addresses need none.
-///
-/// # Errors
-/// When TLS cannot be set up at all.
+/// Builds a connector with the timeout `connect`. If the system has no root certificates, as in
+/// minimal containers, it logs a warning and only plain HTTP works.
 pub(super) fn connector(
     allow: Arc<Allow>,
     connect: Duration,
@@ -53,7 +49,7 @@ pub(super) fn connector(
     connector_with_roots(allow, connect, version, None)
 }
 
-/// The same with another TLS configuration, and optionally a fixed TLS server name.
+/// Like [`connector`], with a custom TLS configuration and optionally a fixed server name.
 pub(super) fn connector_with_roots(
     allow: Arc<Allow>,
     connect: Duration,
@@ -88,11 +84,7 @@ pub(super) fn connector_with_roots(
     })
 }
 
-/// Checks that a connection does not lead to the mesh itself: such a call would come back
-/// for ever.
-///
-/// # Errors
-/// `Own` where it does.
+/// Fails if the connection leads to one of the mesh's own listeners, where a call would loop.
 pub(super) fn check(socket: &Socket, allow: &Allow) -> Result<(), EgressError> {
     let tcp = match socket {
         MaybeHttpsStream::Http(tcp) => tcp.inner(),
@@ -100,7 +92,7 @@ pub(super) fn check(socket: &Socket, allow: &Allow) -> Result<(), EgressError> {
     };
     match (tcp.peer_addr(), tcp.local_addr()) {
         (Ok(peer), Ok(local)) => allow.check_peer(peer, local),
-        // It is closed already, which whoever uses it finds out.
+        // Already closed; the first use will report that.
         _ => Ok(()),
     }
 }

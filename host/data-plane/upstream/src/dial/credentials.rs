@@ -13,35 +13,34 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a token for an upstream lives: longer than a call may take.
+/// The lifetime of an upstream JWT-SVID: longer than any call.
 const SVID_TTL: Duration = Duration::from_secs(900);
-/// A token is used until so much of its life is left, since signing one costs
-/// more than the rest of a call.
-const SVID_LEFT_MS: u64 = 450_000;
-/// Tokens kept; more agents than that get a new one each time.
+/// How long a JWT-SVID is reused, since signing one costs more than the rest of a call.
+const SVID_REUSE_MS: u64 = 450_000;
+/// The cache is cleared when it reaches this size.
 const SVIDS_MAX: usize = 10_000;
 
-/// Reads, or makes, what an agent wants to see.
+/// Reads or issues the credentials that agents require.
 pub(super) struct CredentialProvider {
     authority: Arc<dyn SvidIssuer>,
-    /// Tokens made, by agent, with the moment from which they are made anew.
+    /// Cached tokens by agent, each with its renewal time.
     svids: Mutex<HashMap<String, (HeaderValue, u64)>>,
     tokens: TokenCache,
 }
 
-/// Who is called, and what the operator configured for it.
+/// The agent being called, and its configured credentials.
 #[derive(Clone, Copy)]
 pub(super) struct Callee<'a> {
     /// Its name.
     pub name: &'a str,
-    /// What it wants to see.
+    /// The credentials to send.
     pub credentials: &'a [Credentials],
-    /// Its URL, where it is a server of tools.
+    /// Its URL, if it is an MCP server.
     pub server: Option<&'a str>,
 }
 
 impl<'a> Callee<'a> {
-    /// An agent that is no such server.
+    /// An A2A agent.
     pub fn agent(agent: &'a Agent) -> Self {
         Self {
             name: &agent.name,
@@ -52,7 +51,7 @@ impl<'a> Callee<'a> {
 }
 
 impl CredentialProvider {
-    /// `pool` is for asking authorization servers.
+    /// `pool` is used to call authorization servers.
     pub fn new(authority: Arc<dyn SvidIssuer>, pool: Arc<Pool>) -> Self {
         Self {
             authority,
@@ -61,11 +60,8 @@ impl CredentialProvider {
         }
     }
 
-    /// Adds the headers that the operator configured for it. Files are read each time,
-    /// since secrets are renewed in place.
-    ///
-    /// # Errors
-    /// `Unreachable` when the secret is not there or is no header.
+    /// Adds the callee's credential headers. Files are read each time, since secrets are rotated in
+    /// place. Fails with `Unreachable` if a secret is missing or is not a valid header value.
     pub async fn add(
         &self,
         headers: &mut HeaderMap,
@@ -82,8 +78,8 @@ impl CredentialProvider {
                 }
                 credentials => self.static_header(credentials, name, now_ms),
             };
-            let (header, value) = static_header.map_err(|what| {
-                let message = format!("agent `{name}`: {what}");
+            let (header, value) = static_header.map_err(|reason| {
+                let message = format!("agent `{name}`: {reason}");
                 Failure::new(FailureKind::Unreachable, message)
                     .hint("fix `spec.credentials` in the agent's card")
             })?;
@@ -92,38 +88,36 @@ impl CredentialProvider {
         Ok(())
     }
 
-    /// Asks with those headers. A token may be refused long before it expires, since it was
-    /// revoked or its issuer has other keys: then once more with a new one, as who refuses a
-    /// caller has done nothing for it.
-    ///
-    /// # Errors
-    /// Those of the pool.
-    pub async fn ask(
+    /// Sends a request that already has its credentials. After a 401 with an OAuth token, retries
+    /// once with a new one, since tokens can be revoked early. A 401 has no effect, so that is safe.
+    pub async fn send(
         &self,
         pool: &Pool,
-        (callee, now_ms): (Callee<'_>, u64),
+        callee: Callee<'_>,
+        now_ms: u64,
         url: String,
         outgoing: Outgoing,
     ) -> Result<Reply, Error> {
-        let is_fetched = |one: &Credentials| matches!(one, Credentials::ClientCredentials(_));
-        if !callee.credentials.iter().any(is_fetched) {
+        let is_oauth =
+            |credentials: &Credentials| matches!(credentials, Credentials::ClientCredentials(_));
+        if !callee.credentials.iter().any(is_oauth) {
             return pool.follow(url, outgoing).await;
         }
-        let mut again = outgoing.clone();
+        let mut retry = outgoing.clone();
         let reply = pool.follow(url.clone(), outgoing).await?;
         if reply.status != StatusCode::UNAUTHORIZED {
             return Ok(reply);
         }
-        let refused = again.headers.get(header::AUTHORIZATION);
+        let refused = retry.headers.get(header::AUTHORIZATION);
         self.forget(callee.name, refused).await;
-        if self.add(&mut again.headers, callee, now_ms).await.is_err() {
+        if self.add(&mut retry.headers, callee, now_ms).await.is_err() {
             return Ok(reply);
         }
         reply.discard();
-        pool.follow(url, again).await
+        pool.follow(url, retry).await
     }
 
-    /// Has the next call show another token than this `Authorization`, where it was fetched.
+    /// Evicts the agent's cached OAuth token if it is the one that was `refused`.
     pub async fn forget(&self, agent: &str, refused: Option<&HeaderValue>) {
         self.tokens.forget(agent, refused).await;
     }
@@ -141,11 +135,11 @@ impl CredentialProvider {
     }
 
     fn svid(&self, agent: &str, now_ms: u64) -> Result<HeaderValue, String> {
-        let kept = self.svids.lock().get(agent).cloned();
-        if let Some((value, renew_ms)) = kept
+        let cached = self.svids.lock().get(agent).cloned();
+        if let Some((value, renew_ms)) = cached
             && now_ms < renew_ms
-            // A clock that went back would use it for too long.
-            && renew_ms <= now_ms.saturating_add(SVID_LEFT_MS)
+            // Renew if the clock was set back.
+            && renew_ms <= now_ms.saturating_add(SVID_REUSE_MS)
         {
             return Ok(value);
         }
@@ -155,7 +149,7 @@ impl CredentialProvider {
         if svids.len() >= SVIDS_MAX {
             svids.clear();
         }
-        let renew_ms = now_ms.saturating_add(SVID_LEFT_MS);
+        let renew_ms = now_ms.saturating_add(SVID_REUSE_MS);
         svids.insert(agent.to_owned(), (value.clone(), renew_ms));
         Ok(value)
     }
@@ -164,7 +158,7 @@ impl CredentialProvider {
 /// The header for a credential that is kept in a file, a variable or the card.
 ///
 /// # Errors
-/// Why there is none, as a phrase without secrets.
+/// A message that contains no secret.
 pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderValue), String> {
     match credentials {
         Credentials::BearerFile(path) => bearer(&read_secret(path)?),
@@ -184,8 +178,8 @@ pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderVal
     }
 }
 
-/// What a token is asked for: that for a server of tools has to name it, unless `audience`
-/// (Auth0) or a `/.default` scope (Microsoft Entra, which rejects `resource`) does so.
+/// Defaults `resource` to the MCP server's URL, unless `audience` (Auth0) or a `/.default`
+/// scope (Microsoft Entra, which rejects `resource`) identifies the server.
 /// Source: MCP 2026-07-28, "Resource Parameter Implementation".
 fn with_default_resource(client: &ClientCredentials, server: Option<&str>) -> ClientCredentials {
     let is_entra = client
@@ -207,7 +201,7 @@ fn with_default_resource(client: &ClientCredentials, server: Option<&str>) -> Cl
 pub fn secret_file(path: impl AsRef<std::path::Path>) -> std::io::Result<String> {
     let bytes = std::fs::read(path)?;
     let text = kgents_config_yaml::decode(&bytes);
-    let text = text.map_err(|mistake| std::io::Error::other(mistake.message))?;
+    let text = text.map_err(|error| std::io::Error::other(error.message))?;
     Ok(text.trim().to_owned())
 }
 
@@ -228,7 +222,7 @@ fn sensitive(secret: &str) -> Result<HeaderValue, String> {
 
 fn read_secret(path: &str) -> Result<String, String> {
     let text = secret_file(path).map_err(|error| {
-        // Where secrets lie is for the operator's log, not for callers.
+        // The path goes to the log only, not to callers.
         tracing::error!(path, %error, "failed to read a secret file");
         "cannot read its secret".to_owned()
     })?;
@@ -250,7 +244,7 @@ fn non_empty(secret: &str) -> Result<String, String> {
     Ok(secret.to_owned())
 }
 
-/// A secret from the one of two places that is named.
+/// Reads a secret from `file`, or else from the variable `env`.
 pub(super) fn secret(file: Option<&str>, env: Option<&str>) -> Result<String, String> {
     match (file, env) {
         (Some(path), _) => read_secret(path),

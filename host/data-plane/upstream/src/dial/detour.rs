@@ -18,16 +18,16 @@ pub trait Detour: Send + Sync {
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,
-        about: &'a CallContext<'a>,
+        call_context: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>>;
 
-    /// What an MCP server offered when it was last read.
+    /// The cached tools, prompts and resources of an MCP server.
     fn offer(&self, agent: &Agent) -> Option<Payload>;
 
     /// A number that grows when an offer changes.
     fn offers(&self) -> u64;
 
-    /// Reads what an MCP server offers.
+    /// Fetches an MCP server's tools, prompts and resources.
     fn read_offer<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, Result<Payload, Failure>> {
         let unknown = || Failure::new(FailureKind::Unavailable, "its tools are not known yet");
         Box::pin(ready(self.offer(agent).ok_or_else(unknown)))

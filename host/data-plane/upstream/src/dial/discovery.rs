@@ -12,7 +12,7 @@ use kgents_types::{Failure, FailureKind, Payload};
 
 /// Largest card that is fetched.
 const CARD_BYTES_MAX: usize = 1024 * 1024;
-/// The fact of a failure that holds the HTTP status of the answer.
+/// The failure metadata key for the response's HTTP status.
 const STATUS_FACT: &str = "status";
 
 impl UpstreamClient {
@@ -34,7 +34,7 @@ impl UpstreamClient {
         Err(not_found(failures))
     }
 
-    /// The JSON at `url` and how long it is fresh; no JSON where it has not changed.
+    /// Fetches the JSON at `url` with its cache validity. The JSON is `None` if unchanged.
     pub(super) async fn document(&self, url: &str, known: &Freshness) -> Newer {
         self.admits(url)?;
         let get = async {
@@ -78,8 +78,8 @@ impl UpstreamClient {
         Ok((document, freshness))
     }
 
-    /// Asks in A2A 1.0, and without a version where that is refused: official servers take that
-    /// for 0.3.
+    /// Requests the document as A2A 1.0, and after a 400 again without a version header, which the
+    /// official servers treat as 0.3.
     async fn get_document(&self, url: &str, known: &Freshness) -> Result<Reply, Error> {
         let mut plain = get();
         plain.headers.extend(known.conditions());
@@ -100,21 +100,24 @@ fn not_found(failures: Vec<Failure>) -> Failure {
         let mut facts = failure.metadata.iter();
         facts.any(|(name, value)| name == STATUS_FACT && statuses.contains(&value.as_str()))
     };
-    let telling = ["401", "403", "301", "302", "307", "308"];
-    if let Some(failure) = failures.iter().find(|one| has_status(one, &telling)) {
+    let informative = ["401", "403", "301", "302", "307", "308"];
+    if let Some(failure) = failures
+        .iter()
+        .find(|failure| has_status(failure, &informative))
+    {
         return failure.clone();
     }
     let tried = failures
         .iter()
-        .map(|one| one.message.trim_start_matches("`url`: "));
+        .map(|failure| failure.message.trim_start_matches("`url`: "));
     let message = format!(
         "`url`: no agent card found: {}",
         tried.collect::<Vec<_>>().join("; ")
     );
-    Failure::new(FailureKind::Refused, message).hint(GIVE_THE_CARD)
+    Failure::new(FailureKind::Refused, message).hint(CARD_URL_HINT)
 }
 
-const GIVE_THE_CARD: &str =
+const CARD_URL_HINT: &str =
     "use the URL of the card, for example http://HOST/.well-known/agent-card.json";
 
 /// The failure for a URL that answered `status` instead of a card.
@@ -125,7 +128,7 @@ pub(super) fn no_card(url: &str, status: StatusCode) -> Failure {
             "the URL requires credentials: pass --bearer-file, --bearer-env or --header to \
              `kgents agents add`"
         }
-        _ => GIVE_THE_CARD,
+        _ => CARD_URL_HINT,
     };
     let failure = Failure::new(FailureKind::Refused, message);
     failure

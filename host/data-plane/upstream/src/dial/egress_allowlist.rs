@@ -33,33 +33,32 @@ impl std::str::FromStr for Rule {
     }
 }
 
-/// The rules together.
+/// The egress allowlist.
 #[derive(Clone, Debug, Default)]
 pub struct Allow {
     rules: Vec<Rule>,
-    /// Where the mesh itself listens: a call there would come back for ever.
-    own: Vec<SocketAddr>,
+    /// The mesh's own listeners, which are denied because a call to them would loop.
+    listeners: Vec<SocketAddr>,
 }
 
 impl Allow {
     /// Public addresses and what these rules add.
     pub const fn new(rules: Vec<Rule>) -> Self {
-        let own = Vec::new();
-        Self { rules, own }
+        let listeners = Vec::new();
+        Self { rules, listeners }
     }
 
-    /// All but where the mesh itself listens.
+    /// Denies the mesh's own `listeners`.
     #[must_use]
-    pub fn except(mut self, own: Vec<SocketAddr>) -> Self {
-        self.own = own;
+    pub fn except(mut self, listeners: Vec<SocketAddr>) -> Self {
+        self.listeners = listeners;
         self
     }
 
-    /// Whether a host and port are one of the mesh's own listeners, as far as
-    /// the URL tells.
+    /// Whether a host and port are one of the mesh's own listeners, without resolving names.
     fn is_own(&self, host: &str, port: u16) -> bool {
         let address = host.parse::<IpAddr>().ok().map(canonical);
-        self.own.iter().any(|own| {
+        self.listeners.iter().any(|own| {
             let same = match address {
                 Some(address) => {
                     address == canonical(own.ip())
@@ -73,16 +72,16 @@ impl Allow {
         })
     }
 
-    /// Checks where a connection leads: a URL does not tell whose address its name stands
-    /// for. Who comes from the address that it connects to is on the same machine.
-    ///
-    /// # Errors
-    /// `Own` where that is the mesh itself.
+    /// Fails if an established connection leads to the mesh itself, which a host name can hide.
+    /// Equal peer and local addresses mean the same machine.
     pub fn check_peer(&self, peer: SocketAddr, local: SocketAddr) -> Result<(), EgressError> {
-        let is_here = canonical(peer.ip()) == canonical(local.ip());
-        let mut everywhere = self.own.iter().filter(|own| own.ip().is_unspecified());
+        let is_same_machine = canonical(peer.ip()) == canonical(local.ip());
+        let mut wildcards = self
+            .listeners
+            .iter()
+            .filter(|own| own.ip().is_unspecified());
         let is_own = self.is_own(&peer.ip().to_string(), peer.port())
-            || (is_here && everywhere.any(|own| own.port() == peer.port()));
+            || (is_same_machine && wildcards.any(|own| own.port() == peer.port()));
         if is_own {
             return Err(EgressError::Own(peer.to_string()));
         }
@@ -100,15 +99,12 @@ impl Allow {
         ranges || is_public(address)
     }
 
-    /// Checks a URL whose host is an address literal; names are checked when
-    /// they are resolved.
-    ///
-    /// # Errors
-    /// What is not allowed about it.
+    /// Checks a URL's scheme, and its host if that is an IP address. Names are checked when they
+    /// are resolved.
     pub fn check_url(&self, url: &str) -> Result<(), EgressError> {
         let uri = url.parse::<http::Uri>().ok();
-        let fits = |uri: &http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
-        let uri = uri.filter(fits);
+        let is_http = |uri: &http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
+        let uri = uri.filter(is_http);
         let host = uri.as_ref().and_then(http::Uri::host);
         let host = host.ok_or_else(|| EgressError::Url(url.to_owned()))?;
         let literal = host.trim_start_matches('[').trim_end_matches(']');
@@ -124,12 +120,12 @@ impl Allow {
 }
 
 fn port_of(uri: &http::Uri) -> u16 {
-    let usual = if uri.scheme_str() == Some("https") {
+    let default_port = if uri.scheme_str() == Some("https") {
         443
     } else {
         80
     };
-    uri.port_u16().unwrap_or(usual)
+    uri.port_u16().unwrap_or(default_port)
 }
 
 /// Why the mesh does not call a URL.
@@ -141,7 +137,7 @@ pub enum EgressError {
     /// One of the mesh's own listeners.
     #[error("`{0}` is this mesh itself")]
     Own(String),
-    /// An address that the rules leave out.
+    /// An address that no rule allows.
     #[error("`{0}` is not an allowed address")]
     Address(IpAddr),
 }
@@ -157,7 +153,7 @@ impl EgressError {
     }
 }
 
-/// An IPv4 address that hides in an IPv6 one is judged as what it is.
+/// Converts an IPv4-mapped IPv6 address to IPv4.
 fn canonical(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V6(v6) => v6.to_canonical(),
@@ -192,7 +188,7 @@ fn is_public(address: IpAddr) -> bool {
         }
         IpAddr::V6(v6) => {
             let [head, second, ..] = v6.segments();
-            // Global unicast only (2000::/3), less what wraps or documents.
+            // Global unicast (2000::/3), except 6to4, Teredo and documentation ranges.
             (head & 0xe000) == 0x2000
                 && head != 0x2002
                 && !(head == 0x2001 && (second == 0 || second == 0x0db8))
@@ -241,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_is_none_says_what_it_could_be() {
+    fn an_invalid_rule_lists_the_valid_forms() {
         assert!("lan".parse::<Rule>().unwrap_err().contains("loopback"));
         assert!("10.0.0.0/40".parse::<Rule>().is_err());
     }
@@ -265,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mesh_knows_its_own_listeners_by_what_is_connected_to() {
+    fn own_listeners_are_detected_after_connecting() {
         for (own, peer, local, is_own) in [
             ("127.0.0.1:84", "127.0.0.1:84", "127.0.0.1:5000", true),
             ("127.0.0.1:84", "127.0.0.1:85", "127.0.0.1:5000", false),
@@ -282,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn literals_in_urls_are_judged() {
+    fn ip_literals_in_urls_are_checked() {
         let allow = Allow::default();
         assert!(allow.check_url("http://[::1]:80/").is_err());
         assert!(allow.check_url("http://10.0.0.1/x").is_err());
@@ -291,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_http_is_not_taken_for_a_range_to_allow() {
+    fn a_non_http_url_gets_a_scheme_hint() {
         let allow = Allow::default();
         for url in ["file:///etc/passwd", "ftp://8.8.8.8/", "http://", "x", ""] {
             let denied = allow.check_url(url).unwrap_err();

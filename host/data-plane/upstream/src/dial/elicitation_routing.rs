@@ -8,43 +8,44 @@ use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a call that was given up may still be the one that asks: not every server stops.
-const LINGERS: Duration = Duration::from_secs(60);
+/// How long an abandoned call may still cause elicitations, since not every server stops it.
+const ABANDONED_TTL: Duration = Duration::from_secs(60);
 
-/// A call that may ask.
+/// A call that may cause an elicitation.
 pub(super) struct Call {
-    /// Whose it is.
+    /// The caller's key.
     pub caller: String,
     /// When it began.
     pub at: Instant,
 }
 
-/// When each caller last gave up a call.
+/// When each caller last abandoned a call.
 #[derive(Default)]
 pub(super) struct AbandonedCalls(HashMap<String, Instant>);
 
 impl AbandonedCalls {
     pub fn note(&mut self, caller: &str, now: Instant) {
-        self.0.retain(|_, at| now < *at + LINGERS);
+        self.0.retain(|_, at| now < *at + ABANDONED_TTL);
         self.0.insert(caller.to_owned(), now);
     }
 
-    /// Of the calls under way the latest, if a question can be for nobody but its caller.
-    pub fn asker<'a, T>(
+    /// Picks the latest call in flight, provided that all possible calls belong to one caller.
+    pub fn recipient<'a, T>(
         &self,
         calls: impl Iterator<Item = (&'a Call, T)> + Clone,
         now: Instant,
     ) -> Option<T> {
-        let (latest, asker) = calls.clone().max_by_key(|(call, _)| call.at)?;
-        let gone = self.0.iter().filter(|(_, at)| now < **at + LINGERS);
+        let (latest, recipient) = calls.clone().max_by_key(|(call, _)| call.at)?;
+        let abandoned = self.0.iter().filter(|(_, at)| now < **at + ABANDONED_TTL);
         let mut callers = calls.map(|(call, _)| &call.caller);
         let is_same = |caller: &String| *caller == latest.caller;
-        (callers.all(is_same) && gone.map(|(caller, _)| caller).all(is_same)).then_some(asker)
+        (callers.all(is_same) && abandoned.map(|(caller, _)| caller).all(is_same))
+            .then_some(recipient)
     }
 }
 
-/// What the server is told of a question that is nobody's.
-pub(super) fn unclear() -> Fault {
+/// The fault for an elicitation that cannot be attributed to one caller.
+pub(super) fn ambiguous_caller() -> Fault {
     let message =
         "the mesh cannot tell which caller of this shared server the request is for; try again";
     Fault::new(fault::INTERNAL, message)
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_goes_to_a_caller_only_where_it_can_be_no_others() {
+    fn an_elicitation_is_routed_only_if_unambiguous() {
         let began = Instant::now();
         let after = |seconds| began + Duration::from_secs(seconds);
         let mut abandoned = AbandonedCalls::default();
@@ -68,13 +69,13 @@ mod tests {
             (&[], 5, None),
         ];
         for (callers, seconds, expected) in cases {
-            let call = |(place, caller): (u64, &&str)| Call {
+            let call = |(index, caller): (u64, &&str)| Call {
                 caller: (*caller).to_owned(),
-                at: after(place),
+                at: after(index),
             };
             let calls: Vec<Call> = (0..).zip(callers).map(call).collect();
-            let asker = abandoned.asker(calls.iter().zip(0..), after(seconds));
-            assert_eq!(asker, expected, "{callers:?} after {seconds} s");
+            let recipient = abandoned.recipient(calls.iter().zip(0..), after(seconds));
+            assert_eq!(recipient, expected, "{callers:?} after {seconds} s");
         }
     }
 }

@@ -4,7 +4,7 @@ use super::pool::Error;
 use kgents_directory::Agent;
 use kgents_types::{Failure, FailureKind};
 
-/// Why an agent got no request, or gave no answer to it.
+/// Converts the error of a request to `agent`.
 pub(super) fn request_failed(agent: &Agent, error: &Error) -> Failure {
     match error {
         Error::Egress(reason) => {

@@ -22,7 +22,7 @@ impl UpstreamClient {
         agent: &Agent,
         interface: &Interface,
         operation: &Operation,
-        about: &CallContext<'_>,
+        call_context: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
         let streams = operation.streams();
         let bytes_max = if streams {
@@ -39,26 +39,30 @@ impl UpstreamClient {
             interface.tenant.as_deref().unwrap_or_default(),
             bytes_max,
         )?;
-        let kinds = (grpc::CONTENT, Some(grpc::CONTENT));
-        let mut headers = self.headers(agent, kinds, about).await?;
+        let content = grpc::CONTENT;
+        let mut headers = self
+            .headers(agent, content, Some(content), call_context)
+            .await?;
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
         headers.insert(
             grpc::ACCEPT_ENCODING,
             HeaderValue::from_static(grpc::IDENTITY),
         );
-        let shown = headers.get(header::AUTHORIZATION).cloned();
-        let answering = async {
-            let asking = self.http2_pool.post(&interface.url, &path, headers, body);
-            let mut reply = asking
+        let authorization = headers.get(header::AUTHORIZATION).cloned();
+        let call = async {
+            let request = self.http2_pool.post(&interface.url, &path, headers, body);
+            let mut reply = request
                 .await
                 .map_err(|error| request_failed(agent, &error))?;
-            record_extensions(about, reply.response.headers());
-            if is_refused(reply.response.headers()) {
-                self.credentials.forget(&agent.name, shown.as_ref()).await;
+            record_extensions(call_context, reply.response.headers());
+            if is_unauthenticated(reply.response.headers()) {
+                self.credentials
+                    .forget(&agent.name, authorization.as_ref())
+                    .await;
             }
             answers.begin(reply.response.status(), reply.response.headers());
             if streams {
-                // The first event tells whether there are any.
+                // An error before the first event is returned as a unary failure.
                 let first = next(&mut reply, &mut answers).await;
                 return match first {
                     Some(Err(failure)) => Err(failure),
@@ -71,42 +75,41 @@ impl UpstreamClient {
             }
             answers.only().map(Answer::Once)
         };
-        tokio::time::timeout_at(about.deadline, answering)
+        tokio::time::timeout_at(call_context.deadline, call)
             .await
             .map_err(|_| timed_out(&agent.name))?
     }
 
     pub(super) async fn probe_grpc(&self, url: &str) -> Outcome {
-        let asked = Instant::now();
+        let started = Instant::now();
         let content = HeaderValue::from_static(grpc::CONTENT);
         let trailers = HeaderValue::from_static("trailers");
         let headers = [(header::CONTENT_TYPE, content), (header::TE, trailers)];
-        let nothing = grpc::frame(&[]).unwrap_or_default();
+        let empty_message = grpc::frame(&[]).unwrap_or_default();
         let headers = HeaderMap::from_iter(headers);
-        let asking = self.http2_pool.post(url, HEALTH, headers, nothing);
-        match tokio::time::timeout(self.timeouts.probe, asking).await {
+        let request = self.http2_pool.post(url, HEALTH, headers, empty_message);
+        match tokio::time::timeout(self.timeouts.probe, request).await {
             Err(_) => Outcome::TimedOut(millis(self.timeouts.probe)),
             Ok(Err(_)) => Outcome::Unreachable,
             Ok(Ok(answer)) => match answer.response.status() {
                 status if status.is_server_error() => Outcome::Status(status.as_u16()),
-                _ => Outcome::Answered(millis(asked.elapsed())),
+                _ => Outcome::Answered(millis(started.elapsed())),
             },
         }
     }
 }
 
-/// What gRPC servers are asked whether they are well. Any status of gRPC is an answer:
-/// one that does not have this service says that.
+/// The standard gRPC health check. Any gRPC status counts as alive, including `UNIMPLEMENTED`.
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 
-/// Whether an answer is only that the caller is nobody: `UNAUTHENTICATED`.
-fn is_refused(headers: &HeaderMap) -> bool {
+/// Whether this is a trailers-only response with the status `UNAUTHENTICATED`.
+fn is_unauthenticated(headers: &HeaderMap) -> bool {
     headers
         .get(grpc::STATUS)
         .is_some_and(|status| status == "16")
 }
 
-/// Reads the next piece of a body, or its end.
+/// Feeds the next frame of the body, or its end, to the decoder.
 async fn read(reply: &mut Reply, answers: &mut AgentResponses) {
     match reply.response.body_mut().frame().await {
         Some(Ok(frame)) => match frame.into_data() {
@@ -133,7 +136,7 @@ async fn next(reply: &mut Reply, answers: &mut AgentResponses) -> Option<Result<
     }
 }
 
-/// The events of an agent's stream. Who reads them decides how long to wait.
+/// Streams an agent's events. The consumer applies the idle timeout.
 fn events(
     first: Result<Payload, Failure>,
     reply: Reply,

@@ -13,18 +13,18 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
-/// What the mesh sends: whole, since it is there whole.
+/// A request with a buffered body.
 pub(super) type FullRequest = Request<Full<Bytes>>;
 
-/// A request without an answer.
+/// A request failed before its response arrived.
 pub(super) struct SendError {
     /// The request, if nothing of it was sent.
     pub unsent: Option<Box<FullRequest>>,
-    /// What broke.
+    /// The connection error.
     pub error: hyper::Error,
 }
 
-/// A connection and who drives it.
+/// A connection, with the hyper future that drives it.
 pub(super) struct Http1Connection {
     sender: SendRequest<Full<Bytes>>,
     /// `None` once it has ended.
@@ -35,10 +35,7 @@ pub(super) struct Http1Connection {
 }
 
 impl Http1Connection {
-    /// HTTP on a new socket.
-    ///
-    /// # Errors
-    /// When hyper cannot begin.
+    /// Starts HTTP/1.1 on a new socket.
     pub async fn open(socket: Socket) -> hyper::Result<Self> {
         let (sender, connection) = handshake(socket).await?;
         let relay = Arc::new(WakerRelay::default());
@@ -50,19 +47,16 @@ impl Http1Connection {
         })
     }
 
-    /// Sends a request and waits for the head of its answer. Dropping the
-    /// future leaves a line that is not idle.
-    ///
-    /// # Errors
-    /// When the connection breaks before.
+    /// Sends a request and waits for the response head. If the future is dropped, the connection
+    /// cannot be reused.
     pub async fn send(&mut self, request: FullRequest) -> Result<Response<Incoming>, SendError> {
-        let mut answering = pin!(self.sender.try_send_request(request));
+        let mut response = pin!(self.sender.try_send_request(request));
         let (connection, relay, waker) = (&mut self.connection, &self.relay, &self.waker);
-        poll_fn(|cx| relay.step(waker, cx, connection, |cx| answering.as_mut().poll(cx)))
+        poll_fn(|cx| relay.step(waker, cx, connection, |cx| response.as_mut().poll(cx)))
             .await
-            .map_err(|mut lost| SendError {
-                unsent: lost.take_message().map(Box::new),
-                error: lost.into_error(),
+            .map_err(|mut error| SendError {
+                unsent: error.take_message().map(Box::new),
+                error: error.into_error(),
             })
     }
 
@@ -80,8 +74,8 @@ impl Http1Connection {
         .await
     }
 
-    /// Whether it can take another request, as far as one can tell from here.
-    /// After a whole answer it may have an end of it still to read.
+    /// Whether it can take another request. Drives it once if not, since hyper may still have to
+    /// finish the previous response.
     pub fn is_idle(&mut self) -> bool {
         if !self.sender.is_ready() {
             self.drive();
@@ -89,13 +83,13 @@ impl Http1Connection {
         self.sender.is_ready()
     }
 
-    /// Whether the peer has ended it while nobody used it.
+    /// Whether the peer closed it while it was idle.
     pub fn is_over(&mut self) -> bool {
         self.drive();
         self.connection.is_none()
     }
 
-    /// Ends it in good order: TLS says goodbye.
+    /// Closes it gracefully, with a TLS `close_notify`.
     pub fn end(self) {
         let Self {
             sender,
@@ -120,63 +114,62 @@ fn drive(connection: &mut ConnectionDriver, cx: &mut Context<'_>) {
         if let Err(error) = ended {
             tracing::debug!(%error, "HTTP/1.1 connection closed with an error");
         }
-        // What still waits for it is told so by that.
+        // Dropping the driver fails any pending request.
         *connection = None;
     }
 }
 
-/// Takes the wake-ups of a connection and passes them to the task that waits
-/// for it. While that task is at work on the connection they are only noted:
-/// the parts of hyper wake each other at every step, and each of those would
-/// have the task run once more for nothing.
+/// Forwards a connection's wakeups to the task that awaits it. While that task is polling, they
+/// only set a flag: hyper's parts wake each other at every step, and each wakeup would
+/// reschedule the task for nothing.
 #[derive(Default)]
 struct WakerRelay(Mutex<WakeState>);
 
 #[derive(Default)]
 struct WakeState {
-    noted: bool,
+    is_woken: bool,
     waiting: Option<Waker>,
 }
 
 impl WakerRelay {
-    /// Looks whether something is there, and drives the connection for it if
-    /// not. `waker` is this relay's.
+    /// Calls `poll`; if it is pending, drives the connection and calls it again. `waker` must be
+    /// this relay's.
     fn step<T>(
         &self,
         waker: &Waker,
         cx: &Context<'_>,
         connection: &mut ConnectionDriver,
-        mut look: impl FnMut(&mut Context<'_>) -> Poll<T>,
+        mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
         self.begin();
         let mut relayed = Context::from_waker(waker);
-        if let Poll::Ready(there) = look(&mut relayed) {
-            return Poll::Ready(there);
+        if let Poll::Ready(value) = poll(&mut relayed) {
+            return Poll::Ready(value);
         }
         drive(connection, &mut relayed);
-        let looked = look(&mut relayed);
-        if looked.is_pending() {
+        let polled = poll(&mut relayed);
+        if polled.is_pending() {
             self.wait(cx.waker());
         }
-        looked
+        polled
     }
 
-    /// What was noted until now is seen by the work that begins.
+    /// Clears the flag, since the poll that follows sees all earlier events.
     fn begin(&self) {
-        let mut wakes = self.0.lock();
-        wakes.noted = false;
-        let former = wakes.waiting.take();
-        drop(wakes);
+        let mut state = self.0.lock();
+        state.is_woken = false;
+        let former = state.waiting.take();
+        drop(state);
         drop(former);
     }
 
     fn wait(&self, task: &Waker) {
-        let mut wakes = self.0.lock();
-        if wakes.noted {
-            drop(wakes);
+        let mut state = self.0.lock();
+        if state.is_woken {
+            drop(state);
             task.wake_by_ref();
         } else {
-            wakes.waiting = Some(task.clone());
+            state.waiting = Some(task.clone());
         }
     }
 }
@@ -187,10 +180,10 @@ impl Wake for WakerRelay {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        let mut wakes = self.0.lock();
-        wakes.noted = true;
-        let waiting = wakes.waiting.take();
-        drop(wakes);
+        let mut state = self.0.lock();
+        state.is_woken = true;
+        let waiting = state.waiting.take();
+        drop(state);
         if let Some(task) = waiting {
             task.wake();
         }
@@ -219,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_is_woken_once_by_many_wakes() {
+    fn many_wakeups_wake_the_task_once() {
         let (relay, inner, task, outer) = relay();
         relay.begin();
         relay.wait(&outer);
@@ -230,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wake_during_work_is_lost_only_if_the_work_found_something() {
+    fn a_wakeup_during_a_poll_is_dropped_only_if_it_was_ready() {
         let (relay, inner, task, outer) = relay();
         relay.begin();
         inner.wake_by_ref();
@@ -239,13 +232,13 @@ mod tests {
 
         relay.begin();
         inner.wake_by_ref();
-        // Something was there: the next work looks again, before it waits.
+        // The poll was ready, and the next one polls again before it waits.
         relay.begin();
         assert_eq!(task.0.load(Ordering::Relaxed), 1);
     }
 
     #[test]
-    fn a_connection_that_nobody_waits_on_wakes_nobody() {
+    fn an_idle_connection_wakes_no_task() {
         let (relay, inner, task, outer) = relay();
         let cx = Context::from_waker(&outer);
         let mut nothing = None;

@@ -17,17 +17,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tower_service::Service;
 
-/// Calls over one connection at once: what every server should let. Source: RFC 9113
-/// §6.5.2. Further ones get a connection of their own.
+/// Concurrent calls per connection: the minimum that RFC 9113 §6.5.2 recommends servers allow.
+/// Further calls open another connection.
 const CALLS_MAX: usize = 100;
 /// How long a connection without calls is kept.
-const IDLE: Duration = Duration::from_secs(60);
-/// How often that is looked at, and a silent connection asked whether it is alive.
-const LOOK_EVERY: Duration = Duration::from_secs(15);
-/// How long it may take to say so.
-const ALIVE_WITHIN: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval of idle checks and keep-alive pings.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// The timeout of a keep-alive ping.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Connections by the origin that they lead to.
+/// Open connections by origin.
 type Open = Mutex<HashMap<Uri, Vec<Http2Connection>>>;
 
 /// The connections to all agents that speak gRPC.
@@ -39,21 +39,21 @@ pub(super) struct Http2Pool {
 
 struct Http2Connection {
     sender: SendRequest<Full<Bytes>>,
-    /// Held by each call under way.
+    /// Cloned by each call in flight, so the reference count counts calls.
     calls: Arc<()>,
     used: Instant,
 }
 
-/// An answer, its body still to be read. Dropping it cancels the call.
+/// A response whose body is unread. Dropping it cancels the call.
 pub(super) struct Reply {
     /// Head and body.
     pub response: Response<Incoming>,
-    /// Keeps the connection, and counts on it.
+    /// Counts as a call on the connection.
     _call: Arc<()>,
 }
 
 impl Http2Pool {
-    /// None yet. `connector` has to speak HTTP/2.
+    /// An empty pool. `connector` must negotiate HTTP/2.
     pub fn new(connector: Connector, allow: Arc<Allow>) -> Self {
         Self {
             connector,
@@ -62,10 +62,7 @@ impl Http2Pool {
         }
     }
 
-    /// Posts to a path at the origin of `url`, and gives the head of the answer.
-    ///
-    /// # Errors
-    /// See [`Error`].
+    /// Posts to `path` at the origin of `url`, and waits for the response head.
     pub async fn post(
         &self,
         url: &str,
@@ -75,16 +72,16 @@ impl Http2Pool {
     ) -> Result<Reply, Error> {
         self.allow.check_url(url)?;
         let origin = url.parse::<Uri>().map_err(|_| Error::Path)?;
-        let at = |path: &str| {
+        let with_path = |path: &str| {
             let mut parts = origin.clone().into_parts();
             parts.path_and_query = Some(path.parse().ok()?);
             Uri::from_parts(parts).ok()
         };
-        let origin = at("/").ok_or(Error::Path)?;
+        let origin = with_path("/").ok_or(Error::Path)?;
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = Method::POST;
         *request.version_mut() = Version::HTTP_2;
-        *request.uri_mut() = at(path).ok_or(Error::Path)?;
+        *request.uri_mut() = with_path(path).ok_or(Error::Path)?;
         *request.headers_mut() = headers;
         loop {
             let (mut sender, call, is_new) = match self.take(&origin) {
@@ -94,19 +91,19 @@ impl Http2Pool {
                     (sender, call, true)
                 }
             };
-            let mut lost = match sender.try_send_request(request).await {
+            let mut error = match sender.try_send_request(request).await {
                 Ok(response) => {
                     return Ok(Reply {
                         response,
                         _call: call,
                     });
                 }
-                Err(lost) => lost,
+                Err(error) => error,
             };
-            // Closed while nobody used it: nothing of the request was sent.
-            match lost.take_message().filter(|_| !is_new) {
+            // A pooled connection was closed before anything was sent, so a retry is safe.
+            match error.take_message().filter(|_| !is_new) {
                 Some(unsent) => request = unsent,
-                None => return Err(Error::Broken(lost.into_error())),
+                None => return Err(Error::Broken(error.into_error())),
             }
         }
     }
@@ -133,8 +130,8 @@ impl Http2Pool {
         connect::check(&socket, &self.allow)?;
         let (sender, connection) = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
-            .keep_alive_interval(LOOK_EVERY)
-            .keep_alive_timeout(ALIVE_WITHIN)
+            .keep_alive_interval(CHECK_INTERVAL)
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .handshake(socket)
             .await
             .map_err(Error::Broken)?;
@@ -153,7 +150,7 @@ impl Http2Pool {
         let origin = origin.clone();
         tokio::spawn(async move {
             let mut connection = std::pin::pin!(connection);
-            let mut look = tokio::time::interval(LOOK_EVERY);
+            let mut ticks = tokio::time::interval(CHECK_INTERVAL);
             loop {
                 tokio::select! {
                     ended = &mut connection => {
@@ -163,11 +160,11 @@ impl Http2Pool {
                                 "gRPC connection closed with an error"
                             );
                         }
-                        return forget(&open, &origin, |channel| channel.sender.is_closed());
+                        return evict(&open, &origin, |channel| channel.sender.is_closed());
                     }
-                    // Once nobody holds its sender it ends by itself.
-                    _ = look.tick() => forget(&open, &origin, |channel| {
-                        Arc::strong_count(&channel.calls) == 1 && channel.used.elapsed() >= IDLE
+                    // Dropping the last sender closes the connection.
+                    _ = ticks.tick() => evict(&open, &origin, |channel| {
+                        Arc::strong_count(&channel.calls) == 1 && channel.used.elapsed() >= IDLE_TIMEOUT
                     }),
                 }
             }
@@ -176,7 +173,7 @@ impl Http2Pool {
     }
 }
 
-fn forget(open: &Weak<Open>, origin: &Uri, is_over: impl Fn(&Http2Connection) -> bool) {
+fn evict(open: &Weak<Open>, origin: &Uri, is_over: impl Fn(&Http2Connection) -> bool) {
     let Some(open) = open.upgrade() else { return };
     let mut open = open.lock();
     if let Some(channels) = open.get_mut(origin) {

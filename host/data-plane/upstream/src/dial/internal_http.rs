@@ -13,27 +13,27 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Why there is no answer.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PostError {
-    /// It cannot be asked, or nobody took the connection.
+    /// The URL is invalid, or the connection could not be established.
     #[error("{0}")]
     Unreachable(String),
-    /// The connection ended before the answer did, or what came is no HTTP.
+    /// The connection closed mid-response, or the response is not HTTP.
     #[error("the connection was lost")]
     Broken,
-    /// The answer is larger than what is read.
+    /// The response exceeds the size limit.
     #[error("the response is too large")]
     TooLarge,
 }
 
-/// Gets and posts, over connections that are kept. A GET follows redirects within the origin.
+/// A pooled HTTP client. A GET follows redirects within the origin.
 pub struct InternalHttpClient {
     pool: Pool,
 }
 
 impl InternalHttpClient {
-    /// A poster that waits so long for a connection.
+    /// A client with the connect timeout `connect`.
     ///
     /// # Errors
     /// When TLS cannot be set up at all.
@@ -52,11 +52,11 @@ impl InternalHttpClient {
     }
 
     fn with_roots(connect: Duration, roots: Option<ClientConfig>) -> std::io::Result<Self> {
-        let everywhere = vec![
+        let all_addresses = vec![
             Rule::Net(IpNet::V4(Ipv4Net::default())),
             Rule::Net(IpNet::V6(Ipv6Net::default())),
         ];
-        let allow = Arc::new(Allow::new(everywhere));
+        let allow = Arc::new(Allow::new(all_addresses));
         let connector = connect::connector_with_roots(
             Arc::clone(&allow),
             connect,
@@ -68,11 +68,7 @@ impl InternalHttpClient {
         })
     }
 
-    /// Sends `body` and gives the answer, of which at most
-    /// `bytes_max` are read. Waits as long as it takes.
-    ///
-    /// # Errors
-    /// See [`PostError`].
+    /// Posts `body` and reads a response of at most `bytes_max`. Has no timeout.
     pub async fn post(
         &self,
         url: String,
@@ -85,33 +81,26 @@ impl InternalHttpClient {
             headers,
             body,
         };
-        self.ask(url, outgoing, bytes_max).await
+        self.request(url, outgoing, bytes_max).await
     }
 
-    /// Gives status and body of the card, or the keys, at `url`, of which at most `bytes_max`
-    /// are read. Asks in A2A 1.0, and without a version where that is refused. Waits as long as
-    /// it takes.
-    ///
-    /// # Errors
-    /// See [`PostError`].
+    /// Fetches a card or key set of at most `bytes_max`, as A2A 1.0 and after a 400 without a
+    /// version header. Has no timeout.
     pub async fn get(
         &self,
         url: String,
         bytes_max: usize,
     ) -> Result<(StatusCode, Bytes), PostError> {
-        let answer = self
+        let response = self
             .get_with(url.clone(), default_headers(), bytes_max)
             .await?;
-        if answer.0 != StatusCode::BAD_REQUEST {
-            return Ok(answer);
+        if response.0 != StatusCode::BAD_REQUEST {
+            return Ok(response);
         }
         self.get_with(url, HeaderMap::new(), bytes_max).await
     }
 
-    /// Gives status and body of a GET with these headers. Waits as long as it takes.
-    ///
-    /// # Errors
-    /// See [`PostError`].
+    /// Sends a GET with these headers, and returns the status and body. Has no timeout.
     pub async fn get_with(
         &self,
         url: String,
@@ -122,21 +111,21 @@ impl InternalHttpClient {
             headers,
             ..Outgoing::default()
         };
-        let answer = self.ask(url, outgoing, bytes_max).await?;
-        Ok((answer.status(), answer.into_body()))
+        let response = self.request(url, outgoing, bytes_max).await?;
+        Ok((response.status(), response.into_body()))
     }
 
-    async fn ask(
+    async fn request(
         &self,
         url: String,
         outgoing: Outgoing,
         bytes_max: usize,
     ) -> Result<Response<Bytes>, PostError> {
-        let asked = match outgoing.method {
+        let result = match outgoing.method {
             Method::GET => self.pool.follow(url, outgoing).await,
-            _ => self.pool.ask(url, outgoing).await,
+            _ => self.pool.send(url, outgoing).await,
         };
-        let mut reply = asked.map_err(|error| match error {
+        let mut reply = result.map_err(|error| match error {
             Error::Broken(_) => PostError::Broken,
             error => PostError::Unreachable(chain(&error)),
         })?;
@@ -148,14 +137,14 @@ impl InternalHttpClient {
             }
             body.extend_from_slice(&data);
         }
-        let mut answer = Response::new(body.freeze());
-        *answer.status_mut() = reply.status;
-        *answer.headers_mut() = std::mem::take(&mut reply.headers);
-        Ok(answer)
+        let mut response = Response::new(body.freeze());
+        *response.status_mut() = reply.status;
+        *response.headers_mut() = std::mem::take(&mut reply.headers);
+        Ok(response)
     }
 }
 
-/// An error and what it comes from; the source says what went wrong.
+/// Formats an error with all its sources.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 
 /// JSON-RPC's "method not found", and "invalid request", which early servers answer instead.
 const UNKNOWN_METHOD: [i64; 2] = [-32601, -32600];
-/// What an answer of events is said to be.
+/// The content type of a streamed response.
 const EVENT_STREAM: &str = "text/event-stream";
 
 impl UpstreamClient {
@@ -28,7 +28,7 @@ impl UpstreamClient {
         agent: &Agent,
         interface: &Interface,
         operation: &Operation,
-        about: &CallContext<'_>,
+        call_context: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
         let old = || Interface {
             version: kgents_types::A2A_VERSION_OLD.to_owned(),
@@ -49,7 +49,7 @@ impl UpstreamClient {
                 agent,
                 remembered.as_ref().unwrap_or(interface),
                 operation,
-                about,
+                call_context,
             )
             .await;
         if !may_be_old || !is_unknown(&outcome) {
@@ -57,7 +57,7 @@ impl UpstreamClient {
         }
         // The agent may have been upgraded since, so the retry goes both ways.
         let other = if is_old { interface.clone() } else { old() };
-        let retried = Box::pin(self.call_once(agent, &other, operation, about)).await;
+        let retried = Box::pin(self.call_once(agent, &other, operation, call_context)).await;
         let is_unsupported =
             matches!(&retried, Err(failure) if failure.kind == FailureKind::Unsupported);
         if is_unknown(&retried) || is_unsupported {
@@ -80,15 +80,15 @@ impl UpstreamClient {
         agent: &Agent,
         interface: &Interface,
         operation: &Operation,
-        about: &CallContext<'_>,
+        call_context: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
-        let named = interface.tenant.as_ref().map(|t| operation.for_tenant(t));
-        let operation = named.as_ref().unwrap_or(operation);
+        let for_tenant = interface.tenant.as_ref().map(|t| operation.for_tenant(t));
+        let operation = for_tenant.as_ref().unwrap_or(operation);
         let request = upstream::request(interface, operation, 1)?;
         let expect = request.expect.clone();
         let streaming = operation.streams();
-        let answering = async {
-            let mut reply = self.send(agent, request, about).await?;
+        let call = async {
+            let mut reply = self.send(agent, request, call_context).await?;
             if let Some(to) = redirect::target(&reply) {
                 let message = format!(
                     "the agent redirects to `{to}` (HTTP {}); only 307 and 308 within its origin are followed",
@@ -97,21 +97,21 @@ impl UpstreamClient {
                 return Err(Failure::new(FailureKind::Unreachable, message)
                     .hint("add it again with that endpoint: kgents agents add CARD --url URL"));
             }
-            record_extensions(about, &reply.headers);
+            record_extensions(call_context, &reply.headers);
             let content_type = reply.headers.remove(header::CONTENT_TYPE);
             let content_type = content_type.as_ref().and_then(|kind| kind.to_str().ok());
             let status = reply.status;
             if streaming && status.is_success() && content_type.is_some_and(is_stream) {
                 let (agent, reader) = (agent.name.clone(), Events::new(expect));
-                let activity = about.activity.cloned().unwrap_or_default();
+                let activity = call_context.activity.cloned().unwrap_or_default();
                 return Ok(Answer::Events(events(agent, reply, reader, activity)));
             }
             let body = read_body(reply, ANSWER_BYTES_MAX)
                 .await
-                .map_err(|what| invalid_response(&agent.name, &what))?;
+                .map_err(|problem| invalid_response(&agent.name, &problem))?;
             upstream::answer(&expect, status, content_type, body).map(Answer::Once)
         };
-        tokio::time::timeout_at(about.deadline, answering)
+        tokio::time::timeout_at(call_context.deadline, call)
             .await
             .map_err(|_| timed_out(&agent.name))?
     }
@@ -120,10 +120,11 @@ impl UpstreamClient {
         &self,
         agent: &Agent,
         request: UpstreamRequest,
-        about: &CallContext<'_>,
+        call_context: &CallContext<'_>,
     ) -> Result<Reply, Failure> {
-        let kinds = (request.accept, request.content_type);
-        let mut headers = self.headers(agent, kinds, about).await?;
+        let mut headers = self
+            .headers(agent, request.accept, request.content_type, call_context)
+            .await?;
         if request.old {
             use_legacy_headers(&mut headers);
         }
@@ -132,15 +133,15 @@ impl UpstreamClient {
             headers,
             body: request.body,
         };
-        let callee = (Callee::agent(agent), self.clock.now_ms());
+        let (callee, now_ms) = (Callee::agent(agent), self.clock.now_ms());
         self.credentials
-            .ask(&self.pool, callee, request.url, outgoing)
+            .send(&self.pool, callee, now_ms, request.url, outgoing)
             .await
             .map_err(|error| request_failed(agent, &error))
     }
 }
 
-/// The events of an agent's stream. Who reads them decides how long to wait.
+/// Streams an agent's events. The consumer applies the idle timeout.
 fn events(
     agent: String,
     reply: Reply,
@@ -185,27 +186,27 @@ fn events(
     .boxed()
 }
 
-/// All of an answer, or what is wrong with it.
+/// Reads a body of at most `max` bytes. The error is a phrase for [`invalid_response`].
 pub(super) async fn read_body(mut reply: Reply, max: usize) -> Result<Bytes, String> {
-    let mut whole: Option<Bytes> = None;
-    let mut more = BytesMut::new();
+    let mut single: Option<Bytes> = None;
+    let mut buffer = BytesMut::new();
     while let Some(data) = reply.data().await {
         let data = data.map_err(|_| "an incomplete response".to_owned())?;
-        if whole.as_ref().map_or(0, Bytes::len) + more.len() + data.len() > max {
+        if single.as_ref().map_or(0, Bytes::len) + buffer.len() + data.len() > max {
             return Err(format!("more than {max} bytes"));
         }
-        // Most answers are one frame: that one is not copied.
-        match (&whole, more.is_empty()) {
-            (None, true) => whole = Some(data),
+        // Most responses are one frame, which is not copied.
+        match (&single, buffer.is_empty()) {
+            (None, true) => single = Some(data),
             (Some(first), true) => {
-                more.extend_from_slice(first);
-                more.extend_from_slice(&data);
-                whole = None;
+                buffer.extend_from_slice(first);
+                buffer.extend_from_slice(&data);
+                single = None;
             }
-            _ => more.extend_from_slice(&data),
+            _ => buffer.extend_from_slice(&data),
         }
     }
-    Ok(whole.unwrap_or_else(|| more.freeze()))
+    Ok(single.unwrap_or_else(|| buffer.freeze()))
 }
 
 fn is_stream(content_type: &str) -> bool {
@@ -214,7 +215,7 @@ fn is_stream(content_type: &str) -> bool {
         .is_some_and(|kind| kind.eq_ignore_ascii_case(EVENT_STREAM))
 }
 
-/// What a server of A2A 0.3 looks for.
+/// Rewrites the version and extension headers for A2A 0.3.
 fn use_legacy_headers(headers: &mut HeaderMap) {
     let version = HeaderValue::from_static(kgents_types::A2A_VERSION_OLD);
     headers.insert(HeaderName::from_static(head::VERSION_HEADER), version);
@@ -224,9 +225,9 @@ fn use_legacy_headers(headers: &mut HeaderMap) {
     }
 }
 
-pub(super) fn invalid_response(agent: &str, what: &str) -> Failure {
+pub(super) fn invalid_response(agent: &str, problem: &str) -> Failure {
     Failure::new(
         FailureKind::InvalidAgentResponse,
-        format!("`{agent}` returned {what}"),
+        format!("`{agent}` returned {problem}"),
     )
 }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// Variables of the mesh's own that a process needs to find programs and its place.
+/// The environment variables that a child process inherits from the mesh.
 const INHERITED: [&str; 6] = ["PATH", "HOME", "LANG", "TMPDIR", "SYSTEMROOT", "TZ"];
 /// Lines of standard error that are kept: enough for the message above a Node.js stack trace.
 const LINES_MAX: usize = 20;
@@ -57,7 +57,9 @@ fn resolve(value: &EnvValue) -> Result<String, String> {
 
 /// `line` with each of `secrets` replaced by `***`.
 pub(super) fn masked(line: &str, secrets: &[String]) -> String {
-    let secrets = secrets.iter().filter(|one| one.len() >= SECRET_BYTES_MIN);
+    let secrets = secrets
+        .iter()
+        .filter(|secret| secret.len() >= SECRET_BYTES_MIN);
     secrets.fold(line.trim_end().to_owned(), |line, secret| {
         line.replace(secret, "***")
     })

@@ -40,10 +40,8 @@ impl ServerClient {
             .add(&mut outgoing.headers, callee, now_ms)
             .await;
         added.map_err(|failure| unreachable(&failure))?;
-        let asking = self
-            .secrets
-            .ask(&self.pool, (callee, now_ms), url, outgoing);
-        let reply = asking.await.map_err(|error| match error {
+        let request = self.secrets.send(&self.pool, callee, now_ms, url, outgoing);
+        let reply = request.await.map_err(|error| match error {
             Error::Egress(reason) => unreachable(&reason),
             error => unreachable(&error),
         })?;

@@ -4,7 +4,7 @@
 //! Source: MCP 2024-11-05, "HTTP with SSE"; 2025-03-26, "Backwards Compatibility".
 
 use super::mcp_http::{ServerClient, unreachable};
-use super::multiplexer::{self, AHEAD, PendingRequests};
+use super::multiplexer::{self, PendingRequests, QUEUE_CAPACITY};
 use super::pool::Outgoing as Request;
 use super::redirect::within_origin;
 use bytes::Bytes;
@@ -61,19 +61,19 @@ impl HttpTransport {
 }
 
 impl Wire for HttpTransport {
-    fn send(&self, out: Outgoing) -> BoxFuture<'static, Result<Received, Fault>> {
+    fn send(&self, outgoing: Outgoing) -> BoxFuture<'static, Result<Received, Fault>> {
         let state = Arc::clone(&self.0);
         Box::pin(async move {
-            if out
+            if outgoing
                 .headers
                 .get(kgents_mcp::header_params::METHOD)
                 .is_some_and(|name| name == "server/discover")
             {
-                return state.negotiate(out).await;
+                return state.negotiate(outgoing).await;
             }
             match state.is_sse.load(Ordering::Relaxed) {
-                true => state.send_in_session(out).await,
-                false => state.streamable.send(out).await,
+                true => state.send_in_session(outgoing).await,
+                false => state.streamable.send(outgoing).await,
             }
         })
     }
@@ -89,10 +89,10 @@ impl Wire for HttpTransport {
 }
 
 impl State {
-    /// Sends `server/discover`, which precedes all other requests. A server of the older
-    /// transport rejects that POST, which also tells the caller that it is of an earlier revision.
-    async fn negotiate(&self, out: Outgoing) -> Result<Received, Fault> {
-        let received = self.streamable.send(out).await?;
+    /// Sends `server/discover`, which precedes all other requests. An HTTP+SSE server rejects that
+    /// POST, and the rejection also makes the MCP client fall back to an earlier revision.
+    async fn negotiate(&self, outgoing: Outgoing) -> Result<Received, Fault> {
+        let received = self.streamable.send(outgoing).await?;
         let is_rejected = match received.status {
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => true,
             // The usual answer of a Streamable HTTP server that wants a session.
@@ -108,7 +108,7 @@ impl State {
         Ok(received)
     }
 
-    async fn send_in_session(&self, out: Outgoing) -> Result<Received, Fault> {
+    async fn send_in_session(&self, outgoing: Outgoing) -> Result<Received, Fault> {
         let closed = || {
             Fault::unsent(format!(
                 "the event stream of `{}` is closed",
@@ -118,13 +118,18 @@ impl State {
         let (outbox, pending) = {
             let mut session = self.session.lock().await;
             session.take_if(|session| session.pending.is_closed());
-            if session.is_none() && out.body.as_deref().is_some_and(multiplexer::is_handshake) {
+            if session.is_none()
+                && outgoing
+                    .body
+                    .as_deref()
+                    .is_some_and(multiplexer::is_handshake)
+            {
                 *session = self.connect().await?;
             }
             let session = session.as_ref().ok_or_else(closed)?;
             (session.outbox.clone(), Arc::clone(&session.pending))
         };
-        pending.send(out, outbox).await.ok_or_else(closed)
+        pending.send(outgoing, outbox).await.ok_or_else(closed)
     }
 
     /// Opens the event stream; `None` if the server does not speak this transport.
@@ -153,7 +158,7 @@ impl State {
         };
         let endpoint = within_origin(&self.client.url, endpoint.trim())
             .ok_or_else(|| unreachable(&"its `endpoint` event points to a different origin"))?;
-        let (outbox, queued) = mpsc::channel(AHEAD);
+        let (outbox, queued) = mpsc::channel(QUEUE_CAPACITY);
         let pending = Arc::<PendingRequests>::default();
         let mut tasks = JoinSet::new();
         tasks.spawn(read(events, Arc::clone(&pending), outbox.clone()));
@@ -191,7 +196,7 @@ async fn read(
     while let Some(data) = events.next().await {
         match Message::read(&data) {
             Ok(message) => pending.take(message, &outbox),
-            Err(unread) if unread.id.is_some() => pending.fail_unparsable(unread.id.as_ref()),
+            Err(invalid) if invalid.id.is_some() => pending.fail_unparsable(invalid.id.as_ref()),
             // Some servers send their keep-alive as an event.
             Err(_) => {}
         }

@@ -55,10 +55,10 @@ use servers::Servers;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Largest whole answer that is read.
+/// The largest unary response that is read.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Room for the headers of a request, so that they need one allocation.
-const HEADERS_ROOM: usize = 8;
+/// The initial capacity of a request's header map, to avoid reallocation.
+const HEADERS_CAPACITY: usize = 8;
 
 /// Tools behind a sidecar announce no changes, so they are listed this often.
 const OFFER_POLL: Duration = Duration::from_secs(10);
@@ -112,9 +112,9 @@ impl UpstreamClient {
         );
         let pool = Arc::new(Pool::new(http1, Arc::clone(&allow), PoolLimits::default()));
         let credentials = Arc::new(CredentialProvider::new(authority, Arc::clone(&pool)));
-        let (calls, shows) = (Arc::clone(&pool), Arc::clone(&credentials));
+        let (server_pool, secrets) = (Arc::clone(&pool), Arc::clone(&credentials));
         Ok(Self {
-            servers: Servers::new(calls, shows, Arc::clone(&clock)),
+            servers: Servers::new(server_pool, secrets, Arc::clone(&clock)),
             pool,
             http2_pool: Http2Pool::new(http2, Arc::clone(&allow)),
             allow,
@@ -152,38 +152,41 @@ impl UpstreamClient {
     }
 
     /// The SPIFFE ID to tell the agent.
-    fn caller<'a>(&self, about: &CallContext<'a>) -> Option<&'a str> {
-        about
+    fn caller<'a>(&self, call_context: &CallContext<'a>) -> Option<&'a str> {
+        call_context
             .who
-            .filter(|who| self.names_caller && who.is_identified())
-            .map(|who| who.svid())
+            .filter(|principal| self.names_caller && principal.is_identified())
+            .map(|principal| principal.svid())
     }
 
-    /// All headers of a request that accepts the first of these types and has a body of
-    /// the second.
+    /// Builds the headers of a request to `agent`, including its credentials.
     async fn headers(
         &self,
         agent: &Agent,
-        (accept, content_type): (&'static str, Option<&'static str>),
-        about: &CallContext<'_>,
+        accept: &'static str,
+        content_type: Option<&'static str>,
+        call_context: &CallContext<'_>,
     ) -> Result<HeaderMap, Failure> {
-        let odd = |error: InvalidHeaderValue| {
+        let invalid_header = |error: InvalidHeaderValue| {
             tracing::error!(%error, agent = agent.name, "failed to build the upstream request");
             let message = format!("cannot build the request to agent `{}`", agent.name);
             Failure::new(FailureKind::Unreachable, message)
         };
-        let mut headers = HeaderMap::with_capacity(HEADERS_ROOM);
+        let mut headers = HeaderMap::with_capacity(HEADERS_CAPACITY);
         headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
-        for (name, value) in about.trace.headers() {
+        for (name, value) in call_context.trace.headers() {
             if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), value.try_into()) {
                 headers.insert(name, value);
             }
         }
-        if let Some(caller) = self.caller(about) {
-            headers.insert(&CALLER, HeaderValue::try_from(caller).map_err(odd)?);
+        if let Some(caller) = self.caller(call_context) {
+            headers.insert(
+                &CALLER,
+                HeaderValue::try_from(caller).map_err(invalid_header)?,
+            );
         }
-        if let Some(extensions) = about.extensions {
-            let extensions = HeaderValue::try_from(extensions).map_err(odd)?;
+        if let Some(extensions) = call_context.extensions {
+            let extensions = HeaderValue::try_from(extensions).map_err(invalid_header)?;
             headers.insert(&EXTENSIONS, extensions);
         }
         for (name, value) in &self.default_headers {
@@ -202,17 +205,21 @@ impl UpstreamClient {
         &self,
         agent: &Agent,
         operation: &Operation,
-        about: &CallContext<'_>,
+        call_context: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
         let Some(interface) = agent.card.interface_for(upstream::dialect(operation)) else {
             let message = format!("agent `{}` has no interface", agent.name);
             return Err(Failure::new(FailureKind::Unreachable, message));
         };
         match interface.binding {
-            Binding::Grpc => self.call_grpc(agent, interface, operation, about).await,
-            Binding::Mcp => self.call_mcp(agent, operation, about).await,
+            Binding::Grpc => {
+                self.call_grpc(agent, interface, operation, call_context)
+                    .await
+            }
+            Binding::Mcp => self.call_mcp(agent, operation, call_context).await,
             Binding::JsonRpc | Binding::HttpJson => {
-                self.call_json(agent, interface, operation, about).await
+                self.call_json(agent, interface, operation, call_context)
+                    .await
             }
         }
     }
@@ -223,21 +230,21 @@ impl Upstream for UpstreamClient {
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,
-        about: &'a CallContext<'a>,
+        call_context: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>> {
         if let Some(detour) = self.detour(agent) {
-            return detour.dial(agent, operation, about);
+            return detour.dial(agent, operation, call_context);
         }
         Box::pin(async move {
-            match self.call(agent, operation, about).await {
+            match self.call(agent, operation, call_context).await {
                 Ok(Answer::Events(events)) => {
                     let name = agent.name.clone();
                     let events =
                         events.map(move |event| event.map_err(|failure| named(&name, failure)));
                     Ok(Answer::Events(events.boxed()))
                 }
-                answered => answered.map_err(|failure| {
-                    // It may have moved: then its card says where to.
+                result => result.map_err(|failure| {
+                    // The agent may have moved, so refresh its card soon.
                     if failure.kind == FailureKind::Unreachable {
                         agent.renewal.doubt();
                     }
@@ -248,7 +255,7 @@ impl Upstream for UpstreamClient {
     }
 
     fn admits(&self, url: &str) -> Result<(), Failure> {
-        // Cards and their sources are shown to whoever may see the agent.
+        // Cards and their URLs are shown to every caller that may list the agent.
         if has_userinfo(url) {
             let message = "`url`: must not contain a username or password, because the URL is \
                  shown to callers";
@@ -256,7 +263,7 @@ impl Upstream for UpstreamClient {
                 "remove it and configure the secret under `credentials` in a card file in agents/",
             ));
         }
-        // Who may have one started is judged where cards come from.
+        // Registration decides which cards may start a program.
         if url.starts_with(STDIO_SCHEME) {
             return Ok(());
         }
@@ -310,7 +317,7 @@ impl Upstream for UpstreamClient {
         }
         Box::pin(async move {
             let remote = self.servers.of(agent);
-            // It may not say so to the mesh, which listens in a session of its own.
+            // The server may notify only a caller's session, not the mesh's own.
             tokio::select! {
                 () = self.servers.changed(agent) => {}
                 () = remote.lists_changed() => {}
@@ -349,12 +356,12 @@ fn has_userinfo(url: &str) -> bool {
     authority.contains('@')
 }
 
-/// Notes which extensions an answer says were used.
-fn record_extensions(about: &CallContext<'_>, headers: &HeaderMap) {
-    if let Some(activated) = about.activated
-        && let Some(said) = head::extensions(headers)
+/// Records the extensions that the response headers list as activated.
+fn record_extensions(call_context: &CallContext<'_>, headers: &HeaderMap) {
+    if let Some(activated) = call_context.activated
+        && let Some(extensions) = head::extensions(headers)
     {
-        let _ = activated.set(said);
+        let _ = activated.set(extensions);
     }
 }
 
@@ -371,7 +378,7 @@ fn default_headers() -> HeaderMap {
 /// What a card or a key set may be served as. Kubernetes answers 406 without the second.
 pub const ACCEPT_DOCUMENT: &str = "application/json, application/jwk-set+json";
 
-/// A plain question for JSON.
+/// A GET request for a JSON document.
 fn get() -> Outgoing {
     let json = HeaderValue::from_static(ACCEPT_DOCUMENT);
     Outgoing {
@@ -385,7 +392,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_with_a_user_is_known_by_its_authority() {
+    fn userinfo_is_detected_only_in_the_authority() {
         for url in [
             "http://u:p@agent.example/",
             "https://u@agent.example",

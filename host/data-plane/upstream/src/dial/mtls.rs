@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The TLS server name of these connections. It selects the SVID on a listener that has other
 /// certificates too.
 pub const SERVER_NAME: &str = "svid.kgents.invalid";
-/// Peers are near, and another replica may be tried after this.
+/// Short, since peers are in the same network and another replica can be tried.
 const CONNECT: Duration = Duration::from_secs(2);
 /// Less than the 15 s after which our servers close an idle connection.
 const IDLE: Duration = Duration::from_secs(10);
@@ -58,7 +58,7 @@ impl MtlsClient {
             ..Outgoing::default()
         };
         self.0
-            .ask(url, outgoing)
+            .send(url, outgoing)
             .await
             .map(MtlsResponse)
             .map_err(MtlsError)
@@ -83,7 +83,7 @@ impl MtlsResponse {
         self.0.data().await?.ok()
     }
 
-    /// Ends it, and keeps the connection if the rest of the body has arrived.
+    /// Discards the body, and reuses the connection if the body has fully arrived.
     pub fn discard(self) {
         self.0.discard();
     }

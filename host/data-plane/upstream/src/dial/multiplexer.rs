@@ -16,19 +16,19 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
 
-/// Messages that wait for a caller that reads slowly; more are left out, but the answer.
-pub(super) const AHEAD: usize = 256;
-/// What notifications begin with that are about nobody's request.
-const FOR_ALL: [&str; 3] = [
+/// Messages queued per slow caller. Further notifications are dropped, but never the response.
+pub(super) const QUEUE_CAPACITY: usize = 256;
+/// The prefixes of notifications that are broadcast to all listeners.
+const BROADCAST_PREFIXES: [&str; 3] = [
     "notifications/tools/",
     "notifications/prompts/",
     "notifications/resources/",
 ];
 
-/// What the server was told that it may ask.
+/// The only client capability that the mesh offers to a shared server.
 const ELICIT: &str = "elicitation/create";
 
-/// The callers of one process.
+/// The requests in flight to one server, and its notification listeners.
 #[derive(Default)]
 pub(super) struct PendingRequests {
     waiting: Mutex<HashMap<String, Waiter>>,
@@ -39,14 +39,14 @@ pub(super) struct PendingRequests {
 }
 
 struct Waiter {
-    to: mpsc::Sender<Message>,
-    /// Where the server may ask something about it.
+    sender: mpsc::Sender<Message>,
+    /// Set if the request may cause an elicitation.
     call: Option<Call>,
-    /// The caller's own token for progress; ours is the request's id.
+    /// The caller's progress token. The server sees the request id instead.
     token: Option<Raw>,
 }
 
-/// A request under way. Dropping it tells the server that nobody waits any more.
+/// A request in flight. Dropping it sends `notifications/cancelled` to the server.
 pub(super) struct PendingRequest {
     id: Id,
     lines: mpsc::Sender<Bytes>,
@@ -66,37 +66,38 @@ impl Drop for PendingRequest {
 }
 
 impl PendingRequests {
-    /// Whether the process has ended, so that nothing more comes.
+    /// Whether the server has gone.
     pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::SeqCst)
     }
 
-    /// The process has ended: nobody waits in vain.
+    /// Marks the server as gone, and ends all pending requests and listeners.
     pub fn close(&self) {
-        // Before the locks, so that whoever comes after them finds it.
+        // Set before locking, so that a later `wait` or `listen` sees it.
         self.is_closed.store(true, Ordering::SeqCst);
         self.waiting.lock().clear();
         self.listening.lock().clear();
     }
 
-    /// Has what is about nobody's request come to `to`; false where nothing comes any more.
-    pub fn listen(&self, to: mpsc::Sender<Message>) -> bool {
+    /// Subscribes to broadcast notifications. Returns false if the server has gone.
+    pub fn listen(&self, sender: mpsc::Sender<Message>) -> bool {
         let mut listening = self.listening.lock();
         if self.is_closed() {
             return false;
         }
-        listening.retain(|to| !to.is_closed());
-        listening.push(to);
+        listening.retain(|sender| !sender.is_closed());
+        listening.push(sender);
         true
     }
 
-    /// Notes who waits for an answer, before it is asked for over `lines`; gives the request
-    /// as the server is to have it. Nothing where nobody answers any more.
+    /// Registers a request before it is sent. Returns its body with the progress token replaced,
+    /// or `None` if the server has gone.
     pub fn wait(
         self: &Arc<Self>,
-        (id, caller): (Id, Option<String>),
+        id: Id,
+        caller: Option<String>,
         body: Bytes,
-        to: mpsc::Sender<Message>,
+        sender: mpsc::Sender<Message>,
         lines: mpsc::Sender<Bytes>,
     ) -> Option<(Bytes, PendingRequest)> {
         let (body, token) = replace_progress_token(&id, body);
@@ -106,32 +107,40 @@ impl PendingRequests {
         }
         let at = Instant::now();
         let call = caller.map(|caller| Call { caller, at });
-        waiting.insert(id.as_str().to_owned(), Waiter { to, call, token });
+        waiting.insert(
+            id.as_str().to_owned(),
+            Waiter {
+                sender,
+                call,
+                token,
+            },
+        );
         let pending = Arc::clone(self);
         Some((body, PendingRequest { id, lines, pending }))
     }
 
-    /// Sends a message over `lines` and returns what comes for it; `None` if the server is gone and
-    /// has not received it.
+    /// Sends a message over `lines` and returns the messages that answer it; `None` if the server
+    /// has gone and did not receive it.
     pub async fn send(
         self: &Arc<Self>,
-        out: Outgoing,
+        outgoing: Outgoing,
         lines: mpsc::Sender<Bytes>,
     ) -> Option<Received> {
-        let (to, from) = mpsc::channel(AHEAD);
-        let (body, asked) = match (out.body, out.id) {
-            (None, _) => return self.listen(to).then(|| received(from, None)),
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        let (body, request) = match (outgoing.body, outgoing.id) {
+            (None, _) => return self.listen(sender).then(|| received(receiver, None)),
             (Some(body), None) => (body, None),
             (Some(body), Some(id)) => {
-                let (body, asked) = self.wait((id, out.caller), body, to, lines.clone())?;
-                (body, Some(asked))
+                let (body, request) =
+                    self.wait(id, outgoing.caller, body, sender, lines.clone())?;
+                (body, Some(request))
             }
         };
         lines.send(kgents_mcp::reply::one_line(&body)).await.ok()?;
-        Some(received(from, asked))
+        Some(received(receiver, request))
     }
 
-    /// Gives a message to whom it belongs.
+    /// Routes a message from the server to its recipient.
     pub fn take(&self, message: Message, lines: &mpsc::Sender<Bytes>) {
         match message {
             Message::Response {
@@ -139,13 +148,13 @@ impl PendingRequests {
                 outcome,
             } => {
                 let waiting = self.waiting.lock().remove(id.as_str());
-                if let Some(Waiter { to, .. }) = waiting {
-                    answer(to, Some(id), outcome);
+                if let Some(Waiter { sender, .. }) = waiting {
+                    answer(sender, Some(id), outcome);
                 }
             }
             Message::Response { id: None, .. } => {}
             Message::Request { id, method, params } if method == ELICIT => {
-                self.ask(id, params, lines)
+                self.route_elicitation(id, params, lines)
             }
             Message::Request { id, method, .. } => {
                 let outcome = if method == "ping" {
@@ -169,25 +178,26 @@ impl PendingRequests {
         Some(ended)
     }
 
-    /// Gives a question to the one caller whose it can be, or refuses it.
-    fn ask(&self, id: Id, params: Object, lines: &mpsc::Sender<Bytes>) {
+    /// Forwards an elicitation to its caller, or refuses it if the caller is ambiguous.
+    fn route_elicitation(&self, id: Id, params: Object, lines: &mpsc::Sender<Bytes>) {
         let waiting = self.waiting.lock();
         let calls = waiting
             .values()
-            .filter_map(|one| Some((one.call.as_ref()?, &one.to)));
-        let asker = self.abandoned.lock().asker(calls, Instant::now());
-        let refusal = message::response(Some(&id), &Err(elicitation_routing::unclear()));
+            .filter_map(|waiter| Some((waiter.call.as_ref()?, &waiter.sender)));
+        let recipient = self.abandoned.lock().recipient(calls, Instant::now());
+        let refusal = message::response(Some(&id), &Err(elicitation_routing::ambiguous_caller()));
         let method = ELICIT.to_owned();
-        if asker.is_none_or(|to| {
-            to.try_send(Message::Request { id, method, params })
+        if recipient.is_none_or(|sender| {
+            sender
+                .try_send(Message::Request { id, method, params })
                 .is_err()
         }) {
             let _ = lines.try_send(refusal);
         }
     }
 
-    /// An answer came that cannot be read: to this request, else to the only one that waits.
-    /// Where several do, it may be anybody's, and nobody is told.
+    /// Fails the request whose response was unparsable. Without an `id`, does so only if exactly
+    /// one request is pending.
     pub fn fail_unparsable(&self, id: Option<&Id>) {
         let id = id.map(|id| id.as_str().to_owned()).or_else(|| {
             let waiting = self.waiting.lock();
@@ -197,9 +207,9 @@ impl PendingRequests {
                 .filter(|_| waiting.len() == 1)
                 .cloned()
         });
-        if let Some(Waiter { to, .. }) = id.and_then(|id| self.abandon(&id)) {
+        if let Some(Waiter { sender, .. }) = id.and_then(|id| self.abandon(&id)) {
             let message = "the server's response is not a JSON-RPC message, or is too large";
-            answer(to, None, Err(Fault::new(fault::INTERNAL, message)));
+            answer(sender, None, Err(Fault::new(fault::INTERNAL, message)));
         }
     }
 
@@ -207,48 +217,57 @@ impl PendingRequests {
         let subscription = params
             .object("_meta")
             .remove(kgents_mcp::ask::SUBSCRIPTION_ID);
-        let about = params
+        let request_id = params
             .get("progressToken")
             .map(ToOwned::to_owned)
             .or(subscription);
-        if let Some(about) = about {
+        if let Some(request_id) = request_id {
             let waiting = self.waiting.lock();
-            if let Some(waiting) = waiting.get(about.get()) {
+            if let Some(waiting) = waiting.get(request_id.get()) {
                 if let Some(token) = &waiting.token {
                     params.set("progressToken", token);
                 }
-                let told = Message::Notification { method, params };
-                let _ = waiting.to.try_send(told);
+                let notification = Message::Notification { method, params };
+                let _ = waiting.sender.try_send(notification);
             }
             return;
         }
-        // Whose the rest is, such as lines of a log, cannot be told: so nobody's.
-        if !FOR_ALL.iter().any(|about| method.starts_with(about)) {
+        // Other notifications, such as log messages, cannot be attributed and are dropped.
+        if !BROADCAST_PREFIXES
+            .iter()
+            .any(|prefix| method.starts_with(prefix))
+        {
             return;
         }
-        let told = Message::Notification { method, params };
-        let is_gone = |to: &mpsc::Sender<Message>| {
-            matches!(to.try_send(told.clone()), Err(TrySendError::Closed(_)))
+        let notification = Message::Notification { method, params };
+        let is_gone = |sender: &mpsc::Sender<Message>| {
+            matches!(
+                sender.try_send(notification.clone()),
+                Err(TrySendError::Closed(_))
+            )
         };
-        self.listening.lock().retain(|to| !is_gone(to));
+        self.listening.lock().retain(|sender| !is_gone(sender));
     }
 }
 
-/// Ends what somebody waits for.
-fn answer(to: mpsc::Sender<Message>, id: Option<Id>, outcome: Result<Object, Fault>) {
+/// Delivers the response to a request.
+fn answer(sender: mpsc::Sender<Message>, id: Option<Id>, outcome: Result<Object, Fault>) {
     let answer = Message::Response { id, outcome };
-    if let Err(TrySendError::Full(answer)) = to.try_send(answer) {
-        // Whoever reads slowly holds up nobody else.
+    if let Err(TrySendError::Full(answer)) = sender.try_send(answer) {
+        // A slow caller must not block the others.
         tokio::spawn(async move {
-            let _ = to.send(answer).await;
+            let _ = sender.send(answer).await;
         });
     }
 }
 
-/// What comes to a caller, for as long as it wants that.
-pub(super) fn received(from: mpsc::Receiver<Message>, asked: Option<PendingRequest>) -> Received {
-    let messages = stream::unfold((from, asked), |(mut from, asked)| async move {
-        Some((Ok(from.recv().await?), (from, asked)))
+/// Wraps a caller's channel as a response stream. Dropping it cancels the request.
+pub(super) fn received(
+    receiver: mpsc::Receiver<Message>,
+    request: Option<PendingRequest>,
+) -> Received {
+    let messages = stream::unfold((receiver, request), |(mut receiver, request)| async move {
+        Some((Ok(receiver.recv().await?), (receiver, request)))
     });
     Received {
         status: StatusCode::OK,
@@ -258,7 +277,7 @@ pub(super) fn received(from: mpsc::Receiver<Message>, asked: Option<PendingReque
     }
 }
 
-/// The request with a token for progress that no other has.
+/// Replaces the request's progress token by its unique id. Also returns the original token.
 fn replace_progress_token(id: &Id, body: Bytes) -> (Bytes, Option<Raw>) {
     let Ok(Message::Request {
         method, mut params, ..
@@ -276,7 +295,7 @@ fn replace_progress_token(id: &Id, body: Bytes) -> (Bytes, Option<Raw>) {
     (message::request(Some(id), &method, &params), token)
 }
 
-/// Whether a message is one that a server is begun with.
+/// Whether a message starts a session.
 pub(super) fn is_handshake(body: &[u8]) -> bool {
     let method = match Message::read(body) {
         Ok(Message::Request { method, .. }) => method,
@@ -297,18 +316,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_caller_hears_what_is_its_own_under_its_own_name() {
+    async fn progress_reaches_its_caller_with_the_original_token() {
         let (pending, (lines, _written)) = (Arc::<PendingRequests>::default(), mpsc::channel(1));
         let mut callers = Vec::new();
         for number in [1, 2] {
-            let (to, from) = mpsc::channel(AHEAD);
+            let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
             let id = Id::number(number).unwrap();
             let mut params = Object::default();
             params.set("_meta", &serde_json::json!({ "progressToken": "t" }));
             let body = message::request(Some(&id), "tools/call", &params);
             callers.push((
-                pending.wait((id, None), body, to, lines.clone()).unwrap(),
-                from,
+                pending.wait(id, None, body, sender, lines.clone()).unwrap(),
+                receiver,
             ));
         }
         pending.take(progress("2"), &lines);
@@ -318,60 +337,71 @@ mod tests {
             panic!("no notification");
         };
         assert_eq!(params.text("progressToken").as_deref(), Some("t"));
-        assert!(callers.iter_mut().all(|(_, from)| from.try_recv().is_err()));
+        assert!(
+            callers
+                .iter_mut()
+                .all(|(_, receiver)| receiver.try_recv().is_err())
+        );
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_a_process_that_has_ended() {
+    async fn closing_ends_pending_requests() {
         let (pending, (lines, _written)) = (Arc::<PendingRequests>::default(), mpsc::channel(1));
         let wait = |number| {
-            let (to, from) = mpsc::channel(AHEAD);
+            let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
             let id = Id::number(number)?;
             let body = message::request(Some(&id), "ping", &Object::default());
-            Some((pending.wait((id, None), body, to, lines.clone())?, from))
+            Some((
+                pending.wait(id, None, body, sender, lines.clone())?,
+                receiver,
+            ))
         };
-        let (_asked, mut from) = wait(1).unwrap();
+        let (_request, mut receiver) = wait(1).unwrap();
         pending.close();
-        assert!(from.recv().await.is_none());
+        assert!(receiver.recv().await.is_none());
         assert!(wait(2).is_none());
     }
 
     #[tokio::test]
-    async fn a_question_reaches_nobody_while_it_may_be_anothers() {
-        // Ada's call is answered, or she gives it up: then the next may still be about it.
+    async fn an_ambiguous_elicitation_is_refused() {
+        // Ada's call is answered or abandoned. If abandoned, it may still cause elicitations.
         for is_answered in [true, false] {
             let (pending, (lines, mut written)) =
                 (Arc::<PendingRequests>::default(), mpsc::channel(4));
-            let [(adas, mut ada), (_eves, mut eve)] = [(1, "ada"), (2, "eve")].map(|(id, who)| {
-                let ((to, from), id) = (mpsc::channel(AHEAD), Id::number(id).unwrap());
-                let body = message::request(Some(&id), "tools/call", &Object::default());
-                let waiting = pending.wait((id, Some(who.to_owned())), body, to, lines.clone());
-                (waiting.unwrap(), from)
-            });
-            let say = |text: &str| pending.take(Message::read(text.as_bytes()).unwrap(), &lines);
+            let [(adas, mut ada), (_eves, mut eve)] =
+                [(1, "ada"), (2, "eve")].map(|(id, caller)| {
+                    let ((sender, receiver), id) =
+                        (mpsc::channel(QUEUE_CAPACITY), Id::number(id).unwrap());
+                    let body = message::request(Some(&id), "tools/call", &Object::default());
+                    let waiting =
+                        pending.wait(id, Some(caller.to_owned()), body, sender, lines.clone());
+                    (waiting.unwrap(), receiver)
+                });
+            let receive =
+                |text: &str| pending.take(Message::read(text.as_bytes()).unwrap(), &lines);
             let question = r#"{"jsonrpc":"2.0","id":"q","method":"elicitation/create"}"#;
-            say(question);
+            receive(question);
             assert!(ada.try_recv().is_err() && written.try_recv().is_ok());
             if is_answered {
-                say(r#"{"jsonrpc":"2.0","id":1,"result":{}}"#);
+                receive(r#"{"jsonrpc":"2.0","id":1,"result":{}}"#);
             }
             drop(adas);
             assert!(eve.try_recv().is_err(), "it may have been Ada's");
-            say(question);
+            receive(question);
             assert_eq!(eve.try_recv().is_ok(), is_answered);
         }
     }
 
     #[tokio::test]
-    async fn a_server_can_ask_nobody_for_roots() {
+    async fn a_roots_request_is_refused() {
         let (pending, (lines, mut written)) = (Arc::<PendingRequests>::default(), mpsc::channel(1));
-        let asks = r#"{"jsonrpc":"2.0","id":"q","method":"roots/list"}"#;
-        pending.take(Message::read(asks.as_bytes()).unwrap(), &lines);
-        let told = Message::read(&written.recv().await.unwrap()).unwrap();
+        let request = r#"{"jsonrpc":"2.0","id":"q","method":"roots/list"}"#;
+        pending.take(Message::read(request.as_bytes()).unwrap(), &lines);
+        let response = Message::read(&written.recv().await.unwrap()).unwrap();
         let Message::Response {
             outcome: Err(refused),
             ..
-        } = told
+        } = response
         else {
             panic!("no refusal");
         };

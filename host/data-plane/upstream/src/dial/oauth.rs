@@ -13,31 +13,31 @@ use serde::Deserialize;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// How long a token is used whose server does not say how long it is good.
-const UNSAID_MS: u64 = 300_000;
+/// The assumed lifetime of a token without `expires_in`.
+const DEFAULT_LIFETIME_MS: u64 = 300_000;
 /// Largest answer that is read.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// Tokens kept; more agents than that get a new one each time.
+/// The cache is cleared when it reaches this size.
 const TOKENS_MAX: usize = 10_000;
 const FORM: HeaderValue = HeaderValue::from_static("application/x-www-form-urlencoded");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// Gets tokens, and uses each for most of its life.
+/// Fetches tokens, and reuses each for three quarters of its lifetime.
 pub(super) struct TokenCache {
     pool: Arc<Pool>,
-    /// By agent. Who comes while one is fetched waits for it, and for no other.
-    kept: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Option<Token>>>>>,
+    /// By agent. The inner lock coalesces concurrent fetches for one agent (singleflight).
+    cached: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Option<Token>>>>>,
 }
 
 struct Token {
-    /// As whom and for what it was asked for.
+    /// The configuration that it was requested with.
     client: ClientCredentials,
     value: HeaderValue,
-    /// From when on a new one is fetched.
+    /// When to fetch a new one.
     renew_ms: u64,
 }
 
-/// What the server answers; the rest is not needed.
+/// The fields of a token response that the mesh uses.
 #[derive(Deserialize)]
 struct TokenResponse {
     access_token: String,
@@ -51,56 +51,53 @@ impl TokenCache {
     pub fn new(pool: Arc<Pool>) -> Self {
         Self {
             pool,
-            kept: Mutex::default(),
+            cached: Mutex::default(),
         }
     }
 
-    /// The `Authorization` for an agent.
-    ///
-    /// # Errors
-    /// Why there is none, as a phrase without secrets.
+    /// Returns the `Authorization` header for an agent. The error message contains no secret.
     pub async fn of(
         &self,
         agent: &str,
         client: &ClientCredentials,
         now_ms: u64,
     ) -> Result<HeaderValue, String> {
-        let place = {
-            let mut kept = self.kept.lock();
-            if kept.len() >= TOKENS_MAX {
-                kept.clear();
+        let slot = {
+            let mut cached = self.cached.lock();
+            if cached.len() >= TOKENS_MAX {
+                cached.clear();
             }
-            Arc::clone(kept.entry(agent.to_owned()).or_default())
+            Arc::clone(cached.entry(agent.to_owned()).or_default())
         };
-        let mut kept = place.lock().await;
-        if let Some(token) = &*kept
+        let mut cached = slot.lock().await;
+        if let Some(token) = &*cached
             && token.client == *client
             && now_ms < token.renew_ms
         {
             return Ok(token.value.clone());
         }
-        let (value, lives_ms) = self.fetch(client).await?;
-        *kept = Some(Token {
+        let (value, lifetime_ms) = self.fetch(client).await?;
+        *cached = Some(Token {
             client: client.clone(),
             value: value.clone(),
-            renew_ms: now_ms.saturating_add(lives_ms / 4 * 3),
+            renew_ms: now_ms.saturating_add(lifetime_ms / 4 * 3),
         });
         Ok(value)
     }
 
-    /// Forgets an agent's token, unless it is another than the one that was refused by now.
+    /// Evicts an agent's token, unless it has already been replaced since it was `refused`.
     pub async fn forget(&self, agent: &str, refused: Option<&HeaderValue>) {
-        let place = self.kept.lock().get(agent).cloned();
-        let Some(place) = place else {
+        let slot = self.cached.lock().get(agent).cloned();
+        let Some(slot) = slot else {
             return;
         };
-        let mut kept = place.lock().await;
-        if kept.as_ref().map(|token| &token.value) == refused {
-            *kept = None;
+        let mut cached = slot.lock().await;
+        if cached.as_ref().map(|token| &token.value) == refused {
+            *cached = None;
         }
     }
 
-    /// A new token, and how long it is good.
+    /// Fetches a token, and returns it with its lifetime in milliseconds.
     async fn fetch(&self, client: &ClientCredentials) -> Result<(HeaderValue, u64), String> {
         let outgoing = Outgoing {
             method: Method::POST,
@@ -112,44 +109,48 @@ impl TokenCache {
             body: form(client).into(),
         };
         let failed = |why: &dyn std::fmt::Display| {
-            // Where it is and what it says is for the operator's log, not for callers.
+            // The URL and the details go to the log only, not to callers.
             tracing::error!(
                 url = client.token_url, %why,
                 "failed to get a token from the authorization server"
             );
             "cannot get a token from its authorization server".to_owned()
         };
-        let asked = self.pool.ask(client.token_url.clone(), outgoing).await;
-        let reply = asked.map_err(|error| failed(&error))?;
+        let result = self.pool.send(client.token_url.clone(), outgoing).await;
+        let reply = result.map_err(|error| failed(&error))?;
         let status = reply.status;
         let body = read_body(reply, ANSWER_BYTES_MAX).await;
-        let body = body.map_err(|what| failed(&what))?;
+        let body = body.map_err(|problem| failed(&problem))?;
         if !status.is_success() {
-            let said: String = String::from_utf8_lossy(&body).chars().take(256).collect();
-            return Err(failed(&format!("{status}: {said}")));
+            let excerpt: String = String::from_utf8_lossy(&body).chars().take(256).collect();
+            return Err(failed(&format!("{status}: {excerpt}")));
         }
-        let given: TokenResponse = serde_json::from_slice(&body).map_err(|error| failed(&error))?;
+        let response: TokenResponse =
+            serde_json::from_slice(&body).map_err(|error| failed(&error))?;
         let is_bearer =
-            given.token_type.is_empty() || given.token_type.eq_ignore_ascii_case("bearer");
+            response.token_type.is_empty() || response.token_type.eq_ignore_ascii_case("bearer");
         if !is_bearer {
             return Err(failed(&format!(
                 "unsupported token type {}",
-                given.token_type
+                response.token_type
             )));
         }
         // Microsoft Entra's first version writes the number as text.
-        let written = given.expires_in.as_str().and_then(|text| text.parse().ok());
-        let lives_ms = given
+        let from_text = response
+            .expires_in
+            .as_str()
+            .and_then(|text| text.parse().ok());
+        let lifetime_ms = response
             .expires_in
             .as_u64()
-            .or(written)
+            .or(from_text)
             .map(|s| s.saturating_mul(1000));
-        let (_, value) = bearer(&given.access_token)?;
-        Ok((value, lives_ms.unwrap_or(UNSAID_MS)))
+        let (_, value) = bearer(&response.access_token)?;
+        Ok((value, lifetime_ms.unwrap_or(DEFAULT_LIFETIME_MS)))
     }
 }
 
-/// How the mesh shows who it is. Source: RFC 6749 §2.3.1.
+/// Builds the client's HTTP Basic credentials. Source: RFC 6749 §2.3.1.
 fn basic(client: &ClientCredentials) -> Result<HeaderValue, String> {
     let secret = secret(client.secret_file.as_deref(), client.secret_env.as_deref())?;
     let encoded =

@@ -1,5 +1,10 @@
 //! HTTP/1.1 connection pool. Each origin is parsed and checked against the egress allowlist
 //! once, for all of its URLs.
+//!
+//! This is not hyper-util's client, which runs every connection in a spawned task. A request
+//! and its response would then each pass between two tasks, on every proxied call. Here the
+//! calling task drives the connection itself (see `http1_conn`), and hyper-util's pool cannot
+//! hold such connections.
 
 use super::connect::{self, Connector};
 use super::egress_allowlist::{Allow, EgressError};
@@ -18,14 +23,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tower_service::Service;
 
-/// How often connections that nobody uses are looked at: a quarter of the time
-/// they are kept, so that a socket that the agent has closed does not stay long.
+/// How often idle connections are checked. A quarter of the idle timeout, so that sockets that
+/// the agent has closed are released soon.
 const SWEEP_EVERY: Duration = Duration::from_secs(15);
 
-/// Of a body that nobody wants so many frames are read at most.
-const FRAMES_LEFT_MAX: usize = 16;
+/// The most frames that [`Reply::discard`] reads.
+const DISCARD_FRAMES_MAX: usize = 16;
 
-/// Which connections are kept.
+/// Limits on idle connections.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PoolLimits {
     /// Idle connections to one origin, at most.
@@ -37,37 +42,37 @@ pub(super) struct PoolLimits {
 impl Default for PoolLimits {
     fn default() -> Self {
         Self {
-            // As many as callers come at once.
+            // Enough for a burst of concurrent callers.
             idle_max: 512,
             idle: Duration::from_secs(60),
         }
     }
 }
 
-/// Why there is no answer.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    /// The mesh does not call that.
+    /// The egress allowlist denies the URL.
     #[error(transparent)]
     Egress(#[from] EgressError),
-    /// What follows the host is not fit for a request.
+    /// The URL's path or query is invalid.
     #[error("invalid URL path")]
     Path,
-    /// Nobody took the connection.
+    /// The connection could not be established.
     #[error("cannot connect")]
     Connect(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The connection ended, or what came is no HTTP.
+    /// The connection closed, or the response is not HTTP.
     #[error("the connection was lost")]
     Broken(#[source] hyper::Error),
 }
 
-/// Where connections go: what stands before the path in a URL.
+/// A scheme and authority, with its idle connections.
 struct Origin {
     /// Scheme and authority, with the path `/`.
     uri: Uri,
     host: HeaderValue,
-    keep: PoolLimits,
-    /// The one used last is at the end, and is used next.
+    limits: PoolLimits,
+    /// A stack: the most recently used connection is reused first.
     idle: Mutex<Vec<Idle>>,
 }
 
@@ -76,7 +81,7 @@ struct Idle {
     since: Instant,
 }
 
-/// What is asked, beside the URL.
+/// A request without its URL.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outgoing {
     /// The method.
@@ -87,39 +92,35 @@ pub(super) struct Outgoing {
     pub body: Bytes,
 }
 
-/// The pool.
+/// Idle connections by origin.
 pub(super) struct Pool {
     connector: Connector,
     allow: Arc<Allow>,
-    keep: PoolLimits,
+    limits: PoolLimits,
     origins: Arc<Origins>,
     /// Whether the sweeper has been started.
     sweeping: AtomicBool,
 }
 
-/// By the text of a URL up to its path.
+/// Keyed by the URL text before the path.
 #[derive(Default)]
 struct Origins(RwLock<HashMap<Box<str>, Arc<Origin>>>);
 
 impl Pool {
     /// An empty pool.
-    pub fn new(connector: Connector, allow: Arc<Allow>, keep: PoolLimits) -> Self {
+    pub fn new(connector: Connector, allow: Arc<Allow>, limits: PoolLimits) -> Self {
         Self {
             connector,
             allow,
-            keep,
+            limits,
             origins: Arc::default(),
             sweeping: AtomicBool::new(false),
         }
     }
 
-    /// Asks, over a connection that is there or a new one, and gives the head
-    /// of the answer. A request is sent a second time only if the connection
-    /// was found closed before anything of it was sent.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn ask(&self, url: String, outgoing: Outgoing) -> Result<Reply, Error> {
+    /// Sends a request on a pooled or new connection, and waits for the response head. Retries
+    /// only if a pooled connection was closed before anything was sent.
+    pub async fn send(&self, url: String, outgoing: Outgoing) -> Result<Reply, Error> {
         self.start_sweeping();
         let (origin, path) = self.origin(&url)?;
         let mut request = request(&origin, target(url, path).ok_or(Error::Path)?, outgoing);
@@ -134,7 +135,7 @@ impl Pool {
                     unsent: Some(unsent),
                     ..
                 }) if !is_new => request = *unsent,
-                Err(lost) => return Err(Error::Broken(lost.error)),
+                Err(failure) => return Err(Error::Broken(failure.error)),
             }
         }
     }
@@ -158,7 +159,8 @@ impl Pool {
             return Ok((Arc::clone(origin), path));
         }
         self.allow.check_url(url)?;
-        let origin = Origin::of(url, self.keep).ok_or_else(|| EgressError::Url(url.to_owned()))?;
+        let origin =
+            Origin::of(url, self.limits).ok_or_else(|| EgressError::Url(url.to_owned()))?;
         let mut origins = self.origins.0.write();
         let origin = origins
             .entry(key.into())
@@ -171,12 +173,12 @@ impl Pool {
             return;
         }
         let origins = Arc::downgrade(&self.origins);
-        // Without a budget: it would be told that ended connections still wait.
+        // Tokio's cooperative budget would make closed connections look pending.
         tokio::spawn(tokio::task::coop::unconstrained(sweep(origins)));
     }
 }
 
-/// Looks at what nobody uses for as long as there is a pool.
+/// Sweeps idle connections until the pool is dropped.
 async fn sweep(origins: Weak<Origins>) {
     loop {
         tokio::time::sleep(SWEEP_EVERY).await;
@@ -188,19 +190,19 @@ async fn sweep(origins: Weak<Origins>) {
 }
 
 impl Origins {
-    /// Ends connections that are too old by `now` or that the agent has ended,
-    /// and forgets origins without any.
+    /// Closes connections that have expired or that the agent has closed, and removes unused origins.
     fn sweep(&self, now: Instant) {
         let origins: Vec<_> = self.0.read().values().cloned().collect();
         for origin in &origins {
             let mut idle = origin.idle.lock();
-            let is_old = |idle: &mut Idle| origin.is_old(idle, now) || idle.connection.is_over();
-            let old: Vec<_> = idle.extract_if(.., is_old).collect();
+            let is_expired =
+                |idle: &mut Idle| origin.is_expired(idle, now) || idle.connection.is_over();
+            let expired: Vec<_> = idle.extract_if(.., is_expired).collect();
             drop(idle);
-            old.into_iter().for_each(|idle| idle.connection.end());
+            expired.into_iter().for_each(|idle| idle.connection.end());
         }
         drop(origins);
-        // Who is being called is held by the call.
+        // A call in flight holds a reference to its origin.
         self.0
             .write()
             .retain(|_, origin| Arc::strong_count(origin) > 1 || !origin.idle.lock().is_empty());
@@ -208,16 +210,16 @@ impl Origins {
 }
 
 impl Origin {
-    /// `None` for what is no URL with scheme and host.
-    fn of(url: &str, keep: PoolLimits) -> Option<Self> {
+    /// Returns `None` if `url` lacks a scheme or host.
+    fn of(url: &str, limits: PoolLimits) -> Option<Self> {
         let parsed = url.parse::<Uri>().ok()?;
         let (scheme, authority) = (parsed.scheme()?, parsed.authority()?);
-        // As browsers and other clients write it: without a usual port.
-        let usual = matches!(
+        // The `Host` header omits a default port, as in other clients.
+        let is_default_port = matches!(
             (scheme.as_str(), authority.port_u16()),
             (_, None) | ("http", Some(80)) | ("https", Some(443))
         );
-        let host = match authority.port_u16().filter(|_| !usual) {
+        let host = match authority.port_u16().filter(|_| !is_default_port) {
             Some(port) => format!("{}:{port}", authority.host()),
             None => authority.host().to_owned(),
         };
@@ -229,7 +231,7 @@ impl Origin {
                 .path_and_query("/")
                 .build()
                 .ok()?,
-            keep,
+            limits,
             idle: Mutex::default(),
         })
     }
@@ -237,14 +239,14 @@ impl Origin {
     fn take(&self) -> Option<Box<Http1Connection>> {
         let mut idle = self.idle.lock();
         let last = idle.pop()?;
-        if !self.is_old(&last, Instant::now()) {
+        if !self.is_expired(&last, Instant::now()) {
             return Some(last.connection);
         }
         // Those before it are older still.
-        let mut old = std::mem::take(&mut *idle);
+        let mut expired = std::mem::take(&mut *idle);
         drop(idle);
-        old.push(last);
-        old.into_iter().for_each(|idle| idle.connection.end());
+        expired.push(last);
+        expired.into_iter().for_each(|idle| idle.connection.end());
         None
     }
 
@@ -254,7 +256,7 @@ impl Origin {
         }
         let since = Instant::now();
         let mut idle = self.idle.lock();
-        if idle.len() < self.keep.idle_max {
+        if idle.len() < self.limits.idle_max {
             idle.push(Idle { connection, since });
             return;
         }
@@ -262,12 +264,12 @@ impl Origin {
         connection.end();
     }
 
-    fn is_old(&self, idle: &Idle, now: Instant) -> bool {
-        now.saturating_duration_since(idle.since) >= self.keep.idle
+    fn is_expired(&self, idle: &Idle, now: Instant) -> bool {
+        now.saturating_duration_since(idle.since) >= self.limits.idle
     }
 }
 
-/// Where the path of a URL begins, or would.
+/// Returns the byte offset of a URL's path, or of its end.
 fn path_of(url: &str) -> usize {
     let authority = url.find("://").map_or(0, |at| at + 3);
     let rest = url.get(authority..).unwrap_or_default();
@@ -275,7 +277,7 @@ fn path_of(url: &str) -> usize {
         .map_or(url.len(), |at| authority + at)
 }
 
-/// What stands in the first line of a request: path and query of the URL.
+/// Returns the request target: the URL's path and query.
 fn target(url: String, path: usize) -> Option<Uri> {
     let mut bytes = Bytes::from(url);
     bytes.advance(path.min(bytes.len()));
@@ -297,15 +299,15 @@ fn request(origin: &Origin, target: Uri, outgoing: Outgoing) -> FullRequest {
     request
 }
 
-/// An answer, its body still to be read. Dropping it before the end closes the
-/// connection; at the end that goes back to the pool.
+/// A response whose body is unread. Reading it to the end returns the connection to the pool;
+/// dropping it earlier closes the connection.
 pub(super) struct Reply {
     /// Its status.
     pub status: StatusCode,
     /// Its headers.
     pub headers: HeaderMap,
     body: Incoming,
-    /// `None` once the body has ended, well or not.
+    /// `None` once the body has ended or failed.
     connection: Option<Box<Http1Connection>>,
     origin: Arc<Origin>,
 }
@@ -335,7 +337,7 @@ impl Reply {
             match connection.frame(&mut self.body).await {
                 Some(Ok(frame)) => {
                     self.end_if_read();
-                    // Trailers say nothing to us.
+                    // Trailers are ignored.
                     if let Ok(data) = frame.into_data() {
                         return Some(Ok(data));
                     }
@@ -352,10 +354,9 @@ impl Reply {
         }
     }
 
-    /// For who does not want the body: one that has come already is read, so
-    /// that the connection can be used again.
+    /// Discards the body. If it has fully arrived, the connection is reused.
     pub fn discard(mut self) {
-        for _ in 0..FRAMES_LEFT_MAX {
+        for _ in 0..DISCARD_FRAMES_MAX {
             if !matches!(self.data().now_or_never(), Some(Some(Ok(_)))) {
                 return;
             }
@@ -384,60 +385,60 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio::sync::Notify;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
     const HI: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi";
 
     /// What a server does with one request.
     #[derive(Clone, Copy)]
-    enum Does {
-        /// Says this, and waits for the next request.
-        Says(&'static str),
-        /// Says this, and closes the connection.
-        SaysLast(&'static str),
+    enum Step {
+        /// Sends this response, and waits for the next request.
+        Respond(&'static str),
+        /// Sends this response, and closes the connection.
+        RespondAndClose(&'static str),
     }
 
-    /// A server that does one thing after another, the last again and again.
+    /// A server that follows a script, and repeats its last step.
     struct Server {
         url: String,
-        /// Has one connection closed that waits for a request.
+        /// Closes one idle connection.
         hang_up: Arc<Notify>,
         /// Connections that were opened, requests that came, connections that
         /// the mesh closed.
         counts: [Arc<AtomicUsize>; 3],
     }
 
-    async fn server(does: &'static [Does]) -> Server {
+    async fn server(script: &'static [Step]) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/a", listener.local_addr().unwrap());
         let counts = [(); 3].map(|()| Arc::new(AtomicUsize::new(0)));
         let [opened, requests, closed] = counts.clone();
         let hang_up = Arc::new(Notify::new());
-        let told = Arc::clone(&hang_up);
+        let hang_up_signal = Arc::clone(&hang_up);
         tokio::spawn(async move {
             loop {
                 let (mut socket, _) = listener.accept().await.unwrap();
                 opened.fetch_add(1, Ordering::SeqCst);
                 let (requests, closed) = (Arc::clone(&requests), Arc::clone(&closed));
-                let told = Arc::clone(&told);
+                let hang_up_signal = Arc::clone(&hang_up_signal);
                 tokio::spawn(async move {
-                    let mut said = Vec::new();
+                    let mut request = Vec::new();
                     loop {
                         let read = tokio::select! {
-                            read = socket.read_buf(&mut said) => read,
-                            () = told.notified() => return,
+                            read = socket.read_buf(&mut request) => read,
+                            () = hang_up_signal.notified() => return,
                         };
                         if !read.is_ok_and(|read| read > 0) {
                             closed.fetch_add(1, Ordering::SeqCst);
                             return;
                         }
-                        if !said.ends_with(b"\r\n\r\n") {
+                        if !request.ends_with(b"\r\n\r\n") {
                             continue;
                         }
-                        said.clear();
+                        request.clear();
                         let nth = requests.fetch_add(1, Ordering::SeqCst);
-                        let (text, is_last) = match does[nth.min(does.len() - 1)] {
-                            Does::Says(text) => (text, false),
-                            Does::SaysLast(text) => (text, true),
+                        let (text, is_last) = match script[nth.min(script.len() - 1)] {
+                            Step::Respond(text) => (text, false),
+                            Step::RespondAndClose(text) => (text, true),
                         };
                         socket.write_all(text.as_bytes()).await.unwrap();
                         if is_last {
@@ -468,21 +469,21 @@ mod tests {
         }
     }
 
-    fn pool(keep: PoolLimits) -> Pool {
+    fn pool(limits: PoolLimits) -> Pool {
         let allow = Arc::new(Allow::new(vec![Rule::Loopback]));
         let connector =
-            connect::connector(Arc::clone(&allow), PATIENCE, connect::HttpVersion::Http1).unwrap();
-        Pool::new(connector, allow, keep)
+            connect::connector(Arc::clone(&allow), TIMEOUT, connect::HttpVersion::Http1).unwrap();
+        Pool::new(connector, allow, limits)
     }
 
     impl Pool {
         async fn get(&self, url: &str) -> Result<Reply, Error> {
-            let asking = self.ask(url.to_owned(), Outgoing::default());
-            tokio::time::timeout(PATIENCE, asking).await.unwrap()
+            let request = self.send(url.to_owned(), Outgoing::default());
+            tokio::time::timeout(TIMEOUT, request).await.unwrap()
         }
 
         async fn read(&self, url: &str) -> String {
-            whole(self.get(url).await.unwrap()).await
+            read_text(self.get(url).await.unwrap()).await
         }
 
         fn idle(&self, url: &str) -> usize {
@@ -491,7 +492,7 @@ mod tests {
         }
     }
 
-    async fn whole(mut reply: Reply) -> String {
+    async fn read_text(mut reply: Reply) -> String {
         let mut text = Vec::new();
         while let Some(data) = reply.data().await {
             text.extend_from_slice(&data.unwrap());
@@ -505,12 +506,12 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, waiting).await.unwrap();
+        tokio::time::timeout(TIMEOUT, waiting).await.unwrap();
     }
 
     #[tokio::test]
     async fn one_connection_takes_one_request_after_another() {
-        let server = server(&[Does::Says(HI)]).await;
+        let server = server(&[Step::Respond(HI)]).await;
         let pool = pool(PoolLimits::default());
         for _ in 0..3 {
             assert_eq!(pool.read(&server.url).await, "hi");
@@ -523,21 +524,26 @@ mod tests {
     async fn a_body_in_chunks_is_read_to_its_end_and_the_connection_kept() {
         const CHUNKS: &str = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n4\r\n you\r\n0\r\n\r\n";
         const EMPTY: &str = "HTTP/1.1 204 No Content\r\n\r\n";
-        let server = server(&[Does::Says(CHUNKS), Does::Says(EMPTY), Does::Says(HI)]).await;
+        let server = server(&[
+            Step::Respond(CHUNKS),
+            Step::Respond(EMPTY),
+            Step::Respond(HI),
+        ])
+        .await;
         let pool = pool(PoolLimits::default());
-        for said in ["hi you", "", "hi"] {
-            assert_eq!(pool.read(&server.url).await, said);
+        for expected in ["hi you", "", "hi"] {
+            assert_eq!(pool.read(&server.url).await, expected);
         }
         assert_eq!(server.opened(), 1);
     }
 
     #[tokio::test]
     async fn calls_at_the_same_time_have_a_connection_each() {
-        let server = server(&[Does::Says(HI)]).await;
+        let server = server(&[Step::Respond(HI)]).await;
         let pool = pool(PoolLimits::default());
         let (one, other) = tokio::join!(pool.get(&server.url), pool.get(&server.url));
-        assert_eq!(whole(one.unwrap()).await, "hi");
-        assert_eq!(whole(other.unwrap()).await, "hi");
+        assert_eq!(read_text(one.unwrap()).await, "hi");
+        assert_eq!(read_text(other.unwrap()).await, "hi");
         assert_eq!((server.opened(), pool.idle(&server.url)), (2, 2));
     }
 
@@ -545,12 +551,12 @@ mod tests {
     async fn an_agent_that_closes_after_each_answer_is_called_anew_each_time() {
         const LAST: &str = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 2\r\n\r\nhi";
         const UNTIL_CLOSED: &str = "HTTP/1.1 200 OK\r\n\r\nhi";
-        for says in [LAST, UNTIL_CLOSED] {
-            let server = server(Vec::leak(vec![Does::SaysLast(says)])).await;
+        for response in [LAST, UNTIL_CLOSED] {
+            let server = server(Vec::leak(vec![Step::RespondAndClose(response)])).await;
             let pool = pool(PoolLimits::default());
             for calls in 1..4 {
                 assert_eq!(pool.read(&server.url).await, "hi");
-                assert_eq!(pool.idle(&server.url), 0, "{says:?}");
+                assert_eq!(pool.idle(&server.url), 0, "{response:?}");
                 assert_eq!(server.opened(), calls);
             }
         }
@@ -558,7 +564,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_on_a_connection_that_was_closed_meanwhile_is_sent_on_a_new_one() {
-        let server = server(&[Does::Says(HI)]).await;
+        let server = server(&[Step::Respond(HI)]).await;
         let pool = pool(PoolLimits::default());
         assert_eq!(pool.read(&server.url).await, "hi");
         server.hang_up.notify_one();
@@ -578,7 +584,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_that_was_sent_is_not_sent_again() {
-        let server = server(&[Does::Says(HI), Does::SaysLast("")]).await;
+        let server = server(&[Step::Respond(HI), Step::RespondAndClose("")]).await;
         let pool = pool(PoolLimits::default());
         assert_eq!(pool.read(&server.url).await, "hi");
         let failed = pool.get(&server.url).await;
@@ -587,9 +593,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_is_not_read_to_its_end_takes_its_connection_along() {
+    async fn a_partly_read_response_closes_its_connection() {
         const PART: &str = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhi";
-        let server = server(&[Does::Says(PART), Does::Says(HI)]).await;
+        let server = server(&[Step::Respond(PART), Step::Respond(HI)]).await;
         let pool = pool(PoolLimits::default());
         let mut reply = pool.get(&server.url).await.unwrap();
         assert_eq!(reply.data().await.unwrap().unwrap(), "hi");
@@ -601,8 +607,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_nobody_reads_leaves_its_connection_if_it_is_there() {
-        let server = server(&[Does::Says(HI)]).await;
+    async fn discarding_a_complete_response_keeps_its_connection() {
+        let server = server(&[Step::Respond(HI)]).await;
         let pool = pool(PoolLimits::default());
         pool.get(&server.url).await.unwrap().discard();
         assert_eq!(pool.idle(&server.url), 1);
@@ -610,7 +616,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_that_is_given_up_closes_its_connection() {
-        let server = server(&[Does::Says(HI), Does::Says("")]).await;
+        let server = server(&[Step::Respond(HI), Step::Respond("")]).await;
         let pool = pool(PoolLimits::default());
         assert_eq!(pool.read(&server.url).await, "hi");
         let mut call = Box::pin(pool.get(&server.url));
@@ -622,8 +628,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_more_connections_are_kept_than_is_said() {
-        let server = server(&[Does::Says(HI)]).await;
+    async fn idle_connections_are_limited() {
+        let server = server(&[Step::Respond(HI)]).await;
         let pool = pool(PoolLimits {
             idle_max: 1,
             ..PoolLimits::default()
@@ -633,7 +639,7 @@ mod tests {
             replies.push(pool.get(&server.url).await.unwrap());
         }
         for reply in replies {
-            whole(reply).await;
+            read_text(reply).await;
         }
         assert_eq!(pool.idle(&server.url), 1);
         until(|| server.closed() == 2).await;
@@ -641,7 +647,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_that_was_kept_too_long_is_not_used() {
-        let server = server(&[Does::Says(HI)]).await;
+        let server = server(&[Step::Respond(HI)]).await;
         let pool = pool(PoolLimits {
             idle: Duration::ZERO,
             ..PoolLimits::default()
@@ -654,16 +660,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_nobody_uses_is_ended_after_a_while_and_what_is_used_stays() {
-        let used = server(&[Does::Says("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nh")]).await;
-        let unused = server(&[Does::Says(HI)]).await;
-        let gone = server(&[Does::Says(HI)]).await;
+    async fn the_sweep_closes_only_idle_connections() {
+        let used = server(&[Step::Respond(
+            "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nh",
+        )])
+        .await;
+        let unused = server(&[Step::Respond(HI)]).await;
+        let gone = server(&[Step::Respond(HI)]).await;
         let pool = pool(PoolLimits::default());
         let reply = pool.get(&used.url).await.unwrap();
         for server in [&unused, &gone] {
             assert_eq!(pool.read(&server.url).await, "hi");
         }
-        // What the agent has ended is not kept for its time.
+        // A connection that the agent has closed is removed before its idle timeout.
         assert_eq!(pool.idle(&gone.url), 1);
         gone.hang_up.notify_one();
         until(|| {
@@ -682,10 +691,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_origin_that_may_not_be_called_is_judged_each_time() {
+    async fn a_denied_origin_is_not_cached() {
         let allow = Arc::new(Allow::default());
         let connector =
-            connect::connector(Arc::clone(&allow), PATIENCE, connect::HttpVersion::Http1).unwrap();
+            connect::connector(Arc::clone(&allow), TIMEOUT, connect::HttpVersion::Http1).unwrap();
         let pool = Pool::new(connector, allow, PoolLimits::default());
         for _ in 0..2 {
             let failed = pool.get("http://127.0.0.1:9/x").await;

@@ -20,27 +20,27 @@ impl Probe for UpstreamClient {
             if interface.binding == Binding::Grpc {
                 return self.probe_grpc(&interface.url).await;
             }
-            let budget = self.timeouts.probe;
-            let asked = tokio::time::Instant::now();
+            let timeout = self.timeouts.probe;
+            let started = tokio::time::Instant::now();
             if agent.card.program.is_some() {
-                let answering = self.servers.is_responsive(agent);
-                return match tokio::time::timeout(budget, answering).await {
-                    Err(_) => Outcome::TimedOut(millis(budget)),
+                let ping = self.servers.is_responsive(agent);
+                return match tokio::time::timeout(timeout, ping).await {
+                    Err(_) => Outcome::TimedOut(millis(timeout)),
                     Ok(false) => Outcome::Unreachable,
-                    Ok(true) => Outcome::Answered(millis(asked.elapsed())),
+                    Ok(true) => Outcome::Answered(millis(started.elapsed())),
                 };
             }
-            // Something answers there, but never as an MCP server.
+            // The URL may respond to HTTP, but listing its tools has never worked.
             let status = agent.card.is_server().then(|| self.servers.status(agent));
             if status.is_some_and(|status| status.tools.is_none() && status.error.is_some()) {
                 return Outcome::Unreachable;
             }
-            let asking = self.pool.ask(interface.url.clone(), get());
-            match tokio::time::timeout(budget, asking).await {
-                Err(_) => Outcome::TimedOut(millis(budget)),
+            let request = self.pool.send(interface.url.clone(), get());
+            match tokio::time::timeout(timeout, request).await {
+                Err(_) => Outcome::TimedOut(millis(timeout)),
                 Ok(Err(_)) => Outcome::Unreachable,
                 Ok(Ok(reply)) => {
-                    let (status, elapsed) = (reply.status, asked.elapsed());
+                    let (status, elapsed) = (reply.status, started.elapsed());
                     reply.discard();
                     if status.is_server_error() {
                         Outcome::Status(status.as_u16())

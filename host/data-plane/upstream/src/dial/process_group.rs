@@ -8,10 +8,10 @@ use tokio::process::{Child, Command};
 #[cfg(unix)]
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// How long they may take to end once their input has, and as long again once they are told to.
+/// How long to wait for an exit after closing standard input, and again after SIGTERM.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Whatever of it still runs is killed when this is dropped.
+/// A process group. Dropping it kills every process that is left.
 pub(super) struct ProcessGroup {
     child: Child,
     #[cfg(unix)]
@@ -19,7 +19,7 @@ pub(super) struct ProcessGroup {
 }
 
 impl ProcessGroup {
-    /// Starts the first of them.
+    /// Spawns `command` as the leader of a new group.
     pub fn start(command: &mut Command) -> io::Result<Self> {
         #[cfg(unix)]
         command.process_group(0);
@@ -33,13 +33,12 @@ impl ProcessGroup {
         })
     }
 
-    /// The first of them, to take its streams.
+    /// The group's leader.
     pub fn first(&mut self) -> &mut Child {
         &mut self.child
     }
 
-    /// Ends them, whose input has ended: the first is waited for, then told to end, then killed
-    /// with all others.
+    /// Stops the group after its standard input was closed: waits, sends SIGTERM, waits, then kills.
     pub async fn end(mut self) {
         if tokio::time::timeout(GRACE, self.child.wait()).await.is_ok() {
             return;
@@ -51,7 +50,7 @@ impl ProcessGroup {
 
     #[cfg(unix)]
     fn signal(&self, signal: Signal) {
-        // An error says that none is left.
+        // An error means that no process is left.
         let _ = self.id.map(|id| kill_process_group(id, signal));
     }
 }
@@ -59,8 +58,8 @@ impl ProcessGroup {
 #[cfg(unix)]
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        // INVARIANT: the first is waited for right before this or never, so that its number is
-        // nobody else's yet.
+        // INVARIANT: the leader is reaped right before this or not at all, so its process id has not
+        // been reused.
         self.signal(Signal::KILL);
     }
 }

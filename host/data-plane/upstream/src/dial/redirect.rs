@@ -13,10 +13,10 @@ impl Pool {
     /// Sends a request and follows its redirects. One that is not followed is the reply.
     ///
     /// # Errors
-    /// As [`Pool::ask`].
+    /// As [`Pool::send`].
     pub(super) async fn follow(&self, mut url: String, outgoing: Outgoing) -> Result<Reply, Error> {
         for _ in 0..REDIRECTS_MAX {
-            let reply = self.ask(url.clone(), outgoing.clone()).await?;
+            let reply = self.send(url.clone(), outgoing.clone()).await?;
             let keeps_request = match reply.status {
                 StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => true,
                 status => status.is_redirection() && outgoing.method == Method::GET,
@@ -28,7 +28,7 @@ impl Pool {
             reply.discard();
             url = next;
         }
-        self.ask(url, outgoing).await
+        self.send(url, outgoing).await
     }
 }
 

@@ -30,40 +30,40 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How often one is read at most since tools are called that it was not found to have,
-const READ_AGAIN_EVERY: Duration = Duration::from_secs(5);
-/// and how long such a call waits for that.
-const READ_AGAIN_WITHIN: Duration = Duration::from_secs(3);
+/// The shortest time between refreshes that calls of unknown tools trigger.
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(5);
+/// How long such a call waits for the refresh.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Servers that were called, by the name of their agent.
+/// The clients of MCP servers, by agent name, created on first use.
 pub(super) struct Servers {
     pool: Arc<Pool>,
     secrets: Arc<CredentialProvider>,
     clock: Arc<dyn Clock>,
     known: Mutex<HashMap<String, ServerState>>,
-    /// How often one was found to offer something else.
+    /// Counts changes of any server's offer.
     offers: AtomicU64,
 }
 
 struct ServerState {
-    place: ServerTarget,
+    target: ServerTarget,
     remote: Remote,
-    /// What it offered when it was last read.
+    /// Its cached tools, prompts and resources.
     offer: Option<Payload>,
-    /// The names of its tools there.
+    /// The tool names in `offer`.
     tools: HashSet<String>,
-    read_again: Arc<LastRefresh>,
-    /// Told each time that the mesh starts it.
+    last_refresh: Arc<LastRefresh>,
+    /// Notified each time that the mesh starts its process.
     started: watch::Sender<()>,
     /// Without `output`.
     status: ServerStatus,
     output: Arc<LastOutput>,
 }
 
-/// When a server was last read again for a tool that it was not found to have. Held meanwhile.
+/// When an unknown tool last triggered a refresh. Locked during the refresh.
 type LastRefresh = tokio::sync::Mutex<Option<Instant>>;
 
-/// Where a server is, and as whom it is called.
+/// A server's address and credentials.
 #[derive(Clone, PartialEq)]
 struct ServerTarget {
     name: String,
@@ -84,21 +84,24 @@ impl Servers {
         }
     }
 
-    /// The server that this agent is.
+    /// Returns the client for `agent`, replacing it if the address or credentials have changed.
     pub fn of(&self, agent: &Agent) -> Remote {
-        let place = place(agent);
+        let target = target_of(agent);
         let mut known = self.known.lock();
-        if let Some(known) = known.get(&agent.name).filter(|known| known.place == place) {
+        if let Some(known) = known
+            .get(&agent.name)
+            .filter(|known| known.target == target)
+        {
             return known.remote.clone();
         }
         let (started, output) = (watch::Sender::default(), Arc::default());
-        let remote = self.at(place.clone(), &started, &output);
+        let remote = self.connect(target.clone(), &started, &output);
         let new = ServerState {
-            place,
+            target,
             remote: remote.clone(),
             offer: None,
             tools: HashSet::new(),
-            read_again: Arc::default(),
+            last_refresh: Arc::default(),
             started,
             status: ServerStatus::default(),
             output,
@@ -107,19 +110,22 @@ impl Servers {
         remote
     }
 
-    /// What it offered when it was last read.
+    /// Returns the server's cached offer.
     pub fn offer(&self, agent: &Agent) -> Option<Payload> {
         let known = self.known.lock();
         let known = known.get(&agent.name)?;
-        known.offer.clone().filter(|_| known.place == place(agent))
+        known
+            .offer
+            .clone()
+            .filter(|_| known.target == target_of(agent))
     }
 
-    /// How reading what it offers went last.
+    /// Returns the result of the last attempt to fetch the server's offer.
     pub fn status(&self, agent: &Agent) -> ServerStatus {
         let known = self.known.lock();
         let known = known
             .get(&agent.name)
-            .filter(|known| known.place == place(agent));
+            .filter(|known| known.target == target_of(agent));
         let status = |known: &ServerState| ServerStatus {
             output: known.output.lines(),
             ..known.status.clone()
@@ -127,24 +133,24 @@ impl Servers {
         known.map(status).unwrap_or_default()
     }
 
-    /// Reads what it offers, and remembers it.
+    /// Fetches and caches the server's offer.
     pub async fn read(&self, agent: &Agent) -> Result<Payload, Failure> {
         let remote = self.of(agent);
-        let began = Instant::now();
+        let start = Instant::now();
         let mut read = Offer::read(&remote).await;
-        // A program that starts slowly is taken for one of an earlier revision, and finds two
-        // first requests waiting. It may refuse one of them, or exit on it.
+        // A slow-starting program is mistaken for an earlier MCP revision, and so gets two
+        // handshakes. It may refuse one or exit, so retry once.
         if read.is_err()
             && agent.card.program.is_some()
-            && began.elapsed() >= kgents_mcp::remote::PROBE
+            && start.elapsed() >= kgents_mcp::remote::PROBE
         {
             read = Offer::read(&remote).await;
         }
         let mut known = self.known.lock();
-        // It may be another one by now.
+        // The card may have changed during the fetch.
         let mut known = known
             .get_mut(&agent.name)
-            .filter(|known| known.place == place(agent));
+            .filter(|known| known.target == target_of(agent));
         if let Some(known) = &mut known {
             known.status.error = read.as_ref().err().map(|fault| fault.message.clone());
         }
@@ -169,38 +175,37 @@ impl Servers {
         Ok(offer)
     }
 
-    /// What it offered when it was last read. If that has not the tool that is called, it is
-    /// read again first: a tool may have another name by now, and wants the same headers.
+    /// Returns the cached offer, refreshed first if it lacks the called tool. The tool may be new or
+    /// renamed, and its schema says which headers to send.
     async fn offer_for(&self, agent: &Agent, ask: &Ask) -> Option<Payload> {
-        if let Some(read_again) = self.lacks(agent, ask) {
-            let mut last = read_again.lock().await;
-            let is_due = last.is_none_or(|last| last.elapsed() >= READ_AGAIN_EVERY);
-            // Who had to wait may find it read.
-            if is_due && self.lacks(agent, ask).is_some() {
+        if let Some(last_refresh) = self.lacks_tool(agent, ask) {
+            let mut last = last_refresh.lock().await;
+            let is_due = last.is_none_or(|last| last.elapsed() >= REFRESH_INTERVAL_MIN);
+            // Another call may have refreshed it while this one waited for the lock.
+            if is_due && self.lacks_tool(agent, ask).is_some() {
                 *last = Some(Instant::now());
-                // One that cannot be read now still answers for itself what it does not know.
-                let _ = tokio::time::timeout(READ_AGAIN_WITHIN, self.read(agent)).await;
+                // If the refresh fails, the server itself rejects an unknown tool.
+                let _ = tokio::time::timeout(REFRESH_TIMEOUT, self.read(agent)).await;
             }
         }
         self.offer(agent)
     }
 
-    /// By what to read it again, where it was read and has not the tool that is called.
-    fn lacks(&self, agent: &Agent, ask: &Ask) -> Option<Arc<LastRefresh>> {
+    /// Returns the refresh lock if there is a cached offer and it lacks the called tool.
+    fn lacks_tool(&self, agent: &Agent, ask: &Ask) -> Option<Arc<LastRefresh>> {
         let tool = ask.name().filter(|_| ask.method == "tools/call")?;
         let known = self.known.lock();
         let known = known.get(&agent.name)?;
-        let lacks = known.offer.is_some() && !known.tools.contains(&tool);
-        lacks.then(|| Arc::clone(&known.read_again))
+        let lacks_tool = known.offer.is_some() && !known.tools.contains(&tool);
+        lacks_tool.then(|| Arc::clone(&known.last_refresh))
     }
 
-    /// How often one was found to offer something else.
+    /// Counts changes of any server's offer.
     pub fn offers(&self) -> u64 {
         self.offers.load(Ordering::Relaxed)
     }
 
-    /// Resolves when a server tells that one of its lists is another one, and when another
-    /// process has come in place of the one that was listened to.
+    /// Resolves when the server sends a list-changed notification, or its process is restarted.
     pub async fn changed(&self, agent: &Agent) {
         let mut params = Object::default();
         let lists = [
@@ -219,14 +224,14 @@ impl Servers {
         while let Some(event) = events.next().await {
             match event {
                 Event::Notification { method, .. } if method.ends_with("/list_changed") => return,
-                // It listens, so whatever is started from now on is another process.
+                // The subscription is open, so any later start is a restart.
                 Event::Opened | Event::Notification { .. } => {
                     started = started.or_else(|| self.started(&agent.name));
                 }
                 Event::End(_) => break,
             }
         }
-        // One that tells of no changes may still be another one when it is started again.
+        // A server without change notifications can still change on a restart.
         let started = started.or_else(|| self.started(&agent.name));
         if let Some(mut started) = started
             && started.changed().await.is_ok()
@@ -241,21 +246,20 @@ impl Servers {
         known.get(name).map(|known| known.started.subscribe())
     }
 
-    /// The card of a server that is no agent yet.
+    /// Builds the agent card of an unregistered server.
     pub async fn card(&self, url: &str) -> Result<Payload, Failure> {
-        let place = ServerTarget {
+        let target = ServerTarget {
             name: url.to_owned(),
             url: url.to_owned(),
             credentials: Vec::new(),
             program: None,
         };
-        let remote = self.at(place, &watch::Sender::default(), &Arc::default());
+        let remote = self.connect(target, &watch::Sender::default(), &Arc::default());
         let offer = Offer::read(&remote).await;
         Ok(offer.map_err(|fault| failed(url, fault))?.card(url))
     }
 
-    /// Whether a server answers at all: to this each version has an answer, if only that it
-    /// does not know it.
+    /// Whether the server responds to `ping`. An error response counts too.
     pub async fn is_responsive(&self, agent: &Agent) -> bool {
         let mut events = self.of(agent).answer(Ask {
             method: "ping".to_owned(),
@@ -269,74 +273,77 @@ impl Servers {
         false
     }
 
-    /// Forgets servers that are no agents any more.
+    /// Drops the servers that are no longer registered.
     pub fn keep(&self, is_known: impl Fn(&str) -> bool) {
         self.known.lock().retain(|name, _| is_known(name));
     }
 
-    /// Ends their sessions of a client that is gone.
+    /// Closes the sessions of a disconnected client.
     pub fn release(&self, session: &str) {
         for known in self.known.lock().values() {
             known.remote.release(session);
         }
     }
 
-    /// Ends those that the mesh has started, and waits for that.
+    /// Stops the servers that are child processes, and waits for them to exit.
     pub async fn close(&self) {
         let known = std::mem::take(&mut *self.known.lock());
         join_all(known.values().map(|known| known.remote.close())).await;
     }
 
-    fn at(
+    fn connect(
         &self,
-        place: ServerTarget,
+        target: ServerTarget,
         started: &watch::Sender<()>,
         output: &Arc<LastOutput>,
     ) -> Remote {
-        if let Some(program) = place.program {
+        if let Some(program) = target.program {
             let wire =
-                StdioTransport::new(place.name, program, started.clone(), Arc::clone(output));
+                StdioTransport::new(target.name, program, started.clone(), Arc::clone(output));
             return Remote::new(Arc::new(wire));
         }
         Remote::new(Arc::new(HttpTransport::new(ServerClient {
             pool: Arc::clone(&self.pool),
             secrets: Arc::clone(&self.secrets),
             clock: Arc::clone(&self.clock),
-            name: place.name,
-            url: place.url,
-            credentials: place.credentials,
+            name: target.name,
+            url: target.url,
+            credentials: target.credentials,
         })))
     }
 }
 
 impl UpstreamClient {
-    /// Asks a server of the Model Context Protocol.
+    /// Calls an MCP server. An A2A message becomes a tool call.
     pub(super) async fn call_mcp(
         &self,
         agent: &Agent,
         operation: &Operation,
-        about: &CallContext<'_>,
+        call_context: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
         let remote = self.servers.of(agent);
         let mut ask = match operation {
             Operation::Mcp(call) => exchange_adapter::ask(call),
             Operation::SendMessage(message) | Operation::StreamMessage(message) => {
-                let answering = async {
+                let tool_call = async {
                     let offer = match self.servers.offer(agent) {
                         Some(offer) => offer,
                         None => self.servers.read(agent).await?,
                     };
-                    let session = about.who.map(|who| session(who, "")).unwrap_or_default();
+                    let session = call_context
+                        .who
+                        .map(|principal| session(principal, ""))
+                        .unwrap_or_default();
                     let context = message_to_tool_call::Context {
                         server: &agent.name,
                         session,
-                        is_routed: about.is_routed,
-                        meta: trace::inject(Object::default(), about.trace.headers()),
+                        is_routed: call_context.is_routed,
+                        meta: trace::inject(Object::default(), call_context.trace.headers()),
                     };
                     message_to_tool_call::answer(&remote, &offer, message, context).await
                 };
-                let answered = tokio::time::timeout_at(about.deadline, answering).await;
-                return answered
+                let result = tokio::time::timeout_at(call_context.deadline, tool_call).await;
+                return result
                     .map_err(|_| timed_out(&agent.name))?
                     .map(Answer::Once);
             }
@@ -354,14 +361,14 @@ impl UpstreamClient {
                 // Clients of earlier revisions do not know of such headers.
                 ask.mirrored = Offer::mirrored(&offer, &ask);
             } else {
-                // A program that the mesh has started does not see them.
+                // Checked here, since a stdio server never sees the headers.
                 Offer::check(&offer, &ask).map_err(exchange_adapter::failure)?;
             }
         }
-        let mut meta = trace::inject(ask.meta(), about.trace.headers());
+        let mut meta = trace::inject(ask.meta(), call_context.trace.headers());
         if self.names_caller {
             // Always, so that a caller cannot supply its own.
-            meta.set("kgents.io/caller", &self.caller(about));
+            meta.set("kgents.io/caller", &self.caller(call_context));
         }
         ask.params.set("_meta", &meta);
         let events = remote.answer(ask).map(exchange_adapter::piece).boxed();
@@ -369,7 +376,7 @@ impl UpstreamClient {
     }
 }
 
-fn place(agent: &Agent) -> ServerTarget {
+fn target_of(agent: &Agent) -> ServerTarget {
     let url = agent
         .card
         .interface()

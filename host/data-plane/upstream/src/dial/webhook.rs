@@ -14,8 +14,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long whoever is notified may take to say that they have it.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout of one delivery.
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle connections to one origin: notifications are few.
 const IDLE_MAX: usize = 4;
 
@@ -26,19 +26,19 @@ pub struct WebhookClient {
 }
 
 impl WebhookClient {
-    /// One that goes where `allow` says.
+    /// A client for the addresses in `allow`, with the connect timeout `connect`.
     ///
     /// # Errors
     /// When TLS cannot be set up at all.
     pub fn new(allow: Allow, connect: Duration) -> io::Result<Self> {
         let allow = Arc::new(allow);
         let connector = connect::connector(Arc::clone(&allow), connect, HttpVersion::Http1)?;
-        let keep = PoolLimits {
+        let limits = PoolLimits {
             idle_max: IDLE_MAX,
             ..PoolLimits::default()
         };
         Ok(Self {
-            pool: Pool::new(connector, Arc::clone(&allow), keep),
+            pool: Pool::new(connector, Arc::clone(&allow), limits),
             allow,
         })
     }
@@ -49,14 +49,14 @@ impl WebhookClient {
             headers: headers(target).map_err(|_| DeliveryError::Refused)?,
             body: event.as_bytes().clone(),
         };
-        let asking = self.pool.ask(target.url.clone(), outgoing);
-        let reply = match tokio::time::timeout(PATIENCE, asking).await {
+        let request = self.pool.send(target.url.clone(), outgoing);
+        let reply = match tokio::time::timeout(TIMEOUT, request).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(error)) if is_forbidden(&error) => return Err(DeliveryError::Forbidden),
             _ => return Err(DeliveryError::Unreachable),
         };
         let status = reply.status;
-        // Nobody reads what is answered: it may have no end.
+        // The body is not read: it could be endless.
         Reply::discard(reply);
         match status {
             status if status.is_success() => Ok(()),
@@ -102,9 +102,9 @@ fn headers(target: &PushTarget) -> Result<HeaderMap, http::Error> {
         let token = secret(token)?;
         headers.insert(HeaderName::from_static(TOKEN_HEADER), token);
     }
-    if let Some(given) = &target.authentication {
-        let credentials = given.credentials.as_deref().unwrap_or_default();
-        let value = format!("{} {credentials}", given.scheme);
+    if let Some(authentication) = &target.authentication {
+        let credentials = authentication.credentials.as_deref().unwrap_or_default();
+        let value = format!("{} {credentials}", authentication.scheme);
         headers.insert(header::AUTHORIZATION, secret(value.trim_end())?);
     }
     Ok(headers)
@@ -116,7 +116,7 @@ fn secret(text: &str) -> Result<HeaderValue, http::Error> {
     Ok(value)
 }
 
-/// Whether it is the rules that say no: to the URL, or to what its name stands for now.
+/// Whether the allowlist denied the URL, or the addresses that its host resolves to.
 fn is_forbidden(error: &Error) -> bool {
     let mut cause: Option<&dyn std::error::Error> = Some(error);
     while let Some(error) = cause {

@@ -100,10 +100,10 @@ impl HttpConnector for Connector {
             store: "S3",
             source,
         };
-        let tls = kgents_http_client::client_config(kgents_http_client::Roots::SystemOrEmpty);
         let allow_http = options.get_config_value(&ClientConfigKey::AllowHttp);
-        reqwest::Client::builder()
-            .tls_backend_preconfigured(tls.map_err(|error| failed(error.into()))?)
+        kgents_http_client::builder(kgents_http_client::Roots::SystemOrEmpty)
+            .map_err(|error| failed(error.into()))?
+            .redirect(reqwest::redirect::Policy::default())
             .https_only(allow_http.as_deref() != Some("true"))
             .timeout(REQUEST_TIMEOUT)
             .build()
