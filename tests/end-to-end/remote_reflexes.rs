@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kgents_engine::reflexes::{Deed, Fault, Least, Manifest, Reaction, Trigger, worded};
+use kgents_engine::reflexes::{Fault, Least, Manifest, Reaction, ReflexAction, Trigger, worded};
 use kgents_tests::scripted::Scripted;
 use kgents_tests::{Mesh, until};
 use serde_json::json;
@@ -24,7 +24,7 @@ fn application(is_up: Arc<AtomicBool>) -> Scripted {
             from: None,
         },
         memory: Vec::new(),
-        may: vec![Deed::Deny],
+        may: vec![ReflexAction::Deny],
         counts: Vec::new(),
         least: Least::NOTHING,
         pause: None,

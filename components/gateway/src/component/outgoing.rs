@@ -29,7 +29,7 @@ pub async fn plain(out: ResponseOutparam, status: StatusCode, text: &str) {
 
 /// Sends an encoded unary response.
 pub async fn whole(out: ResponseOutparam, head: &ReplyHead, encoded: Encoded) {
-    let mut headers = ingress::whole_headers(head, &encoded);
+    let mut headers = ingress::unary_headers(head, &encoded);
     let length = HeaderValue::from(encoded.body.len());
     headers.insert(header::CONTENT_LENGTH, length);
     write(out, encoded.status, &headers, &encoded.body).await;

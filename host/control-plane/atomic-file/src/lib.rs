@@ -4,7 +4,8 @@
 //! it and syncs the folder. The mode is set before any content is written. Temporary names start
 //! with `.tmp` and have no extension, so folder readers and watchers skip them. All functions block.
 //!
-//! The `atomic-write-file` crate cannot refuse to overwrite, which key files need.
+//! `tempfile` does the renaming, and this crate adds the syncs and the mode. Caches that verify
+//! their content on reading use `tempfile` alone, because they need no sync.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

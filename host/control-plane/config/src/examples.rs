@@ -1,7 +1,7 @@
 //! Parses and validates the RoutingExamples resources in `routing/*.yaml`.
 
 use kgents_config_yaml::{Mistake, Node, Value};
-use kgents_learning::learning::ExampleFile;
+use kgents_routing::examples::ExampleFile;
 use std::collections::HashMap;
 
 use crate::read::parse_node;
@@ -47,17 +47,10 @@ fn mistakes(node: &Node) -> Vec<Mistake> {
     let first: HashMap<String, u64> = examples
         .iter()
         .rev()
-        .map(|(text, node)| {
-            (
-                kgents_learning::learning::operator_examples::as_learnt(text),
-                node.line,
-            )
-        })
+        .map(|(text, node)| (kgents_routing::examples::normalise_example(text), node.line))
         .collect();
     let overlap_error = |(index, (text, node)): (usize, &(&str, &Node))| {
-        let first = first.get(&kgents_learning::learning::operator_examples::as_learnt(
-            text,
-        ))?;
+        let first = first.get(&kgents_routing::examples::normalise_example(text))?;
         let message =
             format!("is also listed as an example on line {first}; remove one of the two");
         let path = format!("spec.counterExamples[{index}]");

@@ -21,7 +21,7 @@ use crate::values::CardSource;
 use crate::walk::has_extension;
 pub use budgets::read_budgets;
 use kgents_config_yaml::Mistake;
-use kgents_learning::learning::ExampleFile;
+use kgents_routing::examples::ExampleFile;
 pub use pheromones::read_pheromones;
 pub use policies::{read_policies, readable_policies};
 
@@ -124,7 +124,7 @@ pub fn read(dir: &Path) -> Result<Content, Problems> {
     let policies = keep(read_policies(dir), &mut mistakes);
     let budgets = keep(read_budgets(dir), &mut mistakes);
     let cards = keep(read_cards(dir, &mesh), &mut mistakes);
-    let taught = keep(read_taught(dir), &mut mistakes);
+    let taught = keep(read_examples(dir), &mut mistakes);
     keep(read_pheromones(dir), &mut mistakes);
     if mistakes.is_empty() {
         return Ok(Content {
@@ -210,7 +210,7 @@ impl RuleFile {
 }
 
 /// Reads the routing examples in routing/*.yaml, or returns the errors of all files.
-pub fn read_taught(dir: &Path) -> Result<Vec<ExampleFile>, Vec<FileError>> {
+pub fn read_examples(dir: &Path) -> Result<Vec<ExampleFile>, Vec<FileError>> {
     let files = each(dir, ROUTING, endings(ROUTING), |file, text| {
         let file = file.display().to_string();
         resources(&text, "RoutingExamples", |node| taught_by(&file, node))

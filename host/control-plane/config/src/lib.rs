@@ -65,7 +65,7 @@ pub struct Config {
     /// The cards in `agents/` and those that mesh.yaml lists.
     pub cards: Vec<Card>,
     /// `routing/*.yaml`, by file name.
-    pub taught: Vec<kgents_learning::learning::ExampleFile>,
+    pub taught: Vec<kgents_routing::examples::ExampleFile>,
 }
 
 /// The command-line options for starting a mesh.

@@ -152,7 +152,7 @@ pub fn make_data_dir(dir: &Path) -> std::io::Result<()> {
 /// Stops at the first I/O error. Errors for the history are ignored: the mesh can run without
 /// it, and opening it reports them.
 #[cfg(unix)]
-pub fn close_to_others(data_dir: &Path) -> std::io::Result<()> {
+pub fn restrict_to_owner(data_dir: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     for name in PRIVATE_DIRS {
         let dir = data_dir.join(name);
@@ -190,7 +190,7 @@ fn restrict(path: &Path, mode: u32) -> std::io::Result<()> {
 
 /// Does nothing: without Unix modes, the administrator manages access lists.
 #[cfg(not(unix))]
-pub fn close_to_others(_data_dir: &Path) -> std::io::Result<()> {
+pub fn restrict_to_owner(_data_dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
@@ -333,19 +333,19 @@ mod tests {
             std::fs::set_permissions(dir.path().join(name), permissions).unwrap();
         };
         set("", 0o755);
-        close_to_others(dir.path()).unwrap();
+        restrict_to_owner(dir.path()).unwrap();
         // An empty state file would be treated as corrupt.
         assert!(!dir.path().join(STATE_FILE).exists());
         drop(kgents_store::store::Store::open(&dir.path().join(STATE_FILE)).unwrap());
         for _new_then_old in 0..2 {
-            close_to_others(dir.path()).unwrap();
+            restrict_to_owner(dir.path()).unwrap();
             for (name, expected) in [("identity", 0o700), ("audit", 0o700), (STATE_FILE, 0o600)] {
                 assert_eq!(mode(name), expected, "{name}");
                 set(name, 0o755);
             }
         }
         std::fs::write(dir.path().join(STATE_FILE), "kept").unwrap();
-        close_to_others(dir.path()).unwrap();
+        restrict_to_owner(dir.path()).unwrap();
         let kept = std::fs::read_to_string(dir.path().join(STATE_FILE));
         assert_eq!(kept.unwrap(), "kept");
     }

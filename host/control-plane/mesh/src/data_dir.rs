@@ -18,7 +18,7 @@ pub(crate) fn open(data_dir: &Path) -> anyhow::Result<File> {
     paths::make_data_dir(data_dir)
         .with_context(|| format!("cannot create `{}`", data_dir.display()))?;
     let file = lock(data_dir)?;
-    if let Err(error) = paths::close_to_others(data_dir) {
+    if let Err(error) = paths::restrict_to_owner(data_dir) {
         tracing::warn!(%error, "cannot restrict the data folder to its owner; run `kgents check`");
     }
     Ok(file)

@@ -51,7 +51,7 @@ impl Reloader {
                 "invalid cards; keeping the active ones"
             ),
         }
-        match (folder::read_taught(dir), cluster) {
+        match (folder::read_examples(dir), cluster) {
             (Ok(files), Some(cluster)) => cluster.update_folder(|folder| folder.examples = files),
             (Ok(files), None) => self.trainer.teach(files),
             (Err(errors), _) => tracing::error!(

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use kgents_engine::Remote;
 use kgents_engine::checksummed::Digest;
-use kgents_engine::reflexes::{Deed, Elsewhere, Manifest};
+use kgents_engine::reflexes::{Elsewhere, Manifest, ReflexAction};
 use kgents_reflex_host::reflexes::{Owner, Reflexes};
 use parking_lot::Mutex;
 
@@ -204,7 +204,7 @@ impl Application {
     /// Stores the deny rules among the listed reflexes.
     fn store_deny_rules(&mut self, listed: &[Elsewhere]) -> Result<(), String> {
         let manifests = listed.iter().map(Elsewhere::manifest);
-        let deny_rules = manifests.filter(|item| item.may.contains(&Deed::Deny));
+        let deny_rules = manifests.filter(|item| item.may.contains(&ReflexAction::Deny));
         let deny_rules: Vec<Manifest> = deny_rules.cloned().collect();
         if deny_rules != self.deny_rules || !self.is_saved {
             (self.deny_rules, self.is_saved) = (deny_rules, false);

@@ -168,7 +168,7 @@ impl Cards {
             let wanted = tokio::task::spawn_blocking(list_key_sets).await;
             let is_complete = self.fetch(wanted.unwrap_or_default()).await;
             let registry = Arc::clone(registry);
-            match tokio::task::spawn_blocking(move || registry.judge_again()).await {
+            match tokio::task::spawn_blocking(move || registry.reverify_cards()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(failure)) => tracing::error!(failure.message, "signed cards"),
                 Err(error) => tracing::error!(%error, "signed cards"),

@@ -49,7 +49,7 @@ pub type Rows = Vec<(String, Vec<u8>)>;
 
 /// A checkpoint: the ledger at a position of the audit log.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct LedgerAt {
+pub struct LedgerCheckpoint {
     /// The number of log records that the checkpoint covers; replay starts here.
     pub position: u64,
     /// The accounts.
@@ -242,20 +242,20 @@ impl Store {
     }
 
     /// Reads the last ledger checkpoint.
-    pub fn ledger(&self) -> Result<LedgerAt, Error> {
+    pub fn ledger(&self) -> Result<LedgerCheckpoint, Error> {
         let db = self.db.read();
         let read = db.begin_read()?;
         match read.open_table(META)?.get(LEDGER)? {
             Some(value) => decode(LEDGER, value.value()),
-            None => Ok(LedgerAt::default()),
+            None => Ok(LedgerCheckpoint::default()),
         }
     }
 
     /// Writes a ledger checkpoint and new task owners, in one commit. Returns the previous owners
     /// that the new ones displaced.
-    pub fn bring_up(
+    pub fn write_checkpoint(
         &self,
-        ledger: &LedgerAt,
+        ledger: &LedgerCheckpoint,
         owners: &[TaskOwner],
     ) -> Result<Vec<TaskOwner>, Error> {
         let db = self.db.read();
@@ -343,7 +343,7 @@ mod tests {
             caller: "ada".into(),
         };
         store
-            .bring_up(&LedgerAt::default(), &[owner("x"), owner("y")])
+            .write_checkpoint(&LedgerCheckpoint::default(), &[owner("x"), owner("y")])
             .unwrap();
         assert_eq!(store.owners("ada", "t").unwrap(), [owner("x"), owner("y")]);
         assert!(store.owners("ada", "").unwrap().is_empty());

@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_reused_task_id_belongs_only_to_the_latest_caller() {
-        use crate::store::{LedgerAt, Store};
+        use crate::store::{LedgerCheckpoint, Store};
         // Whether each of the three owners is checkpointed before the next lookup.
         for is_stored in [
             [false; 3],
@@ -258,7 +258,9 @@ mod tests {
                 assert!(tasks.remember(&owner("a", "1", latest)));
                 if is_stored {
                     let fresh = tasks.fresh();
-                    let displaced = store.bring_up(&LedgerAt::default(), &fresh).unwrap();
+                    let displaced = store
+                        .write_checkpoint(&LedgerCheckpoint::default(), &fresh)
+                        .unwrap();
                     tasks.stored(&fresh, &displaced);
                 }
                 for caller in ["ada", "eve"] {

@@ -12,7 +12,7 @@ use kgents_exchange::principal::Principal;
 use kgents_types::{Failure, FailureKind, Payload};
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -130,9 +130,7 @@ impl Authority {
         };
         let (pkcs8, is_new) = match std::fs::read(&path) {
             Ok(bytes) => (bytes, false),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                create_key(dir, &path).map_err(fail)?
-            }
+            Err(e) if e.kind() == io::ErrorKind::NotFound => create_key(&path).map_err(fail)?,
             Err(e) => return Err(fail(e)),
         };
         let rng = ring::rand::SystemRandom::new();
@@ -285,21 +283,12 @@ fn refuse(message: &str) -> Failure {
 }
 
 /// Creates the key file. Returns the key, and false if another process created it first.
-fn create_key(dir: &Path, path: &Path) -> io::Result<(Vec<u8>, bool)> {
+fn create_key(path: &Path) -> io::Result<(Vec<u8>, bool)> {
     let rng = ring::rand::SystemRandom::new();
     let document = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &rng)
         .map_err(|_| io::Error::other("the system's random number generator failed"))?;
-    std::fs::create_dir_all(dir)?;
-    let mut options = std::fs::OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    match options.open(path) {
-        Ok(mut file) => {
-            file.write_all(document.as_ref())?;
-            file.sync_all()?;
-            Ok((document.as_ref().to_vec(), true))
-        }
+    match kgents_atomic_file::create_new(path, document.as_ref(), kgents_atomic_file::PRIVATE) {
+        Ok(()) => Ok((document.as_ref().to_vec(), true)),
         // Another process was faster: its key is the key.
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok((std::fs::read(path)?, false)),
         Err(e) => Err(e),

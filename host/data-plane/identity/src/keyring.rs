@@ -161,13 +161,7 @@ fn load(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<ActiveKeys, Er
 }
 
 fn write(path: &Path, key: &[u8]) -> std::io::Result<()> {
-    let mut options = std::fs::OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.open(path)?;
-    file.write_all(key)?;
-    file.sync_all()
+    kgents_atomic_file::create_new(path, key, kgents_atomic_file::PRIVATE)
 }
 
 #[cfg(test)]

@@ -149,7 +149,7 @@ pub struct LeaseAnswer {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PermitsAnswer {
     /// One for each request; `None` where the nucleus has no such limit.
-    pub lent: Vec<Option<kgents_reflex_host::reflexes::Lent>>,
+    pub lent: Vec<Option<kgents_exchange::resilience::PermitGrant>>,
 }
 
 /// Asks who owns tasks or conversations.

@@ -202,7 +202,7 @@ fn load(handles: &Handles, dir: &Path, target: &Target) -> Result<Option<PolicyS
             .map(Some);
         }
         Kind::Budget => drop(files::read_budgets(dir).map_err(listed)?),
-        Kind::RoutingExamples => drop(files::read_taught(dir).map_err(listed)?),
+        Kind::RoutingExamples => drop(files::read_examples(dir).map_err(listed)?),
         Kind::AgentCard => drop(files::read_cards(dir, &Default::default()).map_err(listed)?),
         Kind::Reflex | Kind::Scale | Kind::Image => {}
     }

@@ -119,7 +119,7 @@ fn operation_03(
     let translated =
         translate::read(Dialect::Rest03, object, body, text).map_err(jsonrpc::ambiguous)?;
     let mut operation = operation(head, route, translated.as_bytes())?;
-    operation.came_as(translated);
+    operation.mark_received_in_03(translated);
     Ok(operation)
 }
 

@@ -206,7 +206,7 @@ impl RequestHead<'_> {
             .headers
             .iter()
             .map(|(name, value)| (name.as_str(), value))
-            .filter(|(name, _)| may_be_kept(name))
+            .filter(|(name, _)| is_visible_to_reflexes(name))
             .map(|(name, value)| (name, String::from_utf8_lossy(value.as_bytes())))
             .collect();
         let bytes = |(name, value): &(&str, Cow<'_, str>)| name.len() + value.len() + HEADER_BYTES;
@@ -264,7 +264,7 @@ pub fn extensions(headers: &HeaderMap) -> Option<String> {
 /// Whether reflexes may see the header with this lower-case name: `user-agent` and `x-*`, except
 /// those that may hold a secret.
 #[must_use]
-pub fn may_be_kept(name: &str) -> bool {
+pub fn is_visible_to_reflexes(name: &str) -> bool {
     name == "user-agent" || (name.starts_with("x-") && !is_sensitive(name))
 }
 

@@ -74,7 +74,7 @@ pub fn strip_hop(headers: &mut HeaderMap) {
 }
 
 /// Removes the reserved `kgents-*` headers.
-pub fn strip_ours(headers: &mut HeaderMap) {
+pub fn strip_reserved(headers: &mut HeaderMap) {
     let reserved = headers
         .keys()
         .filter(|name| name.as_str().starts_with(PREFIX));
@@ -145,7 +145,7 @@ mod tests {
         .map(|(n, v)| (HeaderName::from_static(n), HeaderValue::from_static(v)))
         .collect();
         strip_hop(&mut headers);
-        strip_ours(&mut headers);
+        strip_reserved(&mut headers);
         let mut names: Vec<_> = headers.keys().map(|n| n.to_string()).collect();
         names.sort();
         assert_eq!(names, ["a2a-version", "authorization"]);

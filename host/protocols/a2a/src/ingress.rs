@@ -171,7 +171,7 @@ pub fn plain(status: StatusCode, text: &str) -> Encoded {
 
 /// Builds the headers of a unary response.
 #[must_use]
-pub fn whole_headers(head: &ReplyHead, encoded: &Encoded) -> HeaderMap {
+pub fn unary_headers(head: &ReplyHead, encoded: &Encoded) -> HeaderMap {
     let mut headers = headers(head, encoded.content_type);
     headers.extend(encoded.headers.iter().cloned());
     headers
@@ -340,7 +340,7 @@ mod tests {
         };
         assert!(stream_headers(&head, EVENT_STREAM).contains_key("kgents-event"));
         let refused = ReplyShape::rpc_without_id().unary(Err(&no_identity()));
-        let headers = whole_headers(&ReplyHead::default(), &refused);
+        let headers = unary_headers(&ReplyHead::default(), &refused);
         assert!(headers.contains_key("www-authenticate"));
         assert!(!headers.contains_key("kgents-event"));
     }

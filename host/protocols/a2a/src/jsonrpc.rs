@@ -156,7 +156,7 @@ fn operation_03(
     // The translation is always UTF-8.
     let text = std::str::from_utf8(translated.as_bytes()).unwrap_or_default();
     let mut operation = by_method(name, translated.as_bytes(), Some(text))?;
-    operation.came_as(translated);
+    operation.mark_received_in_03(translated);
     Ok(operation)
 }
 

@@ -6,7 +6,7 @@ use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use kgents_types::is_label;
 
-use crate::headers::{strip_hop, strip_ours};
+use crate::headers::{strip_hop, strip_reserved};
 
 /// The mesh's MCP endpoint. Below an agent's path, it addresses only that server.
 pub const MCP_PATH: &str = "/mcp";
@@ -63,7 +63,7 @@ pub fn toward_nucleus(
 ) -> HeaderMap {
     let mut headers = caller.clone();
     strip_hop(&mut headers);
-    strip_ours(&mut headers);
+    strip_reserved(&mut headers);
     headers.remove(HOST);
     let host = host.and_then(|host| HeaderValue::from_str(host).ok());
     headers.insert(CALLED, host.unwrap_or(HeaderValue::from_static("")));

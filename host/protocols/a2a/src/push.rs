@@ -1,7 +1,7 @@
 //! Decodes the push notifications that agents send, and encodes them for receivers of
 //! A2A 0.3. Source: A2A 1.0.1 §4.3.
 
-use kgents_types::push::body_of_task;
+use kgents_types::push::task_event;
 use kgents_types::result_metadata::{self, Shape};
 use kgents_types::validate::{check_id, invalid};
 use kgents_types::{Dialect, Failure, Payload, PushNotification, json};
@@ -17,7 +17,7 @@ pub(crate) fn notification(secret: &str, body: Payload) -> Result<PushNotificati
     let event = match result_metadata::check(text, Shape::Stream) {
         Ok(()) => body,
         Err(_) if body.member("kind").is_some() => event_03(&body, text)?,
-        Err(_) if result_metadata::check(text, Shape::Task).is_ok() => body_of_task(&body),
+        Err(_) if result_metadata::check(text, Shape::Task).is_ok() => task_event(&body),
         Err(problem) => return Err(invalid(problem)),
     };
     Ok(PushNotification {
@@ -38,7 +38,7 @@ fn event_03(body: &Payload, text: &str) -> Result<Payload, Failure> {
 /// Converts an event to an A2A 0.3 notification, which is a bare task. Returns `None` for an event
 /// without a status, which a task requires. Source: A2A 0.3.0 §9.5.
 #[must_use]
-pub fn task_of_old(event: &Payload) -> Option<Payload> {
+pub fn notification_03(event: &Payload) -> Option<Payload> {
     let task = match event.member("statusUpdate") {
         None => event.member("task")?,
         Some(update) => Payload::of(&serde_json::Map::new()).amended(&[
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn a_receiver_of_0_3_gets_a_task() {
         let convert = |event: &str| {
-            let task = task_of_old(&of(event))?;
+            let task = notification_03(&of(event))?;
             serde_json::from_slice::<serde_json::Value>(task.as_bytes()).ok()
         };
         let expected = serde_json::json!({

@@ -322,7 +322,7 @@ impl Operation {
 
     /// Marks the operation as received in A2A 0.3. `original` replaces the request object, and
     /// carries the 0.3 bytes.
-    pub fn came_as(&mut self, original: Payload) {
+    pub fn mark_received_in_03(&mut self, original: Payload) {
         let params = match self {
             Self::SendMessage(message) | Self::StreamMessage(message) => {
                 message.push = message.push.as_ref().map(push::marked_old);

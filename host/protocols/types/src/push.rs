@@ -200,7 +200,7 @@ fn check_secret(field: &str, text: Option<&str>) -> Result<(), Failure> {
 
 /// Wraps a task as a stream event.
 #[must_use]
-pub fn body_of_task(task: &Payload) -> Payload {
+pub fn task_event(task: &Payload) -> Payload {
     Payload::of(&serde_json::Map::new()).amended(&[("task", Some(task.clone()))])
 }
 

@@ -14,6 +14,7 @@
 //!   decider keeps no state.
 
 pub mod conversations;
+pub mod examples;
 pub mod model;
 pub mod route_cache;
 pub mod routing;

@@ -1,6 +1,6 @@
 //! Validators for the string formats of a ReflexSpec: names, durations, rates and so on.
 
-use kgents_a2a::head::may_be_kept;
+use kgents_a2a::head::is_visible_to_reflexes;
 use kgents_engine::deciders::pheromone::KINDS;
 use kgents_engine::reflexes::{Cron, Moment};
 
@@ -83,7 +83,7 @@ pub fn header(text: &str) -> Result<(), String> {
     if text != lower {
         return Err(format!("header names are lower case; write `{lower}`"));
     }
-    if may_be_kept(text) {
+    if is_visible_to_reflexes(text) {
         return Ok(());
     }
     Err(format!(

@@ -43,7 +43,7 @@ pub mod words;
 use std::sync::OnceLock;
 
 use kgents_config_yaml::{Node, Value, schema_of, shape};
-use kgents_engine::reflexes::{Deed, Manifest};
+use kgents_engine::reflexes::{Manifest, ReflexAction};
 use sha2::{Digest as _, Sha256};
 
 use cel::scope::Scope;
@@ -276,22 +276,22 @@ fn manifest(program: &Program) -> Manifest {
         let deed = match &step.action {
             Action::Emit { kind, .. } => match &kind.kind {
                 program::Kind::Literal(program::Literal::String(kind)) => {
-                    kgents_engine::reflexes::kubernetes::deed(kind).unwrap_or(Deed::Emit)
+                    kgents_engine::reflexes::kubernetes::deed(kind).unwrap_or(ReflexAction::Emit)
                 }
-                _ => Deed::Emit,
+                _ => ReflexAction::Emit,
             },
-            Action::Call { .. } => Deed::Call,
-            Action::Route { .. } => Deed::Route,
-            Action::Allow => Deed::Allow,
-            Action::Deny { .. } => Deed::Deny,
-            Action::Limit { .. } => Deed::Limit,
-            Action::Mark { .. } => Deed::Mark,
-            Action::Log { .. } => Deed::Log,
+            Action::Call { .. } => ReflexAction::Call,
+            Action::Route { .. } => ReflexAction::Route,
+            Action::Allow => ReflexAction::Allow,
+            Action::Deny { .. } => ReflexAction::Deny,
+            Action::Limit { .. } => ReflexAction::Limit,
+            Action::Mark { .. } => ReflexAction::Mark,
+            Action::Log { .. } => ReflexAction::Log,
             Action::Count { name, .. } => {
                 if !counts.contains(name) {
                     counts.push(name.clone());
                 }
-                Deed::Count
+                ReflexAction::Count
             }
             Action::Remember(_) => continue,
         };

@@ -71,7 +71,10 @@ fn a_specification_becomes_a_program() {
         panic!("{program:?}");
     };
     assert_eq!((values[0].0, &values[0].1.kind), (0, &Kind::Now));
-    assert_eq!(checked.manifest.may, [Deed::Limit, Deed::Emit]);
+    assert_eq!(
+        checked.manifest.may,
+        [ReflexAction::Limit, ReflexAction::Emit]
+    );
     assert!((2_000..20_000).contains(&program.cost), "{}", program.cost);
 }
 

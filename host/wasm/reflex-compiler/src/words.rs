@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kgents_engine::reflexes::{Cron, Deed, GroupBy, Manifest, Schedule, Trigger};
+use kgents_engine::reflexes::{Cron, GroupBy, Manifest, ReflexAction, Schedule, Trigger};
 
 use crate::cel::scope::scalar;
 use crate::time;
@@ -87,21 +87,21 @@ fn wakes(trigger: &Trigger) -> String {
     }
 }
 
-const fn may(deed: Deed) -> &'static str {
+const fn may(deed: ReflexAction) -> &'static str {
     match deed {
-        Deed::Emit => "emit pheromones",
-        Deed::Call => "call agents",
-        Deed::Route => "route the request to an agent",
-        Deed::Allow => "allow the request",
-        Deed::Deny => "deny the request",
-        Deed::Limit => "rate-limit requests",
-        Deed::Mark => "set an agent's health",
-        Deed::Log => "write to the log",
-        Deed::Count => "increment counters",
-        Deed::Event => "record Kubernetes Events",
-        Deed::Annotate => "annotate Deployments",
-        Deed::Propose => "propose changes",
-        Deed::Scale => "scale Deployments",
+        ReflexAction::Emit => "emit pheromones",
+        ReflexAction::Call => "call agents",
+        ReflexAction::Route => "route the request to an agent",
+        ReflexAction::Allow => "allow the request",
+        ReflexAction::Deny => "deny the request",
+        ReflexAction::Limit => "rate-limit requests",
+        ReflexAction::Mark => "set an agent's health",
+        ReflexAction::Log => "write to the log",
+        ReflexAction::Count => "increment counters",
+        ReflexAction::Event => "record Kubernetes Events",
+        ReflexAction::Annotate => "annotate Deployments",
+        ReflexAction::Propose => "propose changes",
+        ReflexAction::Scale => "scale Deployments",
     }
 }
 

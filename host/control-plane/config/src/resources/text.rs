@@ -59,12 +59,12 @@ impl FromStr for Example {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        const BYTES_MAX: usize = kgents_learning::learning::feedback::TEXT_BYTES_MAX;
+        const BYTES_MAX: usize = kgents_routing::examples::TEXT_BYTES_MAX;
         if text.len() > BYTES_MAX {
             let bytes = text.len();
             return Err(format!("is too long ({bytes} bytes, limit {BYTES_MAX})"));
         }
-        if kgents_learning::learning::operator_examples::as_learnt(text).is_empty() {
+        if kgents_routing::examples::normalise_example(text).is_empty() {
             return Err("contains no words; write a request as a caller would".to_owned());
         }
         Ok(Self(text.to_owned()))

@@ -44,7 +44,7 @@ impl Admin {
             self.authorize(interaction, principal, policy_request, &entry.name)?;
         }
         interaction.target.clone_from(&entry.name);
-        self.services.registry.check_unfiled(&entry.name)?;
+        self.services.registry.check_api_managed(&entry.name)?;
         let (registry, name) = (Arc::clone(&self.services.registry), entry.name.clone());
         let (revision, created) = blocking(move || registry.put(vec![entry])).await?;
         self.metrics

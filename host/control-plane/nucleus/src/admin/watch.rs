@@ -7,7 +7,7 @@ use kgents_exchange::lineage::Lineage;
 use kgents_exchange::ports::{Action, PolicyRequest, Resource};
 use kgents_exchange::task_page::standing;
 use kgents_push::push::{Begun, Deliveries, Key, MayRead, Waiting};
-use kgents_types::push::body_of_task;
+use kgents_types::push::task_event;
 use kgents_types::{
     Call, Failure, FailureKind, Operation, Payload, ResultMetadata, Target, TaskCall,
 };
@@ -116,7 +116,7 @@ impl Admin {
                         Ok(task)
                             if standing(&task) != last_progress || deliveries.can_catch_up() =>
                         {
-                            body_of_task(&task)
+                            task_event(&task)
                         }
                         Err(failure) if is_gone(&failure) => break,
                         _ => continue,
@@ -174,7 +174,7 @@ impl Admin {
         let task = self
             .services
             .push
-            .hold(key, body_of_task(&polled.ok()?.ok()?))?;
+            .hold(key, task_event(&polled.ok()?.ok()?))?;
         // Events that were queued before the fetch are already part of the task.
         for _ in 0..queued {
             let _ = events.try_recv();

@@ -56,7 +56,7 @@ impl Nucleus {
     }
 
     pub(super) async fn checkpoint(&self) {
-        if let Err(error) = self.journal.bring_up().await {
+        if let Err(error) = self.journal.write_checkpoint().await {
             tracing::warn!(code = error.code(), %error, "failed to checkpoint state to the store");
         }
     }

@@ -234,7 +234,7 @@ async fn live(bench: &Bench, steps: &[Step]) -> History {
                 None
             }
             Step::BringUp => {
-                bench.journal.bring_up().await.unwrap();
+                bench.journal.write_checkpoint().await.unwrap();
                 None
             }
         };
@@ -344,7 +344,7 @@ fn a_snapshot_includes_only_durable_records() {
         disk.set_space(Some(0));
         let lost = bench.journal.intend(intent("evt-2"), reserve()).unwrap();
         assert!(bench.journal.durable(lost).await.is_err());
-        assert!(bench.journal.bring_up().await.is_err());
+        assert!(bench.journal.write_checkpoint().await.is_err());
         assert_eq!(bench.store.ledger().unwrap().position, 0);
         disk.set_space(None);
         // The outcome comes although its intent was lost.
@@ -359,7 +359,7 @@ fn a_snapshot_includes_only_durable_records() {
             (0, 100),
             "evt-1 counts as spent"
         );
-        assert_eq!(bench.journal.bring_up().await.unwrap(), 2);
+        assert_eq!(bench.journal.write_checkpoint().await.unwrap(), 2);
     });
 }
 
@@ -385,10 +385,10 @@ fn owners_reach_the_store_and_are_found_after_a_restart() {
             Journal::open(log, store, Arc::clone(&tasks), &budgets(1), None, clock).unwrap();
         assert_eq!(tasks.agents("user/ada", "t1").unwrap(), ["x"]);
         assert_eq!(tasks.agents("context/x", "c1").unwrap(), ["user/ada"]);
-        assert_eq!(journal.bring_up().await.unwrap(), 1);
+        assert_eq!(journal.write_checkpoint().await.unwrap(), 1);
         assert_eq!(bench.store.owners("user/ada", "t1").unwrap(), [owner]);
         assert_eq!(bench.store.owners("context/x", "c1").unwrap(), [talk]);
-        assert_eq!(journal.bring_up().await.unwrap(), 0);
+        assert_eq!(journal.write_checkpoint().await.unwrap(), 0);
     });
 }
 
@@ -404,14 +404,14 @@ fn a_new_audit_log_is_replayed_from_its_first_record() {
         for name in ["evt-1", "evt-2", "evt-3"] {
             keep(&bench, charge(100), name).await;
         }
-        assert_eq!(bench.journal.bring_up().await.unwrap(), 3);
+        assert_eq!(bench.journal.write_checkpoint().await.unwrap(), 3);
         // The previous log was moved away.
         let log = open_log(&SimDisk::new(6));
         let (store, clock) = (Arc::clone(&bench.store), Arc::clone(&bench.clock));
         let journal = open(log.clone(), store, clock, 1_000);
         let changed = journal.change(charge(50), event("evt-4")).unwrap();
         journal.keep(changed).await.unwrap();
-        assert_eq!(journal.bring_up().await.unwrap(), 1);
+        assert_eq!(journal.write_checkpoint().await.unwrap(), 1);
         let ledger = open_journal(&bench, log, 1_000);
         let mesh = ledger.account(MESH_ACCOUNT, START_MS).unwrap();
         assert_eq!(mesh.spent, 350);

@@ -299,7 +299,7 @@ async fn simulate(seed: u64) -> usize {
         let (name, context) = (format!("evt-{step}"), format!("SEED={seed}, step {step}"));
         match run.random.u8(..20) {
             0 => run.restart(),
-            1 => drop(run.bench.journal.bring_up().await.unwrap()),
+            1 => drop(run.bench.journal.write_checkpoint().await.unwrap()),
             2 | 3 => run.allocate(&name).await,
             4 => {
                 let passed_ms = run.random.u64(..20 * HOUR_MS);

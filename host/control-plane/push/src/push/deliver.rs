@@ -3,7 +3,7 @@
 use super::quota::{Quota, Waiting};
 use super::signer::Notification;
 use super::{Key, Push, WAITING_MAX};
-use kgents_a2a::push::task_of_old;
+use kgents_a2a::push::notification_03;
 use kgents_exchange::ports::DeliveryError;
 use kgents_types::{Failure, Payload, PushTarget};
 use std::collections::HashMap;
@@ -175,7 +175,7 @@ impl Push {
                 return;
             };
             let body = if target.is_old() {
-                task_of_old(event)
+                notification_03(event)
             } else {
                 Some(event.clone())
             };

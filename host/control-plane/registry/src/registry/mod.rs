@@ -259,7 +259,7 @@ impl Registry {
     pub fn remove(&self, name: &str) -> Result<u64, Failure> {
         let directory = self.directory();
         let agent = directory.agent(name);
-        self.check_unfiled(name)?;
+        self.check_api_managed(name)?;
         if let Some(url) = agent.and_then(|agent| self.listed_url(agent)) {
             let message = format!("mesh.yaml lists `{url}`, so `{name}` would be registered again");
             return Err(Failure::new(FailureKind::Refused, message)
@@ -272,7 +272,7 @@ impl Registry {
     ///
     /// # Errors
     /// `Refused` if a file, a Kubernetes resource or another cluster defines the agent.
-    pub fn check_unfiled(&self, name: &str) -> Result<(), Failure> {
+    pub fn check_api_managed(&self, name: &str) -> Result<(), Failure> {
         let directory = self.directory();
         if let Some(agent) = directory.agent(name).filter(|agent| agent.is_remote()) {
             let message = format!("`{name}` is an agent of the cluster `{}`", agent.cluster);

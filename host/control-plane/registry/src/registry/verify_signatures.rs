@@ -28,7 +28,7 @@ impl Registry {
     ///
     /// # Errors
     /// `Unavailable` if the store fails; nothing changes.
-    pub fn judge_again(&self) -> Result<(), Failure> {
+    pub fn reverify_cards(&self) -> Result<(), Failure> {
         let with_signature_status =
             |agent: &Agent| with_signature_status(&self.trust, agent.origin.clone(), &agent.card);
         let directory = self.directory();

@@ -143,7 +143,7 @@ impl Journal {
         // No record says when interrupted calls were charged, so another start would charge them
         // again, in the window that is current then.
         if is_interrupted
-            && let Err(error) = store.bring_up(&state.snapshot(position), &tasks.fresh())
+            && let Err(error) = store.write_checkpoint(&state.snapshot(position), &tasks.fresh())
         {
             tracing::warn!(code = error.code(), %error, "cannot store the ledger");
         }
@@ -249,7 +249,7 @@ impl Journal {
     ///
     /// # Errors
     /// If the log or the store fails. The changes stay in memory for the next attempt.
-    pub async fn bring_up(&self) -> Result<u64, Error> {
+    pub async fn write_checkpoint(&self) -> Result<u64, Error> {
         let checkpointed = self.checkpointed.load(Ordering::Relaxed);
         let (checkpoint, last) = {
             let state = self.state.lock();
@@ -268,7 +268,7 @@ impl Journal {
         let (store, position) = (Arc::clone(&self.store), checkpoint.position);
         let writing = tokio::task::spawn_blocking(move || {
             store
-                .bring_up(&checkpoint, &owners)
+                .write_checkpoint(&checkpoint, &owners)
                 .map(|displaced| (owners, displaced))
         });
         let (owners, displaced) = writing.await.map_err(|_| Error::Stopping)??;

@@ -2,7 +2,7 @@
 //! appends and replay update it.
 
 use super::{Error, unavailable};
-use crate::store::{LedgerAt, SidecarAccount};
+use crate::store::{LedgerCheckpoint, SidecarAccount};
 use crate::tasks::Tasks;
 use kgents_audit::{Log, Record};
 use kgents_budget::lease::Grant;
@@ -66,8 +66,8 @@ impl JournalState {
     }
 
     /// A checkpoint. `stored` is its position if nothing was appended or replayed.
-    pub fn snapshot(&self, stored: u64) -> LedgerAt {
-        LedgerAt {
+    pub fn snapshot(&self, stored: u64) -> LedgerCheckpoint {
+        LedgerCheckpoint {
             position: self.last.map_or(stored, |last| last.next().index()),
             ledger: self.ledger.clone(),
             open: self.open.clone(),

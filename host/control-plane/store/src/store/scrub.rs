@@ -96,7 +96,7 @@ mod tests {
     use redb::{ReadableTableMetadata as _, TableHandle as _};
 
     use super::*;
-    use crate::store::LedgerAt;
+    use crate::store::LedgerCheckpoint;
 
     /// The number of rows in each table but `META`.
     fn sizes(store: &Store) -> Vec<(String, u64)> {
@@ -154,11 +154,11 @@ mod tests {
             task: "t".into(),
             caller: "ada".into(),
         };
-        let ledger = LedgerAt {
+        let ledger = LedgerCheckpoint {
             position: 7,
-            ..LedgerAt::default()
+            ..LedgerCheckpoint::default()
         };
-        store.bring_up(&ledger, &[owner]).unwrap();
+        store.write_checkpoint(&ledger, &[owner]).unwrap();
         store.change_cards(3, &[("a", Some(b"{}"))]).unwrap();
         store.change_push("p", Some(b"{}")).unwrap();
         store.put_pheromone(1, b"{}", &[]).unwrap();

@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use kgents_a2a::upstream;
 use kgents_directory::Agent;
-use kgents_types::push::body_of_task;
+use kgents_types::push::task_event;
 use kgents_types::{
     Call, Dialect, Failure, FailureKind, Operation, Payload, ResultMetadata, TaskCall,
 };
@@ -44,7 +44,7 @@ impl Exchange {
             origin: None,
         };
         let get = Operation::GetTask(task.clone());
-        let first = body_of_task(&self.tell(agent, &get, &call_context).await?);
+        let first = task_event(&self.tell(agent, &get, &call_context).await?);
         check_task_not_finished(call, &first)?;
         let later = match opened? {
             Answer::Events(events) => events,

@@ -5,7 +5,9 @@
 //!   was already used.
 
 mod circuit_breaker;
+mod permit_grant;
 mod rate_limiter;
 
 pub use circuit_breaker::CircuitBreaker;
+pub use permit_grant::PermitGrant;
 pub use rate_limiter::RateLimiter;

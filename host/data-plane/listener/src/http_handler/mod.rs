@@ -290,7 +290,7 @@ fn respond(reply: Reply, shape: ReplyShape) -> Response<Body> {
 
 /// Builds a response with a buffered body.
 pub fn whole(head: &ReplyHead, encoded: Encoded) -> Response<Body> {
-    let headers = ingress::whole_headers(head, &encoded);
+    let headers = ingress::unary_headers(head, &encoded);
     let mut response = Response::new(Either::Left(Full::new(encoded.body)));
     *response.status_mut() = encoded.status;
     *response.headers_mut() = headers;

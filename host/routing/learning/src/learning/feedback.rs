@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// Number of recent decisions whose text is kept in memory.
 pub const DECISIONS_MAX: usize = 4_096;
 /// Maximum length in bytes of a recent question or a feedback text. An example is a sentence or two.
-pub const TEXT_BYTES_MAX: usize = 2_048;
+pub const TEXT_BYTES_MAX: usize = kgents_routing::examples::TEXT_BYTES_MAX;
 /// Maximum number of feedback entries in total.
 pub const FEEDBACK_MAX: usize = 20_000;
 /// Maximum number of feedback entries per author.

@@ -1,25 +1,6 @@
 //! Operators' example files: requests that belong to an agent, and requests that do not.
 
-/// A validated example file.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ExampleFile {
-    /// Its path, relative to the mesh folder. It counts as the examples' author.
-    pub file: String,
-    /// The agent that the examples are for, which need not be registered yet.
-    pub agent: String,
-    /// The skill id. If `None`, each example goes to the skill that shares most of its words.
-    pub skill: Option<String>,
-    /// Requests that belong to the agent.
-    pub examples: Vec<String>,
-    /// Requests that do not belong to it.
-    pub counter_examples: Vec<String>,
-}
-
-/// Normalises a text as training does, where equal results count as one example. Empty if the text
-/// has no word.
-pub fn as_learnt(text: &str) -> String {
-    kgents_search::words::normalise(text)
-}
+pub use kgents_routing::examples::{ExampleFile, normalise_example};
 
 /// A warning about a file that names an unregistered agent or an unknown skill.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

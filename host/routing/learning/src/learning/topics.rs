@@ -10,7 +10,7 @@ use kgents_directory::Directory;
 use kgents_routing::route_cache::QuantizedVector;
 
 use super::feedback::Given;
-use super::operator_examples::{ExampleFile, as_learnt};
+use super::operator_examples::{ExampleFile, normalise_example};
 
 /// The number of a file's examples that are trained on. Later ones displace the first.
 pub const EXAMPLES_MAX: usize = super::author_weights::AUTHOR_LINES_MAX;
@@ -61,7 +61,8 @@ impl Topics {
     /// The first of `examples` that is not clearly the agent's own.
     pub fn first_doubtful<'a>(&self, examples: &[&'a str]) -> Option<&'a str> {
         let table = Table::shipped().ok();
-        let encode = |text: &str| QuantizedVector::of(&table.as_ref()?.encode(&as_learnt(text)));
+        let encode =
+            |text: &str| QuantizedVector::of(&table.as_ref()?.encode(&normalise_example(text)));
         let [own, others] = [&self.own, &self.others].map(|texts| {
             texts
                 .iter()

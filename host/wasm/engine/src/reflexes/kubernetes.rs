@@ -3,7 +3,7 @@
 
 use serde::Deserialize;
 
-use super::manifest::Deed;
+use super::manifest::ReflexAction;
 
 /// The start of the reserved types; the action's YAML key follows. No pheromone type has a colon.
 pub const PREFIX: &str = "kubernetes:";
@@ -40,14 +40,14 @@ pub enum Operation {
 }
 
 /// The action that an emission of this type stands for; `None` for a pheromone.
-pub fn deed(kind: &str) -> Option<Deed> {
+pub fn deed(kind: &str) -> Option<ReflexAction> {
     if kind == PROPOSE {
-        return Some(Deed::Propose);
+        return Some(ReflexAction::Propose);
     }
     match kind.strip_prefix(PREFIX)? {
-        "event" => Some(Deed::Event),
-        "annotate" => Some(Deed::Annotate),
-        "scale" => Some(Deed::Scale),
+        "event" => Some(ReflexAction::Event),
+        "annotate" => Some(ReflexAction::Annotate),
+        "scale" => Some(ReflexAction::Scale),
         _ => None,
     }
 }

@@ -35,7 +35,7 @@ pub struct Manifest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub memory: Vec<Cell>,
     /// The permitted actions. The mesh executes no others.
-    pub may: Vec<Deed>,
+    pub may: Vec<ReflexAction>,
     /// Names of the counters that it increments.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub counts: Vec<String>,
@@ -210,7 +210,7 @@ pub enum Scalar {
 /// The kinds of action that a reflex can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Deed {
+pub enum ReflexAction {
     /// Emit pheromones.
     Emit,
     /// Send messages to agents.
@@ -358,7 +358,7 @@ mod tests {
                 name: "last".into(),
                 of: Scalar::Timestamp,
             }],
-            may: vec![Deed::Emit],
+            may: vec![ReflexAction::Emit],
             counts: Vec::new(),
             least: Least {
                 count: 3,

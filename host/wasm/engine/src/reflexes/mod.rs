@@ -36,7 +36,7 @@ pub use cron::Cron;
 pub use engine::{Precompiled, ReflexEngine};
 pub use error::Error;
 pub use manifest::{
-    Cell, Deed, GroupBy, Least, Manifest, Pause, SENSED_MAX, Scalar, Schedule, Trigger,
+    Cell, GroupBy, Least, Manifest, Pause, ReflexAction, SENSED_MAX, Scalar, Schedule, Trigger,
 };
 pub use reflex::Reflex;
 pub use remote::{Ask, Elsewhere, worded};

@@ -10,7 +10,7 @@ use super::rule::{self, Rule};
 use super::schedule::TimerTrigger;
 use super::version::Version;
 use super::views::{self, ForgottenReflex};
-use kgents_engine::reflexes::{self as wit, Cron, Deed, Manifest, Schedule, Trigger};
+use kgents_engine::reflexes::{self as wit, Cron, Manifest, ReflexAction, Schedule, Trigger};
 use kgents_exchange::principal::Principal;
 use kgents_store::store;
 use kgents_types::{Failure, FailureKind};
@@ -248,8 +248,13 @@ impl Reflexes {
         };
         let health_watchers = deployed.values().filter(watches_health).cloned().collect();
         self.health_watchers.store(Arc::new(health_watchers));
-        let limits =
-            |reflex: &Arc<Deployed>| reflex.version().manifest().may.contains(&Deed::Limit);
+        let limits = |reflex: &Arc<Deployed>| {
+            reflex
+                .version()
+                .manifest()
+                .may
+                .contains(&ReflexAction::Limit)
+        };
         self.executor.limits.count(deployed.values().any(limits));
     }
 }
@@ -259,7 +264,7 @@ impl Reflexes {
 fn is_indexed(manifest: &Manifest) -> bool {
     let trigger = &manifest.trigger;
     matches!(trigger, Trigger::Request { .. } | Trigger::Health { .. })
-        || manifest.may.contains(&Deed::Limit)
+        || manifest.may.contains(&ReflexAction::Limit)
 }
 
 /// Validates the name and the cron expression in a manifest.

@@ -12,7 +12,7 @@ use super::Reflexes;
 use super::deployed::{Activation, Deployed};
 use super::history_record::{self, Words};
 use super::rule::moment;
-use kgents_engine::reflexes::{Cause, Deed, Request, Stimulus, Trigger};
+use kgents_engine::reflexes::{Cause, ReflexAction, Request, Stimulus, Trigger};
 use kgents_exchange::exchange::SUBJECT_LABEL;
 use kgents_exchange::ports::{
     InterceptedCall, Interceptor, RouteOverride, RuleDenial, Throttled, Verdict,
@@ -260,7 +260,7 @@ fn awaits_skill(reflex: &Deployed, call: &Call) -> bool {
     let manifest = version.manifest();
     is_routed(call)
         && manifest.reads_skill
-        && !manifest.may.contains(&Deed::Route)
+        && !manifest.may.contains(&ReflexAction::Route)
         && named_skill(call).is_none()
 }
 

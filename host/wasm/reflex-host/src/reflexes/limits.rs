@@ -6,7 +6,7 @@
 mod permits;
 mod shared;
 
-pub use permits::Lent;
+pub use permits::PermitGrant;
 pub use shared::{LimitSpec, PermitRequest};
 
 use kgents_exchange::ports::Throttled;

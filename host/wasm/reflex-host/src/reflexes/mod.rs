@@ -31,7 +31,7 @@ pub use deploy::{DEPLOYED_MAX, Deployment, Error};
 pub use deployed::Now;
 pub use dry_run::{DryRun, PheromoneReplay};
 pub use executor::kubernetes_request;
-pub use limits::{Lent, LimitSpec, PermitRequest, TRAFFIC_WINDOW};
+pub use limits::{LimitSpec, PermitGrant, PermitRequest, TRAFFIC_WINDOW};
 pub use outbox::ReflexCall;
 pub use owner::Owner;
 pub use rule::{Rule, moment};

@@ -7,7 +7,7 @@ use super::owner::Owner;
 use super::version::Version;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::deciders::pheromone;
-use kgents_engine::reflexes::{Deed, Trigger};
+use kgents_engine::reflexes::{ReflexAction, Trigger};
 use kgents_exchange::ports::{Action, PolicyRequest, Resource};
 use std::sync::Arc;
 
@@ -182,7 +182,8 @@ impl Reflexes {
 /// The Cedar actions that a version needs, sorted by name.
 fn needed_actions(version: &Version) -> Vec<Action> {
     let manifest = version.manifest();
-    let needs_policy = |deed: &Deed| *deed != Deed::Deny || version.owner != Owner::Folder;
+    let needs_policy =
+        |deed: &ReflexAction| *deed != ReflexAction::Deny || version.owner != Owner::Folder;
     let deeds = manifest.may.iter().copied().filter(needs_policy);
     let mut needed: Vec<Action> = deeds.map(action).collect();
     if matches!(manifest.trigger, Trigger::Sense { .. }) {
@@ -194,18 +195,18 @@ fn needed_actions(version: &Version) -> Vec<Action> {
 }
 
 /// The Cedar action that governs a reflex's action.
-const fn action(deed: Deed) -> Action {
+const fn action(deed: ReflexAction) -> Action {
     match deed {
-        Deed::Emit => Action::Emit,
-        Deed::Call => Action::Invoke,
-        Deed::Route => Action::Lead,
-        Deed::Allow | Deed::Deny => Action::Screen,
-        Deed::Limit => Action::Limit,
-        Deed::Mark => Action::Mark,
-        Deed::Log | Deed::Count => Action::Report,
-        Deed::Event => Action::RecordEvent,
-        Deed::Annotate => Action::Annotate,
-        Deed::Propose => Action::Propose,
-        Deed::Scale => Action::Scale,
+        ReflexAction::Emit => Action::Emit,
+        ReflexAction::Call => Action::Invoke,
+        ReflexAction::Route => Action::Lead,
+        ReflexAction::Allow | ReflexAction::Deny => Action::Screen,
+        ReflexAction::Limit => Action::Limit,
+        ReflexAction::Mark => Action::Mark,
+        ReflexAction::Log | ReflexAction::Count => Action::Report,
+        ReflexAction::Event => Action::RecordEvent,
+        ReflexAction::Annotate => Action::Annotate,
+        ReflexAction::Propose => Action::Propose,
+        ReflexAction::Scale => Action::Scale,
     }
 }

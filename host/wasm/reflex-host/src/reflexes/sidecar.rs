@@ -1,12 +1,12 @@
 //! Request reflexes in sidecars, and the rate limits that they share with the nucleus.
 
 use super::executor::Executor;
-use super::limits::{Lent, LimitSpec, Limits, PermitRequest};
+use super::limits::{LimitSpec, Limits, PermitGrant, PermitRequest};
 use super::outbox::Outbox;
 use super::{Owner, Reflexes, Rule};
 use crate::metrics::ReflexMetrics;
 use kgents_directory::Directory;
-use kgents_engine::reflexes::{Deed, Manifest, Trigger};
+use kgents_engine::reflexes::{Manifest, ReflexAction, Trigger};
 use kgents_exchange::clock::Clock;
 use kgents_exchange::ports::Policy;
 use std::sync::Arc;
@@ -36,14 +36,19 @@ impl Reflexes {
     /// Whether a sidecar can execute every action that this reflex declares.
     pub fn fits_sidecar(manifest: &Manifest) -> bool {
         manifest.may.iter().all(|deed| match deed {
-            Deed::Route | Deed::Allow | Deed::Deny | Deed::Limit | Deed::Log | Deed::Count => true,
-            Deed::Emit
-            | Deed::Call
-            | Deed::Mark
-            | Deed::Event
-            | Deed::Annotate
-            | Deed::Scale
-            | Deed::Propose => false,
+            ReflexAction::Route
+            | ReflexAction::Allow
+            | ReflexAction::Deny
+            | ReflexAction::Limit
+            | ReflexAction::Log
+            | ReflexAction::Count => true,
+            ReflexAction::Emit
+            | ReflexAction::Call
+            | ReflexAction::Mark
+            | ReflexAction::Event
+            | ReflexAction::Annotate
+            | ReflexAction::Scale
+            | ReflexAction::Propose => false,
         })
     }
 
@@ -78,9 +83,13 @@ impl Reflexes {
     }
 
     /// In the nucleus: takes permits from a limit's bucket. `None` if the reflex may not set limits.
-    pub fn lend_permits(&self, request: &PermitRequest) -> Option<Lent> {
+    pub fn lend_permits(&self, request: &PermitRequest) -> Option<PermitGrant> {
         let reflex = self.deployed.read().get(&*request.limit.reflex).cloned()?;
-        let may_limit = reflex.current().manifest().may.contains(&Deed::Limit);
+        let may_limit = reflex
+            .current()
+            .manifest()
+            .may
+            .contains(&ReflexAction::Limit);
         may_limit.then(|| self.executor.limits.lend(request, self.started.elapsed()))?
     }
 
@@ -91,7 +100,12 @@ impl Reflexes {
 
     /// In a sidecar: applies the nucleus's response. Without one, the limit continues at its rate
     /// divided by `processes`.
-    pub fn permits_answered(&self, request: &PermitRequest, lent: Option<Lent>, processes: u32) {
+    pub fn permits_answered(
+        &self,
+        request: &PermitRequest,
+        lent: Option<PermitGrant>,
+        processes: u32,
+    ) {
         self.executor
             .limits
             .answered(request, lent, processes, self.started.elapsed());

@@ -3,7 +3,7 @@
 use super::owner::Owner;
 use super::permissions::MissingActions;
 use super::rule::Rule;
-use kgents_engine::reflexes::{Deed, Least, Manifest, Pause, Trigger};
+use kgents_engine::reflexes::{Least, Manifest, Pause, ReflexAction, Trigger};
 use parking_lot::Mutex;
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl Version {
 
     /// Whether the rule declares `deny`.
     pub fn may_deny(&self) -> bool {
-        self.manifest().may.contains(&Deed::Deny)
+        self.manifest().may.contains(&ReflexAction::Deny)
     }
 
     /// Returns the version to roll back to, while this one is on probation.

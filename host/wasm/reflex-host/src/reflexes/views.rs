@@ -3,7 +3,7 @@
 use super::Reflexes;
 use super::deployed::{Deployed, Now};
 use super::run_log::{Outcome, ShownReaction};
-use kgents_engine::reflexes::{self as wit, Deed, Manifest, Trigger};
+use kgents_engine::reflexes::{self as wit, Manifest, ReflexAction, Trigger};
 use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -61,7 +61,7 @@ pub struct ReflexDetail {
     /// Its SPIFFE ID, the principal in policies.
     identity: String,
     /// The actions it declares. Policies must also permit them.
-    may: Vec<Deed>,
+    may: Vec<ReflexAction>,
     /// Maximum cost of one run, in steps.
     cost: u64,
     /// Number of groups in its memory.
@@ -109,7 +109,8 @@ impl Reflexes {
         let may_route = |reflex: &Deployed| {
             let version = reflex.version();
             let Manifest { trigger, may, .. } = version.manifest();
-            matches!(trigger, Trigger::Request { to: None, .. }) && may.contains(&Deed::Route)
+            matches!(trigger, Trigger::Request { to: None, .. })
+                && may.contains(&ReflexAction::Route)
         };
         let deployed = self.deployed.read();
         let routing = deployed.values().filter(|reflex| may_route(reflex));

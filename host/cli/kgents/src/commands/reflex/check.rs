@@ -1,6 +1,6 @@
 //! `kgents reflex check`: validates reflex files without building them.
 
-use kgents_engine::reflexes::Deed;
+use kgents_engine::reflexes::ReflexAction;
 use kgents_reflex_compiler::{Checked, Mistake, assumed};
 use serde::Serialize;
 
@@ -65,7 +65,7 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
 
 /// Returns a warning for each optional value that the reflex reads without checking it.
 fn missing_value_warnings(checked: &Checked) -> Vec<String> {
-    let outcome = match checked.manifest.may.contains(&Deed::Deny) {
+    let outcome = match checked.manifest.may.contains(&ReflexAction::Deny) {
         true => "is denied",
         false => "causes a fault",
     };

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use kgents_engine::reflexes::{Deed, Least, Manifest, Trigger};
+use kgents_engine::reflexes::{Least, Manifest, ReflexAction, Trigger};
 use kgents_reflex_compiler::words;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -30,7 +30,7 @@ struct ReflexStatus {
     description: String,
     version: String,
     trigger: Trigger,
-    may: Vec<Deed>,
+    may: Vec<ReflexAction>,
     cost: u64,
     state: String,
     runs: u64,

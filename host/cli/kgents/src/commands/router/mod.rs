@@ -30,7 +30,7 @@ use crate::cli::{self, RouterCommand, RoutesArgs};
 use crate::client::{self, chain};
 use crate::config::Problems;
 use crate::config::encoder::EncoderFile;
-use crate::config::folder::{read_mesh, read_taught};
+use crate::config::folder::{read_examples, read_mesh};
 use crate::config::run::{self, Found};
 use crate::config::values::Span;
 use crate::exit::{Exit, Failure};
@@ -233,7 +233,7 @@ async fn from_running_mesh(
 async fn training_input(mesh: &client::Mesh, context: &Context) -> TrainingInput {
     let mut input = TrainingInput::default();
     if let Some(folder) = &mesh.run().mesh_dir {
-        match read_taught(folder) {
+        match read_examples(folder) {
             Ok(files) => input.files = files,
             Err(mistakes) => {
                 let first = mistakes.first().map(ToString::to_string);

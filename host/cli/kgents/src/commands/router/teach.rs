@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use kgents_learning::learning::ExampleFile;
-use kgents_learning::learning::operator_examples::as_learnt;
+use kgents_learning::learning::operator_examples::normalise_example;
 use serde_json::{Value, json};
 
 use super::{Context, count};
@@ -80,8 +80,8 @@ fn add_examples(
     is_counter_example: bool,
 ) {
     for example in examples {
-        let words = as_learnt(&example);
-        let differs = |known: &String| as_learnt(known) != words;
+        let words = normalise_example(&example);
+        let differs = |known: &String| normalise_example(known) != words;
         taught.examples.retain(differs);
         taught.counter_examples.retain(differs);
         if is_counter_example {

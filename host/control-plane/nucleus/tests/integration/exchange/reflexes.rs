@@ -7,9 +7,9 @@ use super::lists::list;
 use super::world::*;
 use kgents_audit::DecisionOutcome;
 use kgents_engine::reflexes::{
-    Action as Deed, Allowance, Cause, Cell, Count, Deed as May, Emission, Entry, Error, Fault,
-    GroupBy, Least, Limit, Manifest, Mark, Message, Pause, Rate, Reaction, Scalar, Schedule,
-    Status, Stimulus, Trigger, Value,
+    Action as ReflexAction, Allowance, Cause, Cell, Count, Emission, Entry, Error, Fault, GroupBy,
+    Least, Limit, Manifest, Mark, Message, Pause, Rate, Reaction, ReflexAction as May, Scalar,
+    Schedule, Status, Stimulus, Trigger, Value,
 };
 use kgents_exchange::ports::Action;
 use kgents_reflex_host::reflexes::{Deployment, Now, Owner, Rule};
@@ -100,7 +100,7 @@ fn trap(reflex: &str) -> Error {
     }
 }
 
-fn fires(actions: Vec<Deed>) -> Answer {
+fn fires(actions: Vec<ReflexAction>) -> Answer {
     Ok(Ok(Reaction {
         fired: true,
         actions,
@@ -117,7 +117,7 @@ fn sleeps() -> Answer {
 }
 
 /// A rule that fires these actions on every real stimulus.
-fn always(actions: Vec<Deed>) -> impl Fn(&Stimulus, &[Entry]) -> Answer + Send + Sync {
+fn always(actions: Vec<ReflexAction>) -> impl Fn(&Stimulus, &[Entry]) -> Answer + Send + Sync {
     move |stimulus, _| match stimulus.now.seconds {
         0 => sleeps(),
         _ => fires(actions.clone()),
@@ -137,8 +137,8 @@ const ANY_REQUEST: Trigger = Trigger::Request {
     from: None,
 };
 
-fn emit(kind: &str) -> Deed {
-    Deed::Emit(Emission {
+fn emit(kind: &str) -> ReflexAction {
+    ReflexAction::Emit(Emission {
         kind: kind.into(),
         target: None,
         intensity: Some(0.5),
@@ -148,15 +148,15 @@ fn emit(kind: &str) -> Deed {
     })
 }
 
-fn count() -> Deed {
-    Deed::Count(Count {
+fn count() -> ReflexAction {
+    ReflexAction::Count(Count {
         name: "seen".into(),
         by: 1,
     })
 }
 
-fn call(agent: &str) -> Deed {
-    Deed::Call(Message {
+fn call(agent: &str) -> ReflexAction {
+    ReflexAction::Call(Message {
         agent: agent.into(),
         text: "look after it".into(),
     })
@@ -292,20 +292,20 @@ async fn a_reaction_is_atomic_with_its_memory_update() {
 
 #[tokio::test]
 async fn undeclared_and_invalid_actions_are_refused() {
-    let undeclared = |deed: Deed| {
+    let undeclared = |deed: ReflexAction| {
         let mut rule = rule("r", sense("STATE"), always(vec![count(), deed]));
         rule.manifest.may = vec![May::Count];
         rule
     };
-    let capable = |deed: Deed| rule("r", sense("STATE"), always(vec![count(), deed]));
-    let unknown = Deed::Count(Count {
+    let capable = |deed: ReflexAction| rule("r", sense("STATE"), always(vec![count(), deed]));
+    let unknown = ReflexAction::Count(Count {
         name: "other".into(),
         by: 1,
     });
     for (rule, why) in [
         (undeclared(emit("WARNING")), "undeclared action Emit"),
         (capable(unknown), "undeclared counter"),
-        (capable(Deed::Allow), "require a request trigger"),
+        (capable(ReflexAction::Allow), "require a request trigger"),
         (capable(call("nobody")), "no agent is named `nobody`"),
         (capable(emit("warning")), "`type`"),
     ] {
@@ -351,7 +351,7 @@ async fn exceeding_the_memory_limit_does_not_bypass_a_rule() {
         };
         Ok(Ok(Reaction {
             fired: true,
-            actions: vec![Deed::Deny("no".into())],
+            actions: vec![ReflexAction::Deny("no".into())],
             memory: Some(vec![Entry {
                 name: "n".into(),
                 value: Value::Text(request.text.repeat(2)),
@@ -404,7 +404,7 @@ async fn a_grouped_reflex_has_separate_memory_for_each_group() {
         let value = Value::Whole(before + sensed.len() as i64);
         Ok(Ok(Reaction {
             fired: true,
-            actions: vec![Deed::Count(Count {
+            actions: vec![ReflexAction::Count(Count {
                 name: "seen".into(),
                 by: before as u64,
             })],
@@ -440,7 +440,7 @@ async fn memory_can_be_cleared_also_after_the_reflex_is_removed() {
         0 => sleeps(),
         _ => Ok(Ok(Reaction {
             fired: true,
-            actions: vec![Deed::Count(Count {
+            actions: vec![ReflexAction::Count(Count {
                 name: "seen".into(),
                 by: memory.len() as u64,
             })],
@@ -481,7 +481,7 @@ async fn a_target_and_a_source_of_one_name_have_separate_memory() {
     let counts = |stimulus: &Stimulus, memory: &[Entry]| match stimulus.group.as_deref() {
         Some("ada") => Ok(Ok(Reaction {
             fired: true,
-            actions: vec![Deed::Count(Count {
+            actions: vec![ReflexAction::Count(Count {
                 name: "seen".into(),
                 by: memory.len() as u64,
             })],
@@ -838,7 +838,7 @@ async fn a_route_action_takes_precedence_over_scoring() {
         rule(
             "billing-first",
             ANY_REQUEST,
-            always(vec![Deed::Route(agent.into())]),
+            always(vec![ReflexAction::Route(agent.into())]),
         )
     };
     let world = World::new();
@@ -869,7 +869,7 @@ async fn a_route_action_takes_precedence_over_scoring() {
 async fn a_deny_reason_is_shown_only_to_callers_who_may_list_the_agent() {
     let refuses = || {
         let to = Some("helper".to_owned());
-        let react = always(vec![Deed::Deny("not at night".into())]);
+        let react = always(vec![ReflexAction::Deny("not at night".into())]);
         rule("night", Trigger::Request { to, from: None }, react)
     };
     let world = World::new();
@@ -890,7 +890,11 @@ async fn a_deny_reason_is_shown_only_to_callers_who_may_list_the_agent() {
     let hidden = failure(world.ask("helper", send("hello")).await);
     assert_eq!(hidden.kind, FailureKind::UnknownAgent);
     // An `allow` from a reflex whose name sorts first skips this one.
-    world.deploy(rule("guests", ANY_REQUEST, always(vec![Deed::Allow])));
+    world.deploy(rule(
+        "guests",
+        ANY_REQUEST,
+        always(vec![ReflexAction::Allow]),
+    ));
     world.agent.will(Act::Answer(costly(1)));
     once(world.ask_as("eve", "helper", send("hello")).await).unwrap();
 }
@@ -903,13 +907,13 @@ async fn a_guard_applies_however_the_request_reaches_its_agent() {
     once(world.ask("helper", send("hello")).await).unwrap();
     let refuses = |stimulus: &Stimulus, _: &[Entry]| match &stimulus.cause {
         Cause::Request(request) if request.target.as_deref() == Some("helper") => {
-            fires(vec![count(), Deed::Deny("not at night".into())])
+            fires(vec![count(), ReflexAction::Deny("not at night".into())])
         }
         _ => sleeps(),
     };
     let to = Some("helper".to_owned());
     world.deploy(rule("night", Trigger::Request { to, from: None }, refuses));
-    let routes = vec![count(), Deed::Route("helper".into())];
+    let routes = vec![count(), ReflexAction::Route("helper".into())];
     world.deploy(rule("leader", ANY_REQUEST, always(routes)));
     for (target, operation) in [
         ("helper", send("hello")),
@@ -932,7 +936,11 @@ async fn a_guard_applies_however_the_request_reaches_its_agent() {
     let seen = (world.seen("night"), world.seen("leader"));
     assert_eq!(seen, (6, 6), "each request once");
     // An `allow` before routing does not skip the guards of the chosen agent.
-    world.deploy(rule("lenient", ANY_REQUEST, always(vec![Deed::Allow])));
+    world.deploy(rule(
+        "lenient",
+        ANY_REQUEST,
+        always(vec![ReflexAction::Allow]),
+    ));
     let status = failure(world.ask("", send("hello")).await);
     assert_eq!(status.kind, FailureKind::Denied);
 }
@@ -940,7 +948,7 @@ async fn a_guard_applies_however_the_request_reaches_its_agent() {
 #[tokio::test]
 async fn a_guard_limits_routed_requests_and_cannot_reroute_them() {
     let world = World::new();
-    let limit = Deed::Limit(Limit {
+    let limit = ReflexAction::Limit(Limit {
         agent: Some("helper".into()),
         caller: None,
         allowance: Allowance::Rate(Rate {
@@ -951,9 +959,9 @@ async fn a_guard_limits_routed_requests_and_cannot_reroute_them() {
         lasts: 60 * NANOS,
     });
     let to = Some("helper".to_owned());
-    let holds = always(vec![limit, Deed::Route("other".into())]);
+    let holds = always(vec![limit, ReflexAction::Route("other".into())]);
     world.deploy(rule("holder", Trigger::Request { to, from: None }, holds));
-    let routes = always(vec![Deed::Route("helper".into())]);
+    let routes = always(vec![ReflexAction::Route("helper".into())]);
     world.deploy(rule("leader", ANY_REQUEST, routes));
     world.agent.will(Act::Answer(costly(1)));
     let reply = world.ask("", send("one")).await;
@@ -971,7 +979,7 @@ async fn a_message_that_a_rule_cannot_evaluate_does_not_disable_the_rule() {
         })),
         Cause::Request(request) if request.text.len() > 1_000 => Err(trap("guard")),
         Cause::Request(request) if request.text == "secret" => {
-            fires(vec![Deed::Deny("no secrets".into())])
+            fires(vec![ReflexAction::Deny("no secrets".into())])
         }
         _ => sleeps(),
     };
@@ -1055,7 +1063,7 @@ async fn a_reflex_with_too_many_actions_in_flight_sends_no_more() {
     // The task that executes actions is not running.
     let world = World::new();
     let mut wants = vec![emit("WARNING"); 99];
-    wants.push(Deed::Deny("no".into()));
+    wants.push(ReflexAction::Deny("no".into()));
     world.deploy(rule("busy", ANY_REQUEST, always(wants)));
     for _ in 0..2 {
         let refused = failure(world.ask("helper", send("hello")).await);
@@ -1072,7 +1080,7 @@ async fn a_reflex_with_too_many_actions_in_flight_sends_no_more() {
 #[tokio::test]
 async fn a_limit_refuses_messages_with_a_retry_time() {
     let world = World::new();
-    let limit = Deed::Limit(Limit {
+    let limit = ReflexAction::Limit(Limit {
         agent: Some("helper".into()),
         caller: Some("ada".into()),
         allowance: Allowance::Rate(Rate {
@@ -1105,10 +1113,12 @@ async fn a_limit_refuses_messages_with_a_retry_time() {
     world.agent.will(Act::Answer(costly(1)));
     once(world.ask("helper", send("four")).await).unwrap();
     let fails = move |stimulus: &Stimulus, _: &[Entry]| match &stimulus.cause {
-        Cause::Request(request) if request.text == "err" => fires(vec![Deed::Count(Count {
-            name: "undeclared".into(),
-            by: 1,
-        })]),
+        Cause::Request(request) if request.text == "err" => {
+            fires(vec![ReflexAction::Count(Count {
+                name: "undeclared".into(),
+                by: 1,
+            })])
+        }
         _ => always(vec![limit.clone()])(stimulus, &[]),
     };
     world.deploy(version("3", rule("limiter", ANY_REQUEST, fails)));
@@ -1123,7 +1133,7 @@ async fn a_limit_refuses_messages_with_a_retry_time() {
 
 /// A rule that marks an agent as failed.
 fn marker() -> Fake {
-    let mark = Deed::Mark(Mark {
+    let mark = ReflexAction::Mark(Mark {
         agent: "helper".into(),
         status: Status::Failed,
         lasts: 60 * NANOS,

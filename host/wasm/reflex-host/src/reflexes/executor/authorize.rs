@@ -5,7 +5,7 @@ use crate::reflexes::deployed::{Activation, Refusal};
 use crate::reflexes::owner::Owner;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::reflexes::kubernetes::{self, Operation};
-use kgents_engine::reflexes::{self as wit, Action, Deed, Manifest};
+use kgents_engine::reflexes::{self as wit, Action, Manifest, ReflexAction};
 use kgents_exchange::ports::{Action as PolicyAction, PolicyRequest, Resource};
 use std::sync::Arc;
 
@@ -26,17 +26,17 @@ pub(super) fn declared(manifest: &Manifest, actions: &[Action]) -> Result<(), Re
     Ok(())
 }
 
-fn deed(action: &Action) -> Deed {
+fn deed(action: &Action) -> ReflexAction {
     match action {
-        Action::Emit(emission) => kubernetes::deed(&emission.kind).unwrap_or(Deed::Emit),
-        Action::Call(_) => Deed::Call,
-        Action::Route(_) => Deed::Route,
-        Action::Allow => Deed::Allow,
-        Action::Deny(_) => Deed::Deny,
-        Action::Limit(_) => Deed::Limit,
-        Action::Mark(_) => Deed::Mark,
-        Action::Log(_) => Deed::Log,
-        Action::Count(_) => Deed::Count,
+        Action::Emit(emission) => kubernetes::deed(&emission.kind).unwrap_or(ReflexAction::Emit),
+        Action::Call(_) => ReflexAction::Call,
+        Action::Route(_) => ReflexAction::Route,
+        Action::Allow => ReflexAction::Allow,
+        Action::Deny(_) => ReflexAction::Deny,
+        Action::Limit(_) => ReflexAction::Limit,
+        Action::Mark(_) => ReflexAction::Mark,
+        Action::Log(_) => ReflexAction::Log,
+        Action::Count(_) => ReflexAction::Count,
     }
 }
 

@@ -2,7 +2,6 @@
 //! limit does not multiply by the number of sidecars.
 
 use kgents_exchange::resilience::RateLimiter;
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Permits expire, or sidecars could save them up for a larger burst.
@@ -10,14 +9,7 @@ const VALID_FOR: Duration = Duration::from_secs(2);
 /// A sidecar asks for about this much of its traffic in advance.
 const PREFETCH: Duration = Duration::from_secs(1);
 
-/// The nucleus's answer to a request for permits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lent {
-    /// How many requests may pass.
-    pub permits: u32,
-    /// If the bucket ran empty: the time until it has another permit.
-    pub wait: Duration,
-}
+pub use kgents_exchange::resilience::PermitGrant;
 
 #[derive(Default)]
 pub(super) struct Permits {
@@ -75,7 +67,7 @@ impl Permits {
         (count > 0 || self.standby.is_some()).then_some(count)
     }
 
-    pub fn lent(&mut self, lent: Lent, now: Duration) {
+    pub fn lent(&mut self, lent: PermitGrant, now: Duration) {
         self.left = self.left.saturating_add(lent.permits);
         (self.valid_until, self.empty_until) = (now + VALID_FOR, now.saturating_add(lent.wait));
         self.standby = None;

@@ -1,6 +1,6 @@
 //! Shares rate limits between the nucleus and sidecars.
 
-use super::permits::Lent;
+use super::permits::PermitGrant;
 use super::{Allowance, Limit, Limits, Origin, Scope, bucket, key};
 use kgents_exchange::resilience::RateLimiter;
 use serde::{Deserialize, Serialize};
@@ -132,7 +132,7 @@ impl Limits {
     }
 
     /// Takes permits for a sidecar. `None` if the limit has no fixed rate, or its reflex has too many limits.
-    pub fn lend(&self, request: &PermitRequest, now: Duration) -> Option<Lent> {
+    pub fn lend(&self, request: &PermitRequest, now: Duration) -> Option<PermitGrant> {
         let (origin, allowance) = (request.limit.origin(), request.limit.allowance);
         if !matches!(allowance, Allowance::Rate { .. }) {
             return None;
@@ -157,7 +157,7 @@ impl Limits {
             limit.renew(allowance, limit.until, now);
         }
         limit.lent_until = now.saturating_add(request.limit.refill());
-        let mut lent = Lent {
+        let mut lent = PermitGrant {
             permits: 0,
             wait: Duration::ZERO,
         };
@@ -195,7 +195,7 @@ impl Limits {
     pub fn answered(
         &self,
         request: &PermitRequest,
-        lent: Option<Lent>,
+        lent: Option<PermitGrant>,
         processes: u32,
         now: Duration,
     ) {

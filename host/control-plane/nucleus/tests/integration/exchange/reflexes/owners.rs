@@ -25,12 +25,12 @@ fn guarding(agent: &str) -> Trigger {
     Trigger::Request { to, from: None }
 }
 
-fn deny() -> Deed {
-    Deed::Deny("no".into())
+fn deny() -> ReflexAction {
+    ReflexAction::Deny("no".into())
 }
 
-fn mark(agent: &str, status: Status) -> Deed {
-    Deed::Mark(Mark {
+fn mark(agent: &str, status: Status) -> ReflexAction {
+    ReflexAction::Mark(Mark {
         agent: agent.into(),
         status,
         lasts: 60 * NANOS,
@@ -38,8 +38,8 @@ fn mark(agent: &str, status: Status) -> Deed {
     })
 }
 
-fn block(agent: Option<&str>) -> Deed {
-    Deed::Limit(Limit {
+fn block(agent: Option<&str>) -> ReflexAction {
+    ReflexAction::Limit(Limit {
         agent: agent.map(str::to_owned),
         caller: None,
         allowance: Allowance::Factor(0.0),
@@ -71,7 +71,7 @@ async fn a_tenants_reflex_runs_after_the_operators_in_both_phases() {
             let mut guard = rule("z-guard", trigger, always(vec![deny()]));
             (guard.manifest.reads_skill, guard.manifest.may) = (reads_skill, vec![May::Deny]);
             world.deploy_as(owner.clone(), guard);
-            let passes = always(vec![count(), Deed::Allow]);
+            let passes = always(vec![count(), ReflexAction::Allow]);
             world.deploy_as(acme(), rule("acme--pass", guarding("helper"), passes));
             for target in ["helper", ""] {
                 let refused = world.refused_by(target, "helper").await;
@@ -85,7 +85,11 @@ async fn a_tenants_reflex_runs_after_the_operators_in_both_phases() {
 #[tokio::test]
 async fn an_allow_skips_only_the_rules_of_its_owner() {
     let world = tenants();
-    world.deploy(rule("a-pass", ANY_REQUEST, always(vec![Deed::Allow])));
+    world.deploy(rule(
+        "a-pass",
+        ANY_REQUEST,
+        always(vec![ReflexAction::Allow]),
+    ));
     world.deploy(rule("b-guard", ANY_REQUEST, always(vec![deny()])));
     world.deploy_as(
         acme(),
@@ -102,7 +106,11 @@ async fn an_allow_skips_only_the_rules_of_its_owner() {
     );
     world.deploy_as(
         acme(),
-        rule("acme--a", guarding("helper"), always(vec![Deed::Allow])),
+        rule(
+            "acme--a",
+            guarding("helper"),
+            always(vec![ReflexAction::Allow]),
+        ),
     );
     assert_eq!(world.refused_by("helper", "hi").await, None);
     world.reflexes.withdraw("a-pass");
@@ -115,11 +123,11 @@ async fn an_allow_skips_only_the_rules_of_its_owner() {
 #[tokio::test]
 async fn a_tenants_reflex_affects_only_its_agents_whatever_policies_permit() {
     let warn = |target: Option<&str>| {
-        let Deed::Emit(emission) = emit("WARNING") else {
+        let ReflexAction::Emit(emission) = emit("WARNING") else {
             unreachable!()
         };
         let target = target.map(str::to_owned);
-        Deed::Emit(Emission { target, ..emission })
+        ReflexAction::Emit(Emission { target, ..emission })
     };
     for (deed, is_done) in [
         (block(Some("helper")), true),
@@ -148,7 +156,7 @@ async fn a_tenants_reflex_affects_only_its_agents_whatever_policies_permit() {
         ("acme--all", ANY_REQUEST),
         ("acme--theirs", guarding("other")),
     ] {
-        let grabs = always(vec![count(), Deed::Route("helper".into())]);
+        let grabs = always(vec![count(), ReflexAction::Route("helper".into())]);
         world.deploy_as(acme(), rule(name, trigger, grabs));
         let reply = world.ask("", send("other")).await;
         assert_eq!(
