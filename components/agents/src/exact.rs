@@ -60,11 +60,11 @@ const FORMS: [Form; 7] = [
     },
 ];
 
-/// The operation that `data`, a JSON text, asks of `agent`.
+/// Parses the JSON text `data` as an operation of `agent`.
 ///
 /// # Errors
-/// [`Unclear`] with what is wrong: no JSON object, an unknown or repeated key,
-/// an operation that `agent` does not have, a missing or wrong value.
+/// [`Unclear`] if `data` is not a JSON object, has an unknown or duplicate key, names an
+/// operation that `agent` does not support, or has a missing or invalid value.
 pub fn operation(agent: &str, data: &str) -> Result<Operation, Unclear> {
     let examples: Vec<&str> = FORMS
         .iter()
@@ -206,7 +206,7 @@ fn label(fields: &[(String, Value)], key: &str) -> Result<String, String> {
     }
 }
 
-/// What a key can hold, as far as an operation cares.
+/// A JSON value, classified only as far as validation needs.
 enum Value {
     Null,
     Text(String),
@@ -215,9 +215,9 @@ enum Value {
     Negative,
     Fraction,
     TooLarge,
-    /// The keys in their order, repeated ones kept so that they can be refused.
+    /// Fields in input order. Duplicate keys are kept so that they can be rejected.
     Object(Vec<(String, Value)>),
-    /// A truth value or a list.
+    /// A boolean or an array.
     Other,
 }
 
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn every_operation_has_an_exact_form() {
+    fn every_operation_has_a_json_form() {
         check(
             "b-gent",
             r#"{"operation":"balance"}"#,
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_describe_the_invalid_input() {
         for (data, message) in [
             ("", "is not JSON"),
             ("nonsense", "is not JSON"),
@@ -501,7 +501,7 @@ mod tests {
         }
 
         #[test]
-        fn every_whole_amount_survives(tokens in 1..=u64::MAX, account in "[a-z0-9]([a-z0-9-]{0,9}[a-z0-9])?") {
+        fn positive_amounts_round_trip(tokens in 1..=u64::MAX, account in "[a-z0-9]([a-z0-9-]{0,9}[a-z0-9])?") {
             let data = serde_json::json!({"operation": "allocate", "account": account, "tokens": tokens}).to_string();
             prop_assert_eq!(operation("b-gent", &data), Ok(Operation::Allocate(Amount { account, tokens })));
         }

@@ -1,6 +1,6 @@
 //! Parses questions to n-gent and t-gent. Names and ids keep their case.
 
-/// Words that are read. Bounds the work for a long text.
+/// Maximum number of words parsed, which bounds the work for a long text.
 const WORDS_MAX: usize = 32;
 
 /// A question to n-gent or t-gent.
@@ -12,7 +12,7 @@ pub enum Inquiry {
     Activity(String),
     /// A policy decision.
     Permission {
-        /// `None` for the asker.
+        /// `None` means the caller.
         principal: Option<String>,
         /// The Cedar action.
         action: String,
@@ -21,7 +21,7 @@ pub enum Inquiry {
     },
 }
 
-/// The question in `text`; `None` if it is unclear.
+/// Parses `text` as a question to `agent`. Returns `None` if it is not understood.
 #[must_use]
 pub fn inquire(agent: &str, text: &str) -> Option<Inquiry> {
     let words = text.split_ascii_whitespace().take(WORDS_MAX);
@@ -41,7 +41,7 @@ fn is_in(list: &str, word: &str) -> bool {
         .any(|known| known.eq_ignore_ascii_case(word))
 }
 
-/// The words after the first that is in `list`.
+/// Returns the words after the first word that is in `list`.
 fn after<'a>(list: &str, words: &'a [&'a str]) -> Option<&'a [&'a str]> {
     words.get(words.iter().position(|word| is_in(list, word))? + 1..)
 }

@@ -14,14 +14,14 @@ impl Default for Object {
 }
 
 impl Object {
-    /// `{}`
+    /// Creates an empty object.
     pub fn new() -> Self {
         Self {
             text: String::from("{"),
         }
     }
 
-    /// Add a text.
+    /// Adds a string field.
     #[must_use]
     #[inline(never)]
     pub fn text(self, key: &str, value: &str) -> Self {
@@ -30,14 +30,14 @@ impl Object {
         object
     }
 
-    /// Add a whole number.
+    /// Adds an integer field.
     #[must_use]
     #[inline(never)]
     pub fn number(self, key: &str, value: u64) -> Self {
         self.raw(key, &value.to_string())
     }
 
-    /// Add JSON that is already written.
+    /// Adds a field whose value is already serialized JSON.
     #[must_use]
     pub fn raw(self, key: &str, json: &str) -> Self {
         let mut object = self.key(key);
@@ -45,7 +45,7 @@ impl Object {
         object
     }
 
-    /// The object's JSON.
+    /// Closes the object and returns its JSON text.
     pub fn finish(mut self) -> String {
         self.text.push('}');
         self.text
@@ -62,21 +62,21 @@ impl Object {
     }
 }
 
-/// A list of values that are already JSON.
+/// Joins serialized JSON values into an array.
 pub fn list(values: impl IntoIterator<Item = String>) -> String {
     let values: Vec<String> = values.into_iter().collect();
     ["[", &values.join(","), "]"].concat()
 }
 
-/// A JSON string.
+/// Serializes `value` as a JSON string.
 pub fn string(value: &str) -> String {
     let mut text = String::new();
     quote(&mut text, value);
     text
 }
 
-/// Quoted and escaped as RFC 8259 section 7 requires: quotation mark,
-/// backslash and everything below U+0020.
+/// Appends `value` in quotes. Escapes quotation marks, backslashes and characters below
+/// U+0020, as RFC 8259 section 7 requires.
 #[inline(never)]
 fn quote(text: &mut String, value: &str) {
     text.push('"');

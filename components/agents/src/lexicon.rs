@@ -3,7 +3,7 @@
 use crate::question_words::ASKING;
 use crate::token::Token;
 
-/// Move tokens to an account.
+/// Verbs that move tokens to an account.
 pub const ALLOCATE: [&str; 27] = [
     "add",
     "alloc",
@@ -34,26 +34,26 @@ pub const ALLOCATE: [&str; 27] = [
     "transfer",
 ];
 
-/// Report tokens as used.
+/// Verbs that report tokens as used.
 pub const SETTLE: [&str; 10] = [
     "bill", "book", "charge", "debit", "deduct", "log", "record", "register", "report", "settle",
 ];
 
-/// Tokens are gone.
+/// Verbs that say tokens were consumed.
 pub const USED: [&str; 8] = [
     "used", "spent", "consumed", "burned", "burnt", "uses", "spends", "consumes",
 ];
 
-/// Verbs that also ask for something to be shown: "give me the balance".
+/// Command verbs that can also mean "show", as in "give me the balance".
 pub const SHOW_TOO: [&str; 6] = ["give", "hand", "provide", "send", "report", "log"];
 
-/// The unit.
+/// The unit of an amount.
 pub const TOKENS: [&str; 2] = ["token", "tokens"];
 
-/// The use of tokens as a noun.
+/// Nouns for token usage.
 pub const USAGE: [&str; 5] = ["usage", "use", "spending", "consumption", "expenses"];
 
-/// Names a group that owns an account, before or after its name.
+/// Nouns for the group that owns an account. They come before or after its name.
 pub const TEAM: [&str; 13] = [
     "account",
     "department",
@@ -70,13 +70,13 @@ pub const TEAM: [&str; 13] = [
     "unit",
 ];
 
-/// What an account holds, after its name.
+/// Nouns for an account's funds. They come after its name.
 pub const BUDGET: [&str; 6] = ["allowance", "balance", "budget", "quota", "share", "wallet"];
 
-/// The free pool that allocations come from.
+/// Nouns for the free pool that allocations come from.
 pub const POOL: [&str; 6] = ["budget", "cluster", "mesh", "pool", "reserve", "total"];
 
-/// Politeness and adverbs that change nothing.
+/// Polite words and adverbs that do not affect the meaning.
 pub const FILLER: [&str; 36] = [
     "afternoon",
     "asap",
@@ -116,15 +116,15 @@ pub const FILLER: [&str; 36] = [
     "you",
 ];
 
-/// Before a noun.
+/// Determiners that can precede a noun.
 pub const DETERMINER: [&str; 6] = ["the", "a", "an", "our", "these", "those"];
 
-/// Stands for something already said.
+/// Pronouns that refer to an earlier part of the message.
 pub const PRONOUN: [&str; 8] = [
     "it", "that", "them", "this", "these", "those", "they", "she",
 ];
 
-/// On top of what is there.
+/// Modifiers of an amount, as in "another 2000".
 pub const MORE: [&str; 6] = [
     "additional",
     "another",
@@ -134,24 +134,24 @@ pub const MORE: [&str; 6] = [
     "more",
 ];
 
-/// Opens a question about facts.
+/// Words that start an open question.
 pub const WH: [&str; 9] = [
     "what", "who", "which", "how", "where", "when", "why", "whose", "whom",
 ];
 
-/// Opens a question for yes or no.
+/// Auxiliary verbs that start a yes/no question.
 pub const AUXILIARY: [&str; 17] = [
     "am", "are", "did", "do", "does", "had", "has", "have", "is", "might", "must", "shall",
     "should", "was", "were", "will", "would",
 ];
 
-/// Links nouns.
+/// Prepositions.
 pub const PREPOSITION: [&str; 17] = [
     "about", "against", "among", "at", "between", "by", "for", "from", "in", "into", "of", "on",
     "to", "toward", "towards", "with", "within",
 ];
 
-/// Function words that are in no other list and never name anything.
+/// Other function words, which are never names.
 pub const FUNCTION: [&str; 84] = [
     "above",
     "after",
@@ -239,7 +239,7 @@ pub const FUNCTION: [&str; 84] = [
     "your",
 ];
 
-/// Is it in any list, and so not a name?
+/// Whether `word` is in any word list, and is therefore not a name.
 pub fn is_known(word: &str) -> bool {
     let lists: [&[&str]; 17] = [
         &ALLOCATE,
@@ -263,9 +263,8 @@ pub fn is_known(word: &str) -> bool {
     lists.iter().any(|list| list.contains(&word))
 }
 
-/// May it be part of an account's name inside an order? Stricter lists would
-/// forbid teams called "support" or "research"; these forbid what would turn
-/// an order around.
+/// Whether `word` can be part of an account name in a command. Excludes only words that could
+/// change the command's meaning, so that teams can be called "support" or "research".
 pub fn may_name(word: &str) -> bool {
     let lists: [&[&str]; 15] = [
         &ALLOCATE,
@@ -287,7 +286,7 @@ pub fn may_name(word: &str) -> bool {
     !lists.iter().any(|list| list.contains(&word))
 }
 
-/// The message without "hey b-gent," in front.
+/// Strips a leading greeting such as "hey b-gent,".
 pub(crate) fn without_address<'a>(tokens: &'a [Token], agent: &str) -> &'a [Token] {
     let bare = agent.replace('-', "");
     let greeting = tokens

@@ -6,7 +6,7 @@ use crate::operation::{Operation, Unclear};
 use crate::token::{TEXT_BYTES_MAX, Token, tokens};
 use crate::usage::{LIBRARY_EXAMPLES, unclear};
 
-/// What a directory is of.
+/// Nouns for agents in general, or for the directory.
 const AGENTS: [&str; 11] = [
     "agent",
     "agents",
@@ -21,7 +21,7 @@ const AGENTS: [&str; 11] = [
     "registry",
 ];
 
-/// Words that say nothing about which agents are meant.
+/// Generic words that do not narrow down which agents are meant.
 const ANY: [&str; 51] = [
     "a",
     "about",
@@ -94,7 +94,7 @@ const HELP: [&str; 14] = [
     "work",
 ];
 
-/// Words beside [`ANY`] that such a question may have.
+/// Words allowed in a help question, in addition to [`ANY`].
 const HELP_FILLER: [&str; 13] = [
     "else",
     "for",
@@ -111,7 +111,7 @@ const HELP_FILLER: [&str; 13] = [
     "your",
 ];
 
-/// Words that may stand before the object in "tell me about X".
+/// Prefixes of a request to describe an agent, as in "tell me about X".
 const LEADS: [&[&str]; 20] = [
     &["describe"],
     &["explain"],
@@ -135,10 +135,10 @@ const LEADS: [&[&str]; 20] = [
     &["what", "are", "the", "skills", "of"],
 ];
 
-/// What `text` asks of l-gent.
+/// Parses a message to l-gent.
 ///
 /// # Errors
-/// [`Unclear`] when it is empty.
+/// [`Unclear`] if the message is empty.
 pub fn operation(text: &str) -> Result<Operation, Unclear> {
     let question = text.trim();
     let find = || Ok(Operation::Find(question.to_owned()));
@@ -177,7 +177,7 @@ pub fn operation(text: &str) -> Result<Operation, Unclear> {
     }
 }
 
-/// Without "could you please" in front and "please" behind.
+/// Strips a leading "could you please" and a trailing "please".
 fn without_politeness(words: &[Token]) -> &[Token] {
     let mut rest = words;
     while let Some((first, after)) = rest.split_first() {
@@ -198,13 +198,13 @@ fn without_politeness(words: &[Token]) -> &[Token] {
     rest
 }
 
-/// "who are you"
+/// Whether the question is "who are you" or "what are you".
 fn is_about_me(words: &[Token]) -> bool {
     let said: Vec<&str> = words.iter().filter_map(Token::word).collect();
     matches!(said.as_slice(), ["who" | "what", "are", "you"])
 }
 
-/// "help", "what can you do": no word names a task.
+/// Whether this is a help request that names no task, such as "what can you do".
 fn asks_for_help(words: &[Token]) -> bool {
     let is_generic = |token: &Token| {
         token.is_one_of(&HELP) || token.is_one_of(&HELP_FILLER) || token.is_one_of(&ANY)
@@ -212,7 +212,7 @@ fn asks_for_help(words: &[Token]) -> bool {
     words.iter().any(|token| token.is_one_of(&HELP)) && words.iter().all(is_generic)
 }
 
-/// Nothing in it says which agents.
+/// Whether the question asks for all agents, with no word that narrows the list.
 fn asks_for_all(words: &[Token]) -> bool {
     let is_plain = |token: &Token| {
         token.is_one_of(&ANY)
@@ -239,7 +239,7 @@ fn asks_for_all(words: &[Token]) -> bool {
     is_idiom || (names_agents || every_agent) && words.iter().all(is_plain)
 }
 
-/// The agent a question is about, when it is about one.
+/// Returns the agent's name if the question asks about one specific agent.
 fn described(words: &[Token]) -> Option<String> {
     let led = LEADS
         .iter()
@@ -295,8 +295,8 @@ fn after<'a>(words: &'a [Token], lead: &[&str]) -> Option<&'a [Token]> {
     matches.then(|| words.get(lead.len()..)).flatten()
 }
 
-/// A name: one word, several with "agent" beside them, or quoted. With
-/// `is_open`, as after "describe", several words without "agent" too.
+/// Parses an agent name: one word, a quoted string, or up to four words next to "agent". If
+/// `is_open` is set (after "describe"), a multi-word name does not need "agent".
 fn object_name(object: &[Token], is_open: bool) -> Option<String> {
     let says_agent = object.iter().any(|token| token.is_one_of(&["agent"]));
     let words: Vec<String> = object

@@ -4,14 +4,14 @@ use crate::lexicon::{ALLOCATE, AUXILIARY, BUDGET, FILLER, SETTLE, SHOW_TOO, USED
 use crate::number;
 use crate::token::Token;
 
-/// Words before the verb of an order that has no number.
+/// Words that can precede the verb in a command that has no number.
 const OPENERS: [&str; 13] = [
     "can", "could", "would", "will", "i", "we", "want", "like", "need", "to", "you", "let", "us",
 ];
 
-/// Is a verb of moving tokens used as one? A question about facts is no order,
-/// and without a number only a verb where orders start makes one. Whether the
-/// order is whole is decided later; this only says who reads it.
+/// Whether the message is a command to move tokens. A factual question is never a command. A
+/// message without a number must start with the verb. This only selects the parser, which
+/// then checks that the command is complete.
 pub(crate) fn is_order(tokens: &[Token]) -> bool {
     let head = tokens.iter().find(|token| !token.is_one_of(&FILLER));
     if head.is_some_and(|head| opens_question(head, tokens)) || asks_to_show(tokens) {
@@ -28,7 +28,7 @@ pub(crate) fn is_order(tokens: &[Token]) -> bool {
     first.is_some_and(is_verb) || has_verb(tokens) && is_pair(tokens, &["do"], &["not"])
 }
 
-/// Does `tokens` hold one of `first` right before one of `second`?
+/// Whether a word in `first` is directly followed by a word in `second`.
 #[inline(never)]
 pub(crate) fn is_pair(tokens: &[Token], first: &[&str], second: &[&str]) -> bool {
     tokens
@@ -37,7 +37,7 @@ pub(crate) fn is_pair(tokens: &[Token], first: &[&str], second: &[&str]) -> bool
         .any(|(a, b)| a.is_one_of(first) && b.is_one_of(second))
 }
 
-/// Is there a number anywhere?
+/// Whether `tokens` contains a number.
 pub(crate) fn has_number(tokens: &[Token]) -> bool {
     (0..tokens.len()).any(|at| tokens.get(at..).and_then(number::read).is_some())
 }
@@ -52,14 +52,14 @@ fn has_verb(tokens: &[Token]) -> bool {
         || is_pair(tokens, &["set"], &["aside"])
 }
 
-/// "what …", "does …", but not "would you …" or "do not …".
+/// Whether `head` starts a question: "what …" or "does …", but not "would you …" or "do not …".
 fn opens_question(head: &Token, tokens: &[Token]) -> bool {
     let is_polite = is_pair(tokens, &["would", "will"], &["you"]);
     let is_negated = is_pair(tokens, &["do"], &["not"]);
     head.is_one_of(&WH) || head.is_one_of(&AUXILIARY) && !is_polite && !is_negated
 }
 
-/// "give me the balance", "report the top 7": to be told, not to be moved.
+/// Whether a command verb asks for information: "give me the balance", "report the top 7".
 fn asks_to_show(tokens: &[Token]) -> bool {
     let shows = tokens.iter().any(|token| token.is_one_of(&SHOW_TOO));
     let ranks = tokens
@@ -71,7 +71,7 @@ fn asks_to_show(tokens: &[Token]) -> bool {
     shows && (ranks && !is_pair(tokens, &["top"], &["up"]) || tells && !has_number(tokens))
 }
 
-/// "can I have 2000 tokens for translation?"
+/// Whether this is a request like "can I have 2000 tokens for translation?".
 fn asks_to_have(tokens: &[Token]) -> bool {
     let opens = tokens
         .iter()

@@ -3,7 +3,7 @@
 /// Longest label in bytes. Source: RFC 1123 2.1.
 pub const LABEL_BYTES_MAX: usize = 63;
 
-/// Is `name` an RFC 1123 label: a-z, 0-9 and inner `-`, 1 to 63 bytes?
+/// Whether `name` is an RFC 1123 label: a-z, 0-9 and inner `-`, 1 to 63 bytes.
 pub fn is_label(name: &str) -> bool {
     (1..=LABEL_BYTES_MAX).contains(&name.len())
         && name
@@ -13,13 +13,12 @@ pub fn is_label(name: &str) -> bool {
         && !name.ends_with('-')
 }
 
-/// Is `name` a label, or `NAME.NAMESPACE`, the account of a Kubernetes tenant?
+/// Whether `name` is a label or `NAME.NAMESPACE`, the account of a Kubernetes tenant.
 pub fn is_account(name: &str) -> bool {
     name.splitn(2, '.').all(is_label)
 }
 
-/// The label that people mean by `Data Science`: `data-science`. `None` when
-/// what is left is not a label.
+/// Converts `Data Science` to `data-science`. Returns `None` if the result is not a valid label.
 pub fn label(words: &str) -> Option<String> {
     let parts: Vec<&str> = words.split_ascii_whitespace().collect();
     let name = parts.join("-").to_ascii_lowercase();

@@ -2,7 +2,7 @@
 
 use crate::token::Token;
 
-/// What a number turned out to be.
+/// The result of parsing a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
     /// A whole number, possibly 0.
@@ -13,11 +13,11 @@ pub enum Reading {
     Fraction,
     /// Above 2^64 - 1.
     TooLarge,
-    /// No number, or one that reads two ways (`2.000`, `2,00`, `50%`, `1e3`).
+    /// Invalid or ambiguous (`2.000`, `2,00`, `50%`, `1e3`).
     Malformed,
 }
 
-/// The number that starts at `tokens`, and how many tokens it takes.
+/// Parses the number at the start of `tokens`. Also returns its length in tokens.
 #[inline(never)]
 pub fn read(tokens: &[Token]) -> Option<(Reading, usize)> {
     match tokens.first()? {
@@ -28,7 +28,7 @@ pub fn read(tokens: &[Token]) -> Option<(Reading, usize)> {
         }
         Token::Word(word) if word == "minus" || word == "negative" => {
             let rest = tokens.get(1..).unwrap_or_default();
-            // "minus minus five" is no number, and a row of them costs nothing.
+            // Reject "minus minus five", which also bounds the recursion on repeated signs.
             let is_sign = rest.first()?.is_one_of(&["minus", "negative"]);
             let (_, taken) = if is_sign { None } else { read(rest) }?;
             Some((Reading::Negative, 1 + taken))
@@ -38,13 +38,13 @@ pub fn read(tokens: &[Token]) -> Option<(Reading, usize)> {
     }
 }
 
-/// Digits, how many of them are decimals, and a power of ten to multiply by.
+/// An exact decimal: `digits / 10^decimals * factor`.
 struct Decimal {
-    /// Without the zeros at the end of the decimals.
+    /// All digits, without the trailing zeros of the fraction.
     digits: u64,
     decimals: usize,
     factor: u64,
-    /// "2.000" is two to some and two thousand to others.
+    /// Set for forms like "2.000", which is two or two thousand depending on the locale.
     is_ambiguous: bool,
 }
 
@@ -64,7 +64,7 @@ impl Decimal {
     }
 }
 
-/// The number as written.
+/// Parses a numeric literal with an optional suffix, such as `1.5M`.
 fn literal(text: &str) -> Result<Decimal, Reading> {
     if text.starts_with('-') {
         return Err(Reading::Negative);
@@ -93,8 +93,8 @@ fn literal(text: &str) -> Result<Decimal, Reading> {
     })
 }
 
-/// `2,000` and `2_000` without their separators; `None` if they are not
-/// between groups of three.
+/// Removes the separators from `2,000` or `2_000`. Returns `None` unless the groups have three
+/// digits.
 fn ungrouped(whole: &str) -> Option<String> {
     let separator = if whole.contains(',') { ',' } else { '_' };
     let groups: Vec<&str> = whole.split(separator).collect();
@@ -131,7 +131,8 @@ fn scale(word: &str) -> Option<u64> {
     })
 }
 
-/// `hundred`, `thousand`, `hundred thousand` after digits.
+/// Parses `hundred`, `thousand` or `hundred thousand` after digits. Returns the factor and its
+/// length.
 fn scales(tokens: &[Token]) -> (u64, usize) {
     let mut factor = 1;
     let mut taken = 0;
@@ -194,8 +195,8 @@ fn below_hundred(word: &str) -> Option<u64> {
     Some(tens * 10 + unit)
 }
 
-/// A number in words. Stops where the words stop making one number, so that
-/// "two three" is two numbers and not five or twenty-three.
+/// Parses a spelled-out number. Stops at the first word that cannot continue it, so "two three"
+/// is two numbers, not five or twenty-three.
 fn words(tokens: &[Token]) -> Option<(Reading, usize)> {
     let word = |at: usize| tokens.get(at).and_then(Token::word);
     let is_scale = |at: usize| {
@@ -203,7 +204,7 @@ fn words(tokens: &[Token]) -> Option<(Reading, usize)> {
             .is_some_and(|word| word == "hundred" || scale(word).is_some_and(|_| word.len() > 2))
     };
     let mut total = 0_u64;
-    // Scales only fall from a trillion, so no sum comes near 2^64.
+    // Scales start at a trillion at most and must decrease, so the sum cannot overflow.
     let mut current = 0_u64;
     let mut scale_max = u64::MAX;
     let mut at = 0;
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_one_whole_number_says_so() {
+    fn invalid_amounts_are_classified() {
         for (text, reading) in [
             ("-5", Negative),
             ("−5", Negative),

@@ -1,13 +1,13 @@
 //! Types for messages, operations, outcomes and replies.
 
-/// A message to one of the mesh's own agents.
+/// A message to a built-in agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Message {
     /// `b-gent`, `l-gent` or `echo`.
     pub agent: String,
     /// The text parts, joined by newlines.
     pub text: String,
-    /// The first data part as JSON text, if any: the exact form.
+    /// The first data part as JSON text, if any. It holds a structured operation.
     pub data: Option<String>,
 }
 
@@ -20,39 +20,39 @@ pub struct Amount {
     pub tokens: u64,
 }
 
-/// What a message asks the mesh to do. Policy judges this, not the words.
+/// The operation that a message requests. Policies authorize the operation, not the text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
-    /// How much is left; `None` is the whole mesh.
+    /// Read an account's balance, or the mesh's total for `None`.
     Balance(Option<String>),
     /// Move tokens from the free pool to an account.
     Allocate(Amount),
     /// Report tokens used outside the mesh against an account.
     Settle(Amount),
-    /// Who used most; at most so many, 1 to [`CONSUMERS_MAX`].
+    /// List the top consumers, up to this limit (1 to [`CONSUMERS_MAX`]).
     TopConsumers(u32),
-    /// Who can do this? In the asker's words.
+    /// Search for agents that match the caller's text.
     Find(String),
-    /// All agents the caller may see.
+    /// List all agents that the caller may see.
     ListAgents,
-    /// Everything public about one agent.
+    /// Return one agent's public details.
     Describe(String),
-    /// Say it back.
+    /// Return the text unchanged.
     Echo(String),
 }
 
-/// Most consumers one question can ask for.
+/// Maximum number of consumers in one query.
 pub const CONSUMERS_MAX: u32 = 100;
 
-/// Consumers told when the question does not say how many: a short answer.
+/// Default number of consumers in a query, small enough for a short reply.
 pub const CONSUMERS_DEFAULT: u32 = 5;
 
 /// The message could not be understood.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unclear {
-    /// What was not understood, for a person.
+    /// A human-readable explanation.
     pub message: String,
-    /// Messages that would have been.
+    /// Examples of valid messages.
     pub examples: Vec<String>,
 }
 
@@ -65,15 +65,15 @@ pub struct Account {
     pub allocated: u64,
     /// Settled in this window.
     pub spent: u64,
-    /// Held for requests under way.
+    /// Reserved for in-flight requests.
     pub reserved: u64,
-    /// What can still be used.
+    /// Still available.
     pub free: u64,
     /// `day`, `hour` or `total`.
     pub window: String,
 }
 
-/// Who used how much in the current window.
+/// One consumer's usage in the current window.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Consumer {
     /// The account or agent.
@@ -82,45 +82,45 @@ pub struct Consumer {
     pub tokens: u64,
 }
 
-/// An agent as l-gent tells of it.
+/// An agent's directory entry.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Listing {
     /// The agent's name.
     pub name: String,
-    /// What it says of itself; may be empty.
+    /// The agent's description; may be empty.
     pub description: String,
     /// Names of its skills.
     pub skills: Vec<String>,
     /// `healthy`, `degraded`, `failed` or `unknown`.
     pub health: String,
-    /// Calibrated probability when it was searched for, 0.0 to 1.0.
+    /// Calibrated match probability, 0.0 to 1.0. Set only in search results.
     pub confidence: Option<f32>,
 }
 
-/// What the mesh did.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
     /// The account's figures.
     Balance(Account),
-    /// The account after the allocation, and what was moved.
+    /// The account after the allocation, and the number of tokens moved.
     Allocated(Account, u64),
-    /// The account after the settlement, and what was charged.
+    /// The account after the settlement, and the number of tokens charged.
     Settled(Account, u64),
-    /// Most first.
+    /// Consumers, highest usage first.
     TopConsumers(Vec<Consumer>),
-    /// Best first.
+    /// Search results, best match first.
     Found(Vec<Listing>),
     /// All agents the caller may see.
     Agents(Vec<Listing>),
     /// One agent.
     Described(Listing),
-    /// What was said.
+    /// The echoed text.
     Echoed(String),
     /// No such account.
     NoAccount(String),
-    /// More was asked than is free.
+    /// The request exceeds the available tokens.
     Insufficient {
-        /// For whom.
+        /// The account that the tokens were requested for.
         account: String,
         /// Tokens asked for.
         asked: u64,
@@ -131,10 +131,10 @@ pub enum Outcome {
     NoAgent(String),
 }
 
-/// The words and the data of an answer.
+/// A reply as text and as structured data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
-    /// Useful sentences for a person.
+    /// Human-readable text.
     pub text: String,
     /// The same facts as a JSON object.
     pub data: String,

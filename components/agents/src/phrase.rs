@@ -3,7 +3,7 @@
 use crate::json::{Object, list, string};
 use crate::operation::{Account, Consumer, Listing, Outcome, Reply};
 
-/// Word `outcome`.
+/// Formats `outcome` as a reply.
 pub fn phrase(outcome: &Outcome) -> Reply {
     let (text, data) = match outcome {
         Outcome::Balance(account) => (balance(account), figures("balance", account)),
@@ -226,7 +226,7 @@ fn described(listing: &Listing) -> String {
     format!("{}: {} {health}", listing.name, about(listing))
 }
 
-/// Name, confidence and what ails it.
+/// Formats the agent's name, its match confidence, and its health if degraded or failed.
 fn named(listing: &Listing) -> String {
     let mut notes = Vec::new();
     if let Some(share) = listing.confidence.and_then(tenthousandths) {
@@ -241,7 +241,7 @@ fn named(listing: &Listing) -> String {
     }
 }
 
-/// What it says of itself, as one sentence, and its skills.
+/// Formats the agent's description as a sentence, followed by its skills.
 #[inline(never)]
 fn about(listing: &Listing) -> String {
     let description = listing.description.trim();
@@ -276,7 +276,7 @@ fn listed(listing: &Listing) -> Object {
     }
 }
 
-/// A probability in ten-thousandths; `None` for what is not a number.
+/// Converts a probability to ten-thousandths. Returns `None` for NaN.
 fn tenthousandths(confidence: f32) -> Option<u64> {
     (!confidence.is_nan()).then(|| (f64::from(confidence.clamp(0.0, 1.0)) * 10_000.0 + 0.5) as u64)
 }
@@ -309,8 +309,8 @@ fn plural(count: u64, one: &str, many: &str) -> String {
     }
 }
 
-/// `part` of `whole` with one decimal at most: `85%`, `12.5%`. What is not all
-/// is never shown as 100%, what is not nothing never as 0%.
+/// Formats `part / whole` with at most one decimal: `85%`, `12.5%`. Never rounds up to 100% or
+/// down to 0%.
 fn percent(part: u64, whole: u64) -> String {
     if whole == 0 {
         return String::from("0%");
@@ -323,7 +323,7 @@ fn percent(part: u64, whole: u64) -> String {
     }
 }
 
-/// Digits in groups of three: `1,234,567`.
+/// Formats a number with thousands separators: `1,234,567`.
 #[inline(never)]
 pub fn grouped(value: u64) -> String {
     let digits = value.to_string();
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_balance_says_what_is_left_and_what_became_of_the_rest() {
+    fn a_balance_shows_free_spent_and_reserved_tokens() {
         check(
             Outcome::Balance(account(2_000, 300, 0)),
             "translation has 1,700 of 2,000 tokens left today (85%): 300 spent.",
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_moved_is_told_with_what_is_there_now() {
+    fn a_transfer_shows_the_amount_and_the_new_balance() {
         check(
             Outcome::Allocated(account(2_000, 0, 0), 2_000),
             "2,000 tokens moved to translation. translation has 2,000 of 2,000 tokens left today (100%): 0 spent.",
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn too_little_says_how_much_there_is_and_what_to_do() {
+    fn insufficient_funds_show_the_available_amount_and_advice() {
         let outcome = |available| Outcome::Insufficient {
             account: "legal".into(),
             asked: 5_000,
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_are_told_with_skills_health_and_confidence() {
+    fn listings_show_skills_health_and_confidence() {
         let ailing = Listing {
             name: "scribe".into(),
             description: "Writes.".into(),
@@ -503,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named_with_what_to_do() {
+    fn missing_accounts_and_agents_are_named_with_advice() {
         check(
             Outcome::NoAccount("x".into()),
             "There is no account `x`. Allocate tokens to it first, or ask for the top consumers to see which accounts there are.",
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn a_confidence_that_is_none_is_left_out_and_the_rest_clamped() {
+    fn a_nan_confidence_is_omitted_and_others_are_clamped() {
         let data = |confidence| {
             phrase(&Outcome::Described(Listing {
                 confidence: Some(confidence),
@@ -537,7 +537,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_told_the_data_is_one_json_object(
+        fn reply_data_is_always_a_json_object(
             name: String, text: String, skills in proptest::collection::vec(any::<String>(), 0..4),
             a: u64, b: u64, confidence in proptest::option::of(proptest::num::f32::ANY),
         ) {

@@ -9,12 +9,12 @@ use crate::question;
 use crate::token::{TEXT_BYTES_MAX, tokens};
 use crate::usage::{unclear, unclear_to_budget_agent};
 
-/// What does `message` ask for? The data part wins over the text, and a data
-/// part that is wrong is never mended by the text.
+/// Parses `message` into an operation. The data part takes precedence; if it is invalid, the
+/// text is not used as a fallback.
 ///
 /// # Errors
-/// [`Unclear`] when nothing or more than one thing is asked, when an amount or
-/// account is missing or ambiguous, and when no such agent is here.
+/// [`Unclear`] if the message has no request or several, if an amount or account is missing or
+/// ambiguous, or if the agent is not built in.
 pub fn plan(message: &Message) -> Result<Operation, Unclear> {
     let agent = message.agent.trim().to_ascii_lowercase();
     match (agent.as_str(), &message.data) {
@@ -30,7 +30,7 @@ pub fn plan(message: &Message) -> Result<Operation, Unclear> {
     }
 }
 
-/// What b-gent is asked: an order if it holds one, else a question.
+/// Parses a message to b-gent as a command if it contains one, otherwise as a question.
 fn budget(text: &str) -> Result<Operation, Unclear> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(unclear_to_budget_agent(

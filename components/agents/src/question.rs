@@ -1,5 +1,5 @@
-//! Questions to b-gent: balances and top consumers. Reading changes nothing,
-//! so unknown words are tolerated; which account is meant is still not guessed.
+//! Parses questions to b-gent: balances and top consumers. Questions are read-only, so unknown
+//! words are tolerated, but an ambiguous account is still rejected.
 
 use crate::lexicon::{ALLOCATE, AUXILIARY, DETERMINER, FILLER, SETTLE, TEAM, USED, WH, is_known};
 use crate::mood::{has_number, is_pair};
@@ -9,7 +9,7 @@ use crate::operation::{CONSUMERS_DEFAULT, CONSUMERS_MAX, Operation, Unclear};
 use crate::token::Token;
 use crate::usage::unclear_to_budget_agent;
 
-/// Words that ask for figures wherever they stand.
+/// Words that indicate a balance question, in any position.
 const FIGURES: [&str; 30] = [
     "afford",
     "allocated",
@@ -43,7 +43,7 @@ const FIGURES: [&str; 30] = [
     "used",
 ];
 
-/// Words that ask who comes first.
+/// Words that ask for the top consumers.
 const MOST: [&str; 14] = [
     "biggest",
     "consumers",
@@ -61,10 +61,10 @@ const MOST: [&str; 14] = [
     "top",
 ];
 
-/// Words that ask who comes last, which the ledger does not tell.
+/// Words that ask for the lowest consumers, which the ledger does not report.
 const LEAST: [&str; 5] = ["least", "lowest", "smallest", "fewest", "bottom"];
 
-/// Words that ask who uses tokens when "who" stands before them.
+/// Verbs that ask for the top consumers when combined with "who" or "which".
 const USES: [&str; 14] = [
     "burned",
     "burning",
@@ -82,10 +82,10 @@ const USES: [&str; 14] = [
     "wasting",
 ];
 
-/// Read `tokens` as a question about the budget.
+/// Parses `tokens` as a question about the budget.
 ///
 /// # Errors
-/// [`Unclear`] when it is none, or is about more than one account.
+/// [`Unclear`] if it is not such a question, or names more than one account.
 pub fn read(tokens: &[Token]) -> Result<Operation, Unclear> {
     let refusal = if is_pair(tokens, &["do"], &["not"]) && !has(tokens, &WH)
         || has(tokens, &["never"])
@@ -116,7 +116,7 @@ fn has(tokens: &[Token], words: &[&str]) -> bool {
     tokens.iter().any(|token| token.is_one_of(words))
 }
 
-/// Has it the shape of a question?
+/// Whether the message has a question mark or starts with a question word.
 fn asks(tokens: &[Token]) -> bool {
     let opens = |token: &Token| {
         token.is_one_of(&AUXILIARY) || token.is_one_of(&WH) || token.is_one_of(&["can", "could"])
@@ -128,13 +128,13 @@ fn asks(tokens: &[Token]) -> bool {
             .is_some_and(opens)
 }
 
-/// Who comes first?
+/// Whether the question asks for the top consumers.
 fn asks_rank(tokens: &[Token]) -> bool {
     let asks_who = has(tokens, &["who", "which"]) && has(tokens, &USES);
     (has(tokens, &MOST) || asks_who) && !is_pair(tokens, &["at"], &["most"])
 }
 
-/// How much?
+/// Whether the question asks for a balance.
 fn asks_figures(tokens: &[Token]) -> bool {
     let counts = is_pair(tokens, &["how"], &["many", "much"]);
     has(tokens, &FIGURES)
@@ -142,7 +142,7 @@ fn asks_figures(tokens: &[Token]) -> bool {
         || has(tokens, &["tokens"]) && asks(tokens)
 }
 
-/// Is there an order beside the question, or a question about an order?
+/// Whether the question also contains a command, or asks about one.
 fn holds_order(tokens: &[Token]) -> bool {
     let strong = |token: &Token| {
         (token.is_one_of(&ALLOCATE) || token.is_one_of(&SETTLE))
@@ -165,12 +165,12 @@ fn holds_order(tokens: &[Token]) -> bool {
     })
 }
 
-/// How many consumers: the one number that is said, or the default.
+/// Returns the requested number of consumers, or the default if none is given.
 fn count(tokens: &[Token]) -> Result<u32, Unclear> {
     let mut counts = Vec::new();
     let mut at = 0;
     while let Some(rest) = tokens.get(at..).filter(|rest| !rest.is_empty()) {
-        // "which one uses most" counts nothing.
+        // In "which one uses most", "one" is not a number.
         let is_pronoun = rest.first().is_some_and(|token| token.is_one_of(&["one"]))
             && !at
                 .checked_sub(1)
@@ -194,7 +194,7 @@ fn count(tokens: &[Token]) -> Result<u32, Unclear> {
     .ok_or_else(|| unclear_to_budget_agent("how many consumers? Say one number from 1 to 100"))
 }
 
-/// A run of words that no list knows.
+/// Consecutive words that are in no word list: a candidate account name.
 struct Run {
     words: Vec<String>,
     /// Marked as the account by a preposition, "team" or "'s".
@@ -203,7 +203,7 @@ struct Run {
     is_joined: bool,
 }
 
-/// The account a question is about; `None` is the whole mesh.
+/// Returns the account that a question is about. `None` means the mesh's total.
 fn account(tokens: &[Token]) -> Result<Option<String>, Unclear> {
     let runs = runs(tokens);
     let names = |marked: bool| {
@@ -259,7 +259,7 @@ fn account(tokens: &[Token]) -> Result<Option<String>, Unclear> {
     })
 }
 
-/// "my team": a team, but which?
+/// Whether the question mentions a team without naming it, as in "my team".
 fn is_nameless_team(tokens: &[Token]) -> bool {
     tokens
         .iter()
@@ -301,8 +301,8 @@ fn runs(tokens: &[Token]) -> Vec<Run> {
     runs
 }
 
-/// Does what stands before the run mark it as an account; does it join it to
-/// another one?
+/// Inspects the word before the run at `at`. Returns whether it marks the run as an account,
+/// and whether it joins the run to the previous one.
 fn lead(tokens: &[Token], at: usize) -> (bool, bool) {
     let before = tokens.get(..at).unwrap_or_default();
     let skipped = before

@@ -1,9 +1,9 @@
 //! The risk of a proposal: `base × velocity × magnitude × tests`, capped at 1.
 
-/// Other proposals count for this long.
+/// Other proposals raise the velocity factor for one hour.
 const VELOCITY_WINDOW_MS: f64 = 3_600_000.0;
 
-/// The facts of a proposal.
+/// The properties of a proposal that determine its risk.
 #[derive(Debug, Clone, Default)]
 pub struct Change {
     /// Such as `POLICY_UPDATE`.
@@ -16,7 +16,7 @@ pub struct Change {
     pub tests: i32,
     /// The ages of the other recent proposals.
     pub others_ms: Vec<u64>,
-    /// Whether it may widen the proposer's own rights.
+    /// Whether the change may widen the proposer's permissions.
     pub widens: bool,
 }
 

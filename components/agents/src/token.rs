@@ -1,16 +1,16 @@
 //! The tokenizer. It runs in linear time.
 
-/// Longest text in bytes that is read as a sentence; a longer one is prose.
-/// Also bounds the time of the worst text to a few milliseconds.
+/// Maximum length in bytes of a text that is parsed as a command or question. The limit keeps
+/// worst-case parsing to a few milliseconds.
 pub const TEXT_BYTES_MAX: usize = 1_024;
 
-/// One piece of a message. Words are lower case in ASCII; other scripts stay
-/// as they are, so they are never mistaken for a known word.
+/// A token of a message. ASCII letters in words are lowercased. Other scripts are unchanged, so
+/// they never match a known word.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Token {
     /// Letters and digits that start with a letter, with inner `-_./@`.
     Word(String),
-    /// Starts with a digit, or a sign before one; as written.
+    /// Text that starts with a digit, or with a sign and a digit, as written.
     Number(String),
     /// Between quotation marks, as written.
     Quoted(String),
@@ -22,12 +22,12 @@ pub enum Token {
     Stop,
     /// `?`.
     Question,
-    /// Anything else that prints, for example `$`, `%` or a lone dash.
+    /// Any other character, for example `$`, `%` or a lone dash.
     Symbol(char),
 }
 
 impl Token {
-    /// The word, if it is one.
+    /// Returns the text of a `Word` token.
     pub fn word(&self) -> Option<&str> {
         match self {
             Self::Word(word) => Some(word),
@@ -35,14 +35,14 @@ impl Token {
         }
     }
 
-    /// Is it one of `words`?
-    // Asked in hundreds of places: one copy keeps the guest small.
+    /// Whether this token is one of `words`.
+    // Not inlined: it has hundreds of call sites, which would bloat the Wasm binary.
     #[inline(never)]
     pub fn is_one_of(&self, words: &[&str]) -> bool {
         self.word().is_some_and(|word| words.contains(&word))
     }
 
-    /// As a person would quote it.
+    /// Returns the token's text, for use in messages.
     #[inline(never)]
     pub fn shown(&self) -> String {
         match self {
@@ -56,12 +56,12 @@ impl Token {
     }
 }
 
-/// `what's` is *what is*, `translation's` is not *translation is*.
+/// Words after which `'s` means "is" (`what's`) rather than a possessive (`translation's`).
 const BEFORE_IS: [&str; 9] = [
     "what", "who", "how", "where", "when", "it", "that", "there", "which",
 ];
 
-/// Split `text`.
+/// Splits `text` into tokens.
 pub fn tokens(text: &str) -> Vec<Token> {
     let chars: Vec<char> = text.chars().map(plain).collect();
     let mut found = Vec::new();
@@ -110,7 +110,7 @@ fn push(found: &mut Vec<Token>, token: Token, length: usize) -> usize {
     length
 }
 
-/// One spelling for what keyboards and phones write differently.
+/// Normalizes typographic quotes, dashes, spaces and line breaks to ASCII.
 fn plain(char: char) -> char {
     match char {
         '\u{2018}' | '\u{2019}' | '\u{00b4}' => '\'',
@@ -122,13 +122,13 @@ fn plain(char: char) -> char {
     }
 }
 
-/// Blank, or an ornament that carries no meaning here: `¿`, `@`, emoji.
+/// Whether `char` is whitespace or an ignored decoration: `¿`, `@`, emoji.
 fn is_blank(char: char) -> bool {
     char.is_ascii_whitespace()
         || matches!(char, '@' | '\u{00bf}' | '\u{00a1}' | '\u{fe0f}' | '\u{2600}'..='\u{27bf}' | '\u{1f000}'..='\u{1faff}')
 }
 
-/// Part of a word. Letters of other scripts count, their signs do not.
+/// Whether `char` can be part of a word. Non-ASCII letters can; non-ASCII punctuation cannot.
 fn is_word(char: char) -> bool {
     char.is_ascii_alphanumeric()
         || char == '_'
@@ -137,8 +137,8 @@ fn is_word(char: char) -> bool {
             && !is_blank(char))
 }
 
-/// How many characters belong to the word or number at the start. A joint such
-/// as `-` belongs to it when something follows it.
+/// Returns the length of the leading word or number. A connector such as `-` is included only
+/// if a word character follows it.
 fn run_length(chars: &[char]) -> usize {
     let mut length = 0;
     while let Some(&char) = chars.get(length) {
@@ -160,7 +160,7 @@ fn run_length(chars: &[char]) -> usize {
     length
 }
 
-/// Between two equal quotation marks on one line, not empty, not too long.
+/// Returns the text between matching quotes, if it is on one line and has 1 to 80 characters.
 fn quoted(chars: &[char]) -> Option<String> {
     const QUOTED_CHARS_MAX: usize = 80;
     let mark = *chars.first()?;
@@ -174,7 +174,7 @@ fn quoted(chars: &[char]) -> Option<String> {
     (length > 0 && chars.get(length + 1) == Some(&mark)).then_some(inner)
 }
 
-/// A word, with what an apostrophe shortened written out.
+/// Appends a word, expanding contractions.
 fn push_word(found: &mut Vec<Token>, word: &str) {
     let mut say = |words: &[&str]| {
         found.extend(words.iter().map(|&word| Token::Word(word.to_owned())));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn words_numbers_and_stops_are_told_apart() {
+    fn words_numbers_and_punctuation_are_separated() {
         check("Give 2,000 tokens, please.", "give|2,000|tokens|,|please|.");
         check("1.5M? -5! +7 2k", "1.5M|?|-5|.|+7|2k");
         check("2000-3000 50% $5 1/2", "2000-3000|50%|$|5|1/2");
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_apostrophe_shortens_is_written_out() {
+    fn contractions_are_expanded() {
         check(
             "what's translation's balance",
             "what|is|translation|'s|balance",
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn quotation_marks_hold_a_name_together() {
+    fn a_quoted_name_is_one_token() {
         assert_eq!(
             tokens("of “Data Science”")[1],
             Token::Quoted("Data Science".into())
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn ornaments_are_blank_and_other_scripts_are_words() {
+    fn decorations_are_ignored_and_other_scripts_are_words() {
         check("hi 🙏 @b-gent ¿qué?", "hi|b-gent|qué|?");
         check("2000\u{200b}0", "2000|\u{200b}|0");
     }

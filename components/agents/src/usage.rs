@@ -2,7 +2,7 @@
 
 use crate::operation::Unclear;
 
-/// What b-gent understands.
+/// Example messages for b-gent.
 pub const BUDGET_EXAMPLES: [&str; 4] = [
     "how many tokens does the translation team have left?",
     "allocate 2000 tokens to translation",
@@ -10,14 +10,14 @@ pub const BUDGET_EXAMPLES: [&str; 4] = [
     "top 5 consumers",
 ];
 
-/// What l-gent understands.
+/// Example messages for l-gent.
 pub const LIBRARY_EXAMPLES: [&str; 3] = [
     "who can translate legal documents?",
     "list all agents",
     "describe b-gent",
 ];
 
-/// Unclear to b-gent.
+/// Builds an [`Unclear`] error with b-gent's examples.
 #[inline(never)]
 pub(crate) fn unclear_to_budget_agent(message: &str) -> Unclear {
     unclear(message.to_owned(), &BUDGET_EXAMPLES)

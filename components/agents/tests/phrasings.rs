@@ -1,5 +1,5 @@
-//! Phrasings as data: what people write to b-gent and l-gent, and what it must
-//! become. A line that may not move tokens expects a word of the refusal.
+//! Table-driven tests that map messages for b-gent and l-gent to operations. A case that must be
+//! rejected expects `unclear: ` followed by part of the error message.
 
 use kgents_agents::{Amount, Message, Operation, plan};
 use proptest::prelude::*;
@@ -178,7 +178,7 @@ fn balances_are_asked_in_many_ways() {
 }
 
 #[test]
-fn allocations_are_ordered_in_many_ways() {
+fn allocations_are_requested_in_many_ways() {
     check(
         "b-gent",
         &[
@@ -434,7 +434,7 @@ fn settlements_are_reported_in_many_ways() {
 }
 
 #[test]
-fn an_order_that_is_not_whole_single_and_unconditional_moves_nothing() {
+fn incomplete_compound_or_conditional_commands_move_no_tokens() {
     check(
         "b-gent",
         &[
@@ -783,7 +783,7 @@ fn top_consumers_are_asked_in_many_ways() {
 }
 
 #[test]
-fn the_library_is_asked_in_many_ways() {
+fn directory_questions_are_asked_in_many_ways() {
     check(
         "l-gent",
         &[
@@ -849,7 +849,7 @@ fn the_library_is_asked_in_many_ways() {
 }
 
 #[test]
-fn a_search_keeps_the_askers_words() {
+fn a_search_keeps_the_original_text() {
     assert_eq!(
         ask("l-gent", "  Who can translate Legal documents?\n"),
         Ok(Operation::Find("Who can translate Legal documents?".into()))
@@ -862,7 +862,7 @@ fn a_search_keeps_the_askers_words() {
 }
 
 #[test]
-fn echo_says_everything_back() {
+fn echo_returns_its_input() {
     for text in [
         "",
         "list all agents",
@@ -888,7 +888,7 @@ fn echo_says_everything_back() {
 }
 
 #[test]
-fn the_data_part_wins_over_the_text_and_is_never_mended_by_it() {
+fn the_data_part_takes_precedence_even_when_invalid() {
     let message = |data: &str| Message {
         agent: "b-gent".into(),
         text: "allocate 9 tokens to other".into(),
@@ -912,7 +912,7 @@ fn the_data_part_wins_over_the_text_and_is_never_mended_by_it() {
 }
 
 #[test]
-fn an_agent_that_is_not_the_meshs_own_is_refused() {
+fn only_built_in_agents_are_accepted() {
     let message = Message {
         agent: "z-gent".into(),
         text: "balance".into(),
@@ -932,13 +932,13 @@ fn an_agent_that_is_not_the_meshs_own_is_refused() {
 }
 
 #[test]
-fn a_refusal_stays_short_however_much_is_left_over() {
+fn an_error_stays_short_with_many_leftover_words() {
     let text = ["allocate 5 tokens to x", &" q".repeat(400)].concat();
     assert!(ask("b-gent", &text).unwrap_err().len() < 200);
 }
 
 #[test]
-fn prose_to_b_gent_is_too_long_to_be_an_order() {
+fn b_gent_rejects_overlong_text() {
     let text = [
         "allocate 2000 tokens to translation",
         &" please".repeat(1_000),
@@ -947,7 +947,7 @@ fn prose_to_b_gent_is_too_long_to_be_an_order() {
     assert!(ask("b-gent", &text).unwrap_err().contains("too long"));
 }
 
-/// Words of the grammar in any order: the parser's worst customers.
+/// Generates grammar words in random order, the hardest input for the parser.
 fn word_salad() -> impl Strategy<Value = String> {
     let word = prop_oneof![
         Just("allocate"),
@@ -1011,7 +1011,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_moves_tokens_names_one_valid_account_and_an_amount(text in word_salad()) {
+    fn every_transfer_has_a_valid_account_and_amount(text in word_salad()) {
         if let Some(amount) = moves(&ask("b-gent", &text)) {
             prop_assert!(amount.tokens > 0 && !amount.account.is_empty());
             prop_assert!(amount.account.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-'));
@@ -1019,20 +1019,20 @@ proptest! {
     }
 
     #[test]
-    fn a_word_that_turns_an_order_around_stops_it_wherever_it_stands(text in word_salad(), word in prop_oneof![
+    fn a_negation_or_condition_in_any_position_blocks_a_command(text in word_salad(), word in prop_oneof![
         Just("not"), Just("never"), Just("unless"), Just("if"), Just("or"), Just("except"), Just("half"), Just("per"), Just("until"),
     ], at in 0..14_usize) {
         let mut words: Vec<&str> = text.split(' ').collect();
         words.insert(at.min(words.len()), word);
         let text = words.join(" ");
-        // Inside quotation marks a word is a name and turns nothing around.
+        // A quoted word is a name, not a negation or condition.
         prop_assume!(!text.contains('"'));
         let got = ask("b-gent", &text);
         prop_assert!(moves(&got).is_none(), "{:?} became {:?}", text, got);
     }
 
     #[test]
-    fn any_plain_order_is_understood(
+    fn any_plain_command_is_understood(
         tokens in 1..=u64::MAX, account in "[a-z][a-z]{7,12}[0-9]{0,2}",
         verb in prop_oneof![Just("allocate"), Just("give"), Just("move"), Just("grant")],
         (before, after) in prop_oneof![Just(("", "")), Just(("please ", ".")), Just(("Could you ", "?")), Just(("hi, ", ", thanks!"))],

@@ -2,19 +2,19 @@
 
 use crate::probe::{Limits, Outcome, Probe, Status, Verdict};
 
-/// Judge `probes` at `now_ms` (milliseconds since the Unix epoch).
+/// Computes an agent's health from `probes` at `now_ms` (milliseconds since the Unix epoch).
 ///
-/// Order: by time, and probes of the same millisecond in the order given, so
-/// an unsorted list is judged like the sorted one.
+/// The probes need not be sorted. Probes with equal timestamps keep their input order.
 ///
-/// Rules: the last probe decides. Answered in time is healthy, answered late is
-/// degraded, either forgets all failures before it. A time-out is slowness: it
-/// degrades, adds no failure and forgives none. Anything else is a failure;
-/// as many of them as the limit since the last good answer is failed, fewer is
-/// degraded. A probe from the future (the clock went back) counts as fresh.
+/// The last probe determines the status:
+/// - A timely response is healthy and a slow one is degraded. Both reset the failure count.
+/// - A timeout is degraded and leaves the failure count unchanged.
+/// - Any other outcome is degraded and increments the failure count.
+///
+/// The status is failed once the failure count reaches the limit. A probe with a future
+/// timestamp (the clock went back) counts as fresh.
 pub fn judge(probes: &[Probe], limits: Limits, now_ms: u64) -> Verdict {
-    // Only the last probe of the last answer onwards matters, but finding it
-    // needs the order; lists are short (the host keeps a handful per agent).
+    // Sorting is cheap: the host keeps only a few probes per agent.
     let mut ordered: Vec<&Probe> = probes.iter().collect();
     ordered.sort_by_key(|probe| probe.at_ms);
     let Some(last) = ordered.last() else {
@@ -62,7 +62,7 @@ fn verdict(status: Status, reason: String) -> Verdict {
     Verdict { status, reason }
 }
 
-/// Failures after the last good answer; a time-out is neither.
+/// Counts the failures since the last successful response, excluding timeouts.
 fn failures_since_answer(ordered: &[&Probe]) -> usize {
     ordered
         .iter()
@@ -93,8 +93,8 @@ fn times(failures: usize) -> String {
     }
 }
 
-/// `950 ms`, `12 s`, `3 min`, `5 h`, `2 d`: exact while small, then rounded
-/// down to the largest unit of which there are at least two (ten, for seconds).
+/// Formats a duration as `950 ms`, `12 s`, `3 min`, `5 h` or `2 d`, rounding down. Uses the
+/// largest unit that gives a value of at least 2 (at least 10 for seconds).
 fn duration(ms: u64) -> String {
     let (size_ms, unit) = match ms {
         172_800_000.. => (86_400_000, "d"),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_degrade_until_there_are_enough_of_them() {
+    fn failures_degrade_until_the_limit_is_reached() {
         check(
             &[Answered(1), Unreachable],
             Status::Degraded,
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_out_between_failures_neither_adds_nor_forgives() {
+    fn a_timeout_leaves_the_failure_count_unchanged() {
         let streak = [Unreachable, TimedOut(900), Unreachable];
         check(
             &streak,
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_old_says_nothing() {
+    fn stale_probes_give_unknown() {
         let old = probes(&[Answered(1)]);
         assert_eq!(judge(&old, LIMITS, 61_000).status, Status::Healthy);
         let got = judge(&old, LIMITS, 61_001);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_read_well() {
+    fn durations_use_a_readable_unit() {
         for (ms, text) in [
             (0, "0 ms"),
             (9_999, "9999 ms"),
@@ -313,7 +313,7 @@ mod tests {
         }
 
         #[test]
-        fn only_failures_fail_and_only_an_answer_heals(
+        fn failed_requires_failures_and_healthy_requires_a_response(
             outcomes in proptest::collection::vec(any_outcome(), 1..12), failures: u32, slow_ms: u32,
         ) {
             let limits = Limits { slow_ms, failures, stale_ms: u64::MAX };

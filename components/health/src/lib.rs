@@ -1,8 +1,8 @@
 //! The health decider: derives an agent's status, with a reason, from probe results.
 //!
-//! Pure, with no imports: the time is an argument. Invariants: a slow agent is never marked
-//! failed; only missing responses that are its own fault count. Stale probes give `Unknown`,
-//! never healthy. The reason includes the deciding numbers.
+//! Pure, with no imports: the time is an argument. Invariants: slow responses and timeouts never
+//! count as failures. Stale probes give `Unknown`, never healthy. The reason includes the
+//! numbers that determined the status.
 //!
 //! Reading order: [`probe`] (types), [`judge`] (the decision).
 

@@ -3,15 +3,15 @@
 /// How one probe ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It answered well after so many milliseconds.
+    /// A valid response, with its latency in milliseconds.
     Answered(u32),
-    /// It answered with an HTTP status that is not a success.
+    /// A response with a non-success HTTP status.
     Status(u16),
-    /// Nothing listens there, or the connection broke.
+    /// The connection was refused or broke.
     Unreachable,
-    /// No answer within the probe's budget, in milliseconds.
+    /// No response within this timeout, in milliseconds.
     TimedOut(u32),
-    /// It answered, but not with what an agent answers.
+    /// The response was not a valid agent response.
     Malformed,
 }
 
@@ -24,36 +24,36 @@ pub struct Probe {
     pub outcome: Outcome,
 }
 
-/// Health thresholds. Every limit counts as at least 1: a limit of 0 would
-/// call everything slow, failed or stale.
+/// Health thresholds. A limit of 0 is treated as 1; otherwise every probe would be slow, failed
+/// or stale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Slower than this degrades, in milliseconds.
+    /// Latency in milliseconds above which an agent is degraded.
     pub slow_ms: u32,
-    /// So many failures without a good answer between them mean failed.
+    /// Number of consecutive failures at which an agent is failed.
     pub failures: u32,
     /// A last probe older than this, in milliseconds, is stale.
     pub stale_ms: u64,
 }
 
-/// Closed list of states.
+/// An agent's health status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// No probe yet, or all of them too old to say.
+    /// There are no probes, or all are stale.
     Unknown,
-    /// The last probe was answered well and in time.
+    /// The last probe got a valid, timely response.
     Healthy,
-    /// Slow, or failing but not often enough to be failed.
+    /// Slow, or failing but still below the failure limit.
     Degraded,
-    /// Failed as often as the limit says since it last answered well.
+    /// Consecutive failures reached the limit.
     Failed,
 }
 
-/// The answer.
+/// A health status with its reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
     /// The state.
     pub status: Status,
-    /// One sentence for a person, with the numbers that decided.
+    /// A human-readable sentence with the numbers that determined the status.
     pub reason: String,
 }

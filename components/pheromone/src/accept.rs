@@ -8,13 +8,13 @@ pub const INTENSITY: f64 = 1.0;
 /// The default half-life, as in v3.1 of the mesh.
 pub const HALF_LIFE_MINUTES: f64 = 10.0;
 
-/// A century: longer is a mistake of units, and stays far from overflow.
+/// One century. A larger value is probably a unit mistake, and the limit prevents overflow.
 pub const HALF_LIFE_MINUTES_MAX: f64 = 52_560_000.0;
 
 /// A century, see [`HALF_LIFE_MINUTES_MAX`].
 pub const TTL_SECONDS_MAX: f64 = 3_153_600_000.0;
 
-/// Longest kind in bytes: an RFC 1123 label's length, as kinds become names.
+/// Maximum length of a kind in bytes. Kinds are used as names, so this is the RFC 1123 limit.
 pub const KIND_BYTES_MAX: usize = 63;
 
 /// Longest source or target in bytes. Source: SPIFFE-ID 2.3, "must be able to
@@ -24,8 +24,8 @@ pub const ADDRESS_BYTES_MAX: usize = 2_048;
 const MS_PER_MINUTE: f64 = 60_000.0;
 const MS_PER_SECOND: f64 = 1_000.0;
 
-/// Turn `draft` into the pheromone emitted at `now_ms` (milliseconds since the
-/// Unix epoch). `own_kinds` are the registered kinds besides [`KINDS`].
+/// Validates `draft` and returns the pheromone emitted at `now_ms` (milliseconds since the
+/// Unix epoch). `own_kinds` are the custom kinds registered in addition to [`KINDS`].
 ///
 /// # Errors
 /// All problems together, in the order type, source, intensity,
@@ -94,8 +94,8 @@ fn refuse(problems: &mut Vec<Problem>, field: &'static str, message: impl Into<S
     });
 }
 
-/// A kind is known and written in upper case; `warning` is told so instead of
-/// being a second spelling that a filter would miss.
+/// Checks that the kind is known and upper case. `warning` is rejected, because filters match
+/// exactly and would miss a second spelling.
 fn check_kind(kind: &str, own_kinds: &[String], problems: &mut Vec<Problem>) {
     let is_known = |kind: &str| KINDS.contains(&kind) || own_kinds.iter().any(|own| own == kind);
     if is_upper_case(kind) && is_known(kind) {
@@ -133,8 +133,8 @@ fn is_upper_case(kind: &str) -> bool {
             .all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
 }
 
-/// A name, SPIFFE path or SPIFFE ID: visible ASCII, so that it prints, compares
-/// and travels in headers.
+/// Checks a name, SPIFFE path or SPIFFE ID. It must be visible ASCII, so that it is safe to
+/// print, compare and send in headers.
 fn check_address(field: &'static str, address: &str, problems: &mut Vec<Problem>) {
     let message = if address.is_empty() && field == "target" {
         "is empty; omit it for a broadcast"
@@ -150,8 +150,8 @@ fn check_address(field: &'static str, address: &str, problems: &mut Vec<Problem>
     refuse(problems, field, message);
 }
 
-/// Above 0, at most `max`, and at least one millisecond once rounded. NaN and
-/// the infinities are none.
+/// Converts `value` to milliseconds. Returns `None` if it is not positive, exceeds `max`, is NaN
+/// or rounds to zero.
 fn milliseconds(value: f64, max: f64, ms_per_unit: f64) -> Option<u64> {
     if !(value > 0.0 && value <= max) {
         return None;
@@ -178,7 +178,7 @@ mod tests {
         vec!["TIDE".into(), "lower".into()]
     }
 
-    /// Fields that are refused, in order.
+    /// Asserts which fields are rejected, in order.
     fn check(draft: Draft, fields: &[&str]) {
         let got: Vec<&str> = match accept(draft.clone(), &own(), 7) {
             Ok(_) => Vec::new(),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dream_lingers_twice_as_long() {
+    fn a_dream_has_twice_the_half_life() {
         let dream = |half_life_minutes| Draft {
             kind: "DREAM".into(),
             half_life_minutes,
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn every_built_in_kind_and_registered_own_kind_is_accepted() {
+    fn built_in_and_registered_custom_kinds_are_accepted() {
         for kind in KINDS.into_iter().chain(["TIDE"]) {
             check(
                 Draft {
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_out_of_range_and_no_numbers_are_refused() {
+    fn out_of_range_and_non_finite_numbers_are_rejected() {
         for bad in [-0.1, 1.1, f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
             check(
                 Draft {
@@ -388,7 +388,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_accepted_obeys_the_rules(
+        fn accepted_pheromones_satisfy_the_invariants(
             kind in prop_oneof!["[A-Z]{1,12}", Just("DREAM".to_owned()), Just("STATE".to_owned()), any::<String>()],
             source in prop_oneof!["[a-z/]{1,9}", any::<String>()], target in proptest::option::of(any::<String>()),
             initial_intensity in proptest::option::of(prop_oneof![0.0..=1.0_f64, proptest::num::f64::ANY]),
@@ -402,7 +402,8 @@ mod tests {
                     prop_assert!((0.0..=1.0).contains(&row.initial_intensity));
                     prop_assert_eq!(row.ttl_ms.is_some(), given.ttl_seconds.is_some());
                     prop_assert_eq!(row.emitted_at_ms, now_ms);
-                    // The strength at birth is what was asked for, or already too faint.
+                    // At emission the intensity is the requested one, unless that is below the
+                    // minimum.
                     let born = crate::intensity(&row, now_ms);
                     prop_assert!(born == row.initial_intensity || row.initial_intensity < 0.01);
                 }

@@ -2,16 +2,15 @@
 
 use crate::signal::Pheromone;
 
-/// Weaker than this is gone. Source: the mesh's definition of a pheromone.
+/// A pheromone expires below this intensity, by the mesh's definition.
 pub const INTENSITY_MIN: f64 = 0.01;
 
-/// Strength of `pheromone` at `now_ms` (milliseconds since the Unix epoch):
-/// 0.0 when it is gone, otherwise 0.01 to 1.0.
+/// Returns the intensity of `pheromone` at `now_ms` (milliseconds since the Unix epoch):
+/// 0.0 if it has expired, otherwise 0.01 to 1.0.
 ///
-/// Gone is: weaker than [`INTENSITY_MIN`], or older than its ttl. A clock that
-/// went back counts as no time elapsed. A row that `accept` would never have
-/// made (no half-life, an intensity that is not a number) is gone too, rather
-/// than fresh for ever.
+/// A pheromone expires when it is weaker than [`INTENSITY_MIN`] or older than its TTL. If the
+/// clock went back, the elapsed time is zero. An invalid pheromone (zero half-life or NaN
+/// intensity) counts as expired, so that it cannot stay active forever.
 pub fn intensity(pheromone: &Pheromone, now_ms: u64) -> f64 {
     let elapsed_ms = now_ms.saturating_sub(pheromone.emitted_at_ms);
     let expired = pheromone.ttl_ms.is_some_and(|ttl_ms| elapsed_ms > ttl_ms);
@@ -19,9 +18,9 @@ pub fn intensity(pheromone: &Pheromone, now_ms: u64) -> f64 {
         return 0.0;
     }
     let half_lives = elapsed_ms as f64 / pheromone.half_life_ms as f64;
-    // 2^-x is 0.5^x to the last bit, and a third of the code of a general power.
+    // `exp2(-x)` equals `pow(0.5, x)` bit for bit, at a third of the code size.
     let strength = (pheromone.initial_intensity * libm::exp2(-half_lives)).clamp(0.0, 1.0);
-    // A comparison that NaN fails, so that NaN is gone.
+    // NaN fails this comparison, so it counts as expired.
     if strength >= INTENSITY_MIN {
         strength
     } else {
@@ -57,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn it_halves_every_half_life() {
+    fn intensity_halves_every_half_life() {
         check(&trail(), 0, 1.0);
         check(&trail(), 10 * MINUTE_MS, 0.5);
         check(&trail(), 20 * MINUTE_MS, 0.25);
@@ -81,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn below_a_hundredth_it_is_gone() {
+    fn a_pheromone_expires_below_the_minimum_intensity() {
         // 2^-6.643 is 0.01001, 2^-6.645 is 0.00999.
         let halves = |x: f64| (x * 10.0 * MINUTE_MS as f64) as u64;
         assert!(intensity(&trail(), 1_000_000 + halves(6.643)) >= INTENSITY_MIN);
@@ -106,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn past_its_ttl_it_is_gone_whatever_its_strength() {
+    fn a_pheromone_expires_after_its_ttl_at_any_intensity() {
         let mortal = Pheromone {
             ttl_ms: Some(1_000),
             ..trail()
@@ -121,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_clamped_and_a_broken_row_is_gone() {
+    fn intensity_is_clamped_and_invalid_pheromones_are_expired() {
         check(
             &Pheromone {
                 initial_intensity: 3.0,
@@ -166,7 +165,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_row_at_any_time_is_gone_or_in_range(
+        fn intensity_is_always_zero_or_in_range(
             initial_intensity in proptest::num::f64::ANY,
             half_life_ms: u64, emitted_at_ms: u64, now_ms: u64, ttl_ms: Option<u64>,
         ) {
@@ -176,7 +175,7 @@ mod tests {
         }
 
         #[test]
-        fn it_never_grows_with_time(
+        fn intensity_never_grows_with_time(
             initial_intensity in 0.0..=1.0_f64, half_life_ms in 1..=u64::MAX, a: u64, b: u64, ttl_ms: Option<u64>,
         ) {
             let row = Pheromone { initial_intensity, half_life_ms, emitted_at_ms: 0, ttl_ms, ..trail() };
@@ -184,7 +183,7 @@ mod tests {
         }
 
         #[test]
-        fn it_agrees_with_the_formula_as_written(
+        fn intensity_matches_the_decay_formula(
             initial_intensity in 0.0..=1.0_f64, half_life_ms in 1..=10_000_000_u64, elapsed_ms in 0..=50_000_000_u64,
         ) {
             let row = Pheromone { initial_intensity, half_life_ms, emitted_at_ms: 0, ..trail() };

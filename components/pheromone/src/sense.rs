@@ -3,10 +3,10 @@
 use crate::fade::intensity;
 use crate::signal::{Filter, Pheromone, Sensed};
 
-/// What passes `filter` at `now_ms`, strongest first, ties by index.
+/// Returns the pheromones that match `filter` at `now_ms`, strongest first, ties by index.
 ///
-/// A target filter passes what is meant for that agent and every broadcast;
-/// what is gone never passes, whatever the filter's minimum.
+/// A target filter matches pheromones addressed to that agent, and all broadcasts. Expired
+/// pheromones never match, regardless of the filter's minimum.
 pub fn sense(pheromones: &[Pheromone], filter: &Filter, now_ms: u64) -> Vec<Sensed> {
     let mut sensed: Vec<Sensed> = (0..)
         .zip(pheromones)
@@ -17,7 +17,7 @@ pub fn sense(pheromones: &[Pheromone], filter: &Filter, now_ms: u64) -> Vec<Sens
         })
         .filter(|sensed| sensed.intensity > 0.0 && sensed.intensity >= filter.min_intensity)
         .collect();
-    // No two entries share an index, so an unstable sort has one outcome.
+    // Indices are unique, so the unstable sort is deterministic.
     sensed.sort_unstable_by(|a, b| {
         b.intensity
             .total_cmp(&a.intensity)
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_trail_is_never_sensed() {
+    fn expired_pheromones_are_never_sensed() {
         check(Filter::default(), 1_500, &[1, 2, 0, 5]);
         check(Filter::default(), 60_000, &[]);
     }
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_minimum_counts_what_is_left_now() {
+    fn the_minimum_applies_to_the_current_intensity() {
         let filter = Filter {
             min_intensity: 0.45,
             ..Filter::default()

@@ -1,6 +1,6 @@
 //! Pheromone types: stored, draft and query result.
 
-/// The kinds every mesh knows; others must be registered.
+/// The built-in kinds. Other kinds must be registered.
 pub const KINDS: [&str; 12] = [
     "METAPHOR",
     "WARNING",
@@ -16,15 +16,15 @@ pub const KINDS: [&str; 12] = [
     "CHAOS",
 ];
 
-/// The kind that lingers: its half-life is doubled when it is accepted.
+/// The kind whose half-life is doubled when it is accepted.
 pub const DREAM: &str = "DREAM";
 
-/// A signal as it is stored: immutable.
+/// A stored, immutable pheromone.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Pheromone {
-    /// One of [`KINDS`] or a registered own kind, upper case.
+    /// One of [`KINDS`] or a registered custom kind, upper case.
     pub kind: String,
-    /// SPIFFE path or name of who emitted it.
+    /// SPIFFE path or name of the emitter.
     pub source: String,
     /// Milliseconds since the Unix epoch.
     pub emitted_at_ms: u64,
@@ -32,16 +32,16 @@ pub struct Pheromone {
     pub initial_intensity: f64,
     /// Milliseconds until the intensity has halved; above 0.
     pub half_life_ms: u64,
-    /// The agent it is meant for; `None` is a broadcast.
+    /// The recipient agent; `None` is a broadcast.
     pub target: Option<String>,
-    /// Milliseconds after which it is gone whatever its strength.
+    /// Milliseconds until it expires, regardless of intensity.
     pub ttl_ms: Option<u64>,
 }
 
-/// What someone wants to emit; absent values get the defaults.
+/// A request to emit a pheromone. Absent values get the defaults.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Draft {
-    /// JSON `type`: one of [`KINDS`] or a registered own kind, upper case.
+    /// JSON `type`: one of [`KINDS`] or a registered custom kind, upper case.
     pub kind: String,
     /// JSON `source`: SPIFFE ID, SPIFFE path or name.
     pub source: String,
@@ -50,7 +50,7 @@ pub struct Draft {
     /// JSON `halfLifeMinutes`: above 0; default
     /// [`crate::accept::HALF_LIFE_MINUTES`].
     pub half_life_minutes: Option<f64>,
-    /// JSON `target`: the agent it is meant for; absent is a broadcast.
+    /// JSON `target`: the recipient agent; absent is a broadcast.
     pub target: Option<String>,
     /// JSON `ttlSeconds`: above 0; absent is no limit.
     pub ttl_seconds: Option<f64>,
@@ -61,29 +61,28 @@ pub struct Draft {
 pub struct Problem {
     /// The field as written in JSON, for example `halfLifeMinutes`.
     pub field: &'static str,
-    /// What is wrong and what would be right.
+    /// The error, and how to fix it.
     pub message: String,
 }
 
-/// What a listener asks for.
+/// Criteria for selecting pheromones.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Filter {
     /// Only this kind, exactly as stored.
     pub kind: Option<String>,
-    /// Only what is meant for this agent, and broadcasts.
+    /// Only pheromones addressed to this agent, and broadcasts.
     pub target: Option<String>,
-    /// Only what is at least this strong, 0.0 to 1.0. Nothing is as strong as
-    /// a number that is none (NaN).
+    /// Minimum current intensity, 0.0 to 1.0. NaN matches nothing.
     pub min_intensity: f64,
     /// At most this many; 0 means no limit.
     pub limit: u32,
 }
 
-/// A pheromone that is sensed.
+/// A pheromone that matched a filter.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Sensed {
-    /// Index into the list that was given.
+    /// Index into the input list.
     pub index: u32,
-    /// Strength now, 0.01 to 1.0.
+    /// Current intensity, 0.01 to 1.0.
     pub intensity: f64,
 }

@@ -1,6 +1,6 @@
-//! What a query costs, beside Cedar asked with the whole set. Run with
-//! `cargo bench -p kgents-policy`; the figures are minimum and median over
-//! repeated runs, in microseconds a query.
+//! Compares the latency of an indexed query with plain Cedar evaluating the full policy set.
+//! Run with `cargo bench -p kgents-policy`. Reports the minimum and median of repeated runs,
+//! in microseconds per query.
 
 #![expect(
     clippy::indexing_slicing,
@@ -53,7 +53,7 @@ fn row(agents: usize) {
     );
 }
 
-/// Three forbids, one for the operator, and one permit for each agent.
+/// Generates three forbids, one permit for the operator, and one permit for each agent.
 fn policies(agents: usize) -> String {
     let mut text = String::from(
         r#"
@@ -111,7 +111,7 @@ fn query(agent: usize) -> Query {
     }
 }
 
-/// Cedar alone: only the evaluation, with request and entities made before.
+/// Times plain Cedar on the full set, excluding construction of the request and entities.
 fn whole(text: &str, agents: usize) -> (f64, f64) {
     use cedar_policy::{Authorizer, Context, Entities, Request};
     let entities = format!(

@@ -10,19 +10,19 @@ use crate::schema::Vocabulary;
 /// The query does not fit the schema.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum SchemaMismatch {
-    /// No such action, or a group of actions.
+    /// The action is unknown, or is an action group.
     #[error("there is no action `{0}` in the schema")]
     Action(String),
     /// An attribute has two values.
     #[error("attribute `{name}` of {owner} is given twice")]
     Twice { owner: String, name: String },
-    /// Cedar refuses an attribute, a group, the context or the combination.
+    /// Cedar rejects an attribute, a group, the context or their combination.
     #[error("the query does not match the schema: {0}")]
     Cedar(String),
 }
 
 impl SchemaMismatch {
-    /// What Cedar refused.
+    /// Wraps a Cedar error, including its chain of causes.
     pub fn cedar(error: &dyn std::error::Error) -> Self {
         // Some of Cedar's errors say what is wrong only in their source.
         let mut text = error.to_string();
@@ -35,12 +35,12 @@ impl SchemaMismatch {
     }
 }
 
-/// One side of a query.
+/// The principal or the resource of a query.
 #[derive(Debug, Clone)]
 pub(crate) struct Party {
-    /// Its Cedar name.
+    /// The Cedar entity id.
     pub uid: EntityUid,
-    /// Groups it is in.
+    /// The groups that the entity belongs to.
     pub groups: Vec<EntityUid>,
     attributes: Vec<Attribute>,
 }
@@ -77,7 +77,7 @@ impl Party {
         merged
     }
 
-    /// As an entity for Cedar's store.
+    /// Converts this party to a Cedar entity.
     pub fn entity(&self) -> Result<Entity, SchemaMismatch> {
         let attributes = expressions(&self.uid, &self.attributes)?;
         let groups = self.groups.iter().cloned().collect();
@@ -86,7 +86,7 @@ impl Party {
     }
 }
 
-/// Attributes as Cedar's expressions, each name once.
+/// Converts attributes to Cedar expressions. Fails on a duplicate name.
 pub(crate) fn expressions(
     owner: &dyn std::fmt::Display,
     attributes: &[Attribute],

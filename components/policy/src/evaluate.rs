@@ -9,20 +9,20 @@ use crate::index::{Class, Index, Keys};
 use crate::query::{DEFAULT_DENY, POLICY_ERROR, Query, Subject, Verdict};
 use crate::schema::{Action, Vocabulary};
 
-/// Judges the queries of one subject and keeps what they share.
+/// Evaluates the queries of one subject, caching the data that they share.
 pub(crate) struct Evaluator<'a> {
     vocabulary: &'a Vocabulary,
     index: &'a Index,
     authorizer: Authorizer,
     subject: Party,
     keys: Keys,
-    /// By the number of the action: Cedar's store with the action and the
-    /// subject in it, or why the subject does not fit the schema.
+    /// For each action number, a Cedar entity store with the action and the subject, or the
+    /// subject's schema mismatch.
     stores: HashMap<usize, Result<Entities, SchemaMismatch>>,
 }
 
 impl<'a> Evaluator<'a> {
-    /// For this subject.
+    /// Creates an evaluator for `subject`.
     pub fn new(vocabulary: &'a Vocabulary, index: &'a Index, subject: &Subject) -> Self {
         let subject = Party::subject(vocabulary, subject);
         let keys = index.keys(&subject.uid, &subject.groups);
@@ -36,7 +36,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// The verdict on one query. What does not fit the schema is denied.
+    /// Evaluates one query. A query that does not match the schema is denied.
     pub fn judge(&mut self, query: &Query) -> Verdict {
         self.ask(query).unwrap_or_else(|misfit| Verdict {
             allowed: false,
@@ -94,7 +94,7 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// The store with the party in it, if the party fits the schema.
+/// Returns a copy of `store` with `party` added, after validating it against the schema.
 fn enter(
     vocabulary: &Vocabulary,
     store: &Entities,
@@ -110,9 +110,9 @@ fn enter(
 /// Accumulates the results of the matching policy classes.
 #[derive(Default)]
 struct PartialVerdict {
-    /// The first forbid by id that matched.
+    /// The lowest id among the matching forbids.
     forbid: Option<String>,
-    /// The first permit by id that matched.
+    /// The lowest id among the matching permits.
     permit: Option<String>,
     checked: Vec<u32>,
     errors: Vec<String>,
@@ -140,8 +140,8 @@ impl PartialVerdict {
     fn verdict(mut self) -> Verdict {
         self.checked.sort_unstable();
         self.errors.sort_unstable();
-        // Cedar skips a policy that errs. Had it been a forbid, skipping it
-        // would allow what its author forbade, so here an error denies.
+        // Cedar skips a policy that fails to evaluate. Skipping a forbid could allow a forbidden
+        // request, so any error denies (fail closed).
         let (allowed, policy) = match (self.errors.is_empty(), self.forbid, self.permit) {
             (false, _, _) => (false, POLICY_ERROR.to_owned()),
             (true, Some(forbid), _) => (false, forbid),

@@ -1,12 +1,13 @@
 //! Indexes policies by scope, so that a query evaluates only those that can match.
 //!
-//! Cedar evaluates every policy of a set, so the cost of a query grows with the
-//! number of policies. Here policies are gathered at load into classes of equal
-//! scope (`principal …, action …, resource …`), each a small Cedar set of its
-//! own, filed under the action, the principal and the resource that the scope
-//! names. A query looks up the entities that it is about; what it does not find
-//! has a scope that is false, and a policy with a false scope neither matches
-//! nor errs. The scopes that are found are still judged by Cedar.
+//! Cedar evaluates every policy in a set, so query cost grows with the number of policies. At
+//! load time, this index groups policies with the same scope (`principal …, action …,
+//! resource …`) into a class. Each class is a small Cedar set, keyed by the action, principal
+//! and resource in its scope.
+//!
+//! A query looks up the classes for its entities, and Cedar evaluates those in full, scopes
+//! included. Skipping the other classes is sound: their scopes are false, and a policy with a
+//! false scope can neither match nor fail.
 
 use std::collections::HashMap;
 
@@ -23,58 +24,57 @@ use crate::schema::Vocabulary;
 pub(crate) struct Class {
     /// The policies as a set that Cedar evaluates.
     pub set: PolicySet,
-    /// Their places among all policies sorted by id, ascending.
+    /// Indices of the policies in the list sorted by id, ascending.
     pub members: Vec<u32>,
     scope: Scope,
 }
 
-/// What a scope says of the three; equal scopes hold for the same queries.
+/// A policy's principal, action and resource constraints. Equal scopes match the same queries.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Scope {
     principal: Side,
-    /// Numbers of the actions it holds for, ascending.
+    /// Numbers of the matching actions, ascending.
     actions: Vec<usize>,
     resource: Side,
 }
 
-/// What a scope says of the principal or the resource.
+/// A scope's constraint on the principal or the resource.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Side {
-    /// The entity that it must be or be in; [`ANYONE`] if none is named.
+    /// The entity after `==` or `in`; [`ANYONE`] if there is none.
     entity: Name,
-    /// It must be that entity, not only be in it.
+    /// True for `==`, false for `in`.
     exact: bool,
-    /// The type that it must have.
+    /// The entity type required by `is`.
     kind: Option<EntityTypeName>,
 }
 
-/// An entity that some scope names, counted from 1.
+/// Interned id of an entity that appears in a scope, starting at 1.
 type Name = u32;
 
-/// Stands for the entity where a scope names none.
+/// The wildcard for a scope that names no entity.
 const ANYONE: Name = 0;
 
-/// All policies, filed by scope.
+/// All policies, indexed by scope.
 #[derive(Debug)]
 pub(crate) struct Index {
     classes: Vec<Class>,
     names: HashMap<EntityUid, Name>,
-    /// For each action, by its number: places in `classes` of the scopes that
-    /// name this principal and this resource.
+    /// For each action number, a map from (principal, resource) to indices into `classes`.
     files: Vec<HashMap<(Name, Name), Vec<usize>>>,
 }
 
-/// The entities that a scope may name to hold for one principal or resource.
+/// The index keys to look up for one principal or resource.
 #[derive(Debug)]
 pub(crate) struct Keys {
     itself: Name,
     kind: EntityTypeName,
-    /// [`ANYONE`], itself and its groups, without those that no scope names.
+    /// [`ANYONE`], the entity and its groups, except those that appear in no scope.
     all: Vec<Name>,
 }
 
 impl Index {
-    /// Files the policies, each with its place among the sorted ids.
+    /// Indexes the policies. Each is paired with its position among the sorted ids.
     pub fn build<'a>(
         vocabulary: &Vocabulary,
         policies: impl Iterator<Item = (u32, &'a Policy)>,
@@ -134,7 +134,7 @@ impl Index {
         }
     }
 
-    /// Every class whose scope holds for this query, in no order.
+    /// Returns every class whose scope matches the query, in arbitrary order.
     pub fn matching<'a>(
         &'a self,
         action: usize,
@@ -177,8 +177,8 @@ impl Index {
         };
         let mut actions: Vec<usize> = match named {
             None => (0..self.files.len()).collect(),
-            // `== group` holds for no action that can be asked for, yet is
-            // filed under its members: more than needed is sound.
+            // `action == group` matches no query, but is indexed under the group's members.
+            // Over-approximating is sound, because Cedar checks the scope again.
             Some(named) => named
                 .iter()
                 .filter_map(|uid| covered.get(uid))
@@ -218,7 +218,7 @@ impl Side {
     }
 }
 
-/// For every action and group of actions: the numbers of the actions in it.
+/// Maps each action and action group to the numbers of the actions that it covers.
 fn covered(vocabulary: &Vocabulary) -> HashMap<EntityUid, Vec<usize>> {
     let mut covered: HashMap<EntityUid, Vec<usize>> = HashMap::new();
     for action in vocabulary.actions() {

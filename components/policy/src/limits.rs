@@ -3,30 +3,30 @@
 
 use crate::problem::{Problem, Source};
 
-/// Most bytes in one file, 1 MiB: about 5,000 policies of the usual length.
+/// Maximum file size, 1 MiB: about 5,000 typical policies.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// Most policies in one set. They load in 2 s and 64 MiB as a guest (measured).
+/// Maximum number of policies in a set. In Wasm, that many load in 2 s and 64 MiB (measured).
 pub const POLICIES_MAX: usize = 10_000;
 
-/// Deepest nesting of brackets in one policy. Cedar walks expressions by
-/// recursion, and where it cannot ask how much stack is left, as in a guest, it
-/// overflows. A level takes about 10 KiB (measured, optimised build), so 20 of
-/// them and [`LINKS_MAX`] links fit a stack of 512 KiB together.
+/// Maximum bracket nesting in one policy. Cedar traverses expressions recursively and cannot
+/// check the remaining stack in Wasm, so deep nesting would overflow it. A level takes about
+/// 10 KiB (measured, optimised build), so 20 levels plus [`LINKS_MAX`] operators fit in a
+/// 512 KiB stack.
 pub const DEPTH_MAX: u32 = 20;
 
-/// Most operators that may form a chain (`a && b && c`, `x.y.z`, `if … else if`)
-/// in one policy: a chain is deep for Cedar as brackets are, about 2.7 KiB a
-/// link. The elements of a set do not count.
+/// Maximum number of chained operators (`a && b && c`, `x.y.z`, `if … else if`) in one policy.
+/// Cedar also recurses on chains, using about 2.7 KiB of stack per operator. Set elements do
+/// not count.
 pub const LINKS_MAX: u32 = 100;
 
-/// What a scan of one file found.
+/// The result of scanning one file.
 #[derive(Debug, Default)]
 pub(crate) struct Outline {
     /// Number of `;` outside strings and comments: the number of policies, if
     /// the text parses.
     pub statements: usize,
-    /// Bounds that the text breaks, at most one for each policy.
+    /// Exceeded limits, at most one per policy.
     pub problems: Vec<Problem>,
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn outline(source: &Source) -> Outline {
     outline
 }
 
-/// What has been read of one policy.
+/// Scanner state for one policy.
 #[derive(Debug, Default)]
 struct Statement {
     depth: u32,
@@ -97,8 +97,7 @@ impl Statement {
             b')' | b'}' | b']' => self.depth = self.depth.saturating_sub(1),
             b'&' | b'|' if self.previous == byte => self.links += 1,
             b'+' | b'-' | b'*' | b'.' | b'!' => self.links += 1,
-            // `if … then … else if …`; that words such as `verify` count too
-            // costs nobody anything.
+            // Counts `if … then … else if …`. Words such as `verify` also match, which is harmless.
             b'f' if self.previous == b'i' => self.links += 1,
             _ => {}
         }

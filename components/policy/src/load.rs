@@ -49,7 +49,7 @@ pub(crate) fn load(
         let read = if !outline.problems.is_empty() {
             Err(outline.problems)
         } else if statements > POLICIES_MAX {
-            // Told once, of the file that crossed the bound.
+            // Report this once, for the file that crossed the limit.
             let crossed = before <= POLICIES_MAX;
             Err(crossed.then(|| too_many(source)).into_iter().collect())
         } else {
@@ -97,7 +97,7 @@ fn too_many(source: &Source) -> Problem {
 
 /// Parses one file and names its policies.
 ///
-/// `stem` begins the ids of policies without an `@id`.
+/// `stem` is the id prefix for policies without an `@id`.
 fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<LocatedPolicy<'a>>, Vec<Problem>> {
     let parsed: PolicySet = source
         .text
@@ -147,7 +147,7 @@ fn name(stem: &str, policy: &Policy) -> Result<String, (String, &'static str)> {
         Some(id) => id.to_owned(),
         None => format!("{stem}#{}", number(policy)),
     };
-    // A permit that was meant as a trial would be enforced, or the reverse.
+    // Reject variants of `@shadow`: a trial policy could be enforced by mistake, or vice versa.
     let is_mistaken = |(key, value): (&str, &str)| {
         key.eq_ignore_ascii_case("shadow") && (key, value) != ("shadow", "")
     };
@@ -182,7 +182,7 @@ fn name(stem: &str, policy: &Policy) -> Result<String, (String, &'static str)> {
     Ok(id)
 }
 
-/// Cedar calls the policies of a text `policy0`, `policy1`, … in their order.
+/// Returns the policy's 1-based position in its file, from Cedar's ids `policy0`, `policy1`, ….
 fn number(policy: &Policy) -> usize {
     let id: &str = policy.id().as_ref();
     let place = id
@@ -191,7 +191,7 @@ fn number(policy: &Policy) -> usize {
     place.map_or(1, |place| place + 1)
 }
 
-/// Takes the policies of one file in, except those whose id is taken.
+/// Adds one file's policies to `policies`, and reports those with a duplicate id.
 fn admit<'a>(
     placed: Vec<LocatedPolicy<'a>>,
     policies: &mut BTreeMap<String, LocatedPolicy<'a>>,
@@ -212,9 +212,8 @@ fn admit<'a>(
     }
 }
 
-/// What the strict validator finds. A warning refuses too when it says that the
-/// policy cannot mean what it seems to: it never applies, or its text deceives.
-/// Strings of mixed scripts pass: they are names in somebody's language.
+/// Runs Cedar's strict validator. Warnings count as errors if the policy can never apply or its
+/// text is visually misleading. Mixed-script strings are allowed, because real names use them.
 fn validate(
     vocabulary: &Vocabulary,
     policies: &BTreeMap<String, LocatedPolicy<'_>>,
@@ -241,7 +240,7 @@ fn validate(
     let mut blamed = HashSet::new();
     for error in found.validation_errors() {
         blamed.insert(error.policy_id());
-        // Cedar's own suggestion compares unlike with unlike.
+        // Cedar's suggestion for an unknown action is unreliable, so list the valid actions.
         let unknown = matches!(error, ValidationError::UnrecognizedActionId(_));
         let hint = unknown.then(|| format!("the actions are {}", vocabulary.names().join(", ")));
         blame(error.policy_id(), error, hint);

@@ -19,7 +19,7 @@ impl PolicySet {
     /// Parses and strictly validates the files.
     ///
     /// # Errors
-    /// Everything that is wrong, in all files, in their order.
+    /// Every problem in every file, in file order.
     pub fn load(sources: &[Source]) -> Result<Self, Vec<Problem>> {
         let vocabulary = Vocabulary::read().map_err(|problem| vec![problem])?;
         let policies = load(&vocabulary, sources)?;
@@ -45,9 +45,8 @@ impl PolicySet {
         &self.ids
     }
 
-    /// One verdict per query, in order. A query that does not fit the schema is
-    /// denied with [`POLICY_ERROR`](crate::POLICY_ERROR) and does not touch the
-    /// others.
+    /// Returns one verdict per query, in order. A query that does not match the schema is denied
+    /// with [`POLICY_ERROR`](crate::POLICY_ERROR) and does not affect the others.
     #[must_use]
     pub fn evaluate(&self, subject: &Subject, queries: &[Query]) -> Vec<Verdict> {
         let mut judge = Evaluator::new(&self.vocabulary, &self.index, subject);

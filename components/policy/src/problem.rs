@@ -50,7 +50,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// A problem of our own finding.
+    /// Creates a problem detected by this crate rather than by Cedar.
     pub(crate) fn new(source: &Source, line: Option<u32>, message: String, hint: &str) -> Self {
         Self {
             source: source.name.clone(),
@@ -61,8 +61,8 @@ impl Problem {
         }
     }
 
-    /// A fault of ours that no file is to blame for. Tests rule it out; it is a
-    /// problem like any other so that loading never panics.
+    /// Creates an internal error that belongs to no file. It should never occur, but is reported as
+    /// a problem so that loading never panics.
     pub(crate) fn unplaced(message: &str) -> Self {
         Self {
             source: String::new(),
@@ -73,7 +73,7 @@ impl Problem {
         }
     }
 
-    /// What Cedar found in `source`, of which `policy` is to blame.
+    /// Converts a Cedar diagnostic about `policy` in `source`.
     pub(crate) fn from_cedar(
         source: &Source,
         policy: Option<&str>,
@@ -81,8 +81,7 @@ impl Problem {
     ) -> Self {
         let first = found.labels().and_then(|mut labels| labels.next());
         let mut message = found.to_string();
-        // Of the labels only those of syntax errors say more than the message:
-        // what was expected there.
+        // Only syntax errors have a label that adds information: the expected tokens.
         if let Some(label) = first.as_ref().and_then(|label| label.label()) {
             message = format!("{message}: {label}");
         }

@@ -5,11 +5,11 @@
 pub enum Kind {
     /// A person.
     User,
-    /// An agent, the mesh's own included.
+    /// An agent, including the built-in agents.
     Agent,
-    /// A gateway, which carries requests of others.
+    /// A gateway, which forwards requests for other principals.
     Gateway,
-    /// A rule of the mesh's operator that acts by itself.
+    /// An operator-defined rule that runs automatically.
     Reflex,
     /// A budget account.
     Account,
@@ -44,18 +44,18 @@ pub struct Attribute {
 /// The principal of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    /// User, agent, gateway or reflex; anything else fits no action.
+    /// User, agent, gateway or reflex. No action accepts another kind as its principal.
     pub kind: Kind,
     /// The name inside the local trust domain, the whole SPIFFE id for a
     /// foreign one.
     pub id: String,
     /// Names of the groups the subject belongs to.
     pub groups: Vec<String>,
-    /// What is known about it, each name at most once.
+    /// The subject's attributes, with unique names.
     pub attributes: Vec<Attribute>,
 }
 
-/// What is asked: one action on one resource.
+/// An authorization query: one action on one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
     /// An action of the schema, for example `invoke`.
@@ -66,28 +66,28 @@ pub struct Query {
     pub resource_id: String,
     /// Names of the groups the resource belongs to; only agents belong to any.
     pub resource_groups: Vec<String>,
-    /// What is known about the resource, each name at most once.
+    /// The resource's attributes, with unique names.
     pub resource_attributes: Vec<Attribute>,
-    /// What is known about this one action, each name at most once.
+    /// The request's Cedar context, with unique names.
     pub context: Vec<Attribute>,
 }
 
 /// The answer to one query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
-    /// Whether the subject may.
+    /// Whether the action is allowed.
     pub allowed: bool,
     /// The deciding policy, [`DEFAULT_DENY`] or [`POLICY_ERROR`].
     pub policy: String,
     /// Indices into `PolicySet::ids` of every policy considered, ascending.
     pub checked: Vec<u32>,
-    /// What went wrong, for the operator's log; empty when all went well.
+    /// Evaluation errors, for the operator's log. Empty on success.
     pub errors: Vec<String>,
 }
 
-/// Stands for the deciding policy when no policy matched.
+/// Reported as the deciding policy when no policy matched.
 pub const DEFAULT_DENY: &str = "default-deny";
 
-/// Stands for the deciding policy when a policy could not be evaluated or the
+/// Reported as the deciding policy when a policy could not be evaluated or the
 /// query does not fit the schema.
 pub const POLICY_ERROR: &str = "policy-error";

@@ -10,18 +10,18 @@ use crate::query::Kind;
 /// The Cedar schema that policies are validated against, as text.
 pub const SCHEMA: &str = include_str!("schema.cedarschema");
 
-/// One action that can be asked for.
+/// An action that a query can name.
 #[derive(Debug)]
 pub(crate) struct Action {
-    /// Its place among all actions, from 0.
+    /// Zero-based index among all actions.
     pub number: usize,
-    /// Its Cedar name.
+    /// The Cedar entity id.
     pub uid: EntityUid,
-    /// A store that holds only this action and knows its groups.
+    /// An entity store with only this action and its group memberships.
     pub entities: Entities,
 }
 
-/// The schema and what is looked up in it for every query.
+/// The schema, with precomputed lookups for its actions and entity types.
 #[derive(Debug)]
 pub(crate) struct Vocabulary {
     /// The schema itself.
@@ -44,8 +44,8 @@ struct Types {
 }
 
 impl Vocabulary {
-    /// Reads [`SCHEMA`]. Fails only if that file is broken, which a test rules
-    /// out; it is a problem like any other so that loading never panics.
+    /// Parses [`SCHEMA`]. Fails only if that file is invalid, which a test rules out. The failure
+    /// is reported as a problem so that loading never panics.
     pub fn read() -> Result<Self, Problem> {
         let broken = |message: String| Problem::unplaced(&format!("schema: {message}"));
         let (schema, _warnings) =
@@ -59,13 +59,12 @@ impl Vocabulary {
         })
     }
 
-    /// The action of this name, unless the schema has none; a group of actions
-    /// cannot be asked for.
+    /// Looks up an action by name. Returns `None` for unknown names and for action groups.
     pub fn action(&self, name: &str) -> Option<&Action> {
         self.actions.get(name)
     }
 
-    /// Every action that can be asked for, in no order.
+    /// Returns all actions except action groups, in arbitrary order.
     pub fn actions(&self) -> impl Iterator<Item = &Action> {
         self.actions.values()
     }

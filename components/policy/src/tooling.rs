@@ -30,10 +30,10 @@ pub fn annotated(sources: &[Source], names: &[String]) -> Vec<Vec<String>> {
     names.iter().map(ids).collect()
 }
 
-/// The text in the standard layout, with its comments.
+/// Formats policy text in Cedar's standard layout, keeping comments.
 ///
 /// # Errors
-/// When it cannot be parsed, or is beyond the limits.
+/// If the text cannot be parsed or exceeds the size or nesting limits.
 pub fn format(text: String) -> Result<String, String> {
     let source = Source {
         name: String::new(),

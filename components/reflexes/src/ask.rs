@@ -7,11 +7,11 @@ pub use crate::bindings::kgents::reflex::react::{
     Action, Cause, Entry, Fault, Moment, Pheromone, Reaction, Stimulus, Value,
 };
 
-/// What is asked of a reflex.
+/// The request body: the inputs of one reflex run.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Ask {
-    /// What happened.
+    /// The triggering event.
     pub stimulus: Stimulus,
-    /// What it remembers.
+    /// The reflex's memory from earlier runs.
     pub memory: Vec<Entry>,
 }

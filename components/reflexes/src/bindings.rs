@@ -1,5 +1,5 @@
-//! Generated from `wit/reflex`: the records, and one import that stands for all reflexes
-//! of the application.
+//! Bindings generated from `wit/reflex`: the record types, and one import through which all of
+//! the application's reflexes are called.
 #![allow(
     missing_docs,
     reason = "generated from the WIT, which documents every item"

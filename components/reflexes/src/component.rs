@@ -15,16 +15,16 @@ use crate::ask::{Entry, Fault, Reaction, Stimulus};
 use crate::bindings::kgents::reflex::react;
 use crate::handle::{List, Reflexes, handle, has_body};
 
-/// Variable of the environment with the list of the reflexes, in the order of the imports.
+/// Environment variable with the reflex manifests as JSON, in import order.
 const LIST: &str = "REFLEXES";
 
-/// What is read of a body at once, in bytes.
+/// Chunk size for reading a request body, in bytes.
 const PIECE_BYTES: u64 = 64 * 1024;
 
-/// Place of the reflex that is called.
+/// Index of the reflex being called.
 static CALLED: AtomicU32 = AtomicU32::new(0);
 
-/// Place of the reflex that `react` is for; asked for in the middle of that call.
+/// Returns the index of the reflex to dispatch to. Invoked during the `react` call.
 #[unsafe(no_mangle)]
 extern "C" fn called() -> u32 {
     CALLED.load(Relaxed)
@@ -58,7 +58,7 @@ impl wasip2::exports::http::incoming_handler::Guest for Handler {
     }
 }
 
-/// Reads a body as far as it is taken.
+/// Reads the request body, and fails once it exceeds the size limit.
 fn read(request: &IncomingRequest, bytes: &mut Vec<u8>) -> Result<(), Body<'static>> {
     let body = request.consume().map_err(|()| Body::Broken)?;
     let stream = body.stream().map_err(|()| Body::Broken)?;
@@ -74,9 +74,9 @@ fn read(request: &IncomingRequest, bytes: &mut Vec<u8>) -> Result<(), Body<'stat
     }
 }
 
-/// Sends an answer. Spin writes a head at once and never sets TCP_NODELAY, so a body that
-/// comes after it waits 40 ms for the caller's acknowledgement: as much of the body as the
-/// host takes is written first, which is all of it where a reflex is sane.
+/// Sends the response. Spin writes the headers immediately and never sets TCP_NODELAY, so a body
+/// written later waits 40 ms for the caller's delayed ACK. To avoid that, this first buffers as
+/// much of the body as the host accepts, which is normally all of it.
 fn send(answer: &Answer, out: ResponseOutparam) {
     let mut headers = vec![
         ("content-type".to_owned(), b"application/json".to_vec()),
@@ -90,7 +90,7 @@ fn send(answer: &Answer, out: ResponseOutparam) {
     }
     let response =
         OutgoingResponse::new(Fields::from_list(&headers).unwrap_or_else(|_| Fields::new()));
-    // Every status of ours is one.
+    // This fails only for an invalid status code, which the handler never produces.
     let _ = response.set_status_code(answer.status);
     let Ok(body) = response.body() else { return };
     let Ok(stream) = body.write() else { return };
@@ -115,7 +115,7 @@ fn send(answer: &Answer, out: ResponseOutparam) {
     let _ = OutgoingBody::finish(body, None);
 }
 
-/// The reflexes that Spin's composer put behind the imports.
+/// The reflexes that Spin linked to this component's imports.
 struct Composed;
 
 impl Reflexes for Composed {

@@ -5,39 +5,39 @@ use serde::Deserialize;
 
 use crate::ask::{Ask, Entry, Fault, Reaction, Stimulus};
 
-/// Where the list of reflexes is; each is below it, under its name.
+/// Path of the reflex list. Each reflex is at `/reflexes/NAME`.
 const PATH: &str = "/reflexes";
-/// What a path is told that leads to nothing.
+/// The error for an unknown path.
 const NOWHERE: Refusal = Refusal::Path { list: PATH };
 
 /// The reflexes of the application.
 pub trait Reflexes {
-    /// Which there are.
+    /// Returns the list of reflexes.
     fn list(&self) -> &List;
 
-    /// Lets the one of this place in the list react.
+    /// Runs the reflex at index `place` in the list.
     ///
     /// # Errors
-    /// When its rule has no value for this.
+    /// If the rule fails to evaluate for this input.
     fn react(&self, place: usize, stimulus: &Stimulus, memory: &[Entry])
     -> Result<Reaction, Fault>;
 }
 
-/// What the reflexes say of themselves, as JSON, and their names from it.
+/// The reflex manifests as JSON text, and the names parsed from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct List {
     text: String,
     names: Vec<String>,
 }
 
-/// What of a manifest is read here.
+/// The only manifest field that routing needs.
 #[derive(Deserialize)]
 struct Named {
     name: String,
 }
 
 impl List {
-    /// Reads a JSON list of manifests; what is none is an empty one.
+    /// Parses a JSON array of manifests. Invalid input gives an empty list.
     #[must_use]
     pub fn read(text: String) -> Self {
         match serde_json::from_str::<Vec<Named>>(&text) {
@@ -53,7 +53,7 @@ impl List {
     }
 }
 
-/// Whether the answer depends on the body; else it need not be read.
+/// Whether the request body must be read to produce the response.
 #[must_use]
 pub fn has_body(method: &str, target: &str) -> bool {
     method == "POST" && !matches!(name(target), Ok(None) | Err(_))
@@ -95,7 +95,7 @@ fn answer(
     to_json(&reflexes.react(place, &stimulus, &memory)).map_err(Refusal::Unwritable)
 }
 
-/// The reflex that is asked; `None` for their list.
+/// Extracts the reflex name from the path. Returns `None` for the path of the list.
 fn name(target: &str) -> Result<Option<&str>, Refusal> {
     let (path, query) = match target.split_once('?') {
         Some((path, query)) => (path, query),
@@ -121,7 +121,7 @@ mod tests {
 
     const LISTED: &str = r#"[{"name": "first", "cost": 1}, {"name": "second"}]"#;
 
-    /// Two reflexes: the first fires and gives its memory back, the second cannot.
+    /// Two fake reflexes: the first fires and returns its memory, and the second faults.
     struct Two(List);
 
     impl Reflexes for Two {
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_answered_says_why() {
+    fn invalid_requests_get_a_status_and_a_reason() {
         let null = &Value::Null;
         for (method, target, status, reason) in [
             ("POST", "/reflexes/third", 404, "METHOD_NOT_FOUND"),

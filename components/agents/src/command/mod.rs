@@ -1,8 +1,8 @@
 //! Parses the commands that move tokens: allocate and settle.
 //!
-//! A command is read slot by slot (verb, amount, account, politeness) and is
-//! only carried out when no word is left over: "do not", "up to", "unless",
-//! "and 3000 to research" have no slot, so they can never be overlooked.
+//! A command is parsed into slots (verb, amount, account, polite phrases) and is accepted only
+//! if no word is left over. Qualifiers such as "do not", "up to", "unless" and "and 3000 to
+//! research" fit no slot, so they cause a rejection instead of being ignored.
 
 mod slot;
 
@@ -13,50 +13,48 @@ use crate::operation::{Amount, Operation, Unclear};
 use crate::token::Token;
 use crate::usage::unclear_to_budget_agent;
 
-/// Words of a refusal's reason: enough to find the place.
+/// Maximum number of leftover words quoted in an error message.
 const LEFTOVERS_SHOWN_MAX: usize = 5;
 
-/// What an order does with the tokens.
+/// The action that a command requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verb {
     Allocate,
     Settle,
 }
 
-/// An account as the order names it.
+/// An account name as written in the command.
 pub(crate) struct Named {
     pub(crate) words: String,
-    /// A single word, or ended by "team" or quotation marks: nothing in it can
-    /// be something else.
+    /// Whether the name is unambiguous: a single word, quoted, or followed by a word like "team".
     pub(crate) is_closed: bool,
     pub(crate) preposition: Option<String>,
 }
 
-/// What was read so far.
+/// The slots filled so far.
 #[derive(Default)]
 pub(crate) struct Command {
     pub(crate) verb: Option<Verb>,
     pub(crate) amounts: Vec<Reading>,
     pub(crate) names: Vec<Named>,
     pub(crate) leftovers: Vec<String>,
-    /// "used", "spent": only a settlement says so.
+    /// Whether the text has a word like "used" or "spent", which is valid only in a settlement.
     pub(crate) is_used: bool,
-    /// "can you …": a question mark then is politeness.
+    /// Whether the text has a polite request like "can you …", which allows a question mark.
     pub(crate) is_requested: bool,
     pub(crate) is_question: bool,
 }
 
-/// Read `tokens` as an order; `None` if there is no order in them.
+/// Parses `tokens` as a command. Returns `None` if they contain no command.
 ///
 /// # Errors
-/// [`Unclear`] when it is an order but not a complete, single and
-/// unconditional one.
+/// [`Unclear`] if the command is incomplete or conditional, or if there is more than one.
 pub fn read(tokens: &[Token]) -> Option<Result<Operation, Unclear>> {
     mood::is_order(tokens).then(|| slot::fill(tokens).operation())
 }
 
 impl Command {
-    /// The operation, if the order is whole.
+    /// Validates the slots and converts them to an operation.
     fn operation(self) -> Result<Operation, Unclear> {
         let tokens = self.tokens()?;
         let Some(verb) = self.verb else {
@@ -114,7 +112,7 @@ impl Command {
         })
     }
 
-    /// The one amount.
+    /// Returns the amount. The command must have exactly one, a positive integer.
     fn tokens(&self) -> Result<u64, Unclear> {
         let message = match self.amounts.as_slice() {
             [] => "how many tokens? Say a number, for example 2000",
@@ -135,7 +133,8 @@ impl Command {
         Err(unclear_to_budget_agent(message))
     }
 
-    /// Allocations come from the free pool, not from another account.
+    /// Checks each account's preposition. Allocations come from the free pool, never "from" an
+    /// account.
     fn check_source(&self, verb: Verb) -> Result<(), Unclear> {
         let allowed: &[&str] = match verb {
             Verb::Allocate => &["to", "for", "into", "in", "on", "towards"],
@@ -172,7 +171,7 @@ impl Command {
         }
     }
 
-    /// The one account.
+    /// Returns the account. The command must name exactly one.
     fn account(&self) -> Result<String, Unclear> {
         let Some((first, others)) = self.names.split_first() else {
             return Err(unclear_to_budget_agent(

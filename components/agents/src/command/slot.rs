@@ -8,10 +8,10 @@ use crate::lexicon::{
 use crate::number;
 use crate::token::Token;
 
-/// Words of an account's name; also what keeps reading linear.
+/// Maximum number of words in an account name. The limit also keeps parsing linear.
 const NAME_WORDS_MAX: usize = 5;
 
-/// Put every word of `tokens` into its slot.
+/// Assigns every word of `tokens` to a slot.
 pub(crate) fn fill(tokens: &[Token]) -> Command {
     let mut reader = Reader {
         tokens,
@@ -35,7 +35,7 @@ impl Reader<'_> {
         self.tokens.get(self.at + ahead)
     }
 
-    // One copy keeps the guest small, see `Token::is_one_of`.
+    // Not inlined, to keep the Wasm binary small.
     #[inline(never)]
     fn peek_is(&self, ahead: usize, words: &[&str]) -> bool {
         self.peek(ahead).is_some_and(|token| token.is_one_of(words))
@@ -48,7 +48,7 @@ impl Reader<'_> {
             .is_some_and(|token| token.is_one_of(words))
     }
 
-    /// Read one slot; whatever fits none is left over.
+    /// Parses one slot, or records the next token as left over if no slot matches.
     fn step(&mut self) {
         let taken = self
             .mark()
@@ -75,10 +75,11 @@ impl Reader<'_> {
         }
     }
 
-    /// `[an] [extra] 2000 [more] [tokens]`
+    /// Parses `[an] [extra] 2000 [more] [tokens]`.
     fn amount(&mut self) -> Option<usize> {
         let mut taken = 0;
-        // "a thousand" is a number, "the 300" and "a total of 300" lead to one.
+        // In "a thousand" the article is part of the number; in "the 300" and "a total of 300" it
+        // is not.
         if number::read(self.tokens.get(self.at..)?).is_none() {
             taken += usize::from(self.peek_is(0, &DETERMINER));
             taken += usize::from(self.peek_is(taken, &MORE));
@@ -96,7 +97,7 @@ impl Reader<'_> {
         Some(taken)
     }
 
-    /// "could you", "I would like to", "can I have", "go ahead and".
+    /// Parses a polite phrase: "could you", "I would like to", "can I have", "go ahead and".
     fn request(&mut self) -> Option<usize> {
         if self.peek_is(0, &["can", "could", "would", "will"]) && self.peek_is(1, &["you"]) {
             self.order.is_requested = true;
@@ -153,7 +154,7 @@ impl Reader<'_> {
         Some(taken)
     }
 
-    /// An account after a preposition, after the verb, or before "used".
+    /// Parses an account name after a preposition, after the verb, or before "used".
     fn account(&mut self) -> Option<usize> {
         if self.peek_is(
             0,
@@ -202,7 +203,7 @@ impl Reader<'_> {
         Some(taken + length)
     }
 
-    /// `the budget of` in front of a name.
+    /// Returns the length in tokens of a `the budget of` prefix, or 0.
     fn budget_of(&self, from: usize) -> usize {
         let determiner = usize::from(self.peek_is(from, &DETERMINER));
         let is_one = self.peek_is(from + determiner, &BUDGET)
@@ -210,7 +211,7 @@ impl Reader<'_> {
         if is_one { determiner + 2 } else { 0 }
     }
 
-    /// `[the] [team] data science [team] ['s] [budget]`, and its length.
+    /// Parses `[the] [team] data science [team] ['s] [budget]`. Also returns its length in tokens.
     fn named(&self, from: usize) -> Option<(Named, usize)> {
         let mut at = from + usize::from(self.peek_is(from, &DETERMINER));
         if let Some(Token::Quoted(text)) = self.peek(at) {
@@ -261,7 +262,7 @@ impl Reader<'_> {
                 .is_some_and(|rest| number::read(rest).is_none())
     }
 
-    /// An account called `a`, which is a determiner everywhere else.
+    /// Parses the account name `a`, which is a determiner in any other position.
     fn letter(&self, from: usize) -> Option<(Named, usize)> {
         let is_last = !matches!(self.peek(from + 1), Some(Token::Word(word)) if word != "and" && word != "please");
         (self.peek_is(from, &["a"]) && is_last).then(|| {
@@ -276,7 +277,7 @@ impl Reader<'_> {
         })
     }
 
-    /// `team 's budget` after a name.
+    /// Returns the length in tokens of a name's suffix, such as `team 's budget`.
     fn name_tail(&self, from: usize) -> usize {
         let mut at = from + usize::from(self.peek_is(from, &TEAM));
         at += usize::from(self.peek(at) == Some(&Token::Possessive));
@@ -285,7 +286,7 @@ impl Reader<'_> {
         at - from
     }
 
-    /// What links the slots. Each is allowed only where it changes nothing.
+    /// Skips a connecting word, but only in a position where it cannot change the meaning.
     fn small_word(&mut self) -> Option<usize> {
         let word = self.peek(0)?.word()?;
         let is_linked = match word {
@@ -315,7 +316,7 @@ impl Reader<'_> {
         is_linked.then_some(1)
     }
 
-    /// "with 2000", "by another 2000", "for the 300"
+    /// Whether an amount follows, as in "with 2000", "by another 2000" or "for the 300".
     fn leads_to_amount(&self) -> bool {
         let is_small = |token: &Token| token.is_one_of(&DETERMINER) || token.is_one_of(&MORE);
         (1..=3).any(|ahead| {
@@ -325,7 +326,7 @@ impl Reader<'_> {
         })
     }
 
-    /// "from the free pool": where allocations come from anyway.
+    /// Skips "from the free pool", which is the only source of allocations.
     fn pool(&self) -> Option<usize> {
         if !self.peek_is(0, &["from"]) || self.order.verb == Some(Verb::Settle) {
             return None;
@@ -340,7 +341,7 @@ impl Reader<'_> {
         self.peek_is(1 + determiner, &["mesh"]).then_some(at)
     }
 
-    /// "… and [please] settle it"
+    /// Whether the text continues like "… and please settle it".
     fn tail_follows(&self) -> bool {
         let fillers = self
             .tokens

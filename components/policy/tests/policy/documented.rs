@@ -1,10 +1,10 @@
-//! The policies of the documentation load, and say what it says of them.
+//! Checks that the policies in the documentation load and behave as documented.
 
 use super::*;
 
 const DOCUMENTATION: &str = include_str!("../../../../docs/policies.md");
 
-/// The Cedar blocks of the documentation, in its order.
+/// Returns the documentation's Cedar blocks, in order.
 fn blocks() -> Vec<&'static str> {
     let parts = DOCUMENTATION.split("```cedar\n").skip(1);
     parts
@@ -12,7 +12,7 @@ fn blocks() -> Vec<&'static str> {
         .collect()
 }
 
-/// The block that holds the policy `id`, loaded, with the operator's beside it.
+/// Loads the block that contains the policy `id`, together with the operator policy.
 fn with(id: &str) -> PolicySet {
     let wanted = format!("@id(\"{id}\")");
     let mut texts = blocks().into_iter();
@@ -56,7 +56,7 @@ fn every_policy_of_the_documentation_loads() {
 }
 
 #[test]
-fn the_documented_policies_say_what_is_said_of_them() {
+fn the_documented_policies_behave_as_documented() {
     let ada = subject(Kind::User, "ada", &["everyone"]);
     let eve = subject(Kind::User, "eve", &["everyone"]);
     let nobody = subject(Kind::User, "anonymous", &[]);

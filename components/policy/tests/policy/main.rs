@@ -1,4 +1,4 @@
-//! The policy decider from outside: texts in, verdicts and problems out.
+//! Black-box tests of the policy decider: policy text in, verdicts and problems out.
 
 #![expect(
     clippy::unwrap_used,

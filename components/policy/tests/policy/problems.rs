@@ -1,4 +1,4 @@
-//! Policies that are refused, and what is said about them.
+//! Tests of invalid policies and their diagnostics.
 
 use super::*;
 use kgents_policy::{DEPTH_MAX, FILE_BYTES_MAX, ID_BYTES_MAX, LINKS_MAX, POLICIES_MAX};
@@ -22,7 +22,7 @@ fn check(text: &str, line: Option<u32>, says: &str, policy: Option<&str>) {
 }
 
 #[test]
-fn broken_syntax_is_told_with_its_line() {
+fn syntax_errors_report_their_line() {
     for (text, line, says) in [
         ("permit(principal, action, resource)", 1, "`;`"),
         ("\n\npermit(principal, action resource);", 3, "resource"),
@@ -50,7 +50,7 @@ fn broken_syntax_is_told_with_its_line() {
 }
 
 #[test]
-fn what_the_schema_does_not_know_is_told_with_a_hint() {
+fn names_missing_from_the_schema_are_reported_with_a_hint() {
     for (text, line, says) in [
         (
             "@id(\"x\")\npermit(principal, action == Action::\"invok\", resource);",
@@ -83,7 +83,7 @@ fn what_the_schema_does_not_know_is_told_with_a_hint() {
 }
 
 #[test]
-fn an_optional_attribute_must_be_asked_for_first() {
+fn an_optional_attribute_needs_a_has_check() {
     let read =
         "@id(\"x\") forbid(principal, action == Action::\"invoke\", resource)\nwhen { CONDITION };";
     let unguarded = read.replace("CONDITION", "resource.labels.contains(\"a=b\")");
@@ -157,7 +157,7 @@ fn a_policy_that_can_never_apply_is_refused() {
 }
 
 #[test]
-fn text_that_deceives_the_eye_is_refused_and_names_in_any_language_pass() {
+fn bidi_characters_are_rejected_and_mixed_scripts_are_allowed() {
     let with = |value: &str| {
         format!(
             "@id(\"x\") forbid(principal, action == Action::\"invoke\", resource)\nwhen {{ resource has name && resource.name == \"{value}\" }};"
@@ -174,7 +174,7 @@ fn templates_are_refused() {
 }
 
 #[test]
-fn ids_must_be_unique_short_visible_and_not_ours() {
+fn ids_must_be_unique_short_printable_and_not_reserved() {
     let with = |id: &str| format!("\n@id(\"{id}\") permit(principal, action, resource);");
     check(&with(""), Some(2), "empty", None);
     check(
@@ -206,7 +206,7 @@ fn ids_must_be_unique_short_visible_and_not_ours() {
     assert_eq!(problems[0].source, "b.cedar");
     assert!(problems[0].message.contains("a.cedar:1"), "{problems:?}");
     let unnamed = "permit(principal, action, resource);";
-    // Files of one name in different folders get ids with their folder.
+    // Files with the same name in different folders get ids that include the folder.
     let named = r#"@id("b/x#1") permit(principal, action, resource);"#;
     let problems = refused(&[
         ("a/x.cedar", unnamed),
@@ -218,7 +218,7 @@ fn ids_must_be_unique_short_visible_and_not_ours() {
 }
 
 #[test]
-fn the_problems_of_all_files_are_told_together_in_the_order_of_the_files() {
+fn all_problems_are_reported_together_in_file_order() {
     let problems = refused(&[
         ("z.cedar", "permit(principal, action, resource)"),
         ("good.cedar", OPERATOR),
@@ -251,7 +251,7 @@ fn the_problems_of_all_files_are_told_together_in_the_order_of_the_files() {
 }
 
 #[test]
-fn a_file_that_is_too_large_is_refused_unread() {
+fn an_oversized_file_is_rejected_before_parsing() {
     let large = format!("{OPERATOR}//{}", "x".repeat(FILE_BYTES_MAX));
     check(&large, None, "split the file", None);
     let fits = format!(
@@ -279,8 +279,7 @@ fn too_many_policies_are_refused_once_and_the_rest_is_still_checked() {
     assert!(problems.iter().any(|problem| problem.source == "a.cedar"));
 }
 
-/// Conditions of `links` chained operators, and of `depth` brackets including
-/// those around the condition.
+/// Builds conditions with `links` chained operators.
 fn chains(links: usize) -> Vec<String> {
     vec![
         vec!["context.tokens"; links / 2 + 1].join(" + ") + " > 0",
@@ -342,9 +341,9 @@ fn strings_comments_and_long_sets_are_not_deep() {
 }
 
 #[test]
-fn the_deepest_conditions_that_are_admitted_are_really_validated() {
-    // The condition stands in braces of its own, and one more level would be
-    // refused; the attribute does not exist, which only the validator can tell.
+fn the_deepest_allowed_conditions_reach_the_validator() {
+    // The `when` braces count as one level, so this is the maximum depth. Only the validator can
+    // detect the missing attribute, so that error proves it ran.
     let (depth, links) = (DEPTH_MAX as usize - 1, LINKS_MAX as usize);
     let checks = move || {
         let open = "(true && ".repeat(depth);
@@ -358,7 +357,7 @@ fn the_deepest_conditions_that_are_admitted_are_really_validated() {
             "{problems:?}"
         );
     };
-    // Frames of an unoptimised build are many times as large.
+    // Stack frames are much larger in an unoptimised build.
     let thread = std::thread::Builder::new()
         .stack_size(16 << 20)
         .spawn(checks);

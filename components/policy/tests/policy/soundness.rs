@@ -152,7 +152,7 @@ fn entity(uid: EntityUid, groups: &[String], attributes: &[Attribute]) -> Entity
 static ORACLE_SCHEMA: LazyLock<Schema> =
     LazyLock::new(|| Schema::from_cedarschema_str(SCHEMA).unwrap().0);
 
-/// Without those that can never apply, which do not load.
+/// Removes the policies that can never apply, because loading rejects them.
 fn applicable(policies: Vec<String>) -> Vec<String> {
     let named = policies.iter().enumerate();
     let text: String = named
@@ -172,8 +172,8 @@ fn applicable(policies: Vec<String>) -> Vec<String> {
         .collect()
 }
 
-/// Allowed, deciding policy and ids of matching or erring policies, by Cedar
-/// alone over the whole set.
+/// Evaluates the full set with plain Cedar. Returns the decision, the deciding policy and the
+/// ids of the policies that Cedar gives as reasons.
 fn oracle(policies: &[String], subject: &Subject, query: &Query) -> (bool, String, Vec<String>) {
     let schema = &*ORACLE_SCHEMA;
     let mut set = cedar_policy::PolicySet::new();

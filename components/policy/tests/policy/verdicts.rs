@@ -1,4 +1,4 @@
-//! Who may what, under policies as people write them.
+//! Tests of authorization decisions under realistic policies.
 
 use super::*;
 use kgents_policy::{DEFAULT_DENY, POLICY_ERROR, SCHEMA};
@@ -88,7 +88,7 @@ fn the_empty_set_loads_and_denies_everyone() {
 }
 
 #[test]
-fn the_operator_may_do_everything_that_no_forbid_forbids() {
+fn the_operator_is_allowed_everything_that_is_not_forbidden() {
     let (set, ada) = (everything(), subject(Kind::User, "ada", &["everyone"]));
     for (action, kind, id) in [
         ("list", Kind::Agent, "unheard-of"),
@@ -114,7 +114,7 @@ fn the_operator_may_do_everything_that_no_forbid_forbids() {
 }
 
 #[test]
-fn an_allowed_agent_serves_everyone_identified_and_nobody_else() {
+fn an_agent_open_to_everyone_allows_only_identified_callers() {
     let set = everything();
     let bob = subject(Kind::User, "bob", &["everyone"]);
     let agent = subject(Kind::Agent, "planner", &["everyone"]);
@@ -208,7 +208,7 @@ fn conditions_on_the_context_decide() {
 }
 
 #[test]
-fn gateways_carry_requests_and_do_nothing_else() {
+fn gateways_may_only_forward_requests() {
     let set = everything();
     let gateway = subject(Kind::Gateway, "front", &["everyone"]);
     check(
@@ -244,7 +244,7 @@ fn gateways_carry_requests_and_do_nothing_else() {
 }
 
 #[test]
-fn who_asks_about_itself_is_one_entity_with_what_both_sides_say() {
+fn a_principal_that_is_also_the_resource_is_merged_into_one_entity() {
     let rules = r#"
         @id("self") permit(principal is Agent, action in Action::"manage", resource) when { principal == resource };
         @id("mine") permit(principal, action == Action::"list", resource in Group::"team")
@@ -275,7 +275,7 @@ fn who_asks_about_itself_is_one_entity_with_what_both_sides_say() {
 }
 
 #[test]
-fn the_meshs_own_agents_are_judged_twice_and_both_must_allow() {
+fn built_in_agents_need_permission_for_both_the_call_and_the_operation() {
     let rules = r#"
         @id("talk") permit(principal in Group::"everyone", action in Action::"use", resource == Agent::"b-gent");
         @id("read") permit(principal in Group::"everyone", action == Action::"balance", resource is Account);
@@ -297,7 +297,7 @@ fn the_meshs_own_agents_are_judged_twice_and_both_must_allow() {
 }
 
 #[test]
-fn a_policy_that_errs_denies_even_where_another_permits() {
+fn an_evaluation_error_denies_even_if_another_policy_permits() {
     let overflow = r#"
         @id("overflow") EFFECT(principal, action == Action::"allocate", resource)
         when { context.tokens * 4 > 10 };
@@ -391,7 +391,7 @@ fn a_subject_that_does_not_fit_the_schema_is_denied() {
 }
 
 #[test]
-fn a_misfit_in_a_batch_leaves_the_other_verdicts_alone() {
+fn a_schema_mismatch_does_not_affect_other_queries_in_the_batch() {
     let set = everything();
     let bob = subject(Kind::User, "bob", &["everyone"]);
     let asked = [
@@ -445,7 +445,7 @@ fn ids_are_sorted_and_unnamed_policies_count_from_one_in_their_file() {
 }
 
 #[test]
-fn who_may_ask_and_use_agents_may_not_therefore_teach() {
+fn permission_to_ask_and_use_agents_does_not_imply_teach() {
     let text = "@id(\"work\") permit(principal, action in [Action::\"ask\", Action::\"use\", Action::\"manage\"], resource);\n@id(\"teachers\") permit(principal == User::\"tia\", action == Action::\"teach\", resource);";
     let set = load(&[("mine.cedar", text)]);
     let teach = || query("teach", Kind::Mesh, "mesh.local");
@@ -467,7 +467,7 @@ fn who_may_ask_and_use_agents_may_not_therefore_teach() {
 }
 
 #[test]
-fn groups_of_actions_mean_their_members() {
+fn action_groups_cover_their_members() {
     for (group, kind, members) in [
         (
             "use",
@@ -504,7 +504,7 @@ fn groups_of_actions_mean_their_members() {
 }
 
 #[test]
-fn a_reflex_may_only_what_is_said_of_reflexes() {
+fn a_reflex_is_not_covered_by_permits_for_everyone() {
     let everyone = "@id(\"e\") permit(principal in Group::\"everyone\", action, resource);";
     let set = load(&[
         ("everyone.cedar", everyone),
@@ -521,7 +521,7 @@ fn a_reflex_may_only_what_is_said_of_reflexes() {
         check(&set, &reflex("other"), books(), false, DEFAULT_DENY);
         let music = query(action, Kind::Agent, "music");
         check(&set, &reflex("back-off"), music, false, DEFAULT_DENY);
-        // Holding others back is for reflexes, whatever a user may.
+        // Only reflexes can perform `govern` actions, regardless of a user's permits.
         let ada = subject(Kind::User, "ada", &["everyone"]);
         check(&set, &ada, books(), false, POLICY_ERROR);
     }
@@ -530,7 +530,7 @@ fn a_reflex_may_only_what_is_said_of_reflexes() {
 }
 
 #[test]
-fn a_reflex_may_be_let_do_what_it_asks_the_meshs_own_agents_for() {
+fn a_reflex_can_be_permitted_built_in_agent_operations() {
     let rule = "@id(\"r\") permit(principal == Reflex::\"r\", action, resource);";
     let set = load(&[("r.cedar", rule)]);
     let reflex = subject(Kind::Reflex, "r", &[]);
@@ -546,7 +546,7 @@ fn a_reflex_may_be_let_do_what_it_asks_the_meshs_own_agents_for() {
 }
 
 #[test]
-fn the_schema_is_told_as_text() {
+fn the_exported_schema_parses_without_warnings() {
     assert!(SCHEMA.contains("action \"read-task\""));
     let (schema, warnings) = cedar_policy::Schema::from_cedarschema_str(SCHEMA).unwrap();
     assert!(schema.principals().count() > 0);

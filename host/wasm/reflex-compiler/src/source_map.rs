@@ -4,7 +4,7 @@
 
 use kgents_config_yaml::Node;
 
-/// A place in a file, both 1-based, in characters.
+/// A position in a file, 1-based and counted in characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Location {
     /// Line.
@@ -13,17 +13,17 @@ pub struct Location {
     pub column: u64,
 }
 
-/// Where the characters of one text of a file stand.
+/// The file positions of the characters in one YAML scalar.
 #[derive(Debug)]
 pub struct SourceMap {
-    /// Byte in the text and place in the file of everything that is no white space.
+    /// Byte offset in the decoded text and file position of each non-whitespace character.
     known: Vec<(usize, Location)>,
     /// Where the text begins in the file.
     start: Location,
 }
 
 impl SourceMap {
-    /// Looks up `text`, which `node` of `file` holds.
+    /// Builds the map for `text`, the decoded value of `node` in `file`.
     pub fn new(file: &str, node: &Node, text: &str) -> Self {
         let start = Location {
             line: node.line.max(1),
@@ -47,8 +47,8 @@ impl SourceMap {
         Self { known, start }
     }
 
-    /// The place of the byte `at`, and how many characters from there on to `end` stand
-    /// on the same line; at least one.
+    /// Returns the position of byte `at`, and the width in characters of the part of `at..end`
+    /// that is on that line. The width is at least 1.
     pub fn find(&self, at: usize, end: usize) -> (Location, u64) {
         let first = self.known.partition_point(|(byte, _)| *byte < at);
         let past = self
@@ -67,7 +67,7 @@ impl SourceMap {
     }
 }
 
-/// The characters of a scalar as its file writes it, with escapes read.
+/// Iterates over a scalar's source characters, decoding escapes.
 struct SourceChars<'a> {
     rest: std::iter::Peekable<std::str::Chars<'a>>,
     next: Location,
@@ -98,14 +98,14 @@ impl<'a> SourceChars<'a> {
         };
         match written.rest.peek() {
             Some('"' | '\'') => written.quote = written.step().map(|(quote, _)| quote),
-            // What follows on the line of a block's mark is about the block.
+            // Skip the header line of a block scalar.
             Some('|' | '>') => while written.step().is_some_and(|(c, _)| c != '\n') {},
             _ => {}
         }
         written
     }
 
-    /// The next character as it stands in the file.
+    /// Returns the next raw character and its position.
     fn step(&mut self) -> Option<(char, Location)> {
         let place = self.next;
         let letter = self.rest.next()?;
@@ -118,7 +118,7 @@ impl<'a> SourceChars<'a> {
         Some((letter, place))
     }
 
-    /// What a backslash in double quotes stands for.
+    /// Decodes a backslash escape in a double-quoted scalar.
     fn escape(&mut self) -> Option<char> {
         let (letter, _) = self.step()?;
         let count = match letter {
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Where `wanted` stands that `key` of `file` holds.
+    /// Asserts the line, column and width of `wanted` within the value of key `a`.
     fn check(file: &str, wanted: &str, expected: (u64, u64, u64)) {
         let document = Node::parse(file).unwrap();
         let node = document.get("a").unwrap();
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_a_text_is_found_in_its_file() {
+    fn substrings_map_to_their_file_position() {
         for (file, expected) in [
             ("a: x && why\n", (1, 9, 3)),
             ("a: 'it''s why'\n", (1, 11, 3)),
@@ -187,12 +187,12 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_elsewhere_is_told_by_where_it_is_used() {
+    fn an_alias_maps_to_where_it_is_used() {
         check("b: &b x why\na: *b\n", "why", (2, 4, 1));
     }
 
     #[test]
-    fn a_part_over_lines_is_as_wide_as_its_first() {
+    fn a_multi_line_span_has_the_width_of_its_first_line() {
         check("a: >-\n  x why\n  and b\n", "why and", (2, 5, 3));
     }
 

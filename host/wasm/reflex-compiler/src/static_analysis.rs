@@ -45,8 +45,8 @@ fn waits(of: &Expr) -> Option<(usize, i64)> {
     }
 }
 
-/// Whether it is `!has(memory.NAME)` or `now < memory.NAME` of the one at this place, or both
-/// with `||` between them: false while that is there and not to come.
+/// Whether the expression is `!has(memory.NAME)`, `now < memory.NAME` or an `||` of those, for the
+/// cell at index `place`. It is then false while the cell is set and not in the future.
 fn is_absent_or_to_come(of: &Expr, place: usize) -> bool {
     match &of.kind {
         Kind::Or(left, right) => {
@@ -63,7 +63,7 @@ fn is_absent_or_to_come(of: &Expr, place: usize) -> bool {
     }
 }
 
-/// The place of NAME in `now - memory.NAME`.
+/// Returns the cell index of NAME in `now - memory.NAME`.
 fn since(of: &Expr) -> Option<usize> {
     match &of.kind {
         Kind::Call(Function::Subtract, operands) => match &operands[..] {
@@ -85,7 +85,7 @@ fn nanoseconds(span: &Expr) -> Option<i64> {
     seconds.checked_add(i64::from(rest))
 }
 
-/// Whether a rule looks at what a caller wrote: a request's text or headers.
+/// Whether a rule reads a request's text or headers.
 pub fn reads_words(program: &Program) -> bool {
     let values = program.then.iter().flat_map(|step| step.action.values());
     values.chain([&program.when]).any(words)
@@ -96,7 +96,7 @@ fn words(of: &Expr) -> bool {
         Kind::Field(on, field) | Kind::HasField(on, field) if on.kind == Kind::Request => {
             matches!(field, Field::RequestText | Field::RequestHeaders)
         }
-        // The request as a whole, for example compared.
+        // The entire request is used, for example in a comparison.
         Kind::Request => true,
         _ => of.parts().into_iter().any(words),
     }
@@ -138,9 +138,9 @@ fn either(a: Least, b: Least) -> Least {
     }
 }
 
-/// Different pheromones, chosen among those that are sensed.
+/// A subset of the sensed pheromones, without duplicates.
 struct Selection {
-    /// Each is at least so strong.
+    /// Lower bound on the intensity of each selected pheromone.
     intensity: f64,
     /// If selecting can fault: a fault implies one pheromone of at least this intensity.
     fault: Option<f64>,
@@ -162,7 +162,7 @@ impl Selection {
     }
 }
 
-/// The members of a list, if they are chosen among what is sensed.
+/// Returns the selection if `list` is `sensed` or a filter of it.
 fn chosen(list: &Expr) -> Option<Selection> {
     match &list.kind {
         Kind::Sensed => Some(Selection {
@@ -170,7 +170,7 @@ fn chosen(list: &Expr) -> Option<Selection> {
             fault: None,
         }),
         Kind::Over(over) if over.of == Macro::Filter => Some(Selection {
-            // The list may find no room.
+            // Allocating the filtered list can run out of memory.
             fault: Some(0.0),
             ..sought(over)?
         }),
@@ -178,7 +178,7 @@ fn chosen(list: &Expr) -> Option<Selection> {
     }
 }
 
-/// Those for which a macro's condition is not false.
+/// Returns the selection for which a macro's predicate is not false.
 fn sought(over: &Comprehension) -> Option<Selection> {
     let among = chosen(&over.over)?;
     let test = over.test.as_ref()?;
@@ -190,7 +190,7 @@ fn sought(over: &Comprehension) -> Option<Selection> {
     })
 }
 
-/// How strong a pheromone is at least if a condition about it is not false.
+/// Returns a lower bound on a pheromone's intensity, given that `test` is not false for it.
 fn strength(test: &Expr, local: u32) -> f64 {
     let is_intensity = |of: &Expr| match &of.kind {
         Kind::Field(on, Field::PheromoneIntensity) => on.kind == Kind::Local(local),
@@ -217,13 +217,13 @@ fn strength(test: &Expr, local: u32) -> f64 {
     }
 }
 
-/// The list whose size this is, if it is one of pheromones.
+/// Returns the selection if the expression is the `size()` of a pheromone list.
 fn size(of: &Expr) -> Option<Selection> {
     let Kind::Call(Function::Size, operands) = &of.kind else {
         return None;
     };
     match &operands.first()?.kind {
-        // They are counted, and no list is made.
+        // `filter(…).size()` only counts, so it allocates no list.
         Kind::Over(over) if over.of == Macro::Filter => sought(over),
         _ => chosen(operands.first()?),
     }
@@ -240,11 +240,11 @@ fn counts(list: Selection, function: Function, number: &Expr) -> Least {
         Function::NotEqual if number == 0 => 1,
         _ => 0,
     };
-    // More than anybody senses is never there.
+    // Saturating is safe: no run has `u32::MAX` pheromones.
     list.of(u32::try_from(least.max(0)).unwrap_or(u32::MAX))
 }
 
-/// The comparison with its sides exchanged.
+/// Returns the equivalent comparison for swapped operands.
 const fn turned(function: Function) -> Function {
     match function {
         Function::Less => Function::Greater,
@@ -292,7 +292,7 @@ fn can_fault(of: &Expr) -> bool {
                 | Function::StartsWith
                 | Function::EndsWith
         ),
-        // A memory that is empty, a key twice, a list or a text that finds no room.
+        // These fault on an unset memory cell, a duplicate map key or a failed allocation.
         Kind::Memory(_) | Kind::Map(_) | Kind::List(_) | Kind::Join(_) => true,
     };
     itself || of.parts().into_iter().any(can_fault)

@@ -6,7 +6,7 @@ use super::*;
 use crate::program::{Function, Kind, Type};
 use kgents_engine::reflexes::{Action as Done, Emission, Limit, Reaction};
 
-/// The specification of the documentation, without examples.
+/// The example specification from the documentation.
 const BACK_OFF: &str = "\
 apiVersion: reflex.kgents.io/v1
 kind: Reflex
@@ -34,7 +34,7 @@ spec:
       expect: nothing
 ";
 
-/// A rule for requests, around what is under test.
+/// Wraps `spec` in a rule with a request trigger.
 fn request(spec: &str) -> String {
     format!(
         "apiVersion: reflex.kgents.io/v1\nkind: Reflex\nmetadata: {{ name: a }}\nspec:\n  trigger: {{ request: {{}} }}\n{spec}"
@@ -79,7 +79,7 @@ fn a_specification_becomes_a_program() {
 }
 
 #[test]
-fn a_version_is_the_rule_and_not_its_text() {
+fn the_version_ignores_formatting_comments_and_examples() {
     let version = |text: &str| check(text).unwrap().manifest.version;
     let same = BACK_OFF
         .replace("100ms", "0.1s")
@@ -94,7 +94,7 @@ fn a_version_is_the_rule_and_not_its_text() {
 }
 
 #[test]
-fn every_mistake_is_told_with_its_place() {
+fn every_error_is_reported_with_its_position() {
     let text = BACK_OFF
         .replace("description", "descripton")
         .replace("100ms", "1ms")
@@ -114,9 +114,9 @@ fn every_mistake_is_told_with_its_place() {
 }
 
 #[test]
-fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
+fn an_error_does_not_hide_unrelated_errors() {
     for (changes, expected) in [
-        // A broken trigger and what conditions say of it.
+        // An invalid trigger, and an error in the condition.
         (
             &[("WARNING", "WARNNG"), ("p.intensity", "p.intensty")][..],
             &[
@@ -131,7 +131,7 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
                 "line 17, column 28: unknown name `nwo`; did you mean `now`?",
             ],
         ),
-        // A memory without a type, which is used.
+        // A memory cell that is used but has an invalid type.
         (
             &[("type: timestamp", "type: time"), ("0.8 }", "\"${1}\" }")],
             &[
@@ -139,7 +139,7 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
                 "line 16, column 65: expected a double, found an int; write `1.0`",
             ],
         ),
-        // Two in one action, and two in one example.
+        // Two errors in one action, then two in one example.
         (
             &[("factor: 0.5, for: 60s", "factor: 2, for: soon")],
             &[
@@ -157,7 +157,7 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
                 "line 21, column 36: unknown name `lst`; did you mean `last`?",
             ],
         ),
-        // What nobody sees, and what is misspelt.
+        // An invisible character and a misspelling.
         (
             &[
                 ("Three", "Three \u{202e}"),
@@ -179,7 +179,7 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
 }
 
 #[test]
-fn what_no_reflex_can_do_is_refused_by_name() {
+fn unsupported_features_are_rejected_by_name() {
     for (wish, path, message) in [
         (
             "  requires_llm: true\n",
@@ -241,7 +241,7 @@ fn what_no_reflex_can_do_is_refused_by_name() {
 }
 
 #[test]
-fn too_many_steps_are_told_where_most_of_them_are() {
+fn a_cost_error_points_to_the_most_expensive_part() {
     let dear = "request.headers.all(a, request.headers.all(b, request.headers.all(c, a == b)))";
     let cheap = "request.text == 'a'";
     for (when, value, path) in [(cheap, dear, "spec.then[1]"), (dear, cheap, "spec.when")] {
@@ -258,7 +258,7 @@ fn too_many_steps_are_told_where_most_of_them_are() {
 }
 
 #[test]
-fn actions_are_held_against_what_the_rule_says_of_itself() {
+fn actions_are_checked_against_the_rules_declarations() {
     for (then, expected) in [
         ("- allow:\n", &[][..]),
         (
@@ -384,7 +384,7 @@ fn actions_are_held_against_what_the_rule_says_of_itself() {
 }
 
 #[test]
-fn a_rule_is_woken_by_one_thing_at_a_time_that_comes() {
+fn a_rule_needs_exactly_one_valid_trigger() {
     for (trigger, expected) in [
         ("request:", ""),
         ("schedule: { every: 5m }", ""),
@@ -442,7 +442,7 @@ fn a_rule_is_woken_by_one_thing_at_a_time_that_comes() {
 }
 
 #[test]
-fn documents_that_would_do_harm_are_refused() {
+fn malicious_and_malformed_documents_are_rejected() {
     let bomb = (1..30).fold("a0: &a0 [x, x]\n".to_owned(), |text, level| {
         let below = level - 1;
         format!("{text}a{level}: &a{level} [*a{below}, *a{below}, *a{below}]\n")
@@ -452,7 +452,7 @@ fn documents_that_would_do_harm_are_refused() {
     let evil = BACK_OFF.replace("name: back-off-on-warnings", "name: ../../etc");
     let tab = BACK_OFF.replace("  trigger", "\ttrigger");
     let twice = BACK_OFF.replace("  trigger", "  description: again\n  trigger");
-    // YAML would leave the first half of this condition out.
+    // YAML parses the leading `!has(…)` as a tag and would drop it from the condition.
     let negated = BACK_OFF.replace("when: >-\n    sensed", "when: !has(memory.last) && sensed");
     let bare = BACK_OFF.replace("\"${group}\", factor", "${group}, factor");
     for (text, expected) in [
@@ -485,12 +485,12 @@ fn documents_that_would_do_harm_are_refused() {
             "{start}: {found}"
         );
     }
-    // Words of Rust are names like any other.
+    // Rust keywords are valid names.
     assert!(check(&BACK_OFF.replace("name: back-off-on-warnings", "name: match")).is_ok());
 }
 
 #[test]
-fn a_file_that_is_no_text_is_told_where() {
+fn invalid_utf8_is_reported_with_its_position() {
     assert_eq!(text("a: é\n".as_bytes()), Ok("a: é\n"));
     for (bytes, line, column) in [
         (&b"a: \xe9\n"[..], 1, 4),
@@ -503,7 +503,7 @@ fn a_file_that_is_no_text_is_told_where() {
 }
 
 #[test]
-fn an_example_is_what_the_rule_would_be_given() {
+fn examples_become_inputs_and_expectations() {
     let checked = check(BACK_OFF).unwrap();
     let [strong, weak] = checked.examples.as_slice() else {
         panic!("{:?}", checked.examples);
@@ -553,7 +553,7 @@ fn an_example_is_what_the_rule_would_be_given() {
 }
 
 #[test]
-fn two_actions_that_are_wanted_are_two_that_are_done() {
+fn each_expected_action_needs_a_separate_actual_action() {
     let text = BACK_OFF.replace(
         "[ { limit: { agent: l-gent } } ]",
         "[ { emit: { payload: { n: 1 } } }, { emit: {} }, { remember: { last: \"2026-01-01T00:00:00Z\" } } ]",
@@ -595,7 +595,7 @@ fn two_actions_that_are_wanted_are_two_that_are_done() {
 }
 
 #[test]
-fn a_rate_is_expected_in_either_form_and_only_what_matters_of_it() {
+fn an_expected_rate_can_use_either_syntax_and_omit_fields() {
     let done = Reaction {
         fired: true,
         actions: vec![Done::Limit(Limit {
@@ -625,7 +625,7 @@ fn a_rate_is_expected_in_either_form_and_only_what_matters_of_it() {
 }
 
 #[test]
-fn examples_that_cannot_happen_say_so() {
+fn impossible_examples_are_rejected() {
     for (given, expected) in [
         (
             "{ sensed: [] }",
@@ -676,7 +676,7 @@ fn an_example_can_have_the_largest_number() {
 }
 
 #[test]
-fn headers_that_no_rule_sees_are_neither_asked_for_nor_given() {
+fn hidden_headers_are_rejected_in_conditions_and_examples() {
     let rule = |name: &str| {
         request(&format!(
             "  when: '\"{name}\" in request.headers && request.headers[\"{name}\"] != \"\" && has(request.headers.`{name}`)'\n  \
@@ -703,7 +703,7 @@ fn headers_that_no_rule_sees_are_neither_asked_for_nor_given() {
 }
 
 #[test]
-fn a_situation_is_read_as_examples_give_one() {
+fn a_situation_uses_the_syntax_of_an_examples_given() {
     let program = check(BACK_OFF).unwrap().program;
     let (stimulus, memory) = examples::situation("{ group: a, sensed: [ {} ] }", &program).unwrap();
     assert_eq!((stimulus.group.as_deref(), memory), (Some("a"), None));
@@ -756,7 +756,7 @@ fn a_mistake_is_shown_with_its_line_underlined() {
 }
 
 #[test]
-fn conditions_of_ten_thousand_terms_are_read_in_no_time() {
+fn conditions_with_ten_thousand_terms_are_handled() {
     let row = |with: &str| vec!["request.text != 'a'"; 10_000].join(with);
     let long = request(&format!("  when: {}\n  then: [ allow: ]\n", row(" && ")));
     assert_eq!(mistakes(&long), [] as [&str; 0]);
@@ -767,9 +767,9 @@ fn conditions_of_ten_thousand_terms_are_read_in_no_time() {
     );
 }
 
-/// Half of what a thread has by itself.
+/// Runs on a 1 MiB stack, half of a thread's default.
 #[test]
-fn the_deepest_rules_leave_half_of_a_stack() {
+fn the_deepest_rules_fit_in_half_the_default_stack() {
     let deepest = || {
         for when in [
             format!("{}true{}", "(".repeat(63), ")".repeat(63)),
@@ -793,7 +793,7 @@ fn the_deepest_rules_leave_half_of_a_stack() {
 }
 
 #[test]
-fn who_else_warns_can_be_asked_and_a_search_in_a_search_cannot() {
+fn nested_exists_is_allowed_but_a_nested_text_search_is_too_expensive() {
     let cost = |when: &str| {
         let text = request(&format!("  when: {when}\n  then: [ log: {{ text: a }} ]\n"));
         check(&text.replace("request: {}", "sense: { type: WARNING }"))
@@ -807,7 +807,7 @@ fn who_else_warns_can_be_asked_and_a_search_in_a_search_cannot() {
 }
 
 #[test]
-fn a_search_costs_as_much_as_a_caller_can_write() {
+fn search_cost_assumes_the_longest_request_text() {
     let words = |count| format!("[{}]", vec!["'w'"; count].join(", "));
     let found = "exists(w, request.text.contains(w))";
     let often = |times, what: &str| vec![what; times].join(" || ");
@@ -818,7 +818,7 @@ fn a_search_costs_as_much_as_a_caller_can_write() {
         (often(100, "request.text.size() == 1"), false),
         (often(100, "request.text == memory.said"), false),
         (often(1_000, "request.text == 'help'"), true),
-        // What is put in makes the text longer that is searched then.
+        // `replace` lengthens the text that is then searched.
         (
             often(
                 2,
@@ -847,7 +847,7 @@ fn a_search_costs_as_much_as_a_caller_can_write() {
             "request.headers.exists(h, request.headers[h].contains('w'))".into(),
             true,
         ),
-        // All pieces together are as long as the text, however many there are.
+        // The pieces total the length of the text, regardless of their number.
         (
             "request.text.split(' ').exists(w, w.lowerAscii() == 'help')".into(),
             true,
@@ -872,7 +872,7 @@ fn a_search_costs_as_much_as_a_caller_can_write() {
 }
 
 #[test]
-fn what_is_compared_is_what_was_written() {
+fn equality_compiles_to_a_call_with_two_operands() {
     let checked = check(&request(
         "  when: request.method == 'SendMessage'\n  then: [ allow: ]\n",
     ))
@@ -884,7 +884,7 @@ fn what_is_compared_is_what_was_written() {
 }
 
 proptest! {
-    /// Specifications with a piece torn out and another put there.
+    /// Replaces a random range of a valid specification with random text.
     #[test]
     fn no_broken_specification_makes_the_compiler_panic(
         from in 0_usize..BACK_OFF.len(),
@@ -903,7 +903,7 @@ proptest! {
     }
 }
 
-/// Every file of `reflexes/`, by its name without the ending.
+/// Returns the stem and contents of every file in `reflexes/`.
 fn shipped() -> Vec<(String, String)> {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../reflexes");
     let files = std::fs::read_dir(folder).unwrap();
@@ -916,7 +916,7 @@ fn shipped() -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_reflexes_that_ship_are_right_and_show_both_sides() {
+fn the_shipped_reflexes_are_valid_and_have_examples() {
     let shipped = shipped();
     assert!(shipped.len() >= 8, "{}", shipped.len());
     for (name, text) in shipped {

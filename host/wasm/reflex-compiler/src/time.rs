@@ -1,11 +1,11 @@
 //! Parses and formats durations. Source: the syntax of CEL's `duration()`, which is Go's.
 
-/// A length of time: seconds and nanoseconds, of one sign.
+/// A duration as seconds and nanoseconds, both with the same sign.
 pub type Span = (i64, i32);
 
 const NANOS: i128 = 1_000_000_000;
 
-/// Units of a length of time, in nanoseconds; of two that fit, the longer first.
+/// Duration units and their lengths in nanoseconds, ascending.
 const UNITS: [(&str, i128); 8] = [
     ("ns", 1),
     ("us", 1_000),
@@ -17,10 +17,10 @@ const UNITS: [(&str, i128); 8] = [
     ("h", 3_600 * NANOS),
 ];
 
-/// Reads `60s`, `1h30m` or `1.5s`.
+/// Parses a duration such as `60s`, `1h30m` or `1.5s`.
 ///
 /// # Errors
-/// What is wrong, with what would be right.
+/// A message for the user, if the text is invalid or the duration exceeds 292 years.
 pub fn span(text: &str) -> Result<Span, String> {
     let nanos = read_span(text).ok_or_else(|| {
         format!("invalid duration `{text}`; expected a duration such as `500ms`, `60s` or `1h30m`")
@@ -49,9 +49,9 @@ fn read_span(text: &str) -> Option<i128> {
         if whole.len() + part.len() == 0 || whole.len() > 24 || part.contains('.') {
             return None;
         }
-        // Each fits, and a text may have many of them: beyond the longest it stays too long.
+        // One part cannot overflow, but a sum of many can. Saturating keeps it above the limit.
         total = total.saturating_add(format!("0{whole}").parse::<i128>().ok()? * size);
-        // What is below a nanosecond is cut off, and so is what would only tell that.
+        // Truncate to nanoseconds, ignoring fraction digits after the 15th.
         let part = part.get(..part.len().min(15))?;
         let scale = 10_i128.checked_pow(part.len() as u32)?;
         total = total.saturating_add(format!("0{part}").parse::<i128>().ok()? * size / scale);
@@ -60,7 +60,7 @@ fn read_span(text: &str) -> Option<i128> {
     Some(if text.starts_with('-') { -total } else { total })
 }
 
-/// The same in nanoseconds, as compiled rules have it.
+/// Parses a duration into nanoseconds, the unit that compiled rules use.
 ///
 /// # Errors
 /// As [`span`].
@@ -68,12 +68,12 @@ pub fn nanos(text: &str) -> Result<i64, String> {
     span(text).map(nanos_of)
 }
 
-/// A length of time in nanoseconds.
+/// Converts a [`Span`] to nanoseconds.
 pub const fn nanos_of((seconds, nanos): Span) -> i64 {
     seconds * 1_000_000_000 + nanos as i64
 }
 
-/// Writes nanoseconds as [`span`] reads them, in the largest unit that fits.
+/// Formats nanoseconds in the syntax of [`span`], using the largest unit that divides evenly.
 pub fn written(nanos: i64) -> String {
     let fits = |(_, size): &&(&str, i128)| i128::from(nanos) % size == 0 && nanos != 0;
     let (unit, size) = UNITS.iter().rev().find(fits).unwrap_or(&("s", NANOS));
@@ -86,7 +86,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn lengths_of_time_are_read() {
+    fn durations_are_parsed() {
         for (text, expected) in [
             ("60s", Some((60, 0))),
             ("1h30m", Some((5_400, 0))),
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_of_many_parts_is_too_long_and_never_short() {
+    fn a_sum_of_many_parts_does_not_wrap_around() {
         for sign in ["", "-"] {
             let text = format!("{sign}{}", "999999999999999999999999h".repeat(100));
             assert!(span(&text).unwrap_err().ends_with("(limit 292 years)"));
@@ -120,14 +120,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_makes_a_reader_panic(text in "\\PC{0,30}", near in "[0-9.:TZ+hmsuµn-]{0,40}") {
+        fn parsing_never_panics(text in "\\PC{0,30}", near in "[0-9.:TZ+hmsuµn-]{0,40}") {
             for text in [text, near] {
                 let _ = span(&text);
             }
         }
 
         #[test]
-        fn what_is_written_reads_back(nanos: i64) {
+        fn formatted_durations_round_trip(nanos: i64) {
             prop_assert_eq!(super::nanos(&written(nanos)), Ok(nanos));
         }
     }

@@ -7,7 +7,7 @@ use kgents_engine::reflexes::{Cron, GroupBy, Manifest, ReflexAction, Schedule, T
 use crate::cel::scope::scalar;
 use crate::time;
 
-/// What is told of a rule: a question and its answer, in the order to read them in.
+/// Summarizes a rule as (label, description) pairs, in display order.
 pub fn told(manifest: &Manifest) -> Vec<(&'static str, String)> {
     let mut told = vec![("wakes", wakes(&manifest.trigger))];
     let deeds: Vec<&str> = manifest.may.iter().map(|deed| may(*deed)).collect();
@@ -115,7 +115,7 @@ fn lower(words: &str) -> String {
     first.into_iter().chain(letters).collect()
 }
 
-/// `a, b and c`
+/// Joins the parts as `a, b and c`.
 fn joined(parts: &[&str]) -> String {
     match parts.split_last() {
         Some((last, before)) if !before.is_empty() => format!("{} and {last}", before.join(", ")),
@@ -123,7 +123,7 @@ fn joined(parts: &[&str]) -> String {
     }
 }
 
-/// A number with a comma after each three digits.
+/// Formats a number with thousands separators.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut grouped = String::new();
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_is_told_in_words() {
+    fn a_manifest_is_summarized_in_words() {
         for (trigger, expected) in [
             (
                 "sense: { type: WARNING, group_by: target }",

@@ -5,14 +5,14 @@ use std::io::Read as _;
 
 use flate2::read::ZlibDecoder;
 
-/// Most that the file may hold, in bytes; it holds a megabyte and a bit.
+/// Maximum decompressed size in bytes. The actual size is just over 1 MB.
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Of every component: magic, and the version that tells it from a module.
+/// The start of every component: the magic number, and a version that differs from a module's.
 const PREAMBLE: &[u8] = b"\0asm\x0d\0\x01\0";
 
-/// The adapter for so many reflexes, one at least; `None` when there is none, or the file is
-/// damaged.
+/// Returns the adapter for `reflexes` reflexes (at least 1), or `None` if there is no such
+/// adapter or the file is corrupt.
 pub(super) fn of(faces: &[u8], reflexes: usize) -> Option<Vec<u8>> {
     let mut pieces = Vec::new();
     let mut file = ZlibDecoder::new(faces).take(BYTES_MAX);

@@ -6,7 +6,7 @@ use kgents_engine::reflexes::Manifest;
 
 use super::{FACE, component_file};
 
-/// What a reflex exports, and the adapter imports under other names.
+/// The interface that each reflex exports. The adapter imports it under numbered names.
 const EXPORT: &str = "kgents:reflex/react@0.1.0";
 
 /// Writes `spin.toml`. The reflexes' manifests are in the order of the adapter's imports, which is
@@ -64,7 +64,7 @@ fn listed(reflex: &Manifest) -> String {
     json.replace('\'', "\\u0027").replace('\x7f', "\\u007f")
 }
 
-/// The SpinApp that runs it in a cluster.
+/// Writes the SpinApp resource that runs the application in a cluster.
 pub(super) fn spinapp(name: &str, image: Option<&str>) -> String {
     let example = format!("registry.example/{name}:0.1.0");
     let (image, note) = match image {

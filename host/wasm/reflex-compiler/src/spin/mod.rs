@@ -12,34 +12,33 @@ use kgents_engine::reflexes::{Manifest, manifest};
 
 use crate::formats;
 
-/// Memories that Spin lets one component have, unless `SPIN_WASMTIME_INSTANCE_MEMORIES` says
-/// another number; the adapter takes one, and so does each reflex.
+/// Spin's default limit on memories per component (`SPIN_WASMTIME_INSTANCE_MEMORIES`). The
+/// adapter and each reflex use one.
 const MEMORIES_PER_COMPONENT: usize = 32;
 
-/// Memories that a process of Spin has for all that it does at once, unless
-/// `SPIN_WASMTIME_TOTAL_MEMORIES` says another number.
+/// Spin's default limit on memories per process (`SPIN_WASMTIME_TOTAL_MEMORIES`).
 const MEMORIES_PER_PROCESS: usize = 1000;
 
 /// One file of an application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
-    /// Its name; no folders.
+    /// The file name, without a directory.
     pub name: String,
-    /// What is in it.
+    /// The file's contents.
     pub bytes: Vec<u8>,
 }
 
 /// An application of reflexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Application {
-    /// All of it: `spin.toml`, `spinapp.yaml`, `face.wasm`, and `NAME.wasm` for each.
+    /// `spin.toml`, `spinapp.yaml`, `face.wasm`, and `reflex-NAME.wasm` for each reflex.
     pub files: Vec<File>,
-    /// How full it is.
+    /// Its size relative to Spin's limits.
     pub room: Room,
 }
 
 impl Application {
-    /// The files of reflexes that the application of this `spin.toml` has, and this one has not.
+    /// Returns the reflex files that an earlier `spin.toml` lists but this application lacks.
     pub fn dropped<'m>(&self, manifest: &'m str) -> Vec<&'m str> {
         let paths = manifest.split("path = \"").skip(1);
         let named = paths.filter_map(|rest| rest.split('"').next());
@@ -50,15 +49,15 @@ impl Application {
     }
 }
 
-/// What bounds how many reflexes share an application.
+/// An application's capacity under Spin's memory limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// Reflexes in it.
+    /// Number of reflexes in the application.
     pub reflexes: usize,
-    /// Most that there can be.
+    /// Maximum number of reflexes.
     pub reflexes_max: usize,
-    /// Requests that one process of Spin answers at once: each takes a memory for the adapter and
-    /// for every reflex.
+    /// Concurrent requests per Spin process. Each request uses one memory for the adapter and one
+    /// per reflex.
     pub requests_at_once: usize,
 }
 
@@ -79,39 +78,39 @@ impl fmt::Display for Room {
     }
 }
 
-/// Reflexes cannot be put into one application.
+/// An error packaging reflexes as an application.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A component is no reflex.
+    /// A component has no valid reflex manifest.
     #[error("`{file}`: {source}")]
     Manifest {
-        /// Where it came from.
+        /// The component's source file.
         file: String,
-        /// Why not.
+        /// The error from reading the manifest.
         source: manifest::Error,
     },
-    /// There is none.
+    /// No reflexes were given.
     #[error("an application needs at least one reflex")]
     Empty,
-    /// There are too many.
+    /// There are too many reflexes for one application.
     #[error(
         "too many reflexes for one application ({reflexes}, limit {reflexes_max}): Spin allows \
          {MEMORIES_PER_COMPONENT} memories per component, and the HTTP adapter and each reflex \
          use one; split them into several applications"
     )]
     TooMany {
-        /// Those that were given.
+        /// The number given.
         reflexes: usize,
-        /// Those that fit.
+        /// The limit.
         reflexes_max: usize,
     },
-    /// Two have one name.
+    /// Two reflexes have the same name.
     #[error("duplicate reflex name `{name}`; rename one, because callers select reflexes by name")]
     Twice {
         /// The name.
         name: String,
     },
-    /// The adapters are not those that this version was built with.
+    /// The embedded HTTP adapters are corrupt or from another version.
     #[error("the HTTP adapters embedded in this binary are corrupt; reinstall kgents")]
     Faces,
 }
@@ -129,12 +128,12 @@ impl Error {
     }
 }
 
-/// Puts compiled reflexes into an application called `name` (an RFC 1123 label); each comes
-/// with where it came from, for messages. `faces` is what the build left in
-/// `reflexes.faces`; `image` is where the application will be pushed to, for the SpinApp.
+/// Packages compiled reflexes as the application `name` (an RFC 1123 label). Each reflex is
+/// paired with its source file name, for error messages. `faces` holds the prebuilt adapters
+/// (`reflexes.faces`). `image` is the image reference to put in the SpinApp.
 ///
 /// # Errors
-/// Every [`Error`]; the first one.
+/// The first [`Error`] found.
 pub fn application(
     name: &str,
     image: Option<&str>,
@@ -194,12 +193,12 @@ pub fn application(
 /// The adapter's file.
 const FACE: &str = "face.wasm";
 
-/// The file of a reflex; never the adapter's, whatever its name.
+/// Returns a reflex's file name. The prefix prevents a collision with the adapter's file.
 fn component_file(name: &str) -> String {
     format!("reflex-{name}.wasm")
 }
 
-/// Whether a reflex can have this file.
+/// Whether `file` is a valid file name for a reflex.
 fn is_component_file(file: &str) -> bool {
     let name = file.strip_prefix("reflex-");
     let name = name.and_then(|name| name.strip_suffix(".wasm"));

@@ -6,7 +6,7 @@ use kgents_engine::reflexes::{Least, Schedule, Trigger};
 
 use super::*;
 
-/// The empty component, as a reflex of this name.
+/// Builds an empty component with a reflex manifest of this name.
 fn reflex(name: &str) -> (String, Vec<u8>) {
     let mut component = b"\0asm\x0d\0\x01\0".to_vec();
     let manifest = Manifest {
@@ -48,7 +48,7 @@ fn faces() -> Vec<u8> {
 }
 
 #[test]
-fn an_application_holds_the_reflexes_as_they_are_and_says_who_is_behind_what() {
+fn an_application_contains_the_unchanged_reflexes_bound_to_imports() {
     let reflexes = [reflex("limit-callers"), reflex("back-off")];
     let made = application("rules", None, &reflexes, &faces()).unwrap();
     let text = |name: &str| {
@@ -87,7 +87,7 @@ fn an_application_holds_the_reflexes_as_they_are_and_says_who_is_behind_what() {
 }
 
 #[test]
-fn a_reflex_that_was_dropped_leaves_a_file_and_nothing_else_is_taken_for_one() {
+fn dropped_lists_only_the_files_of_removed_reflexes() {
     let both = [reflex("a"), reflex("b")];
     let before = application("rules", None, &both, &faces()).unwrap();
     let before = String::from_utf8(before.files[0].bytes.clone()).unwrap();
@@ -100,7 +100,7 @@ fn a_reflex_that_was_dropped_leaves_a_file_and_nothing_else_is_taken_for_one() {
 }
 
 #[test]
-fn what_does_not_fit_together_is_refused_by_name() {
+fn invalid_applications_are_rejected_with_an_error_code() {
     let many: Vec<_> = (0..32)
         .map(|number| reflex(&format!("r{number}")))
         .collect();
