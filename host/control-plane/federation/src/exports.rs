@@ -46,7 +46,7 @@ impl Federation {
             [
                 directory.revision,
                 exchange.policy.generation(),
-                exchange.dial.offers(),
+                exchange.upstream.offers(),
                 services.health.changes(),
             ],
             details.clone(),
@@ -65,7 +65,7 @@ impl Federation {
             .zip(self.permits(Action::Export, &exportable)?)
             .filter(|(_, is_permitted)| *is_permitted)
         {
-            let mut item = AgentItem::of(agent, std::iter::empty(), exchange.dial.offer(agent));
+            let mut item = AgentItem::of(agent, std::iter::empty(), exchange.upstream.offer(agent));
             item.revision = 0;
             let item = json(&Export {
                 name: agent.name.clone(),

@@ -38,7 +38,7 @@ impl Admin {
         let nucleus = &layers.nucleus;
         Self {
             metrics,
-            catalog: Arc::clone(&nucleus.exchange.evidence),
+            catalog: Arc::clone(&nucleus.exchange.catalog),
             trainer: Arc::clone(&nucleus.trainer),
             reflexes: Arc::clone(&nucleus.reflexes),
             policies: Arc::clone(&nucleus.policies),

@@ -180,7 +180,7 @@ impl Sidecars {
         query: OwnersRequest,
     ) -> Result<Bytes, Failure> {
         let served = self.served(&who).map(str::to_owned);
-        let catalog = Arc::clone(&self.services.exchange.evidence);
+        let catalog = Arc::clone(&self.services.exchange.catalog);
         blocking(move || {
             let _turn = turn;
             let owner = |agent: &str, task: &str| TaskOwner {

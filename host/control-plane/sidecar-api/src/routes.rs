@@ -340,7 +340,7 @@ impl Sidecars {
         }
         let quota = self.quotas.of(who);
         quota.embed(who.svid(), quota.now())?;
-        let catalog = Arc::clone(&self.services.exchange.evidence);
+        let catalog = Arc::clone(&self.services.exchange.catalog);
         let question = blocking(move || Ok(catalog.question(&text))).await?;
         let missing = || {
             Failure::new(

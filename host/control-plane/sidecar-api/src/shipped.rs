@@ -68,11 +68,11 @@ pub(crate) trait Evidence {
 
 impl Sender<'_> {
     /// Converts records for the trail. Consecutive rejected records share one event.
-    pub fn admit(&self, records: Vec<(u64, Record)>, evidence: &mut impl Evidence) -> Vec<Shipped> {
+    pub fn admit(&self, records: Vec<(u64, Record)>, catalog: &mut impl Evidence) -> Vec<Shipped> {
         let (mut admitted, mut run) = (Vec::<Shipped>::new(), None);
         for (index, mut record) in records {
             let mut owners = Vec::new();
-            match self.check(&mut record, index, evidence) {
+            match self.check(&mut record, index, catalog) {
                 Ok(carried) => (owners, run) = (carried, None),
                 Err(why) => {
                     if run.is_some() {
@@ -81,7 +81,7 @@ impl Sender<'_> {
                     let (first, count, why) = run.get_or_insert((index, 0_u64, why));
                     *count += 1;
                     let what = format!("rejected {count} of its records; record {first} {why}");
-                    let (event, carried) = (evidence.rejection(&what), None);
+                    let (event, carried) = (catalog.rejection(&what), None);
                     record = Record::Outcome(Outcome { event, carried });
                 }
             }
@@ -98,7 +98,7 @@ impl Sender<'_> {
         &self,
         record: &mut Record,
         index: u64,
-        evidence: &mut impl Evidence,
+        catalog: &mut impl Evidence,
     ) -> Result<Carried, &'static str> {
         let (svid, kind, target, at_ms) = match &*record {
             Record::Intent(it) => (&it.svid, &it.action, &it.target, Some(it.timestamp_ms)),
@@ -121,14 +121,14 @@ impl Sender<'_> {
             Record::Intent(_) if !is_inbound && !is_outbound => return Err(OF_OTHERS),
             Record::Intent(intent) => {
                 // Evaluated now, since the policies may change before a stream ends.
-                evidence.denial(&intent.target, intent.action == "INVOKE", None);
+                catalog.denial(&intent.target, intent.action == "INVOKE", None);
                 Carried::new()
             }
             Record::Outcome(Outcome { event, carried }) => {
                 self.stamp(event)?;
                 match is_inbound {
-                    true => self.check_inbound(event, index, evidence),
-                    false => self.check_outbound(event, evidence)?,
+                    true => self.check_inbound(event, index, catalog),
+                    false => self.check_outbound(event, catalog)?,
                 }
                 let carried = carried.take().filter(|_| self.agent == Served::Own);
                 let carried = carried.map(|raw| serde_json::from_str(raw.get()));
@@ -142,7 +142,7 @@ impl Sender<'_> {
         if !is_encoded || bytes.len() > RECORD_BYTES_MAX {
             return Err(INVALID);
         }
-        evidence.has_room(record).then_some(owners).ok_or(TOO_MANY)
+        catalog.has_room(record).then_some(owners).ok_or(TOO_MANY)
     }
 
     /// Overwrites the fields that the nucleus knows, and rejects events that only it may record.
@@ -165,11 +165,11 @@ impl Sender<'_> {
         Ok(())
     }
 
-    fn check_inbound(&self, event: &mut AgentAuditEvent, index: u64, evidence: &mut impl Evidence) {
+    fn check_inbound(&self, event: &mut AgentAuditEvent, index: u64, catalog: &mut impl Evidence) {
         let (metadata, svid) = (&mut event.metadata, &event.spec.agent.svid);
         metadata.caller_unverified = !svid.is_empty()
             && svid != self.who.svid()
-            && !evidence.proves_caller(svid, metadata.caller_event.as_deref(), index);
+            && !catalog.proves_caller(svid, metadata.caller_event.as_deref(), index);
         if let Some(text) = &mut metadata.caller_event {
             text.truncate(receipt::event(text).len());
         }
@@ -178,7 +178,7 @@ impl Sender<'_> {
     fn check_outbound(
         &self,
         event: &mut AgentAuditEvent,
-        evidence: &mut impl Evidence,
+        catalog: &mut impl Evidence,
     ) -> Result<(), &'static str> {
         let (spec, who) = (&mut event.spec, self.who);
         let is_refusal = spec.decision.outcome != DecisionOutcome::Allowed
@@ -193,7 +193,7 @@ impl Sender<'_> {
         }
         let is_invoke = spec.action.kind == "INVOKE" && !is_refusal;
         let class = spec.processing.data_class.as_deref();
-        match evidence.denial(&spec.action.target, is_invoke, class) {
+        match catalog.denial(&spec.action.target, is_invoke, class) {
             Some(_) if !is_refusal => return Err(FORBIDDEN),
             // The sidecar cannot tell a hidden agent from a missing one.
             Some(policy) if spec.decision.reason.as_deref() == Some(unknown_agent()) => {

@@ -89,7 +89,7 @@ impl Gateway {
             return Err(Failure::new(FailureKind::UnknownAgent, message)
                 .hint("add it to `providers` in mesh.yaml"));
         }
-        let offers = offers(&exchange.evidence, principal, &request, providers).await?;
+        let offers = offers(&exchange.catalog, principal, &request, providers).await?;
         let mut attempts = 1;
         loop {
             let (payer, now_ms) = (self.journal.payer(principal), exchange.clock.now_ms());

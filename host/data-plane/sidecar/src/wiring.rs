@@ -82,7 +82,7 @@ impl Wiring {
         let catalog = self.catalog(&settings, outbound_memory, false);
         let routing = Routing::new(routing::Parts {
             router: self.router.clone(),
-            evidence: catalog.clone(),
+            catalog: catalog.clone(),
             policy: replica.policies.clone(),
             model: replica.model.clone(),
             decisions: Arc::clone(&replica.agents.decisions),
@@ -140,7 +140,7 @@ impl Wiring {
         let timeout = Duration::from_millis(settings.timeout_ms);
         let exchange = Exchange::new(Parts {
             identity: side.clone(),
-            evidence: catalog,
+            catalog: catalog,
             router,
             interceptor: side.clone(),
             control: Arc::new(Control {
@@ -154,7 +154,7 @@ impl Wiring {
                 is_inbound,
                 ..self.journal.clone()
             }),
-            dial: Arc::new(dial),
+            upstream: Arc::new(dial),
             clock: Arc::new(SystemClock),
             random: Arc::new(FastRandom),
             metrics: self.metrics.clone(),

@@ -29,7 +29,7 @@ impl Admin {
             .collect();
         for (name, is_visible) in named.iter().zip(self.are_visible(principal, &named)?) {
             if !is_visible {
-                interaction.hidden = self.evidence.directory().agent(name).is_some();
+                interaction.hidden = self.catalog.directory().agent(name).is_some();
                 return Err(unknown(name));
             }
         }
@@ -59,7 +59,7 @@ impl Admin {
         principal: &Principal,
         mut draft: FeedbackDraft,
     ) -> Result<FeedbackDraft, Failure> {
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let deprecated = draft.should_be.as_deref();
         let deprecated = deprecated.and_then(|name| directory.agent(name));
         let Some(replacement) = deprecated.and_then(|deprecated| successor(&directory, deprecated))
@@ -131,7 +131,7 @@ impl Admin {
 
     /// Returns, for each name, whether it is an agent that the caller may see.
     fn are_visible(&self, principal: &Principal, names: &[&str]) -> Result<Vec<bool>, Failure> {
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let agents: Vec<Option<&Arc<Agent>>> =
             names.iter().map(|name| directory.agent(name)).collect();
         let requests: Vec<PolicyRequest<'_>> = agents
@@ -153,7 +153,7 @@ impl Admin {
         principal: &Principal,
         entry: &[Given],
     ) -> Result<Vec<bool>, Failure> {
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let mut names: Vec<&str> = entry
             .iter()
             .flat_map(|entry| [&entry.agent, &entry.should_be])

@@ -52,7 +52,7 @@ impl Admin {
             .inquire(agent, &reply_to.message.text)
             .map_err(|error| failed(&error))?;
         let Some(inquiry) = inquiry else {
-            let directory = self.evidence.directory();
+            let directory = self.catalog.directory();
             let skills = directory
                 .agent(agent)
                 .into_iter()

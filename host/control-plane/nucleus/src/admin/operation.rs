@@ -292,7 +292,7 @@ impl Admin {
         interaction: &mut Interaction,
         principal: &Principal,
     ) -> Result<Payload, Failure> {
-        let revision = self.evidence.directory().revision;
+        let revision = self.catalog.directory().revision;
         let visible_agents = self.listed(interaction, principal)?;
         let agents = visible_agents
             .iter()
@@ -307,7 +307,7 @@ impl Admin {
         interaction: &mut Interaction,
         principal: &Principal,
     ) -> Result<Vec<Arc<Agent>>, Failure> {
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let agents: Vec<&Arc<Agent>> = directory.agents().collect();
         let requests: Vec<PolicyRequest<'_>> = agents
             .iter()

@@ -110,7 +110,7 @@ impl Admin {
             .message(interaction, principal, &call, &message)
             .await?;
         let name = interaction.agent.as_deref().unwrap_or_default();
-        let Some(agent) = self.evidence.directory().agent(name).cloned() else {
+        let Some(agent) = self.catalog.directory().agent(name).cloned() else {
             return Ok(done);
         };
         let (principal, config, trace) =
@@ -240,7 +240,7 @@ impl Admin {
             .push
             .webhook_owner(&notice.secret)
             .ok_or_else(unknown_webhook)?;
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let agent = directory
             .agent(&key.agent)
             .ok_or_else(|| unknown(&key.agent))?;

@@ -91,12 +91,12 @@ impl Admin {
         let (url, server) = (&registration.url, &registration.mcp);
         let endpoint = registration.endpoint.as_deref();
         let (raw, source) = match (url, &registration.card, server) {
-            (Some(url), None, None) => (fetch_card(&*self.dial, url, endpoint).await?, url.clone()),
+            (Some(url), None, None) => (fetch_card(&*self.upstream, url, endpoint).await?, url.clone()),
             (None, Some(card), None) => (card.clone(), "api".to_owned()),
-            (None, None, Some(url)) => (self.dial.fetch_server(url).await?, url.clone()),
+            (None, None, Some(url)) => (self.upstream.fetch_server(url).await?, url.clone()),
             _ => return Err(refused("set exactly one of `url`, `card` and `mcp`")),
         };
-        let mut card = parse_remote_card(&*self.dial, raw)?;
+        let mut card = parse_remote_card(&*self.upstream, raw)?;
         card.endpoint.clone_from(&registration.endpoint);
         let name = match &registration.name {
             Some(name) => name.clone(),

@@ -23,7 +23,7 @@ impl Admin {
         interaction: &mut Interaction,
         principal: &Principal,
     ) -> Result<Payload, Failure> {
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let agents: Vec<&Arc<Agent>> = directory.agents().collect();
         let requests: Vec<PolicyRequest<'_>> = agents
             .iter()
@@ -114,7 +114,7 @@ impl Admin {
         let skills: Vec<_> = agent.card.skills.iter().map(skill).collect();
         let is_server = agent.card.is_server();
         let offer = (is_server && invoke)
-            .then(|| self.dial.offer(agent))
+            .then(|| self.upstream.offer(agent))
             .flatten();
         let agent_summary = Payload::of(&json!({
             "name": agent.name,

@@ -147,9 +147,9 @@ impl Admin {
     fn may_read(&self, key: &Key) -> MayRead {
         let (admin, key) = (self.clone(), key.clone());
         // The agent may be removed while its last events wait.
-        let first_card = self.evidence.directory().agent(&key.agent).cloned();
+        let first_card = self.catalog.directory().agent(&key.agent).cloned();
         Arc::new(move || {
-            let (push, directory) = (&admin.services.push, admin.evidence.directory());
+            let (push, directory) = (&admin.services.push, admin.catalog.directory());
             let principal = push.watched(&key).and_then(|watched| push.who(&watched));
             let agent = directory.agent(&key.agent).or(first_card.as_ref());
             let Some((principal, agent)) = principal.zip(agent) else {

@@ -29,7 +29,7 @@ pub struct BuiltinAgents {
     /// The ledger, for b-gent.
     pub journal: Arc<Journal>,
     /// The registered agents, for l-gent.
-    pub evidence: Arc<dyn Catalog>,
+    pub catalog: Arc<dyn Catalog>,
     /// Decides what the caller may see.
     pub policy: Arc<dyn Policy>,
 }
@@ -200,7 +200,7 @@ impl BuiltinAgents {
 
     /// Converts a routing decision to the result of `Find`.
     pub fn found(&self, routed: &Routed) -> Outcome {
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let chosen = routed
             .agent
             .iter()
@@ -298,7 +298,7 @@ impl BuiltinAgents {
     }
 
     fn describe(&self, principal: &Principal, name: &str) -> Result<Outcome, Failure> {
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let hidden = || Outcome::NoAgent(name.to_owned());
         let Some(agent) = directory.agent(name) else {
             return Ok(hidden());
@@ -314,7 +314,7 @@ impl BuiltinAgents {
     }
 
     fn visible(&self, principal: &Principal) -> Result<Vec<Listing>, Failure> {
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let agents: Vec<&Arc<Agent>> = directory.agents().collect();
         let asks: Vec<PolicyRequest<'_>> = agents
             .iter()

@@ -28,7 +28,7 @@ impl Nucleus {
 
     async fn refresh_issuer_keys(&self) {
         if let Some(issuer) = &self.issuer {
-            issuer.keep_up(self.exchange.dial.as_ref()).await;
+            issuer.keep_up(self.exchange.upstream.as_ref()).await;
         }
     }
 

@@ -170,7 +170,7 @@ impl Nucleus {
         let history = history(&settings, &clock, metrics);
         let mut routing = Routing::new(routing::Parts {
             router: deciders.router.clone(),
-            evidence: Arc::clone(&state.evidence) as Arc<dyn Catalog>,
+            catalog: Arc::clone(&state.catalog) as Arc<dyn Catalog>,
             policy: Arc::clone(&state.policies) as Arc<dyn Policy>,
             model: Arc::clone(&trainer) as Arc<dyn kgents_routing::model::ModelSource>,
             decisions: Arc::clone(&decisions),
@@ -271,11 +271,11 @@ impl Nucleus {
             router: Arc::clone(&services.routing) as Arc<dyn ports::Router>,
             interceptor: Arc::clone(&reflexes) as Arc<dyn ports::Interceptor>,
             control: Arc::new(services.clone()),
-            evidence: Arc::clone(&state.evidence) as Arc<dyn Catalog>,
+            catalog: Arc::clone(&state.catalog) as Arc<dyn Catalog>,
             policy: Arc::clone(&state.policies) as Arc<dyn Policy>,
             budget: Arc::clone(&state.journal) as Arc<dyn ports::Budget>,
             audit: Arc::clone(&state.journal) as Arc<dyn Audit>,
-            dial: Arc::clone(&upstream) as Arc<dyn ports::Upstream>,
+            upstream: Arc::clone(&upstream) as Arc<dyn ports::Upstream>,
             clock,
             random: Arc::new(ports::FastRandom),
             metrics,
@@ -342,7 +342,7 @@ impl Nucleus {
             tracing::error!(code = error.code(), %error, "failed to close the audit log cleanly");
         }
         // Last, since the servers may be slow to exit and all state is safe by now.
-        self.exchange.dial.close_servers().await;
+        self.exchange.upstream.close_servers().await;
     }
 }
 

@@ -46,7 +46,7 @@ impl Nucleus {
 
     async fn refresh_card(&self, agent: Arc<Agent>, previous: Freshness) {
         let url = agent.origin.url().unwrap_or_default();
-        let fetched = self.exchange.dial.fetch_newer(url, &previous).await;
+        let fetched = self.exchange.upstream.fetch_newer(url, &previous).await;
         let (freshness, result) = match fetched {
             Ok((None, freshness)) => (freshness, Ok(())),
             Ok((Some(card), freshness)) => (freshness, self.replace_card(&agent, url, card).await),

@@ -39,7 +39,7 @@ impl Nucleus {
                 let is_server = |agent: &&Arc<Agent>| agent.card.is_server() && !agent.is_remote();
                 servers = directory.agents().filter(is_server).cloned().collect();
                 tasks.abort_stale(&servers);
-                self.exchange.dial.keep_servers(&servers);
+                self.exchange.upstream.keep_servers(&servers);
             }
             for server in &servers {
                 tasks.ensure_running(server, || self.refresh_server(Arc::clone(server)));
@@ -49,7 +49,7 @@ impl Nucleus {
 
     /// Lists a server's tools, waits until the next refresh is due, and returns the server's name.
     async fn refresh_server(&self, server: Arc<Agent>) -> String {
-        let dial = &self.exchange.dial;
+        let dial = &self.exchange.upstream;
         // Subscribe before listing, so that no change is missed.
         let mut changed = dial.offer_changed(&server);
         let mut reading = dial.read_offer(&server);

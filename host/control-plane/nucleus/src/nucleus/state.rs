@@ -31,7 +31,7 @@ pub(super) struct State {
     pub(super) policies: Arc<PolicyStore>,
     pub(super) registry: Arc<Registry>,
     pub(super) journal: Arc<Journal>,
-    pub(super) evidence: Arc<LocalCatalog>,
+    pub(super) catalog: Arc<LocalCatalog>,
     pub(super) log: Log,
     /// The number of intents in the log that have no outcome.
     pub(super) interrupted: usize,
@@ -77,7 +77,7 @@ impl State {
         let policies = policies.with_account_owners(Arc::new(move |account| {
             accounts.ledger(|ledger| ledger.owner(account).map(str::to_owned))
         }));
-        let evidence = Arc::new(LocalCatalog::new(
+        let catalog = Arc::new(LocalCatalog::new(
             Arc::clone(&registry),
             tasks,
             settings.fallback.take(),
@@ -89,7 +89,7 @@ impl State {
             policies: Arc::new(policies),
             registry,
             journal,
-            evidence,
+            catalog,
             log,
             interrupted,
         };
@@ -100,7 +100,7 @@ impl State {
         BuiltinAgents {
             agents: deciders.agents.clone(),
             journal: Arc::clone(&self.journal),
-            evidence: Arc::clone(&self.evidence) as Arc<dyn Catalog>,
+            catalog: Arc::clone(&self.catalog) as Arc<dyn Catalog>,
             policy: Arc::clone(&self.policies) as Arc<dyn Policy>,
         }
     }

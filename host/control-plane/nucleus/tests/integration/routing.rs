@@ -71,7 +71,7 @@ struct World {
     decisions: Arc<RouteCache>,
     policies: Arc<PolicyStore>,
     registry: Arc<Registry>,
-    evidence: Arc<LocalCatalog>,
+    catalog: Arc<LocalCatalog>,
     dir: tempfile::TempDir,
 }
 
@@ -110,7 +110,7 @@ fn world_of(
     );
     let policies = Arc::new(policies.unwrap());
     let fallback = fallback.map(str::to_owned);
-    let evidence = Arc::new(LocalCatalog::new(Arc::clone(&registry), tasks, fallback));
+    let catalog = Arc::new(LocalCatalog::new(Arc::clone(&registry), tasks, fallback));
     let feedback = Feedback::open(store).unwrap();
     let trainer = Trainer::start(Arc::clone(&registry), feedback, DECIDERS.router.clone());
     let trainer = Arc::new(trainer.unwrap());
@@ -121,7 +121,7 @@ fn world_of(
     let decisions = Arc::new(RouteCache::new(1_000, &directory, Some(encode), None));
     let routing = Routing::new(Parts {
         router: DECIDERS.router.clone(),
-        evidence: evidence.clone(),
+        catalog: catalog.clone(),
         policy: policies.clone(),
         model: trainer.clone(),
         decisions: Arc::clone(&decisions),
@@ -135,7 +135,7 @@ fn world_of(
         decisions,
         policies,
         registry,
-        evidence,
+        catalog,
         dir,
     }
 }
@@ -282,7 +282,7 @@ fn a_new_agent_gets_its_queries_before_the_classifier_is_retrained() {
     world.registry.put(vec![parrot, hotels]).unwrap();
     let routing = Routing::new(Parts {
         router: DECIDERS.router.clone(),
-        evidence: world.evidence.clone(),
+        catalog: world.catalog.clone(),
         policy: world.policies.clone(),
         model,
         decisions: Arc::clone(&world.decisions),
@@ -449,8 +449,8 @@ fn feedback_ends_only_its_own_conversation_and_overrides_no_rule() {
     let (bob, kim) = (user("bob"), user("kim"));
     for principal in [&bob, &kim] {
         let caller = kgents_exchange::ownership::caller(principal);
-        world.evidence.answered(&caller, "of-boats", "boats");
-        world.evidence.answered(&caller, "of-kites", "kites");
+        world.catalog.answered(&caller, "of-boats", "boats");
+        world.catalog.answered(&caller, "of-kites", "kites");
     }
     let context = FeedbackContext {
         id: "f1",
@@ -499,7 +499,7 @@ fn other_callers_feedback_is_only_weighed_in_a_conversation() {
     let (bob, kim) = (user("bob"), user("kim"));
     for principal in [&bob, &kim] {
         let caller = kgents_exchange::ownership::caller(principal);
-        world.evidence.answered(&caller, "of-boats", "boats");
+        world.catalog.answered(&caller, "of-boats", "boats");
     }
     let context = FeedbackContext {
         id: "f1",
@@ -657,9 +657,9 @@ fn agents_that_are_hidden_do_not_crowd_out_the_callers_own() {
     let rungs = json["explanation"]["rungs"].as_array().unwrap();
     for name in ["classifier", "search"] {
         let rung = rungs.iter().find(|rung| rung["rung"] == name).unwrap();
-        let evidence = rung["evidence"].to_string();
-        assert!(evidence.contains("clone-99"), "{name}: {evidence}");
-        assert!(!evidence.contains("clone-00"), "{name}: {evidence}");
+        let catalog = rung["evidence"].to_string();
+        assert!(catalog.contains("clone-99"), "{name}: {catalog}");
+        assert!(!catalog.contains("clone-00"), "{name}: {catalog}");
     }
 }
 
@@ -716,7 +716,7 @@ fn a_deprecated_agent_and_its_successor_with_the_same_examples_are_one_answer() 
     ] {
         let principal = user(principal);
         let caller = kgents_exchange::ownership::caller(&principal);
-        world.evidence.answered(&caller, holder, holder);
+        world.catalog.answered(&caller, holder, holder);
         let request = RouteRequest {
             text: "play some jazz",
             context: Some(holder),
@@ -1339,7 +1339,7 @@ fn the_deciding_stage_is_marked_also_when_a_conversation_is_left() {
     world.settle();
     let ada = user("ada");
     let caller = kgents_exchange::ownership::caller(&ada);
-    world.evidence.answered(&caller, "c1", "tax");
+    world.catalog.answered(&caller, "c1", "tax");
     for (text, method) in [("fold paper boats", "search"), ("zzz", "conversation")] {
         let request = RouteRequest {
             text,
@@ -1531,7 +1531,7 @@ fn a_forged_entry_of_the_shared_cache_cannot_route_to_a_forbidden_agent() {
             let decisions = RouteCache::new(16, &directory, None, Some(Arc::clone(&shared)));
             world.routing = Routing::new(Parts {
                 router: DECIDERS.router.clone(),
-                evidence: world.evidence.clone(),
+                catalog: world.catalog.clone(),
                 policy: world.policies.clone(),
                 model: world.trainer.clone(),
                 decisions: Arc::new(decisions),

@@ -22,7 +22,7 @@ impl Exchange {
         let Target::Agent(name) = target else {
             return Err(bug());
         };
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let agent = directory.agent(name).ok_or_else(|| unknown(name))?;
         let request = PolicyRequest::new(Action::List, Resource::Agent(agent));
         if self.judge(interaction, principal, request)? {

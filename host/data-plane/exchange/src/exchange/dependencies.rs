@@ -90,7 +90,7 @@ pub struct Parts {
     /// Authenticates callers.
     pub identity: Arc<dyn Identity>,
     /// Looks up agents, task owners and conversations.
-    pub evidence: Arc<dyn Catalog>,
+    pub catalog: Arc<dyn Catalog>,
     /// Picks the agent.
     pub router: Arc<dyn Router>,
     /// Runs request reflexes.
@@ -104,7 +104,7 @@ pub struct Parts {
     /// Writes the audit log, and with it reservations and task ownership.
     pub audit: Arc<dyn Audit>,
     /// Calls agents.
-    pub dial: Arc<dyn Upstream>,
+    pub upstream: Arc<dyn Upstream>,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
     /// Generates span and event ids.

@@ -55,7 +55,7 @@ impl Exchange {
         span: Span,
     ) -> Result<Answer, Failure> {
         let deadline = self.deadline(interaction);
-        let upstream = Arc::clone(&self.dial);
+        let upstream = Arc::clone(&self.upstream);
         let request = call_upstream(
             upstream,
             principal.clone(),

@@ -84,7 +84,7 @@ impl Interaction {
 
     /// Notes the owner of an id of stored state. The outcome's record makes it durable.
     pub fn own_state(&mut self, owner: TaskOwner) {
-        if self.exchange.evidence.own(&owner) {
+        if self.exchange.catalog.own(&owner) {
             self.conversations.push(owner);
         }
     }
@@ -129,7 +129,7 @@ impl Interaction {
                 task: task.to_owned(),
                 caller: crate::ownership::caller(principal),
             };
-            self.task = self.exchange.evidence.own(&owner).then_some(owner);
+            self.task = self.exchange.catalog.own(&owner).then_some(owner);
         }
     }
 
@@ -140,7 +140,7 @@ impl Interaction {
         {
             let owner =
                 TaskOwner::of_conversation(agent, context, crate::ownership::caller(principal));
-            let new_owner = owner.filter(|owner| self.exchange.evidence.own(owner));
+            let new_owner = owner.filter(|owner| self.exchange.catalog.own(owner));
             self.conversations.extend(new_owner);
         }
     }
@@ -166,7 +166,7 @@ impl Interaction {
         {
             self.has_context = facts.context_id.is_some();
             let caller = crate::ownership::caller(principal);
-            self.exchange.evidence.answered(&caller, context, agent);
+            self.exchange.catalog.answered(&caller, context, agent);
         }
     }
 

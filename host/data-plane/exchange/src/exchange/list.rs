@@ -48,7 +48,7 @@ impl Exchange {
         self.run_pre_route_rules(interaction, principal, call)?;
         // Validates the paging parameters before any agent is called.
         page(Vec::new(), list)?;
-        let (catalog, caller) = (Arc::clone(&self.evidence), caller(principal));
+        let (catalog, caller) = (Arc::clone(&self.catalog), caller(principal));
         let mut owned = blocking(move || catalog.owned(&caller)).await?;
         let mut fan_out_deadline = Instant::now() + FAN_OUT_TIMEOUT.min(self.limits.answer / 4);
         let agents = match &call.target {
@@ -113,7 +113,7 @@ impl Exchange {
         call: &Call,
         names: impl Iterator<Item = &'a String>,
     ) -> Result<Vec<Arc<Agent>>, Failure> {
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let agents = names.filter_map(|name| directory.agent(name));
         // The tasks of MCP servers are not A2A tasks.
         let agents: Vec<_> = agents.filter(|agent| !agent.card.is_server()).collect();
@@ -251,7 +251,7 @@ impl Exchange {
             let message = format!("`{}` did not answer in time", agent.name);
             Failure::new(FailureKind::TimedOut, message)
         };
-        let request = self.dial.dial(agent, operation, call_context);
+        let request = self.upstream.dial(agent, operation, call_context);
         let answer = tokio::time::timeout_at(call_context.deadline, request).await;
         match answer.map_err(|_| timed_out())?? {
             Answer::Once(payload) => Ok(payload),

@@ -80,7 +80,7 @@ impl Exchange {
         if !agent.card.is_server() || message.skill.is_some() || message.data.is_some() {
             return None;
         }
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let message = Message {
             skill: Some(directory.nearest_skill(agent, &message.text, None)?),
             ..message.clone()

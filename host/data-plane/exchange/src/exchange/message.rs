@@ -114,7 +114,7 @@ impl Exchange {
         if let Some(context) = message.context_id.as_deref()
             && route.ends_conversation
         {
-            self.evidence.ended(&caller(principal), context);
+            self.catalog.ended(&caller(principal), context);
         }
         match route.agent {
             Some(agent) => Ok(agent),
@@ -133,7 +133,7 @@ impl Exchange {
         principal: &Principal,
         route: &Route,
     ) -> Result<(), Failure> {
-        let directory = self.evidence.directory();
+        let directory = self.catalog.directory();
         let denied = route.denied.as_deref();
         let Some(agent) = denied.and_then(|name| directory.agent(name)) else {
             return Ok(());
@@ -303,7 +303,7 @@ impl Exchange {
                 headers: &call.headers,
             }),
         };
-        let request = self.dial.dial(agent, &call.operation, &call_context);
+        let request = self.upstream.dial(agent, &call.operation, &call_context);
         let answer = request.instrument(span).await?;
         interaction.extensions = activated.into_inner();
         Ok(answer)

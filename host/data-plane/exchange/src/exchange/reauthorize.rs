@@ -175,7 +175,7 @@ impl OpenStream {
         self.authenticate()?;
         let mut grant = self.grant.lock();
         if let Some(grant) = &mut *grant {
-            let directory = exchange.evidence.directory();
+            let directory = exchange.catalog.directory();
             let current = Some((exchange.policy.generation(), directory.revision));
             if grant.evaluated != current {
                 if let Source::Agent { agent, .. } = &mut grant.source {

@@ -30,7 +30,7 @@ impl Exchange {
             event: &interaction.event,
         });
         let Some(refused) = verdict.refused else {
-            return Ok(verdict.led);
+            return Ok(verdict.route_override);
         };
         // An agent hidden from the caller is reported as unknown, not as denied by a reflex.
         if matches!(call.target, Target::Agent(_)) {
@@ -79,7 +79,7 @@ impl Exchange {
             Operation::Route(route) => route.text.clone(),
             _ => return Ok(None),
         };
-        let (catalog, agent) = (Arc::clone(&self.evidence), agent.to_owned());
+        let (catalog, agent) = (Arc::clone(&self.catalog), agent.to_owned());
         blocking(move || {
             let directory = catalog.directory();
             Ok(directory

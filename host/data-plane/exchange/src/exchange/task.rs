@@ -64,8 +64,8 @@ impl Exchange {
         principal: &Principal,
         task: &str,
     ) -> Result<Arc<Agent>, Failure> {
-        let agents = self.evidence.owners(&caller(principal), task)?;
-        let directory = self.evidence.directory();
+        let agents = self.catalog.owners(&caller(principal), task)?;
+        let directory = self.catalog.directory();
         match agents.as_slice() {
             [one] => directory.agent(one).cloned().ok_or_else(|| not_found(task)),
             [] => Err(not_found(task)),
@@ -86,7 +86,7 @@ impl Exchange {
         context: &str,
     ) -> Result<(), Failure> {
         let key = conversations_with(&agent.name);
-        let owners = self.evidence.owners(&key, context)?;
+        let owners = self.catalog.owners(&key, context)?;
         if owners.is_empty() || owners.contains(&caller(principal)) {
             return Ok(());
         }
@@ -102,7 +102,7 @@ impl Exchange {
         agent: &Agent,
         task: &str,
     ) -> Result<(), Failure> {
-        let owners = self.evidence.owners(&caller(principal), task)?;
+        let owners = self.catalog.owners(&caller(principal), task)?;
         if owners.contains(&agent.name) {
             Ok(())
         } else {

@@ -23,7 +23,7 @@ pub struct InterceptedCall<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     /// The first route override.
-    pub led: Option<RouteOverride>,
+    pub route_override: Option<RouteOverride>,
     /// The denial, if a reflex refused the request.
     pub refused: Option<RuleDenial>,
 }

@@ -250,7 +250,7 @@ impl kgents_mcp::mesh::Exchange for Caller {
     }
 
     fn agents(&self, part: &str) -> Vec<Known> {
-        let directory = self.exchange.evidence.directory();
+        let directory = self.exchange.catalog.directory();
         let known = |agent: &Arc<Agent>| {
             let is_server = agent.card.is_server();
             Known {
@@ -263,7 +263,7 @@ impl kgents_mcp::mesh::Exchange for Caller {
                     .collect(),
                 streams: agent.card.streaming && !agent.is_builtin(),
                 is_server,
-                offer: is_server.then(|| self.exchange.dial.offer(agent)).flatten(),
+                offer: is_server.then(|| self.exchange.upstream.offer(agent)).flatten(),
             }
         };
         match directory.agent(part) {
@@ -282,12 +282,12 @@ impl kgents_mcp::mesh::Exchange for Caller {
     }
 
     fn release(&self, session: &str) {
-        self.exchange.dial.release(session);
+        self.exchange.upstream.release(session);
     }
 
     fn revision(&self) -> Revision {
-        let cards = self.exchange.evidence.directory().revision;
-        let offers = self.exchange.dial.offers();
+        let cards = self.exchange.catalog.directory().revision;
+        let offers = self.exchange.upstream.offers();
         // The counters only grow, so their sum changes whenever one does.
         let found = cards
             .wrapping_add(offers)

@@ -97,7 +97,7 @@ pub struct Trial {
     tier: Tier,
     router: Router,
     policy: Arc<dyn Policy>,
-    evidence: Arc<LocalCatalog>,
+    catalog: Arc<LocalCatalog>,
     trainer: Arc<Trainer>,
     model: Option<Model>,
     /// Why training was skipped although the tier needs a model.
@@ -172,17 +172,17 @@ impl Trial {
         trainer.reject(refuted);
         let tasks = Arc::clone(fleet.store()) as Arc<dyn TaskStore>;
         let tasks = Arc::new(Tasks::new(tasks));
-        let evidence = Arc::new(LocalCatalog::new(registry, tasks, fallback));
+        let catalog = Arc::new(LocalCatalog::new(registry, tasks, fallback));
         let (router, policy) = (plan.router, plan.policy);
         Ok(Self {
-            routing: routing(0, &router, &policy, &evidence, &trainer)?,
+            routing: routing(0, &router, &policy, &catalog, &trainer)?,
             principal: Principal::anonymous(TRUST_DOMAIN),
             model,
             tier: plan.tier,
             fleet,
             router,
             policy,
-            evidence,
+            catalog,
             trainer,
             unlearnt,
             encoder,
@@ -238,7 +238,7 @@ impl Trial {
     /// [`Error::Learn`] when the static encoder is damaged.
     pub fn routing(&self, entries: usize) -> Result<Routing, Error> {
         let (router, policy) = (&self.router, &self.policy);
-        routing(entries, router, policy, &self.evidence, &self.trainer)
+        routing(entries, router, policy, &self.catalog, &self.trainer)
     }
 
     /// Starts a request in one of this trial's pipelines.
@@ -316,7 +316,7 @@ impl Trial {
     ) -> Result<Decision, Error> {
         if let Some(agent) = question.holder {
             // Any context id will do; use the agent's name.
-            self.evidence.answered(&caller(principal), agent, agent);
+            self.catalog.answered(&caller(principal), agent, agent);
         }
         let request = RouteRequest {
             text: question.text,
@@ -352,14 +352,14 @@ fn routing(
     entries: usize,
     router: &Router,
     policy: &Arc<dyn Policy>,
-    evidence: &Arc<LocalCatalog>,
+    catalog: &Arc<LocalCatalog>,
     trainer: &Arc<Trainer>,
 ) -> Result<Routing, Error> {
     let table = Table::shipped()?;
     let directions: Arc<Directions> =
         Arc::new(move |text| QuantizedVector::of(&table.encode(text)));
-    let evidence = Arc::clone(evidence) as Arc<dyn kgents_exchange::ports::Catalog>;
-    let directory = evidence.directory();
+    let catalog = Arc::clone(catalog) as Arc<dyn kgents_exchange::ports::Catalog>;
+    let directory = catalog.directory();
     Ok(Routing::new(Parts {
         decisions: Arc::new(RouteCache::new(entries, &directory, Some(directions), None)),
         router: router.clone(),
@@ -368,6 +368,6 @@ fn routing(
         trust_domain: TRUST_DOMAIN.to_owned(),
         cluster: CLUSTER.to_owned(),
         accept: ACCEPT,
-        evidence,
+        catalog,
     }))
 }

@@ -124,8 +124,8 @@ impl Routing {
 
     /// Searches the eligible agents. Returns `None` if that would block and blocking is not allowed.
     pub(super) fn search(&self, state: &mut RoutingState) -> Result<Option<Found>, Failure> {
-        let encoder = self.parts.evidence.encoder().map(str::to_owned);
-        if self.parts.evidence.has_encoder() && !state.may_block {
+        let encoder = self.parts.catalog.encoder().map(str::to_owned);
+        if self.parts.catalog.has_encoder() && !state.may_block {
             return Ok(None);
         }
         let query = self.sentence(state);
@@ -188,7 +188,7 @@ impl Routing {
             limit = limit.saturating_mul(LIMIT_GROWTH);
         };
         let holder = self.holder(&state.input);
-        let fallback = self.parts.evidence.fallback();
+        let fallback = self.parts.catalog.fallback();
         let named = holder.as_deref().into_iter().chain(fallback);
         let named = named.filter_map(|name| directory.agent(name));
         let exact = directory

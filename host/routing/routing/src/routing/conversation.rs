@@ -11,7 +11,7 @@ impl Routing {
     pub(super) fn holder(&self, input: &RoutingInput) -> Option<String> {
         let context = input.context.as_deref()?;
         let caller = kgents_exchange::ownership::caller(&input.principal);
-        self.parts.evidence.holder(&caller, context)
+        self.parts.catalog.holder(&caller, context)
     }
 
     /// Returns the conversation's agent, if it is eligible. Only operators' example files can

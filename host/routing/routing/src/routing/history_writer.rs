@@ -144,7 +144,7 @@ impl Routing {
                     .as_ref()
                     .map(|trained| trained.base.to_string()),
                 policies: policies(&self.parts.policy.digest()),
-                encoder: self.parts.evidence.encoder().map(str::to_owned),
+                encoder: self.parts.catalog.encoder().map(str::to_owned),
             },
             text: None,
         }))

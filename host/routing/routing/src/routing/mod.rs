@@ -83,7 +83,7 @@ pub struct Parts {
     /// The router decider.
     pub router: Router,
     /// Supplies the agents, their embeddings and the conversations.
-    pub evidence: Arc<dyn ports::Catalog>,
+    pub catalog: Arc<dyn ports::Catalog>,
     /// Authorizes each candidate.
     pub policy: Arc<dyn Policy>,
     /// Supplies the trained classifier and the feedback.
@@ -139,7 +139,7 @@ impl Routing {
     /// Snapshots the mesh for a request, and returns the request's initial state.
     pub fn ask(&self, principal: &Principal, request: &RouteRequest<'_>) -> RoutingState {
         let parts = &self.parts;
-        let directory = parts.evidence.directory();
+        let directory = parts.catalog.directory();
         let feedback_digest = parts.model.says();
         // Order matters: if nothing is pending here, the model read next reflects the two above.
         let is_settled = parts.model.is_settled();
@@ -188,7 +188,7 @@ impl Routing {
             who: principal.policy_key(),
             policies: parts.policy.digest(),
             thresholds: &[parts.accept],
-            encoder: parts.evidence.encoder(),
+            encoder: parts.catalog.encoder(),
             says: feedback_digest,
             model,
         })
@@ -242,7 +242,7 @@ impl Routing {
     /// # Errors
     /// `UnknownAgent`; `Unavailable` when the decider fails.
     pub fn named(&self, name: &str) -> Result<(Arc<Agent>, Decision), Failure> {
-        let directory = self.parts.evidence.directory();
+        let directory = self.parts.catalog.directory();
         let Some(agent) = directory.agent(name) else {
             return Err(kgents_directory::unknown(name));
         };

@@ -321,7 +321,7 @@ impl Routing {
 
     /// Encodes the question with the sentence encoder, once.
     pub(super) fn sentence(&self, state: &mut RoutingState) -> Option<Embedding> {
-        let encode = || self.embeddings.of(&state.input, &*self.parts.evidence);
+        let encode = || self.embeddings.of(&state.input, &*self.parts.catalog);
         let sentence = state.sentence.get_or_insert_with(encode);
         state.degraded = state.degraded.or(sentence.degraded);
         sentence.vector.clone()
@@ -329,7 +329,7 @@ impl Routing {
 
     fn fallback(&self, state: &RoutingState) -> Result<Option<String>, Failure> {
         let input = &state.input;
-        let name = self.parts.evidence.fallback();
+        let name = self.parts.catalog.fallback();
         let Some(agent) = name.and_then(|name| input.directory.agent(name)) else {
             return Ok(None);
         };

@@ -73,7 +73,7 @@ impl Routing {
         let encoder = self.encoder_of(&decision, state);
         // A model trained while the sentence encoder was down uses only the static one.
         if decision.method == Method::Classifier && encoder.as_ref() == Some(&STATIC_ENCODER) {
-            state.degraded = state.degraded.or(self.parts.evidence.encoder_failure());
+            state.degraded = state.degraded.or(self.parts.catalog.encoder_failure());
         }
         if let Some(flight) = flight {
             cache_decision(flight, &decision, state, encoder.clone());
@@ -170,7 +170,7 @@ impl Routing {
 
     /// Returns the name of the encoder that a decision used.
     fn encoder_of(&self, decision: &Decision, state: &RoutingState) -> Option<Arc<str>> {
-        let sentences = || self.parts.evidence.encoder().map(Arc::from);
+        let sentences = || self.parts.catalog.encoder().map(Arc::from);
         let classified = state.evidence.classifier.iter().flatten().next();
         // The fast path leaves no classifier evidence; see `Routing::fast_path`.
         let is_words = || classified.map_or(!state.has_sentence(), |of| of.tier == Tier::Words);

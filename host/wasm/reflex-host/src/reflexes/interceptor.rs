@@ -213,10 +213,10 @@ impl Reflexes {
             let reflex = || Arc::clone(&reflex.name);
             if let Some(agent) = decision
                 .route
-                .filter(|_| verdict.led.is_none() && tenant.is_none())
+                .filter(|_| verdict.route_override.is_none() && tenant.is_none())
             {
                 let reflex = reflex();
-                verdict.led = Some(RouteOverride { reflex, agent });
+                verdict.route_override = Some(RouteOverride { reflex, agent });
             }
             if let Some(reason) = decision.denies {
                 let reflex = reflex();

@@ -236,7 +236,7 @@ async fn the_responding_agent_keeps_the_callers_conversation() {
         let mut message = message("hello");
         message.context_id = asked.map(str::to_owned);
         once(world.ask("helper", Operation::SendMessage(message)).await).unwrap();
-        let holder = |caller: &str| world.exchange.evidence.holder(caller, "c1");
+        let holder = |caller: &str| world.exchange.catalog.holder(caller, "c1");
         assert_eq!(holder("user/ada").as_deref(), Some("helper"), "{asked:?}");
         assert_eq!(holder("user/eve"), None);
     }
@@ -248,7 +248,7 @@ async fn a_fallback_response_starts_no_conversation() {
         fallback: Some("helper".into()),
         ..Setup::default()
     });
-    let holder = || world.exchange.evidence.holder("user/ada", "c1");
+    let holder = || world.exchange.catalog.holder("user/ada", "c1");
     let in_context = || {
         let mut message = message("zzz qqq");
         message.context_id = Some("c1".into());
@@ -278,14 +278,14 @@ async fn an_unmatched_query_that_leaves_a_conversation_ends_it() {
         ..entry("twin")
     };
     world.registry.put(vec![twin("a"), twin("b")]).unwrap();
-    let evidence = &world.exchange.evidence;
+    let catalog = &world.exchange.catalog;
     for context in ["c1", "c2"] {
-        evidence.answered("user/ada", context, "helper");
+        catalog.answered("user/ada", context, "helper");
     }
     let mut message = message("twin");
     message.context_id = Some("c1".into());
     let reply = world.ask("", Operation::SendMessage(message)).await;
     assert_eq!(failure(reply).kind, FailureKind::NobodyFound);
-    assert_eq!(evidence.holder("user/ada", "c1"), None);
-    assert!(evidence.holder("user/ada", "c2").is_some());
+    assert_eq!(catalog.holder("user/ada", "c1"), None);
+    assert!(catalog.holder("user/ada", "c2").is_some());
 }

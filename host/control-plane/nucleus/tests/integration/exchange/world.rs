@@ -180,7 +180,7 @@ impl World {
         let journal = Arc::new(journal.unwrap());
         let identity = Arc::new(FakeIdentity::default());
         let policy = Arc::new(FakePolicy::default());
-        let evidence = Arc::new(LocalCatalog::new(
+        let catalog = Arc::new(LocalCatalog::new(
             Arc::clone(&registry),
             tasks,
             setup.fallback,
@@ -216,13 +216,13 @@ impl World {
             extensions: Default::default(),
             identity: identity.clone(),
             cards: cards(&dir, &agent),
-            routing: routing(&evidence, &policy, &trainer),
+            routing: routing(&catalog, &policy, &trainer),
             registry: registry.clone(),
             trainer,
             builtin_agents: Arc::new(BuiltinAgents {
                 agents: DECIDERS.agents.clone(),
                 journal: journal.clone(),
-                evidence: evidence.clone(),
+                catalog: catalog.clone(),
                 policy: policy.clone(),
             }),
             pheromones,
@@ -232,14 +232,14 @@ impl World {
         };
         let parts = Parts {
             identity: identity.clone(),
-            evidence,
+            catalog,
             router: services.routing.clone(),
             interceptor: reflexes.clone(),
             control: Arc::new(services.clone()),
             policy: policy.clone(),
             budget: journal.clone(),
             audit: journal.clone(),
-            dial: agent.clone(),
+            upstream: agent.clone(),
             clock: clock.clone(),
             random: Arc::new(Counter::default()),
             metrics: metrics.clone(),
@@ -360,14 +360,14 @@ fn budgets() -> [Budget; 1] {
 }
 
 fn routing(
-    evidence: &Arc<LocalCatalog>,
+    catalog: &Arc<LocalCatalog>,
     policy: &Arc<FakePolicy>,
     trainer: &Arc<Trainer>,
 ) -> Arc<Routing> {
-    let directory = evidence.directory();
+    let directory = catalog.directory();
     Arc::new(Routing::new(routing::Parts {
         router: DECIDERS.router.clone(),
-        evidence: evidence.clone(),
+        catalog: catalog.clone(),
         policy: policy.clone(),
         model: trainer.clone(),
         decisions: Arc::new(RouteCache::new(1_000, &directory, None, None)),
