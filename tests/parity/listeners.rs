@@ -65,15 +65,20 @@ impl Listeners {
     }
 
     /// A caller at the native listener.
-    pub fn native(&self, who: Who) -> Client {
-        client(self.mesh.url(), &self.tokens, who)
+    pub fn native(&self, principal: Who) -> Client {
+        client(self.mesh.url(), &self.tokens, principal)
     }
 
     /// A client for each listener, with its runtime's name and this `Host` header.
-    pub fn callers(&self, who: Who, host: &str) -> Vec<(&'static str, Client)> {
+    pub fn callers(&self, principal: Who, host: &str) -> Vec<(&'static str, Client)> {
         let native = std::iter::once(("the mesh", self.mesh.url()));
         let others = self.apps.iter().map(|(name, app)| (*name, app.url()));
-        let called = |(name, url)| (name, caller(url, &self.tokens, who).with("host", host));
+        let called = |(name, url)| {
+            (
+                name,
+                caller(url, &self.tokens, principal).with("host", host),
+            )
+        };
         native.chain(others).map(called).collect()
     }
 
@@ -88,17 +93,17 @@ impl Listeners {
 
 impl Listener<'_> {
     /// A caller at this listener.
-    pub fn client(&self, who: Who) -> Client {
-        client(self.app.url(), self.tokens, who)
+    pub fn client(&self, principal: Who) -> Client {
+        client(self.app.url(), self.tokens, principal)
     }
 }
 
-fn client(url: &str, tokens: &Tokens, who: Who) -> Client {
-    caller(url, tokens, who).with("host", HOST)
+fn client(url: &str, tokens: &Tokens, principal: Who) -> Client {
+    caller(url, tokens, principal).with("host", HOST)
 }
 
-fn caller(url: &str, tokens: &Tokens, who: Who) -> Client {
-    let token = match who {
+fn caller(url: &str, tokens: &Tokens, principal: Who) -> Client {
+    let token = match principal {
         Who::Operator => Some(tokens.operator.as_str()),
         Who::User => Some(tokens.user.as_str()),
         Who::Forger => Some("e30.e30.c2lnbmF0dXJl"),

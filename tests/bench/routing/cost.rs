@@ -123,16 +123,16 @@ pub fn steady_state(
     texts.sort_by_key(|text| BuildHasherDefault::<DefaultHasher>::default().hash_one(text));
     let routing = trial.routing(ENTRIES)?;
     for round in 0..2 * rounds {
-        let who = format!("spiffe://{TRUST_DOMAIN}/users/caller-{round}");
-        let who = Principal::parse(&who, TRUST_DOMAIN)?;
+        let principal = format!("spiffe://{TRUST_DOMAIN}/users/caller-{round}");
+        let principal = Principal::parse(&principal, TRUST_DOMAIN)?;
         for line in &clinc.train {
-            trial.decide_as(&who, &routing, &line.query)?;
+            trial.decide_as(&principal, &routing, &line.query)?;
         }
         if round < rounds {
             continue;
         }
         for text in &texts {
-            let (routed, times) = trial.decide_as(&who, &routing, text)?;
+            let (routed, times) = trial.decide_as(&principal, &routing, text)?;
             let stage = stages
                 .iter_mut()
                 .find(|stage| stage.0 == routed.decision.method);

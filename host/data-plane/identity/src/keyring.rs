@@ -4,7 +4,6 @@
 use arc_swap::ArcSwap;
 use kgents_card_signing::{PrivateKey, jwks};
 use kgents_types::Payload;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

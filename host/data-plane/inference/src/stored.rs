@@ -45,14 +45,14 @@ pub(crate) struct Reference {
     pub is_optional: bool,
 }
 
-/// The record that `who` got an id from a provider; `None` if no record can hold the id. The
+/// The record that `principal` got an id from a provider; `None` if no record can hold the id. The
 /// prefixes keep it apart from tasks.
-pub(crate) fn owner(who: &Principal, provider: &Provider, id: &str) -> Option<TaskOwner> {
+pub(crate) fn owner(principal: &Principal, provider: &Provider, id: &str) -> Option<TaskOwner> {
     let is_valid = (1..=ID_BYTES_MAX).contains(&id.len()) && !id.contains(char::is_control);
     is_valid.then(|| TaskOwner {
         agent: format!("provider/{}", provider.name),
         task: id.to_owned(),
-        caller: format!("inference/{}", caller(who)),
+        caller: format!("inference/{}", caller(principal)),
     })
 }
 

@@ -128,10 +128,15 @@ impl Folder {
         Ok(files::write_json(&self.path.join(STATE), &self.state)?)
     }
 
-    /// Opens the log of `who`, and returns the sidecar's id too. A new log gets a new id.
-    pub fn open_log(&mut self, who: &Principal) -> anyhow::Result<(String, Log)> {
+    /// Opens the log of `principal`, and returns the sidecar's id too. A new log gets a new id.
+    pub fn open_log(&mut self, principal: &Principal) -> anyhow::Result<(String, Log)> {
         let shown = self.path.display();
-        if let Some(other) = self.state.svid.as_ref().filter(|svid| *svid != who.svid()) {
+        if let Some(other) = self
+            .state
+            .svid
+            .as_ref()
+            .filter(|svid| *svid != principal.svid())
+        {
             bail!("`{shown}` belongs to `{other}`; choose another folder with --data");
         }
         let id = match self
@@ -142,8 +147,9 @@ impl Folder {
         {
             Some(id) => id,
             None => {
-                let id = format!("{}-{}", who.name(), random_hex::<4>()?);
-                (self.state.svid, self.state.id) = (Some(who.svid().to_owned()), Some(id.clone()));
+                let id = format!("{}-{}", principal.name(), random_hex::<4>()?);
+                (self.state.svid, self.state.id) =
+                    (Some(principal.svid().to_owned()), Some(id.clone()));
                 files::write_json(&self.path.join(SHIPPED), &0)?;
                 files::write_json(&self.path.join(STATE), &self.state)?;
                 id

@@ -264,7 +264,10 @@ impl Interceptor for Inbound {
     fn run_pre_route_rules(&self, seen: &InterceptedCall<'_>) -> Verdict {
         match self.needs_nucleus(seen.who) {
             None => self.replica.rules.inbound.run_pre_route_rules(seen),
-            refused => Verdict { route_override: None, refused },
+            refused => Verdict {
+                route_override: None,
+                refused,
+            },
         }
     }
 

@@ -15,7 +15,7 @@ pub trait Governance: Send + Sync {
     fn perform<'a>(
         self: Arc<Self>,
         interaction: &'a mut Interaction,
-        who: &'a Principal,
+        principal: &'a Principal,
         call: &'a AdminCall,
     ) -> BoxFuture<'a, Result<Payload, Failure>>;
 
@@ -23,7 +23,7 @@ pub trait Governance: Send + Sync {
     fn answer<'a>(
         self: Arc<Self>,
         interaction: &'a mut Interaction,
-        who: &'a Principal,
+        principal: &'a Principal,
         inquiry: Inquiry,
     ) -> BoxFuture<'a, Result<(String, serde_json::Value), Failure>>;
 }
@@ -41,7 +41,7 @@ impl Admin {
     pub(super) async fn inquire(
         &self,
         interaction: &mut Interaction,
-        who: &Principal,
+        principal: &Principal,
         agent: &str,
         reply_to: ReplyTo<'_>,
     ) -> Result<Payload, Failure> {
@@ -64,7 +64,10 @@ impl Admin {
             })
             .unclear(reply_to));
         };
-        let (text, data) = self.governance()?.answer(interaction, who, inquiry).await?;
+        let (text, data) = self
+            .governance()?
+            .answer(interaction, principal, inquiry)
+            .await?;
         Ok(reply_message(reply_to, &text, data))
     }
 }

@@ -117,7 +117,9 @@ impl ControlPlane for Services {
     }
 
     fn webhook_owner(&self, secret: &str) -> Option<Principal> {
-        self.push.webhook_owner(secret).map(|(who, _)| who)
+        self.push
+            .webhook_owner(secret)
+            .map(|(principal, _)| principal)
     }
 
     fn subjects(&self) -> Option<&Subjects> {
@@ -132,13 +134,13 @@ impl ControlPlane for Services {
         &'a self,
         exchange: &'a Exchange,
         interaction: &'a mut Interaction,
-        who: &'a Principal,
+        principal: &'a Principal,
         call: &'a Call,
         base_url: &'a Address,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
         Box::pin(async move {
             self.with(exchange)
-                .operation(interaction, who, call, base_url)
+                .operation(interaction, principal, call, base_url)
                 .await
         })
     }
@@ -147,14 +149,14 @@ impl ControlPlane for Services {
         &'a self,
         exchange: &'a Exchange,
         interaction: &'a mut Interaction,
-        who: &'a Principal,
+        principal: &'a Principal,
         agent: &'a str,
         message: &'a Message,
         _call: &'a Call,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
         Box::pin(async move {
             self.with(exchange)
-                .handle_builtin(interaction, who, agent, message)
+                .handle_builtin(interaction, principal, agent, message)
                 .await
         })
     }
@@ -173,11 +175,11 @@ impl ControlPlane for Services {
         })
     }
 
-    fn routed(&self, event: &str, who: &Principal, text: &str, route: &Route) {
+    fn routed(&self, event: &str, principal: &Principal, text: &str, route: &Route) {
         let decided = Decided {
             text: text.to_owned(),
             agent: route.agent.as_ref().map(|agent| agent.name.clone()),
-            caller: who.svid().to_owned(),
+            caller: principal.svid().to_owned(),
         };
         self.trainer.decided(event, decided);
     }

@@ -91,7 +91,10 @@ impl Admin {
         let (url, server) = (&registration.url, &registration.mcp);
         let endpoint = registration.endpoint.as_deref();
         let (raw, source) = match (url, &registration.card, server) {
-            (Some(url), None, None) => (fetch_card(&*self.upstream, url, endpoint).await?, url.clone()),
+            (Some(url), None, None) => (
+                fetch_card(&*self.upstream, url, endpoint).await?,
+                url.clone(),
+            ),
             (None, Some(card), None) => (card.clone(), "api".to_owned()),
             (None, None, Some(url)) => (self.upstream.fetch_server(url).await?, url.clone()),
             _ => return Err(refused("set exactly one of `url`, `card` and `mcp`")),

@@ -263,7 +263,9 @@ impl kgents_mcp::mesh::Exchange for Caller {
                     .collect(),
                 streams: agent.card.streaming && !agent.is_builtin(),
                 is_server,
-                offer: is_server.then(|| self.exchange.upstream.offer(agent)).flatten(),
+                offer: is_server
+                    .then(|| self.exchange.upstream.offer(agent))
+                    .flatten(),
             }
         };
         match directory.agent(part) {

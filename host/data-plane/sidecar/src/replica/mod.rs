@@ -77,11 +77,11 @@ impl Policies {
 impl Policy for Policies {
     fn judge(
         &self,
-        who: &Principal,
+        principal: &Principal,
         asks: &[PolicyRequest<'_>],
     ) -> Result<Vec<PolicyDecision>, Failure> {
         if self.is_fresh() {
-            return self.store.judge(who, asks);
+            return self.store.judge(principal, asks);
         }
         let message = format!(
             "the sidecar's policies are {} s old, so it allows nothing",
@@ -121,7 +121,7 @@ impl Replica {
     pub fn new(
         (first, began): (&Update<'_>, Instant),
         deciders: &Deciders,
-        (who, upstream): (&Principal, Option<http::Uri>),
+        (principal, upstream): (&Principal, Option<http::Uri>),
         metrics: ReflexMetrics,
     ) -> anyhow::Result<Self> {
         let changes = Changes(
@@ -137,8 +137,13 @@ impl Replica {
             .json(items::SETTINGS)?
             .context("the nucleus sent no settings")?;
         let store = Arc::new(
-            PolicyStore::open(deciders.policy.clone(), &[], &cluster, who.trust_domain())?
-                .in_region(locality.region),
+            PolicyStore::open(
+                deciders.policy.clone(),
+                &[],
+                &cluster,
+                principal.trust_domain(),
+            )?
+            .in_region(locality.region),
         );
         let policies = Arc::new(Policies {
             store,
@@ -146,12 +151,12 @@ impl Replica {
             confirmed_ms: 0.into(),
             expires_ms: 0.into(),
         });
-        let agents = Arc::new(Agents::new(&cluster, who, upstream));
+        let agents = Arc::new(Agents::new(&cluster, principal, upstream));
         Ok(Self {
             settings: ArcSwapOption::empty(),
             receipt_key: ArcSwapOption::empty(),
             model: Arc::new(Model::new(deciders.router.clone())),
-            rules: Arc::new(Rules::new(who, &policies, &agents, &metrics)?),
+            rules: Arc::new(Rules::new(principal, &policies, &agents, &metrics)?),
             policies,
             agents,
             processes: 1.into(),
