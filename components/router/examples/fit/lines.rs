@@ -5,8 +5,8 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The mesh of all agents, as [`Line::one_in`] tells it.
-pub const WHOLE: u64 = 1;
+/// The value of [`Line::one_in`] for the full mesh.
+pub const FULL_MESH: u64 = 1;
 
 /// One query in one mesh, with what search found for it.
 #[derive(Debug, Clone)]
@@ -17,7 +17,7 @@ pub struct Line {
     pub route: Option<String>,
     /// The mesh: one in this many of the other agents is there.
     pub one_in: u64,
-    /// How much the line counts among those of its mesh; see [`weighed`].
+    /// How much the line counts among those of its mesh; see [`reweighted`].
     pub weight: f64,
     /// What search found.
     pub found: Found,
@@ -43,7 +43,7 @@ struct RawCandidate {
 }
 
 impl Line {
-    /// Whether this line is of the half that fits.
+    /// Whether this line is in the training half.
     pub fn fits(&self) -> bool {
         hash(&[&self.query]).is_multiple_of(2)
     }
@@ -85,10 +85,9 @@ pub fn read(path: &Path) -> Result<Vec<Line>, String> {
     Ok(lines)
 }
 
-/// The lines with weights. In smaller meshes right agents are missing, but the share
-/// of questions with an answer is to stay what it is in the mesh of all agents, as
-/// nothing says that it is another one: questions without an answer count less there.
-pub fn weighed(mut lines: Vec<Line>) -> Vec<Line> {
+/// Reweights the lines so that every mesh has the full mesh's in-scope rate. Smaller meshes
+/// lack many correct agents, so their out-of-scope lines count less.
+pub fn reweighted(mut lines: Vec<Line>) -> Vec<Line> {
     let mut counted: BTreeMap<u64, (f64, f64)> = BTreeMap::new();
     for line in &lines {
         let (answered, all) = counted.entry(line.one_in).or_default();
@@ -99,7 +98,7 @@ pub fn weighed(mut lines: Vec<Line>) -> Vec<Line> {
         let (answered, all) = counted.get(&one_in).copied().unwrap_or_default();
         answered / (all - answered).max(1.0)
     };
-    let whole = odds(WHOLE).max(f64::EPSILON);
+    let whole = odds(FULL_MESH).max(f64::EPSILON);
     for line in lines.iter_mut().filter(|line| line.route.is_none()) {
         line.weight = odds(line.one_in) / whole;
     }
@@ -121,8 +120,8 @@ pub fn agents(lines: &[Line]) -> usize {
     found.chain(right).collect::<BTreeSet<_>>().len()
 }
 
-/// FNV-1a, 64 bits, over the parts with a separator, and mixed at the end (the
-/// finalizer of MurmurHash3), for the bits of FNV alone follow the last letters.
+/// Hashes the parts with 64-bit FNV-1a and MurmurHash3's finalizer, because plain FNV mixes
+/// the last bytes poorly.
 fn hash(parts: &[&str]) -> u64 {
     let bytes = parts.iter().flat_map(|part| part.bytes().chain([0]));
     let mut hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -154,7 +153,7 @@ mod tests {
     #[test]
     fn about_half_of_the_lines_fit() {
         let fits = (0..1_000)
-            .filter(|n| line(&format!("query {n}"), WHOLE, None).fits())
+            .filter(|n| line(&format!("query {n}"), FULL_MESH, None).fits())
             .count();
         assert!((430..570).contains(&fits), "{fits}");
     }
@@ -169,14 +168,17 @@ mod tests {
             routes.map(move |route| line("q", one_in, route))
         };
         // In the whole mesh half have an answer, in the smaller one a fifth.
-        let lines = weighed(of(WHOLE, 10, 10).chain(of(8, 4, 16)).collect());
+        let lines = reweighted(of(FULL_MESH, 10, 10).chain(of(8, 4, 16)).collect());
         let total = |one_in, answered| {
             let of = |l: &&Line| l.one_in == one_in && l.route.is_some() == answered;
             lines.iter().filter(of).map(|l| l.weight).sum::<f64>()
         };
-        assert_eq!((total(WHOLE, true), total(WHOLE, false)), (10.0, 10.0));
+        assert_eq!(
+            (total(FULL_MESH, true), total(FULL_MESH, false)),
+            (10.0, 10.0)
+        );
         assert_eq!((total(8, true), total(8, false)), (4.0, 4.0));
-        assert_eq!(meshes(&lines), BTreeSet::from([WHOLE, 8]));
+        assert_eq!(meshes(&lines), BTreeSet::from([FULL_MESH, 8]));
     }
 
     #[test]

@@ -11,8 +11,8 @@
 //! "candidates": [{"agent", "lexical", "coverage", "vector"}]}`; `one_in` is
 //! 1 in the mesh of all agents, and n where one in n of the others exists.
 //! Lines with an encoder fit the tier `encoder`, lines without the tier `lexical`.
-//! Lines whose query hashes to an even number fit; the others report, beside the
-//! calibration in force, and that report goes into the calibration.
+//! Queries with an even hash are the training half. The rest evaluate the new and the current
+//! calibration, and the new one's metrics are stored with it.
 //!
 //! `--thin` names the features of small meshes without examples. They fit the weights `thin` of
 //! the tier `encoder`.
@@ -25,11 +25,11 @@ mod metrics;
 mod thin;
 mod tier;
 
-use lines::{Line, WHOLE, meshes, weighed};
+use lines::{FULL_MESH, Line, meshes, reweighted};
 use serde_json::{Value, json};
 use std::error::Error;
 use std::path::PathBuf;
-use tier::Which;
+use tier::TierKind;
 
 /// What the command line says.
 struct Arguments {
@@ -44,9 +44,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let arguments = arguments()?;
     let lines = lines::read(&arguments.features)?;
     let mut thin = lines::read(&arguments.thin)?;
-    thin.retain(|line| Which::Encoder.is_of(line));
-    let encoder = fit(&lines, &thin, Which::Encoder)?;
-    let lexical = fit(&lines, &[], Which::Lexical)?;
+    thin.retain(|line| TierKind::Encoder.is_of(line));
+    let encoder = fit(&lines, &thin, TierKind::Encoder)?;
+    let lexical = fit(&lines, &[], TierKind::Lexical)?;
     let root = json!({
         "provenance": provenance(&arguments, &lines),
         "encoder": encoder,
@@ -89,18 +89,18 @@ fn arguments() -> Result<Arguments, String> {
     })
 }
 
-/// Fits one tier on the fitting half, and reports on the other, mesh by mesh.
-fn fit(lines: &[Line], thin: &[Line], which: Which) -> Result<Value, Box<dyn Error>> {
+/// Fits one tier on the training half and evaluates it on the other, per mesh.
+fn fit(lines: &[Line], thin: &[Line], kind: TierKind) -> Result<Value, Box<dyn Error>> {
     let half = |fits: bool| -> Vec<Line> {
-        let of = |line: &&Line| which.is_of(line) && line.fits() == fits;
-        weighed(lines.iter().filter(of).cloned().collect())
+        let of = |line: &&Line| kind.is_of(line) && line.fits() == fits;
+        reweighted(lines.iter().filter(of).cloned().collect())
     };
-    let name = which.name();
-    let (check_vectors, held_out) = (half(true), half(false));
-    if check_vectors.is_empty() || held_out.is_empty() {
+    let name = kind.name();
+    let (training, held_out) = (half(true), half(false));
+    if training.is_empty() || held_out.is_empty() {
         return Err(format!("there are too few lines for the tier `{name}`").into());
     }
-    let mut fitted = tier::fit(&check_vectors, which);
+    let mut fitted = tier::fit(&training, kind);
     if !thin.is_empty() {
         fitted = thin::fit(fitted, thin);
     }
@@ -116,14 +116,15 @@ fn fit(lines: &[Line], thin: &[Line], which: Which) -> Result<Value, Box<dyn Err
             agents / of.len().max(1)
         );
         println!("  fitted:   {}", tier::report(&fitted, &of));
-        println!("  in force: {}", tier::report(&which.in_force(), &of));
-        if which == Which::Encoder {
+        println!("  in force: {}", tier::report(&kind.current(), &of));
+        if kind == TierKind::Encoder {
             println!("  by cosine alone: top-1 {:.3}", tier::cosine_alone(&of));
         }
     }
-    let (whole, smaller): (Vec<Line>, Vec<Line>) =
-        held_out.into_iter().partition(|line| line.one_in == WHOLE);
-    let mut json = tier::to_json(&fitted, which, &whole, &smaller);
+    let (whole, smaller): (Vec<Line>, Vec<Line>) = held_out
+        .into_iter()
+        .partition(|line| line.one_in == FULL_MESH);
+    let mut json = tier::to_json(&fitted, kind, &whole, &smaller);
     if let Some(json) = json.as_object_mut().filter(|_| !thin.is_empty()) {
         json.insert(
             "metrics_thin_cards".to_owned(),
@@ -136,7 +137,7 @@ fn fit(lines: &[Line], thin: &[Line], which: Which) -> Result<Value, Box<dyn Err
 fn provenance(arguments: &Arguments, lines: &[Line]) -> Value {
     let asked: Vec<&Line> = lines
         .iter()
-        .filter(|line| Which::Encoder.is_of(line) && line.one_in == WHOLE)
+        .filter(|line| TierKind::Encoder.is_of(line) && line.one_in == FULL_MESH)
         .collect();
     json!({
         "data": "calibration/cards.jsonl and calibration/queries.jsonl",

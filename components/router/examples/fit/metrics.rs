@@ -1,11 +1,11 @@
-//! How good a calibration is.
+//! Calibration metrics.
 
 use std::fmt;
 
 /// What was predicted for one query, and what is true.
 #[derive(Clone, Copy)]
 pub struct Outcome {
-    /// Probability given to the first agent; 0.0 when nobody was found.
+    /// Probability of the top agent; 0.0 when none was found.
     pub confidence: f64,
     /// Whether the first agent is the right one.
     pub is_right: bool,
@@ -37,12 +37,11 @@ pub struct Metrics {
     pub coverage: f64,
 }
 
-/// The default threshold, at which precision and recall are told.
+/// The default threshold, at which precision and recall are reported.
 const ACCEPT: f64 = 0.8;
 const BINS: usize = 15;
 
-/// Computes the figures of the agents that came first, with the `others` beside
-/// them; a share of nothing is 0.0.
+/// Computes the metrics of the top agents and of the lower-ranked `others`. Empty ratios are 0.0.
 pub fn measure(outcomes: &[Outcome], others: &[Outcome]) -> Metrics {
     let total = |test: &dyn Fn(&Outcome) -> bool| {
         let counted = outcomes.iter().filter(|o| test(o));
@@ -79,15 +78,15 @@ fn share(part: f64, whole: f64) -> f64 {
 
 fn auroc(outcomes: &[Outcome]) -> f64 {
     let (right, wrong): (Vec<&Outcome>, Vec<&Outcome>) = outcomes.iter().partition(|o| o.is_right);
-    let (mut won, mut fought) = (0.0, 0.0);
+    let (mut won, mut pairs) = (0.0, 0.0);
     for (r, w) in right.iter().flat_map(|r| wrong.iter().map(move |w| (r, w))) {
-        won += r.weight * w.weight * duel(r.confidence, w.confidence);
-        fought += r.weight * w.weight;
+        won += r.weight * w.weight * pair_score(r.confidence, w.confidence);
+        pairs += r.weight * w.weight;
     }
-    share(won, fought)
+    share(won, pairs)
 }
 
-fn duel(right: f64, wrong: f64) -> f64 {
+fn pair_score(right: f64, wrong: f64) -> f64 {
     match right.total_cmp(&wrong) {
         std::cmp::Ordering::Greater => 1.0,
         std::cmp::Ordering::Equal => 0.5,
@@ -160,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_weighs_twice_counts_as_two() {
+    fn a_weight_of_two_equals_two_outcomes() {
         let once = [
             (0.9, true, true),
             (0.9, false, true),
@@ -190,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_measures_as_nothing() {
+    fn empty_input_gives_zero_metrics() {
         let metrics = measure(&[], &[]);
         assert_eq!((metrics.top1, metrics.auroc, metrics.ece), (0.0, 0.0, 0.0));
     }

@@ -1,6 +1,6 @@
 //! One tier: its ranking by grid search, its probabilities by regression.
 
-use crate::lines::{Line, WHOLE, meshes};
+use crate::lines::{FULL_MESH, Line, meshes};
 use crate::logistic::{self, Model, Row};
 use crate::metrics::{Metrics, Outcome, measure};
 use kgents_router::calibration::{ENCODER, LEXICAL, Ranking, Tier, Weights};
@@ -11,14 +11,14 @@ use serde_json::{Map, Value, json};
 
 /// With vectors, or words alone.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Which {
+pub enum TierKind {
     /// Lines with an encoder.
     Encoder,
     /// Lines without.
     Lexical,
 }
 
-impl Which {
+impl TierKind {
     /// The key in the calibration.
     pub fn name(self) -> &'static str {
         match self {
@@ -32,8 +32,8 @@ impl Which {
         line.found.encoder.is_some() == (self == Self::Encoder)
     }
 
-    /// What is in force: the calibration that this program was built with.
-    pub fn in_force(self) -> Tier {
+    /// Returns the calibration that this program was built with.
+    pub fn current(self) -> Tier {
         match self {
             Self::Encoder => ENCODER,
             Self::Lexical => LEXICAL,
@@ -66,13 +66,13 @@ impl Which {
 /// Fits the ranking and the probabilities on these lines, so that they hold in small
 /// meshes too, and where the right agent is missing. The smaller meshes together count
 /// as much as the whole one.
-pub fn fit(check_vectors: &[Line], which: Which) -> Tier {
-    let smaller = meshes(check_vectors)
+pub fn fit(training: &[Line], kind: TierKind) -> Tier {
+    let smaller = meshes(training)
         .into_iter()
-        .filter(|m| *m != WHOLE)
+        .filter(|m| *m != FULL_MESH)
         .count();
     let weight = |line: &Line| match line.one_in {
-        WHOLE => line.weight,
+        FULL_MESH => line.weight,
         _ => line.weight / smaller as f64,
     };
     let mut ranking = Ranking {
@@ -81,16 +81,16 @@ pub fn fit(check_vectors: &[Line], which: Which) -> Tier {
         lexical: 0.0,
     };
     let mut first_most = None;
-    for one in which.rankings() {
-        let right = check_vectors.iter().filter(|line| is_first(line, &one));
+    for one in kind.rankings() {
+        let right = training.iter().filter(|line| is_first(line, &one));
         let first = right.map(weight).sum::<f64>();
-        // Only better ones replace: of equals the plainest stays.
+        // Ties keep the simplest ranking.
         if first_most.is_none_or(|most| first > most) {
             (ranking, first_most) = (one, Some(first));
         }
     }
     let (mut best, mut rest) = (Vec::new(), Vec::new());
-    for line in check_vectors {
+    for line in training {
         observe(line, &ranking, weight(line), &mut best, &mut rest);
     }
     let best = weights(&logistic::fit(&best));
@@ -179,8 +179,7 @@ pub fn report(tier: &Tier, lines: &[Line]) -> Metrics {
     measure(&first, &others)
 }
 
-/// The share of questions with a right agent where it comes first by the cosine alone:
-/// what the words and the fit have to better.
+/// Returns the baseline: top-1 accuracy on in-scope queries when ranking by cosine alone.
 pub fn cosine_alone(lines: &[Line]) -> f64 {
     let tier = Tier {
         ranking: Ranking {
@@ -195,7 +194,7 @@ pub fn cosine_alone(lines: &[Line]) -> f64 {
 
 /// The tier as it stands in `calibration.json`, with its figures in the mesh of all
 /// agents and in smaller ones.
-pub fn to_json(tier: &Tier, which: Which, whole: &[Line], smaller: &[Line]) -> Value {
+pub fn to_json(tier: &Tier, kind: TierKind, whole: &[Line], smaller: &[Line]) -> Value {
     let Ranking {
         cosine,
         coverage,
@@ -210,12 +209,12 @@ pub fn to_json(tier: &Tier, which: Which, whole: &[Line], smaller: &[Line]) -> V
         "best": named(&tier.best),
         "rest": named(&tier.rest),
         "thin": named(&tier.thin),
-        "metrics": figures(tier, which, whole),
-        "metrics_smaller_meshes": figures(tier, which, smaller),
+        "metrics": figures(tier, kind, whole),
+        "metrics_smaller_meshes": figures(tier, kind, smaller),
     })
 }
 
-fn figures(tier: &Tier, which: Which, lines: &[Line]) -> Value {
+fn figures(tier: &Tier, kind: TierKind, lines: &[Line]) -> Value {
     let metrics = report(tier, lines);
     let mut figures = json!({
         "lines": metrics.lines,
@@ -227,7 +226,7 @@ fn figures(tier: &Tier, which: Which, lines: &[Line]) -> Value {
         "precision_at_0.8": digits(metrics.precision),
         "recall_at_0.8": digits(metrics.recall),
     });
-    if let (Which::Encoder, Some(figures)) = (which, figures.as_object_mut()) {
+    if let (TierKind::Encoder, Some(figures)) = (kind, figures.as_object_mut()) {
         let alone = digits(cosine_alone(lines));
         figures.insert("top1_by_cosine_alone".to_owned(), alone);
     }
@@ -248,7 +247,7 @@ fn named(weights: &Weights) -> Value {
     )
 }
 
-/// Four digits, without the noise of the float behind them.
+/// Rounds to four decimal places.
 pub fn digits(value: impl Into<f64>) -> Value {
     json!((value.into() * 1e4).round() / 1e4)
 }

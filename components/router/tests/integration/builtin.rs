@@ -21,7 +21,7 @@ fn candidate(agent: &str, cosine: f32) -> Candidate {
     }
 }
 
-/// The search found these, and no other rung has anything.
+/// Evidence with these search hits and no result from any other stage.
 fn searched(candidates: Vec<Candidate>) -> Evidence {
     Evidence {
         exact: Some(vec![]),

@@ -1,4 +1,4 @@
-//! The calibration is data; this is what must hold of it whatever was fitted.
+//! Invariants that every fitted calibration must satisfy.
 
 #![expect(clippy::unwrap_used, reason = "a test's own functions may fail it")]
 
@@ -112,19 +112,22 @@ fn strong_evidence_is_near_certain_and_weak_is_not() {
 #[test]
 fn the_metrics_are_those_of_a_useful_calibration() {
     let file = calibration();
-    // Of the mesh of all agents. Among 243, many of them near neighbours, with questions
-    // that avoid a card's words or use those of a wrong one.
+    // Measured on the full mesh of 243 agents, many of them similar, with queries that avoid
+    // the correct card's words or use a wrong card's.
     for (name, top1_min) in [("encoder", 0.55), ("lexical", 0.43)] {
         for meshes in ["metrics", "metrics_smaller_meshes"] {
             let metrics = &file[name][meshes];
             let figure = |key: &str| metrics[key].as_f64().unwrap();
-            let told = format!("{name}.{meshes}: {metrics}");
-            assert!(figure("top1") > top1_min && figure("auroc") > 0.8, "{told}");
-            assert!(figure("ece") < 0.1, "{told}");
-            assert!(figure("ece_alternatives") < 0.05, "{told}");
+            let context = format!("{name}.{meshes}: {metrics}");
+            assert!(
+                figure("top1") > top1_min && figure("auroc") > 0.8,
+                "{context}"
+            );
+            assert!(figure("ece") < 0.1, "{context}");
+            assert!(figure("ece_alternatives") < 0.05, "{context}");
             assert!(
                 figure("precision_at_0.8") >= 0.8,
-                "0.8 must mean 0.8 or more: {told}"
+                "0.8 must mean 0.8 or more: {context}"
             );
         }
     }
@@ -149,14 +152,14 @@ fn words_and_meaning_together_find_more_than_meaning_alone() {
 fn the_provenance_is_that_of_the_shipped_set() {
     let provenance = &calibration()["provenance"];
     let queries = lines(QUERIES);
-    let nobody = queries.iter().filter(|q| q["route"].is_null()).count();
+    let out_of_scope = queries.iter().filter(|q| q["route"].is_null()).count();
     assert_eq!(
         provenance["lines"].as_u64().unwrap() as usize,
         queries.len()
     );
     assert_eq!(
         provenance["lines_out_of_scope"].as_u64().unwrap() as usize,
-        nobody
+        out_of_scope
     );
     assert_eq!(
         provenance["agents"].as_u64().unwrap() as usize,
@@ -168,7 +171,7 @@ fn the_provenance_is_that_of_the_shipped_set() {
 }
 
 #[test]
-fn the_labelled_set_is_whole() {
+fn the_labelled_set_is_complete() {
     let cards = lines(CARDS);
     let names: BTreeSet<&str> = cards.iter().map(|c| c["name"].as_str().unwrap()).collect();
     assert_eq!(names.len(), cards.len(), "names are unique");
@@ -186,7 +189,7 @@ fn the_labelled_set_is_whole() {
     let queries = lines(QUERIES);
     let mut seen = BTreeSet::new();
     let mut per_agent: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut nobody = 0;
+    let mut out_of_scope = 0;
     for query in &queries {
         let text = query["query"].as_str().unwrap();
         assert!(seen.insert(text), "`{text}` occurs twice");
@@ -196,10 +199,10 @@ fn the_labelled_set_is_whole() {
                 assert!(names.contains(route), "`{route}` is no card");
                 *per_agent.entry(route).or_default() += 1;
             }
-            None => nobody += 1,
+            None => out_of_scope += 1,
         }
     }
-    assert!(queries.len() >= 900 && nobody >= 250);
+    assert!(queries.len() >= 900 && out_of_scope >= 250);
     assert!(
         names
             .iter()
@@ -216,7 +219,7 @@ fn every_mark_is_of_a_question_and_agrees_with_its_route() {
         .iter()
         .map(|q| (q["query"].as_str().unwrap(), q["route"].as_str()))
         .collect();
-    let mut nobody: BTreeSet<&str> = routes
+    let mut out_of_scope: BTreeSet<&str> = routes
         .iter()
         .filter_map(|(query, route)| route.is_none().then_some(*query))
         .collect();
@@ -228,7 +231,10 @@ fn every_mark_is_of_a_question_and_agrees_with_its_route() {
                 assert!(names.contains(agent) && route != Some(agent), "{mark}");
             }
         }
-        nobody.remove(mark["query"].as_str().unwrap());
+        out_of_scope.remove(mark["query"].as_str().unwrap());
     }
-    assert!(nobody.is_empty(), "why does nobody do {nobody:?}");
+    assert!(
+        out_of_scope.is_empty(),
+        "why does nobody do {out_of_scope:?}"
+    );
 }

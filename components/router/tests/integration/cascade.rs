@@ -1,4 +1,4 @@
-//! The ladder, case by case.
+//! Tests each stage of the routing cascade.
 
 #![expect(clippy::panic, reason = "a test's own functions may fail it")]
 
@@ -77,7 +77,7 @@ fn remembered(agent: &str, confidence: f32) -> Remembered {
     }
 }
 
-/// Evidence in which every rung was asked; those before the search in vain.
+/// Evidence from every stage, where only the search has results.
 fn searched(candidates: Vec<Candidate>, fallback: Option<&str>) -> Evidence {
     Evidence {
         exact: Some(vec![]),
@@ -132,15 +132,15 @@ fn check(
 }
 
 #[test]
-fn rungs_are_asked_for_in_order_each_once_and_nine_calls_decide() {
+fn stages_are_requested_once_in_order_and_nine_calls_decide() {
     let question = ask("translate this");
     let mut evidence = Evidence::default();
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     for _ in 0..8 {
         let Step::Need(rung) = decide(&question, &evidence) else {
             panic!("decided early")
         };
-        asked.push(rung);
+        requested.push(rung);
         match rung {
             Rung::Exact => evidence.exact = Some(vec![]),
             Rung::Rule => evidence.rule = Some(None),
@@ -162,7 +162,7 @@ fn rungs_are_asked_for_in_order_each_once_and_nine_calls_decide() {
         Rung::Search,
         Rung::Fallback,
     ];
-    assert_eq!(asked, order);
+    assert_eq!(requested, order);
     check(&question, &evidence, None, Method::Fallback);
 }
 
@@ -235,7 +235,7 @@ fn one_agent_in_two_clusters_is_not_ambiguous() {
 }
 
 #[test]
-fn an_unknown_target_is_nobodys_and_no_further_rung_is_asked() {
+fn an_unknown_target_is_unrouted_without_further_stages() {
     let evidence = Evidence {
         exact: Some(vec![]),
         ..Evidence::default()
@@ -300,7 +300,7 @@ fn a_shared_skill_is_told_apart_by_search() {
 }
 
 #[test]
-fn a_shared_skill_that_nothing_tells_apart_is_nobodys() {
+fn an_ambiguous_shared_skill_is_unrouted() {
     let exact = Some(vec![
         named("b", "home", "skill"),
         named("a", "home", "skill"),
@@ -343,7 +343,7 @@ fn ruled(agent: &str) -> Option<Option<Ruled>> {
 }
 
 #[test]
-fn a_rule_goes_before_everything_that_is_weighed() {
+fn a_rule_precedes_all_scored_stages() {
     let evidence = Evidence {
         exact: Some(vec![]),
         rule: ruled("desk"),
@@ -355,7 +355,7 @@ fn a_rule_goes_before_everything_that_is_weighed() {
         decision.reason,
         "rule `billing-first` routes this request to `desk`"
     );
-    // A message may have no words, and headers that a rule goes by.
+    // A rule can match on headers when the message has no text.
     check(&ask(" "), &evidence, Some("desk"), Method::Rule);
     // Several agents have a skill of that name: the rule tells which is meant.
     let shared = Evidence {
@@ -369,7 +369,7 @@ fn a_rule_goes_before_everything_that_is_weighed() {
 }
 
 #[test]
-fn a_rule_never_leads_away_from_who_was_named_and_never_to_nobody() {
+fn a_rule_never_overrides_a_named_agent_or_routes_to_no_agent() {
     let one = Evidence {
         exact: Some(vec![named("a", "home", "name")]),
         rule: ruled("desk"),
@@ -394,7 +394,7 @@ fn a_rule_never_leads_away_from_who_was_named_and_never_to_nobody() {
 }
 
 #[test]
-fn a_remembered_decision_decides() {
+fn a_cache_hit_decides() {
     let cache = Some(Some(remembered("translator", 0.91)));
     let evidence = Evidence {
         exact: Some(vec![]),
@@ -435,7 +435,7 @@ fn a_deprecated_agent_is_followed_by_its_successor_and_the_reason_says_so() {
 }
 
 #[test]
-fn a_remembered_decision_that_does_not_count_is_searched_again() {
+fn an_unusable_cache_entry_is_ignored() {
     let several = vec![named("a", "home", "skill"), named("b", "home", "skill")];
     let cases = [
         (
@@ -531,7 +531,7 @@ fn vectors_count_only_beside_a_named_encoder() {
 }
 
 #[test]
-fn the_same_agent_elsewhere_is_no_rival_and_as_likely() {
+fn the_same_agent_in_another_cluster_has_equal_confidence() {
     let mut twice = clear_winner();
     let mut copy = twice[1].clone();
     copy.cluster = "away".into();
@@ -553,7 +553,7 @@ fn the_same_agent_elsewhere_is_no_rival_and_as_likely() {
 }
 
 #[test]
-fn what_nobody_does_goes_to_the_configured_fallback() {
+fn an_unmatched_request_goes_to_the_fallback() {
     let decision = check(
         &ask("sing"),
         &searched(no_winner(), Some("desk")),
@@ -578,7 +578,7 @@ fn a_fallback_agent_that_search_knows_has_its_cluster_and_is_no_alternative() {
 }
 
 #[test]
-fn words_speak_for_an_agent_whose_card_the_encoder_has_not_seen() {
+fn an_agent_without_vectors_is_scored_lexically() {
     let known = |agent, vector| candidate(agent, 0.5, 0.1, Some(vector));
     let new = |lexical, coverage| candidate("new", lexical, coverage, None);
     let first = |candidates| judge(&found(candidates)).unwrap_or_else(|| panic!("nobody"));
@@ -588,13 +588,13 @@ fn words_speak_for_an_agent_whose_card_the_encoder_has_not_seen() {
     let other = first(vec![known("a", 0.8), known("b", 0.1), new(0.3, 0.1)]);
     assert_eq!((other.agent.as_str(), other.vectors), ("a", true));
     assert!(other.alternatives.iter().any(|one| one.agent == "new"));
-    // It takes nothing from those that have vectors.
+    // It does not lower the confidence of agents that have vectors.
     let alone = first(vec![known("a", 0.8), known("b", 0.1)]);
     assert_eq!(other.confidence, alone.confidence);
 }
 
 #[test]
-fn what_nobody_does_and_nobody_takes_names_the_nearest() {
+fn an_unrouted_request_names_the_closest_agent() {
     for fallback in [None, Some("")] {
         let decision = check(
             &ask("sing"),
@@ -688,7 +688,7 @@ fn nonsense_scores_are_no_evidence() {
 }
 
 #[test]
-fn who_copies_a_card_does_not_get_what_is_asked_of_the_original() {
+fn a_copied_card_does_not_win_the_originals_requests() {
     let alone = vec![candidate("a", 9.0, 1.0, Some(1.0))];
     check(&ask("x"), &searched(alone, None), Some("a"), Method::Search);
     for count in [2_u8, 3, 100] {
@@ -703,7 +703,7 @@ fn who_copies_a_card_does_not_get_what_is_asked_of_the_original() {
             assert!(shares.clone().count() > 1 && shares.clone().all(|one| one == share));
         }
     }
-    // What is only near is told apart as ever.
+    // Cards that are only similar are still distinguished.
     let near = vec![
         candidate("a", 9.0, 1.0, Some(1.0)),
         candidate("b", 9.0, 1.0, Some(0.98)),

@@ -1,4 +1,4 @@
-//! The model: what it refuses to take in, how it ranks and how it judges.
+//! Tests the classifier model's validation, ranking and scoring.
 
 #![expect(
     clippy::unwrap_used,
@@ -110,7 +110,7 @@ fn judged(model: &Model, vectors: &Vectors) -> Classified {
     model.judge(vectors, &model.rank(vectors, 32)).unwrap()
 }
 
-/// How a table is broken, and what is said of it.
+/// Ways to corrupt the tables, each with its expected error.
 type Broken = (fn(&mut Tables), &'static str);
 
 const BROKEN: [Broken; 18] = [
@@ -210,7 +210,7 @@ fn more_examples_than_can_be_counted_are_refused() {
 }
 
 #[test]
-fn a_model_without_routes_ranks_and_judges_nobody() {
+fn a_model_without_routes_gives_no_results() {
     let model = model(&[]);
     assert_eq!(model.rank(&vectors(FIRST), 32), []);
     assert_eq!(model.judge(&vectors(FIRST), &[]), None);
@@ -275,7 +275,7 @@ fn vectors_of_other_dimensions_or_without_numbers_rank_nobody() {
 }
 
 #[test]
-fn what_lies_on_an_agents_examples_is_sure_and_what_lies_nowhere_is_not() {
+fn confidence_is_high_near_examples_and_low_far_from_them() {
     let model = model(&[("books", 4), ("music", 4)]);
     let sure = judged(&model, &vectors(FIRST));
     assert_eq!(
@@ -306,9 +306,9 @@ fn a_question_with_a_sentence_is_judged_by_both_encoders() {
     };
     let logit = model.rank(&both, 1)[0].logit;
     assert!((logit - 15.0).abs() < 1e-4, "ten, and half of ten: {logit}");
-    let told = judged(&model, &both);
-    assert_eq!(told.tier, Tier::Sentences);
-    assert!((told.features.sentence_mean - 1.0).abs() < 1e-3);
+    let result = judged(&model, &both);
+    assert_eq!(result.tier, Tier::Sentences);
+    assert!((result.features.sentence_mean - 1.0).abs() < 1e-3);
     assert_eq!(judged(&model, &vectors(FIRST)).tier, Tier::Words);
 }
 
@@ -346,18 +346,18 @@ fn the_order_of_the_routes_given_does_not_matter_nor_what_is_no_route() {
     let question = vectors([0.8, 0.6, 0.0, 0.0]);
     let ranked = model.rank(&question, 32);
     let expected = model.judge(&question, &ranked);
-    let mut turned: Vec<Ranked> = ranked.iter().rev().copied().collect();
-    turned.push(ranked[0]);
-    turned.push(Ranked {
+    let mut reversed: Vec<Ranked> = ranked.iter().rev().copied().collect();
+    reversed.push(ranked[0]);
+    reversed.push(Ranked {
         route: u32::MAX,
         logit: 99.0,
         probability: 1.0,
     });
-    assert_eq!(model.judge(&question, &turned), expected);
+    assert_eq!(model.judge(&question, &reversed), expected);
 }
 
 #[test]
-fn the_shares_of_all_its_routes_are_an_agents() {
+fn an_agents_share_is_the_sum_of_its_routes() {
     let question = vectors([0.5, 0.5, 0.5, 0.5]);
     let together = judged(&model(&[("a", 2), ("b", 2), ("b", 2), ("b", 2)]), &question);
     assert_eq!(together.agents.len(), 2, "each agent once");
@@ -371,7 +371,7 @@ fn the_shares_of_all_its_routes_are_an_agents() {
 }
 
 #[test]
-fn what_the_best_leaves_over_is_the_others_by_their_shares() {
+fn remaining_probability_is_split_by_share() {
     let model = model(&[("a", 4), ("b", 4), ("c", 4), ("d", 4)]);
     let agents = judged(&model, &vectors([0.62, 0.6, 0.5, 0.0])).agents;
     let [a, b, c, d] = &agents[..] else {
@@ -382,14 +382,14 @@ fn what_the_best_leaves_over_is_the_others_by_their_shares() {
     assert!((shares.1 / 5.0_f32.exp() - 1.0).abs() < 0.02, "{agents:?}");
     let all = a.confidence + b.confidence + c.confidence + d.confidence;
     assert!(a.confidence > b.confidence && all <= 1.001, "{agents:?}");
-    // Most of what is left over of a question that is nobody's is nobody's.
+    // For an out-of-scope question, most of the remaining probability goes to no agent.
     let agents = judged(&model, &vectors([0.1, 0.0, 0.0, 0.0])).agents;
     assert!(agents.is_sorted_by(|one, next| one.confidence >= next.confidence));
     assert!(agents[0].confidence < 0.2, "{agents:?}");
 }
 
 #[test]
-fn an_agent_without_rivals_is_no_surer_than_that_anybody_does_it() {
+fn a_lone_agents_confidence_is_at_most_the_in_scope_probability() {
     let all = model(&[("books", 4), ("music", 4)]);
     let question = vectors([0.5, 0.5, 0.5, 0.5]);
     let ranked = all.rank(&question, 32);
@@ -431,7 +431,7 @@ fn an_agents_best_route_says_its_skill_and_whether_it_was_taught() {
 }
 
 #[test]
-fn no_more_agents_are_told_than_the_interface_promises() {
+fn the_number_of_reported_agents_is_bounded() {
     let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
     let routes: Vec<(&str, u32)> = names.iter().map(|name| (*name, 1)).collect();
     let agents = judged(&model(&routes), &vectors([0.5; DIMENSIONS])).agents;
@@ -498,7 +498,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn whatever_is_taken_in_judges_by_numbers(
+    fn any_accepted_tables_give_finite_scores(
         tables in wild_tables(), words in prop::collection::vec(number(), 0..4),
         sentence in prop::option::of(prop::collection::vec(number(), 0..4)),
         among in prop::collection::vec((0_u32..8, any::<f32>()), 0..8), limit in 0_u32..8,

@@ -1,4 +1,4 @@
-//! What holds for any evidence.
+//! Property tests over arbitrary evidence.
 
 use kgents_router::calibration::{ENCODER, LEXICAL};
 use kgents_router::classify::{Classed, Classified, Features, Tier};
@@ -131,7 +131,7 @@ prop_compose! {
     }
 }
 
-/// The same with every rung asked: what was not, in vain.
+/// Fills every missing stage with an empty result.
 fn full(evidence: Evidence) -> Evidence {
     let nothing = Found {
         candidates: vec![],
@@ -162,7 +162,7 @@ prop_compose! {
     }
 }
 
-/// Fills one rung in.
+/// Copies one stage's result from `full`.
 fn gather(gathered: &mut Evidence, rung: Rung, full: &Evidence) {
     let full = full.clone();
     match rung {
@@ -233,7 +233,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_asked_for_rung_by_rung_decides_as_what_is_given_at_once(
+    fn incremental_and_complete_evidence_decide_the_same(
         question in question(), evidence in evidence(),
     ) {
         let full = full(evidence);
@@ -241,7 +241,7 @@ proptest! {
         for _ in 0..9 {
             match decide(&question, &gathered) {
                 Step::Decided(decision) => {
-                    // Rungs further up are not asked, and change nothing.
+                    // Later stages are not requested and do not affect the decision.
                     let all = decided(&question, &full)?;
                     prop_assert_eq!(
                         (decision.agent, decision.method, decision.confidence),
@@ -256,7 +256,7 @@ proptest! {
     }
 
     #[test]
-    fn what_weighs_the_question_is_only_accepted_at_the_threshold(
+    fn scored_stages_accept_only_at_the_threshold(
         question in question(), evidence in evidence(),
     ) {
         let decision = decided(&question, &full(evidence))?;
@@ -268,7 +268,7 @@ proptest! {
     }
 
     #[test]
-    fn a_higher_threshold_never_finds_somebody_for_what_nobody_took(
+    fn a_higher_threshold_never_routes_an_unrouted_request(
         question in question(), evidence in evidence(), higher in 0.0_f32..1.0,
     ) {
         let full = full(evidence);
@@ -280,7 +280,7 @@ proptest! {
     }
 
     #[test]
-    fn a_conversation_ends_only_by_name_or_by_who_is_sure_enough(
+    fn a_conversation_switches_only_by_name_or_high_confidence(
         question in question(), evidence in evidence(),
     ) {
         let evidence = Evidence { exact: Some(vec![]), rule: Some(None), ..full(evidence) };
@@ -312,7 +312,7 @@ proptest! {
     }
 
     #[test]
-    fn a_likeness_below_its_bounds_is_never_taken(
+    fn a_similar_entry_below_its_thresholds_is_never_used(
         question in question(), evidence in evidence(),
     ) {
         let full = full(evidence);
@@ -327,14 +327,14 @@ proptest! {
 
     #[test]
     fn the_order_of_the_candidates_does_not_matter(found in found(), turn in 0_usize..24) {
-        let mut turned = found.clone();
-        if !turned.candidates.is_empty() {
-            let middle = turn % turned.candidates.len();
-            turned.candidates.rotate_left(middle);
+        let mut rotated = found.clone();
+        if !rotated.candidates.is_empty() {
+            let middle = turn % rotated.candidates.len();
+            rotated.candidates.rotate_left(middle);
         }
         // Of equal entries for one agent the first stays; only its skill may differ.
-        let told = |found: &Found| judge(found).map(|j| (j.agent, j.cluster, j.alternatives.len()));
-        prop_assert_eq!(told(&found), told(&turned));
+        let summary = |found: &Found| judge(found).map(|j| (j.agent, j.cluster, j.alternatives.len()));
+        prop_assert_eq!(summary(&found), summary(&rotated));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The rungs that learnt: similar, classifier, conversation.
+//! Tests the similarity cache, classifier and conversation stages.
 
 #![expect(clippy::panic, reason = "a test's own functions may fail it")]
 
@@ -17,7 +17,7 @@ fn ask(text: &str) -> Question {
     }
 }
 
-/// Every rung asked, in vain.
+/// Evidence with an empty result from every stage.
 fn nothing() -> Evidence {
     Evidence {
         exact: Some(vec![]),
@@ -110,14 +110,14 @@ fn check(evidence: &Evidence, agent: Option<&str>, method: Method) -> Decision {
         Step::Decided(decision) => decision,
         Step::Need(rung) => panic!("still needs {rung:?}"),
     };
-    let told = (decision.agent.as_deref(), decision.method);
-    assert_eq!(told, (agent, method), "{decision:?}");
+    let actual = (decision.agent.as_deref(), decision.method);
+    assert_eq!(actual, (agent, method), "{decision:?}");
     assert_eq!(decision.fallback, method == Method::Fallback);
     decision
 }
 
 #[test]
-fn a_safe_likeness_decides_and_is_as_sure_as_the_less_sure_of_both() {
+fn a_similar_entry_decides_with_the_lower_of_both_confidences() {
     let evidence = Evidence {
         similar: Some(Some(alike())),
         classifier: None,
@@ -133,7 +133,7 @@ fn a_safe_likeness_decides_and_is_as_sure_as_the_less_sure_of_both() {
 }
 
 #[test]
-fn a_likeness_that_does_not_count_is_classified() {
+fn an_unusable_similar_entry_falls_through_to_the_classifier() {
     let cases = [
         (
             Similar {
@@ -251,7 +251,7 @@ fn an_agent_below_the_threshold_or_not_taught_is_searched_for() {
 }
 
 #[test]
-fn the_search_may_find_whom_the_model_was_not_taught() {
+fn the_search_can_choose_an_untrained_agent() {
     let evidence = Evidence {
         classifier: classified(0.02, vec![classed("music", 0.01)]),
         search: found(&[("books", 1.0), ("music", 0.1)]),
@@ -262,7 +262,7 @@ fn the_search_may_find_whom_the_model_was_not_taught() {
 }
 
 #[test]
-fn on_whom_the_model_was_taught_the_search_does_not_overrule_it() {
+fn the_search_does_not_overrule_the_classifier_on_trained_agents() {
     let taught = |names: &[&str]| {
         let mut found = found(&[("films", 0.98), ("games", 0.2)]);
         for one in found.iter_mut().flat_map(|found| &mut found.candidates) {
@@ -281,7 +281,7 @@ fn on_whom_the_model_was_taught_the_search_does_not_overrule_it() {
     assert_eq!(near, ["books", "films", "games"]);
     assert!((decision.alternatives[1].confidence - 0.1).abs() < 1e-6);
     check(&evidence(taught(&["games"])), Some("films"), Method::Search);
-    // Where the model has no word on it, the search has.
+    // Without a classifier result, the search decides.
     let mut evidence = evidence(taught(&["films"]));
     evidence.classifier = Some(None);
     check(&evidence, Some("films"), Method::Search);
@@ -331,7 +331,7 @@ fn the_nearest_misses_are_those_of_classifier_and_search_each_agent_once() {
 }
 
 #[test]
-fn agents_that_fit_alike_are_told_as_such() {
+fn the_reason_reports_near_ties() {
     let check = |accept, in_scope, agents: &[(&str, f32)], expected: &str| {
         let agents = agents.iter().map(|(agent, at)| classed(agent, *at));
         let evidence = Evidence {
@@ -348,24 +348,24 @@ fn agents_that_fit_alike_are_told_as_such() {
         [("a", 0.49), ("b", 0.48)],
         [("a", 0.3), ("b", 0.3), ("c", 0.3)],
     );
-    let told =
+    let reason =
         "`a` at 49 % and `b` at 48 % match about equally, so none reaches the 80 % threshold";
-    check(0.8, 0.98, &two, told);
-    let told = "`a` at 30 %, `b` at 30 % and others match about equally, so none reaches the 80 % threshold";
-    check(0.8, 0.98, &three, told);
-    let told =
+    check(0.8, 0.98, &two, reason);
+    let reason = "`a` at 30 %, `b` at 30 % and others match about equally, so none reaches the 80 % threshold";
+    check(0.8, 0.98, &three, reason);
+    let reason =
         "no agent handles this request; the closest is `a` at 49 %, below the 80 % threshold";
-    check(0.8, 0.3, &two, told);
-    let told = "the request is in scope, but no agent reaches the 80 % threshold; \
+    check(0.8, 0.3, &two, reason);
+    let reason = "the request is in scope, but no agent reaches the 80 % threshold; \
                 the closest is `a` at 60 %";
-    check(0.8, 0.98, &[("a", 0.6), ("b", 0.3)], told);
-    let told = "`a` matches on skill `do it` with 49 % confidence (trained on its examples, static encoder; \
+    check(0.8, 0.98, &[("a", 0.6), ("b", 0.3)], reason);
+    let reason = "`a` matches on skill `do it` with 49 % confidence (trained on its examples, static encoder; \
                 98 % likely in scope); `b` matches about equally";
-    check(0.4, 0.98, &two, told);
+    check(0.4, 0.98, &two, reason);
 }
 
 #[test]
-fn who_was_not_taught_is_no_near_miss_of_the_model() {
+fn an_untrained_agent_is_not_a_classifier_alternative() {
     let untaught = Classed {
         is_taught: false,
         ..classed("books", 0.99)
@@ -403,13 +403,18 @@ fn a_follow_up_that_says_nothing_stays_in_its_conversation() {
     assert_eq!(decision.reason, expected);
 }
 
-/// In a conversation with `books`, where what was learnt says so of the question.
-fn in_conversation(text: &str, in_scope: f32, own: f32, fallback: Option<&str>) -> Decision {
+/// Routes `text` in a conversation with `books`, given the classifier's scores.
+fn in_conversation(
+    text: &str,
+    in_scope: f32,
+    holder_confidence: f32,
+    fallback: Option<&str>,
+) -> Decision {
     let evidence = Evidence {
         conversation: holder("books"),
         classifier: classified(
             in_scope,
-            vec![classed("books", own), classed("music", 0.01)],
+            vec![classed("books", holder_confidence), classed("music", 0.01)],
         ),
         fallback: Some(fallback.map(Into::into)),
         ..nothing()
@@ -421,12 +426,12 @@ fn in_conversation(text: &str, in_scope: f32, own: f32, fallback: Option<&str>) 
 }
 
 #[test]
-fn a_whole_question_that_is_clearly_nobodys_leaves_the_conversation_for_the_fallback() {
+fn an_out_of_scope_standalone_question_leaves_for_the_fallback() {
     let text = "compile the linux kernel for arm64";
     for fallback in [Some("desk"), None] {
         let decision = in_conversation(text, 0.02, 0.01, fallback);
-        let told = (decision.agent.as_deref(), decision.method);
-        assert_eq!(told, (fallback, Method::Fallback));
+        let actual = (decision.agent.as_deref(), decision.method);
+        assert_eq!(actual, (fallback, Method::Fallback));
         assert!(decision.fallback && decision.confidence == 0.0);
         let leaves = "; this leaves the conversation with `books`";
         assert!(decision.reason.ends_with(leaves), "{}", decision.reason);
@@ -437,9 +442,9 @@ fn a_whole_question_that_is_clearly_nobodys_leaves_the_conversation_for_the_fall
 }
 
 #[test]
-fn the_less_a_question_is_like_its_conversation_the_less_sure_that_is() {
-    let sure = |text, in_scope, own| {
-        let decision = in_conversation(text, in_scope, own, None);
+fn conversation_confidence_falls_with_similarity() {
+    let sure = |text, in_scope, holder_confidence| {
+        let decision = in_conversation(text, in_scope, holder_confidence, None);
         assert_eq!(decision.method, Method::Conversation, "{text}");
         decision.confidence
     };
@@ -451,11 +456,11 @@ fn the_less_a_question_is_like_its_conversation_the_less_sure_that_is() {
 }
 
 #[test]
-fn a_whole_question_that_is_hardly_for_who_has_the_conversation_is_decided_like_a_first_one() {
+fn an_unrelated_standalone_question_is_routed_as_a_new_request() {
     let text = "how fast does an airplane travel";
-    for (in_scope, own) in [(0.9, 0.3), (0.2, 0.1)] {
-        let decision = in_conversation(text, in_scope, own, None);
-        assert_eq!(decision.method, Method::Fallback, "{own}");
+    for (in_scope, holder_confidence) in [(0.9, 0.3), (0.2, 0.1)] {
+        let decision = in_conversation(text, in_scope, holder_confidence, None);
+        assert_eq!(decision.method, Method::Fallback, "{holder_confidence}");
     }
 }
 
@@ -540,7 +545,7 @@ fn another_agent_that_is_not_sure_enough_does_not_end_a_conversation() {
 }
 
 #[test]
-fn a_whole_question_leaves_for_whoever_is_accepted() {
+fn a_standalone_question_switches_to_any_accepted_agent() {
     let evidence = Evidence {
         conversation: holder("books"),
         classifier: classified(0.95, vec![classed("music", 0.81), classed("books", 0.1)]),
@@ -558,7 +563,7 @@ fn a_whole_question_leaves_for_whoever_is_accepted() {
 }
 
 #[test]
-fn what_was_decided_before_and_is_not_sure_enough_to_leave_asks_the_classifier_too() {
+fn a_cached_route_too_weak_to_switch_also_runs_the_classifier() {
     let of_music = Similar {
         agent: "music".into(),
         ..alike()
@@ -579,7 +584,7 @@ fn what_was_decided_before_and_is_not_sure_enough_to_leave_asks_the_classifier_t
 }
 
 #[test]
-fn a_question_that_is_clearly_anothers_leaves_the_conversation_and_says_so() {
+fn a_clear_match_for_another_agent_switches_and_the_reason_says_so() {
     let evidence = Evidence {
         conversation: holder("books"),
         classifier: classified(0.99, vec![classed("music", 0.95)]),
@@ -612,7 +617,7 @@ fn a_strict_threshold_holds_for_leaving_a_conversation_too() {
 }
 
 #[test]
-fn who_names_others_leaves_the_conversation() {
+fn naming_other_agents_leaves_the_conversation() {
     let named = |agent: &str| Named {
         agent: agent.into(),
         cluster: "home".into(),

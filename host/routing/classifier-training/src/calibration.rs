@@ -1,8 +1,8 @@
 //! Calibrates scores into probabilities, using held-out lines.
 //!
-//! Two logistic models a tier: is anybody here for this, and given that, is it the first?
-//! Kept apart, because a route that was held out is near others and looks certain. A fifth
-//! of the requests is taken to be for nobody here, nine tenths of those far from anything.
+//! Each tier has two logistic models: P(in scope), and P(top route correct | in scope). They
+//! are separate because a held-out route is close to others and scores high. A fifth of requests
+//! is assumed to be out of scope, nine tenths of those far from every route.
 
 use kgents_classifier::tables::{Calibration, Features, Logistic};
 
@@ -10,18 +10,17 @@ use crate::cross_validation::{Kind, Observation};
 use crate::learner::Calibrations;
 use crate::logistic::{Case, Regularization, fit, log_odds, predict};
 
-/// Share of requests that are taken to be for nobody here.
+/// Assumed share of out-of-scope requests.
 const OUT_OF_SCOPE: f64 = 0.2;
 
-/// Share of these that resemble what is here, as routes held out do.
+/// Share of those that resemble an existing route, as held-out routes do.
 const NEAR: f64 = 0.1;
 
-/// Towards the prior, however many lines there are.
+/// Minimum regularization towards the prior.
 const PULL: f64 = 1e-3;
 
-/// So many lines held out weigh against the prior as one to one, for a feature that tells
-/// well. More outweigh it by the square: a small lesson is not only a small sample, its
-/// folds also learn from much less than the whole does, and both pass as it grows.
+/// Held-out lines that weigh as much as the prior, for an informative feature. The prior fades
+/// quadratically, because a small set gives both a small sample and much weaker folds.
 const PRIOR_LINES: f64 = 15.0;
 
 /// Which encoders judge.
@@ -47,7 +46,7 @@ impl Tier {
         }
     }
 
-    /// The calibration where there is too little to fit one, and what fits are drawn to.
+    /// Returns the built-in calibration, which is both the fallback and the prior.
     pub(crate) fn shipped(self) -> Calibration {
         let shipped = shipped();
         match self {
@@ -57,11 +56,10 @@ impl Tier {
     }
 }
 
-/// Constants for a lesson of few lines: where none can be held out they stand, else fits
-/// are drawn to them (see [`PRIOR_LINES`]). They know no agents that are alike in all they
-/// say: that one of those is no surer than its share is learnt from some dozen lines on. Maximum likelihood (`table/few.py`) on what small
-/// models (3 to 50 routes with 3 to 20 lines each of CLINC150's training lines, drawn by
-/// `examples/clinc --few`) made of its validation lines.
+/// Returns the built-in calibrations: the fallback when no line can be held out, and otherwise
+/// the prior (see [`PRIOR_LINES`]). They do not account for identical agents; fitting does,
+/// from a few dozen lines. Fitted by maximum likelihood (`table/few.py`) to the validation
+/// scores of small CLINC150 models (3 to 50 routes of 3 to 20 lines, `examples/clinc --few`).
 pub(crate) fn shipped() -> Calibrations {
     let calibration = |in_scope: (f32, &[f32]), right: (f32, &[f32])| {
         let logistic = |(intercept, weights): (f32, &[f32])| Logistic {
@@ -83,7 +81,7 @@ pub(crate) fn shipped() -> Calibrations {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Fitted {
     pub(crate) calibration: Calibration,
-    /// The probability of being in scope from which on a question is best taken for one.
+    /// The best threshold on P(in scope).
     pub(crate) in_scope_min: f32,
 }
 
@@ -97,15 +95,14 @@ impl Fitted {
     }
 }
 
-/// Fits a tier's calibration to what was seen; `is_right` tells whether the first agent
-/// is the right one.
+/// Fits a tier's calibration to the observations. `is_right` says whether the top agent is correct.
 pub(crate) fn fitted(
     tier: Tier,
     seen: &[Observation],
     is_right: impl Fn(&Observation) -> bool,
 ) -> Fitted {
     let weights = weights(seen);
-    let own = count_of_own(seen);
+    let own = effective_sample_size(seen);
     let prior = tier.shipped();
     if own <= 0.0 {
         return Fitted::shipped(tier);
@@ -117,11 +114,11 @@ pub(crate) fn fitted(
     };
     let case = |(seen, weight): (&Observation, &f64)| Case {
         features: tier.in_scope_features(&seen.features),
-        is_one: seen.kind == Kind::Own,
+        is_one: seen.kind == Kind::InScope,
         weight: *weight,
     };
     let cases: Vec<Case> = seen.iter().zip(&weights).map(case).collect();
-    let in_scope = rising(cases, &prior.in_scope, pull);
+    let in_scope = fit_monotonic(cases, &prior.in_scope, pull);
     let probability =
         |seen: &Observation| predict(&in_scope, &tier.in_scope_features(&seen.features));
     let case = |(seen, weight): (&Observation, &f64)| Case {
@@ -129,13 +126,13 @@ pub(crate) fn fitted(
         is_one: is_right(seen),
         weight: *weight,
     };
-    let right = rising(
+    let right = fit_monotonic(
         seen.iter().zip(&weights).map(case).collect(),
         &prior.right,
         pull,
     );
     let scores = seen.iter().map(probability).zip(seen).zip(&weights);
-    let scores = scores.map(|((score, seen), weight)| (score, seen.kind == Kind::Own, *weight));
+    let scores = scores.map(|((score, seen), weight)| (score, seen.kind == Kind::InScope, *weight));
     let in_scope_min = best_threshold(scores.collect()).unwrap_or(0.5) as f32;
     Fitted {
         calibration: Calibration { in_scope, right },
@@ -157,11 +154,10 @@ pub(crate) fn probabilities(
     (in_scope, right)
 }
 
-/// How many lines of routes that were learnt this is worth: all of them where they weigh
-/// the same, and few where many weigh little beside others. Source: the effective sample
-/// size of Kish, Survey Sampling, 1965.
-fn count_of_own(seen: &[Observation]) -> f64 {
-    let own = seen.iter().filter(|seen| seen.kind == Kind::Own);
+/// Returns the effective sample size of the weighted in-scope lines. Source: Kish, Survey
+/// Sampling, 1965.
+fn effective_sample_size(seen: &[Observation]) -> f64 {
+    let own = seen.iter().filter(|seen| seen.kind == Kind::InScope);
     let (sum, squares) = own.fold((0.0, 0.0), |(sum, squares), seen| {
         let weight = f64::from(seen.weight);
         (sum + weight, squares + weight * weight)
@@ -173,22 +169,26 @@ fn count_of_own(seen: &[Observation]) -> f64 {
     }
 }
 
-/// Each kind's lines share what the kind counts, in proportion to their own weights.
+/// Distributes each kind's total weight over its lines, in proportion to their weights.
 fn weights(seen: &[Observation]) -> Vec<f64> {
     let sum = |kind| {
         let of_kind = seen.iter().filter(|seen| seen.kind == kind);
         of_kind.map(|seen| f64::from(seen.weight)).sum::<f64>()
     };
-    let (own, strangers, background) = (sum(Kind::Own), sum(Kind::Stranger), sum(Kind::Background));
-    let near = match (strangers > 0.0, background > 0.0) {
+    let (own, held_out_routes, background) = (
+        sum(Kind::InScope),
+        sum(Kind::HeldOutRoute),
+        sum(Kind::Background),
+    );
+    let near = match (held_out_routes > 0.0, background > 0.0) {
         (true, true) => NEAR,
         (true, false) => 1.0,
         _ => 0.0,
     };
     let weight = |seen: &Observation| {
         let (share, of) = match seen.kind {
-            Kind::Own => (1.0 - OUT_OF_SCOPE, own),
-            Kind::Stranger => (OUT_OF_SCOPE * near, strangers),
+            Kind::InScope => (1.0 - OUT_OF_SCOPE, own),
+            Kind::HeldOutRoute => (OUT_OF_SCOPE * near, held_out_routes),
             Kind::Background => (OUT_OF_SCOPE * (1.0 - near), background),
         };
         share * f64::from(seen.weight) / of
@@ -196,9 +196,9 @@ fn weights(seen: &[Observation]) -> Vec<f64> {
     seen.iter().map(weight).collect()
 }
 
-/// The best fit in which no feature lowers the probability: being more alike never makes
-/// it less likely. A feature that would is left out.
-fn rising(mut cases: Vec<Case>, prior: &Logistic, pull: Regularization) -> Logistic {
+/// Fits with non-negative weights, so that higher similarity never lowers the probability.
+/// Drops any feature whose weight would be negative.
+fn fit_monotonic(mut cases: Vec<Case>, prior: &Logistic, pull: Regularization) -> Logistic {
     let mut prior = prior.clone();
     loop {
         let found = fit(&cases, &prior, pull);
@@ -215,7 +215,7 @@ fn rising(mut cases: Vec<Case>, prior: &Logistic, pull: Regularization) -> Logis
             }
         }
         if found.weights.iter().all(|weight| *weight <= 0.0) {
-            // Nothing tells them apart: the share of those that are.
+            // No feature is informative: use the base rate.
             let zeros = vec![0.0; prior.weights.len()];
             cases
                 .iter_mut()
@@ -226,8 +226,8 @@ fn rising(mut cases: Vec<Case>, prior: &Logistic, pull: Regularization) -> Logis
     }
 }
 
-/// The score with the best F1 of what is out of scope, which is what lies below it: half
-/// way to the next score. `scores`: score, whether in scope, weight.
+/// Returns the threshold with the best out-of-scope F1, midway between two scores. Each entry
+/// of `scores` is a score, whether it is in scope, and a weight.
 fn best_threshold(mut scores: Vec<(f64, bool, f64)>) -> Option<f64> {
     scores.sort_by(|one, other| one.0.total_cmp(&other.0));
     let outside: f64 = scores
@@ -259,7 +259,7 @@ mod tests {
     fn seen(kind: Kind, alike: f32, share: f64, is_right: bool) -> Observation {
         Observation {
             kind,
-            right: (kind == Kind::Own).then_some(0),
+            right: (kind == Kind::InScope).then_some(0),
             best: usize::from(!is_right),
             features: Features {
                 energy: 10.0 * alike,
@@ -280,14 +280,14 @@ mod tests {
         for at in 0..400 {
             let part = at as f32 / 400.0;
             let own = seen(
-                Kind::Own,
+                Kind::InScope,
                 0.6 + 0.4 * part,
                 f64::from(6.0 * part - 1.0),
                 at % 10 != 0,
             );
             all.push(own);
             all.push(seen(Kind::Background, 0.3 + 0.4 * part, -1.0, false));
-            all.push(seen(Kind::Stranger, 0.4 + 0.4 * part, 1.0, false));
+            all.push(seen(Kind::HeldOutRoute, 0.4 + 0.4 * part, 1.0, false));
         }
         all
     }
@@ -298,7 +298,7 @@ mod tests {
             let fitted = fitted(tier, &all(), |seen| seen.right == Some(seen.best));
             for calibration in [fitted.calibration, tier.shipped()] {
                 let at = |alike: f32, share: f64| {
-                    probabilities(&calibration, tier, &seen(Kind::Own, alike, share, true))
+                    probabilities(&calibration, tier, &seen(Kind::InScope, alike, share, true))
                 };
                 for step in 0..20 {
                     let alike = step as f32 / 20.0;
@@ -331,21 +331,21 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_that_weighs_little_is_no_more_evidence_than_a_few_lines() {
+    fn many_low_weight_lines_have_a_small_effective_sample_size() {
         let line = |weight| Observation {
             weight,
-            ..seen(Kind::Own, 0.5, 0.0, true)
+            ..seen(Kind::InScope, 0.5, 0.0, true)
         };
         let mut all = vec![line(1.0); 16];
-        assert_eq!(count_of_own(&all), 16.0);
+        assert_eq!(effective_sample_size(&all), 16.0);
         all.extend(vec![line(0.025); 200]);
-        assert!(count_of_own(&all) < 30.0);
-        let alike = count_of_own(&vec![line(0.2); 100]);
+        assert!(effective_sample_size(&all) < 30.0);
+        let alike = effective_sample_size(&vec![line(0.2); 100]);
         assert!((alike - 100.0).abs() < 1e-6, "{alike}");
     }
 
     #[test]
-    fn the_threshold_parts_what_can_be_parted() {
+    fn the_threshold_separates_separable_scores() {
         let scores = vec![
             (0.1, false, 1.0),
             (0.2, false, 1.0),

@@ -1,8 +1,8 @@
 //! Cross-validation: scores lines with models that were not trained on them.
 //!
-//! Five folds. Each learns without a fifth of the lines, which are then in scope, and
-//! without a fifth of the routes, whose lines then play what nobody here does. More of
-//! that are the table's background lines, judged by the model that learnt everything.
+//! Each of five folds holds out a fifth of the lines (in scope) and a fifth of the routes
+//! (whose lines count as out of scope). The background lines, scored by the full model, are
+//! further out-of-scope samples.
 
 use kgents_classifier::Error;
 use kgents_classifier::Table;
@@ -22,7 +22,7 @@ pub(crate) const FOLDS: usize = 5;
 /// fewer, down to one. About ten seconds a fold.
 const WORK_MAX: usize = 25_000_000_000;
 
-/// Log-odds beyond all that the router tells apart.
+/// A log-odds value that the router treats as certain.
 const SURE: f32 = 20.0;
 
 /// Lines that a route has at least for some of them to be held out.
@@ -37,19 +37,19 @@ const QUESTIONS_MAX: usize = 3_000;
 /// What a judged line is an example of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// One of a route that was learnt.
-    Own,
-    /// One of a route that was held out.
-    Stranger,
-    /// One of nobody in particular.
+    /// A line of a trained route.
+    InScope,
+    /// A line of a held-out route.
+    HeldOutRoute,
+    /// A generic out-of-scope request.
     Background,
 }
 
-/// A line with what the router saw in it.
+/// A labelled line with the router's features.
 #[derive(Debug, Clone)]
 pub(crate) struct Observation {
     pub(crate) kind: Kind,
-    /// The route it belongs to, in the lesson; none when out of scope.
+    /// The route it belongs to, in the training set; none when out of scope.
     pub(crate) right: Option<usize>,
     /// The route that came first.
     pub(crate) best: usize,
@@ -60,16 +60,16 @@ pub(crate) struct Observation {
     pub(crate) weight: f32,
 }
 
-/// All that was seen, of both tiers.
+/// The observations of both tiers.
 #[derive(Debug, Default)]
-pub(crate) struct Evidence {
+pub(crate) struct Observations {
     pub(crate) words: Vec<Observation>,
     pub(crate) sentences: Vec<Observation>,
     /// Held-out lines, each with the nearest other one.
     pub(crate) pairs: Vec<Pair>,
 }
 
-/// What is known of a question.
+/// A question's ground truth.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Label {
     pub(crate) kind: Kind,
@@ -79,7 +79,7 @@ pub(crate) struct Label {
 
 /// How the lines fall into folds.
 pub(crate) struct Split {
-    /// Each line's fold; none for one that is always learnt.
+    /// Each line's fold; none for one that is always learned.
     lines: Vec<Option<usize>>,
     /// Each route's fold.
     routes: Vec<Option<usize>>,
@@ -88,11 +88,11 @@ pub(crate) struct Split {
 }
 
 impl Split {
-    pub(crate) fn of(material: &EncodedSet) -> Split {
-        let routes = &material.lesson.routes;
+    pub(crate) fn of(encoded_set: &EncodedSet) -> Split {
+        let routes = &encoded_set.lesson.routes;
         let mut sizes = vec![0usize; routes.len()];
         let mut lines = Vec::new();
-        for line in &material.lesson.lines {
+        for line in &encoded_set.lesson.lines {
             let place = sizes.get_mut(line.route as usize);
             let place = place.map_or(0, |size| std::mem::replace(size, *size + 1));
             lines.push((line.route as usize, place));
@@ -102,8 +102,11 @@ impl Split {
             is_taught && sizes.get(route).is_some_and(|size| *size >= LINES_MIN)
         };
         let fold = |at: usize| {
-            // The same words are held out together, or they would be known.
-            let first = material.shared.get(&at).map_or(at, |shared| shared.first);
+            // Hold out duplicate texts together, to avoid leakage.
+            let first = encoded_set
+                .shared
+                .get(&at)
+                .map_or(at, |shared| shared.first);
             let (route, place) = lines.get(first)?;
             is_held(*route).then_some((route + place) % FOLDS)
         };
@@ -120,11 +123,11 @@ impl Split {
                 *fold = Some(at % FOLDS);
             }
         }
-        let numbers = material
+        let numbers = encoded_set
             .sentences
             .as_ref()
-            .map_or(64, |spoken| 64 + spoken.dimensions);
-        let work = material.lesson.lines.len() * routes.len() * numbers;
+            .map_or(64, |embedded| 64 + embedded.dimensions);
+        let work = encoded_set.lesson.lines.len() * routes.len() * numbers;
         let count = match order.is_empty() {
             true => 0,
             false => (WORK_MAX / work.max(1)).clamp(1, FOLDS),
@@ -136,11 +139,11 @@ impl Split {
         }
     }
 
-    /// What the fold learns from.
-    fn choice(&self, material: &EncodedSet, fold: usize) -> Subset {
+    /// Returns the fold's training subset.
+    fn subset(&self, encoded_set: &EncodedSet, fold: usize) -> Subset {
         let in_fold = |folds: &[Option<usize>], at: usize| folds.get(at) == Some(&Some(fold));
         Subset::of(
-            material,
+            encoded_set,
             |route| !in_fold(&self.routes, route),
             |line| !in_fold(&self.lines, line),
         )
@@ -156,82 +159,87 @@ impl Split {
     }
 }
 
-/// Runs one fold, and adds what it saw.
+/// Runs one fold and records its observations.
 pub(crate) fn run(
     split: &Split,
     fold: usize,
-    material: &EncodedSet,
+    encoded_set: &EncodedSet,
     table: &Table,
     judge: &dyn Judge,
-    evidence: &mut Evidence,
+    observations: &mut Observations,
 ) -> Result<(), Error> {
-    let choice = split.choice(material, fold);
-    let learnt = Weights::anew(table, material, &choice);
-    let (tables, tuned) = learnt.tables(material, &choice, bare_calibrations());
+    let subset = split.subset(encoded_set, fold);
+    let learnt = Weights::from_scratch(table, encoded_set, &subset);
+    let (tables, tuned) = learnt.tables(encoded_set, &subset, bare_calibrations());
     let held_out = split.held_out(fold);
     let known = |at: usize| {
-        let line = material.lesson.lines.get(at)?;
+        let line = encoded_set.lesson.lines.get(at)?;
         let route = line.route as usize;
-        let is_chosen = |route: usize| choice.place.get(route).copied().flatten().is_some();
+        let is_chosen = |route: usize| subset.place.get(route).copied().flatten().is_some();
         let is_own = is_chosen(route);
-        let shared = material.shared.get(&at);
+        let shared = encoded_set.shared.get(&at);
         if !is_own && shared.is_some_and(|it| it.routes.iter().any(|(one, _)| is_chosen(*one))) {
-            // Somebody else does the same: it is no stranger's.
+            // A trained route has the same text, so it is not out of scope.
             return None;
         }
         Some(Label {
-            kind: if is_own { Kind::Own } else { Kind::Stranger },
+            kind: if is_own {
+                Kind::InScope
+            } else {
+                Kind::HeldOutRoute
+            },
             right: is_own.then_some(route),
             weight: line.weight,
         })
     };
     let ask = |with_sentence| {
-        let asked = held_out.iter().filter_map(|at| {
-            let question = material.question(*at, &tuned, with_sentence)?;
+        let labelled = held_out.iter().filter_map(|at| {
+            let question = encoded_set.question(*at, &tuned, with_sentence)?;
             let is_whole = question.sentence.is_some() || !with_sentence;
             is_whole.then_some((question, known(*at)?))
         });
-        asked.collect::<(Vec<Vectors>, Vec<Label>)>()
+        labelled.collect::<(Vec<Vectors>, Vec<Label>)>()
     };
     let (questions, known) = ask(false);
-    let seen = judged(judge, &tables, &questions, &known, &choice)?;
-    evidence.words.extend(seen);
+    let seen = judged(judge, &tables, &questions, &known, &subset)?;
+    observations.words.extend(seen);
     let own = questions
         .into_iter()
         .zip(&known)
         .filter_map(|(question, known)| {
-            let route = choice.place.get(known.right?).copied().flatten()?;
+            let route = subset.place.get(known.right?).copied().flatten()?;
             Some((question.words, route))
         });
     let own: Vec<(Vec<f32>, usize)> = own.collect();
-    evidence.pairs.extend(similar::pairs(&tables.words, &own));
-    if material.sentences.is_some() {
+    observations
+        .pairs
+        .extend(similar::pairs(&tables.words, &own));
+    if encoded_set.sentences.is_some() {
         let (questions, known) = ask(true);
-        let seen = judged(judge, &tables, &questions, &known, &choice)?;
-        evidence.sentences.extend(seen);
+        let seen = judged(judge, &tables, &questions, &known, &subset)?;
+        observations.sentences.extend(seen);
     }
     Ok(())
 }
 
-/// Lets the router judge questions by tables of [`bare_calibrations`]. Left out is what
-/// it does not judge.
+/// Scores questions with tables that use [`bare_calibrations`], omitting unscored ones.
 pub(crate) fn judged(
     judge: &dyn Judge,
     tables: &Tables,
     questions: &[Vectors],
     known: &[Label],
-    choice: &Subset,
+    subset: &Subset,
 ) -> Result<Vec<Observation>, Error> {
-    if questions.is_empty() || choice.routes.is_empty() {
+    if questions.is_empty() || subset.routes.is_empty() {
         return Ok(Vec::new());
     }
-    let answers = asked(judge, tables, questions)?;
+    let answers = score_all(judge, tables, questions)?;
     let seen = |(answer, known): (Option<Judged>, &Label)| {
         let answer = answer?;
         Some(Observation {
             kind: known.kind,
             right: known.right,
-            best: choice.routes.get(answer.route as usize).copied()?,
+            best: subset.routes.get(answer.route as usize).copied()?,
             features: answer.features,
             share: log_odds(f64::from(answer.confidence)),
             weight: known.weight,
@@ -240,8 +248,8 @@ pub(crate) fn judged(
     Ok(answers.into_iter().zip(known).filter_map(seen).collect())
 }
 
-/// Asks the router, and makes sure that it answered what was asked.
-pub(crate) fn asked(
+/// Calls the router and checks that it returned one answer per question.
+pub(crate) fn score_all(
     judge: &dyn Judge,
     tables: &Tables,
     questions: &[Vectors],
@@ -257,8 +265,8 @@ pub(crate) fn asked(
     Ok(answers)
 }
 
-/// Calibrations under which the router's confidence is the agent's share itself, which is
-/// only so where somebody surely does it.
+/// Returns calibrations that make the router's confidence equal the agent's softmax share,
+/// by fixing P(in scope) at 1.
 pub(crate) fn bare_calibrations() -> Calibrations {
     let bare = |features| Calibration {
         in_scope: Logistic {

@@ -16,7 +16,7 @@ use crate::training_set::TrainingSet;
 /// Numbers that a sentence vector may have; the router takes no more.
 const DIMENSIONS_MAX: usize = 4_096;
 
-/// A lesson with all that does not depend on what is learnt from it.
+/// A training set with its precomputed tokens and embeddings.
 #[derive(Debug)]
 pub(crate) struct EncodedSet {
     /// Its lines are in the order of their routes.
@@ -30,8 +30,8 @@ pub(crate) struct EncodedSet {
     pub(crate) sentences: Option<SentenceVectors>,
 }
 
-/// Words that stand in several routes. What they teach is that they are as much the one's
-/// as the other's: learnt line by line, whoever came last would have them.
+/// A text that occurs in several routes. It is trained with soft targets, because otherwise
+/// the route trained last would win it.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Shared {
     /// The first line of them.
@@ -50,7 +50,7 @@ pub(crate) struct SentenceVectors {
 }
 
 impl EncodedSet {
-    /// Reads a lesson. What `known` already has of its texts is not computed again.
+    /// Encodes a training set, reusing the encodings in `known`.
     pub(crate) fn new(
         lesson: TrainingSet,
         table: &Table,
@@ -81,7 +81,7 @@ impl EncodedSet {
         }
         let known = known.and_then(|known| known.sentences.as_ref());
         let sentences = match encoder {
-            Some(encoder) => spoken(&lesson, encoder, |text| known.zip(place(text)))?,
+            Some(encoder) => embedded(&lesson, encoder, |text| known.zip(place(text)))?,
             None => None,
         };
         Ok(EncodedSet {
@@ -101,8 +101,8 @@ impl EncodedSet {
         with_sentence: bool,
     ) -> Option<Vectors> {
         let sentence = || {
-            let spoken = self.sentences.as_ref().filter(|_| with_sentence)?;
-            let mut vector = spoken.lines.vector(at, spoken.dimensions)?;
+            let embedded = self.sentences.as_ref().filter(|_| with_sentence)?;
+            let mut vector = embedded.lines.vector(at, embedded.dimensions)?;
             simd::unit(&mut vector);
             vector.iter().any(|x| *x != 0.0).then_some(vector)
         };
@@ -116,8 +116,7 @@ impl EncodedSet {
         })
     }
 
-    /// Whether both routes are the same agent's, in whatever cluster: the router takes
-    /// their shares together, and which cluster answers is no matter of what was asked.
+    /// Whether both routes belong to the same agent in any cluster. The router sums their shares.
     pub(crate) fn is_same_agent(&self, one: usize, other: usize) -> bool {
         let agent = |at: usize| self.lesson.routes.get(at).map(|route| &route.agent);
         agent(one).is_some() && agent(one) == agent(other)
@@ -167,9 +166,9 @@ pub(crate) fn encoded(encoder: &dyn Sentences, text: &str) -> Result<Option<Vec<
     Ok(vector.iter().any(|x| *x != 0.0).then_some(vector))
 }
 
-/// All lines in the encoder; none when more than half of them cannot be encoded now: a
-/// head that learnt from the others would speak for routes that it never saw.
-fn spoken<'a>(
+/// Embeds all lines. Returns `None` if more than half fail, because the head would then score
+/// routes that it was not trained on.
+fn embedded<'a>(
     lesson: &TrainingSet,
     encoder: &dyn Sentences,
     known: impl Fn(&str) -> Option<(&'a SentenceVectors, usize)>,

@@ -2,8 +2,8 @@
 //! at a time, with AdaGrad's rate for each route.
 //!
 //! Source: Duchi et al. 2011, "Adaptive Subgradient Methods"; the sum of squares is kept
-//! per row instead of per number. The sums stay with the head: with them a later change
-//! moves what was learnt long ago as little as the last epoch did.
+//! per row instead of per number. The sums are kept with the head, so that an incremental
+//! update changes established rows no more than the last epoch did.
 
 use kgents_classifier::simd::{self, dot, fade};
 use kgents_classifier::tables::LOGIT_SCALE;
@@ -20,14 +20,13 @@ pub(crate) struct Head {
     pub(crate) sums: Vec<f32>,
 }
 
-/// The routes in a head that a line belongs to, each with its part of it. Together 1.0;
-/// nearly always there is one.
+/// A line's target routes with weights that sum to 1.0. Usually there is one.
 pub(crate) type Targets = Box<[(usize, f32)]>;
 
-/// Takes from the shares of a line what is right: what stays is the error.
+/// Subtracts the targets from the predicted shares, leaving the error.
 #[inline(always)]
-pub(crate) fn take_right(shares: &mut [f32], whose: &[(usize, f32)]) {
-    for (route, part) in whose {
+pub(crate) fn subtract_targets(shares: &mut [f32], targets: &[(usize, f32)]) {
+    for (route, part) in targets {
         if let Some(share) = shares.get_mut(*route) {
             *share -= part;
         }
@@ -39,9 +38,9 @@ pub(crate) fn take_right(shares: &mut [f32], whose: &[(usize, f32)]) {
 pub(crate) struct Step {
     /// The learning rate before AdaGrad's division.
     pub(crate) rate: f32,
-    /// Errors smaller than this are not learnt from: most routes of most lines.
+    /// Errors smaller than this are not learned from: most routes of most lines.
     pub(crate) skip: f32,
-    /// Share of the weights that a full step takes away.
+    /// Weight decay per full step.
     pub(crate) decay: f32,
     /// How much the line counts.
     pub(crate) weight: f32,
@@ -67,8 +66,7 @@ impl Head {
     pub(crate) fn shares(&self, vector: &[f32], shares: &mut Vec<f32>) {
         shares.clear();
         shares.resize(self.biases.len(), 0.0);
-        // A loop, since a closure need not become part of code for AVX2; as one of its
-        // own it took four times as long.
+        // A plain loop: a closure may not be inlined into the AVX2 code, which was four times slower.
         let rows = self.weights.chunks_exact(self.dimensions).zip(&self.biases);
         for (share, (row, bias)) in shares.iter_mut().zip(rows) {
             *share = LOGIT_SCALE * dot(row, vector) + bias;
@@ -76,9 +74,8 @@ impl Head {
         simd::softmax(shares);
     }
 
-    /// One step for a vector. `errors` are this head's shares for it, less what is right;
-    /// with `back`, adds to it what would have to change in the vector, but for the
-    /// factor [`LOGIT_SCALE`].
+    /// Takes one gradient step. `errors` are the predicted shares minus the targets. Adds the
+    /// gradient with respect to `vector`, without the factor [`LOGIT_SCALE`], to `back` if given.
     #[inline(always)]
     pub(crate) fn learn(
         &mut self,
@@ -106,8 +103,8 @@ impl Head {
         }
     }
 
-    /// The head as the router takes it: the mean over the routes taken away, which changes
-    /// no share and gives the energy a meaning.
+    /// Returns the head for the router, with the mean row subtracted. This leaves the softmax
+    /// unchanged and makes the energy score meaningful.
     pub(crate) fn centred(&self) -> kgents_classifier::tables::Head {
         let (mean, mean_bias) = self.mean();
         let mut weights = self.weights.clone();
@@ -131,9 +128,9 @@ impl Head {
         (mean, self.biases.iter().sum::<f32>() * share)
     }
 
-    /// The head for other routes, each given its row of before or, for a new one, the
-    /// direction of its lines: the mean row, moved that way by as much as rows lie from it.
-    /// Measured: already as good as training anew.
+    /// Builds a head for a new list of routes. An existing route keeps its row. A new one starts
+    /// at the mean row, offset towards its lines by the mean row distance. Measured: as good as
+    /// training from scratch.
     pub(crate) fn rearranged(&self, from: &[Result<usize, Vec<f32>>]) -> Head {
         let mut to = Head::new(0, self.dimensions);
         let (mean, mean_bias) = self.mean();

@@ -1,9 +1,8 @@
 //! Incremental training after a small change: under a second for one agent among 1,000.
 //!
-//! What did not change keeps its rows and its sums of squared gradients, so it moves no
-//! more than in the last epoch. New routes start where their lines lie, and so do those
-//! whose lines are mostly new: what they were would hardly move. Then two epochs over the
-//! lines of what changed, among some of what did not, so that neither is forgotten.
+//! Unchanged routes keep their rows and AdaGrad sums, so they move no more than in the last
+//! epoch. New and mostly rewritten routes start at the centroid of their lines. Two epochs then
+//! run over the changed lines and a replay sample of unchanged ones, to prevent forgetting.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -23,29 +22,28 @@ use crate::tuning::{RATE, Schedule};
 /// Times that the lines are gone through.
 const EPOCHS: usize = 2;
 
-/// Lines of what did not change that are gone through as well.
+/// Unchanged lines to replay.
 const REPEATED: usize = 3_000;
 
-/// Of those, how many the sentence head goes through: its vectors stay as they are, so it
-/// forgets less, and each costs six times as much.
+/// Unchanged lines to replay for the sentence head. Its embeddings are frozen, so it forgets
+/// less, and each line costs six times as much.
 const REPEATED_SENTENCES: usize = 1_000;
 
-/// How much a line of what changed counts: all of them come, of the others only some.
+/// Weight of a changed line. Below 1.0, because unchanged lines are only sampled.
 const CHANGED_WEIGHT: f32 = 0.3;
 
-/// Routes of the new lesson, each with where it was before.
+/// Routes of the new training set, each with where it was before.
 struct Difference {
-    /// Each route's place in the lesson of before; none for one that starts anew.
+    /// Each route's index in the previous training set; `None` if it starts from scratch.
     before: Vec<Option<usize>>,
-    /// Whether its lines are others than before.
+    /// Whether its lines changed.
     is_changed: Vec<bool>,
 }
 
 impl Model {
-    /// The model of a lesson that differs little from this one's: what did not change
-    /// stays almost as it was, and so do calibration and thresholds. Routes are the same
-    /// when agent, cluster and skill are. With another sentence encoder, or from a model
-    /// without lines, it is trained in full.
+    /// Updates the model for a slightly different training set. Unchanged routes barely move, and
+    /// calibration and thresholds are kept. Routes are matched by agent, cluster and skill. Trains
+    /// from scratch if the sentence encoder changed or the model has no lines.
     ///
     /// # Errors
     /// As [`Model::train`].
@@ -55,7 +53,7 @@ impl Model {
         sentences: Option<&dyn Sentences>,
         judge: &dyn Judge,
     ) -> Result<Model, Error> {
-        let encoder = self.material.sentences.as_ref();
+        let encoder = self.encoded_set.sentences.as_ref();
         let same_encoder = match (encoder, sentences) {
             (Some(known), Some(given)) => {
                 known.encoder == given.name() && known.dimensions == given.dimensions()
@@ -63,7 +61,7 @@ impl Model {
             (None, None) => true,
             _ => false,
         };
-        if !same_encoder || self.material.lesson.lines.is_empty() {
+        if !same_encoder || self.encoded_set.lesson.lines.is_empty() {
             return Model::train(
                 lesson,
                 Arc::clone(&self.classifier.table),
@@ -72,10 +70,10 @@ impl Model {
                 &(),
             );
         }
-        let known = Some(self.material.as_ref());
-        let material = EncodedSet::new(lesson, &self.classifier.table, sentences, known)?;
-        if material.sentences.is_none() && encoder.is_some() {
-            let lesson = material.lesson;
+        let known = Some(self.encoded_set.as_ref());
+        let encoded_set = EncodedSet::new(lesson, &self.classifier.table, sentences, known)?;
+        if encoded_set.sentences.is_none() && encoder.is_some() {
+            let lesson = encoded_set.lesson;
             return Model::train(
                 lesson,
                 Arc::clone(&self.classifier.table),
@@ -84,9 +82,9 @@ impl Model {
                 &(),
             );
         }
-        let difference = Difference::between(&self.material, &material);
-        let choice = Subset::all(&material);
-        let learnt = self.relearnt(&material, &choice, &difference);
+        let difference = Difference::between(&self.encoded_set, &encoded_set);
+        let subset = Subset::all(&encoded_set);
+        let learnt = self.retrain(&encoded_set, &subset, &difference);
         let calibrations = Calibrations {
             words: self.classifier.tables.words_calibration.clone(),
             sentences: match &self.classifier.tables.sentences {
@@ -94,18 +92,18 @@ impl Model {
                 None => crate::calibration::shipped().sentences,
             },
         };
-        let (tables, tuned) = learnt.tables(&material, &choice, calibrations);
+        let (tables, tuned) = learnt.tables(&encoded_set, &subset, calibrations);
         let mut report = self.classifier.report.clone();
         report.version = version(
-            &material,
+            &encoded_set,
             &self.classifier.table,
             Some(&self.classifier.report.version),
         );
-        report.routes = material.lesson.routes.len();
-        report.lines = material.lesson.lines.len();
+        report.routes = encoded_set.lesson.routes.len();
+        report.lines = encoded_set.lesson.lines.len();
         report.taught = tables.routes.iter().filter(|route| route.is_taught).count();
         report.changes += 1;
-        report.by_route = difference.reports(&material, &self.classifier.report.by_route);
+        report.by_route = difference.reports(&encoded_set, &self.classifier.report.by_route);
         let mut model = Model {
             classifier: Arc::new(Classifier {
                 table: Arc::clone(&self.classifier.table),
@@ -113,12 +111,16 @@ impl Model {
                 tables,
                 report,
             }),
-            material: Arc::new(material),
+            encoded_set: Arc::new(encoded_set),
             learnt,
             fit: TrainingAccuracy::default(),
         };
-        model.fit =
-            TrainingAccuracy::measure(&model.material, &model.classifier, judge, Some(&self.fit))?;
+        model.fit = TrainingAccuracy::measure(
+            &model.encoded_set,
+            &model.classifier,
+            judge,
+            Some(&self.fit),
+        )?;
         Arc::make_mut(&mut model.classifier).report.fit = model.fit.share();
         Arc::make_mut(&mut model.classifier).report.lost = model.fit.lost_since(&self.fit);
         Arc::make_mut(&mut model.classifier).report.lost_in_all = model.fit.lost_in_all();
@@ -126,37 +128,42 @@ impl Model {
     }
 
     /// The heads for the new routes, trained on what changed.
-    fn relearnt(&self, material: &EncodedSet, choice: &Subset, difference: &Difference) -> Weights {
+    fn retrain(
+        &self,
+        encoded_set: &EncodedSet,
+        subset: &Subset,
+        difference: &Difference,
+    ) -> Weights {
         let mut learnt = self.learnt.clone();
         let starts = difference.starts(
-            |line| Some(self.classifier.tuned.vector(material.bags.get(line)?)),
-            material,
+            |line| Some(self.classifier.tuned.vector(encoded_set.bags.get(line)?)),
+            encoded_set,
         );
         learnt.tuning.head = self.learnt.tuning.head.rearranged(&starts);
-        if let (Some(head), Some(spoken)) = (&self.learnt.sentences, &material.sentences) {
-            let vector = |line| spoken.lines.vector(line, spoken.dimensions);
-            learnt.sentences = Some(head.rearranged(&difference.starts(vector, material)));
+        if let (Some(head), Some(embedded)) = (&self.learnt.sentences, &encoded_set.sentences) {
+            let vector = |line| embedded.lines.vector(line, embedded.dimensions);
+            learnt.sentences = Some(head.rearranged(&difference.starts(vector, encoded_set)));
         }
         let seed = 1 + self.classifier.report.changes as u64;
-        let (lines, changed) = difference.to_learn(material, seed, REPEATED);
+        let (lines, changed) = difference.to_learn(encoded_set, seed, REPEATED);
         if changed == 0 {
             return learnt;
         }
         let weight = |at: usize| {
-            let line = material.lesson.lines.get(at);
+            let line = encoded_set.lesson.lines.get(at);
             let is_changed = line.is_some_and(|line| difference.is_changed(line.route));
             let factor = if is_changed { CHANGED_WEIGHT } else { 1.0 };
             line.map_or(0.0, |line| line.weight * factor)
         };
-        let pace = Schedule {
+        let schedule = Schedule {
             epochs: EPOCHS,
             rows: RATE / 2.0,
             head: RATE,
             seed: 1,
         };
-        learnt.go_through(material, choice, &lines, weight, pace);
-        let (lines, _) = difference.to_learn(material, seed, REPEATED_SENTENCES);
-        learnt.hear(material, choice, &lines, weight, EPOCHS);
+        learnt.train_words(encoded_set, subset, &lines, weight, schedule);
+        let (lines, _) = difference.to_learn(encoded_set, seed, REPEATED_SENTENCES);
+        learnt.train_sentence_head(encoded_set, subset, &lines, weight, EPOCHS);
         learnt
     }
 }
@@ -197,17 +204,17 @@ impl Difference {
         self.is_changed.get(route as usize) == Some(&true)
     }
 
-    /// For each route where it was, or the direction of its lines.
+    /// Returns each route's previous index, or else the direction of its lines.
     fn starts(
         &self,
         vector: impl Fn(usize) -> Option<Vec<f32>>,
-        material: &EncodedSet,
+        encoded_set: &EncodedSet,
     ) -> Vec<Result<usize, Vec<f32>>> {
         let mut starts: Vec<Result<usize, Vec<f32>>> = Vec::new();
         for place in &self.before {
             starts.push(place.ok_or_else(Vec::new));
         }
-        for (at, line) in material.lesson.lines.iter().enumerate() {
+        for (at, line) in encoded_set.lesson.lines.iter().enumerate() {
             let Some(Err(sum)) = starts.get_mut(line.route as usize) else {
                 continue;
             };
@@ -223,10 +230,15 @@ impl Difference {
         starts
     }
 
-    /// The lines to go through, rising, so many of them of what did not change, and how many
-    /// belong to what did.
-    fn to_learn(&self, material: &EncodedSet, seed: u64, repeated: usize) -> (Vec<usize>, usize) {
-        let lines = &material.lesson.lines;
+    /// Returns the sorted indices of the changed lines and of `repeated` unchanged ones, and the
+    /// number of changed lines.
+    fn to_learn(
+        &self,
+        encoded_set: &EncodedSet,
+        seed: u64,
+        repeated: usize,
+    ) -> (Vec<usize>, usize) {
+        let lines = &encoded_set.lesson.lines;
         let is_changed = |at: &usize| {
             lines
                 .get(*at)
@@ -242,8 +254,8 @@ impl Difference {
     }
 
     /// The routes' reports of before; a changed or new route has none.
-    fn reports(&self, material: &EncodedSet, before: &[RouteReport]) -> Vec<RouteReport> {
-        let routes = material.lesson.routes.iter().enumerate();
+    fn reports(&self, encoded_set: &EncodedSet, before: &[RouteReport]) -> Vec<RouteReport> {
+        let routes = encoded_set.lesson.routes.iter().enumerate();
         let report = |(at, route): (usize, &crate::Route)| {
             let known = self.before.get(at).copied().flatten();
             let known = known.filter(|_| !self.is_changed(at as u32));
@@ -262,9 +274,9 @@ impl Difference {
 }
 
 /// Each route's lines, with the bits of their weights.
-fn lines_of(material: &EncodedSet) -> Vec<Vec<(&str, u32)>> {
-    let mut of_routes = vec![Vec::new(); material.lesson.routes.len()];
-    for line in &material.lesson.lines {
+fn lines_of(encoded_set: &EncodedSet) -> Vec<Vec<(&str, u32)>> {
+    let mut of_routes = vec![Vec::new(); encoded_set.lesson.routes.len()];
+    for line in &encoded_set.lesson.lines {
         if let Some(lines) = of_routes.get_mut(line.route as usize) {
             lines.push((line.text.as_str(), line.weight.to_bits()));
         }
@@ -292,7 +304,7 @@ mod tests {
     use crate::training_set::{Line, Route};
     use kgents_classifier::Table;
 
-    fn material(routes: &[(&str, &[&str])]) -> EncodedSet {
+    fn encoded_set(routes: &[(&str, &[&str])]) -> EncodedSet {
         let route = |(agent, _): &(&str, &[&str])| Route {
             agent: (*agent).to_owned(),
             cluster: "here".into(),
@@ -316,12 +328,12 @@ mod tests {
 
     #[test]
     fn a_route_whose_lines_are_mostly_new_starts_where_they_lie() {
-        let before = material(&[
+        let before = encoded_set(&[
             ("same", &["lost my luggage", "find my bag"]),
             ("more", &["play a song", "play some jazz"]),
             ("other", &["book a flight", "rent a car", "find a hotel"]),
         ]);
-        let after = material(&[
+        let after = encoded_set(&[
             ("same", &["lost my luggage", "find my bag"]),
             ("more", &["play a song", "play some jazz", "turn it up"]),
             (

@@ -9,32 +9,32 @@ use crate::head::{Head, Targets};
 use crate::sentence_head::{self, Sentence};
 use crate::tuning::{self, Sample, Schedule, Tuning};
 
-/// Times that every line is gone through.
+/// Passes over the training set.
 const EPOCHS: usize = 8;
 
-/// How much the static head counts beside the sentence head, whose logits count 1.0.
-/// Measured on validation lines: .967 of them right, instead of .958 by sentences alone.
+/// Weight of the static head's logits relative to the sentence head's. Measured: validation
+/// accuracy is .967, against .958 with the sentence head alone.
 const MIX: f32 = 0.5;
 
-/// Which of a lesson's lines and routes are learnt from.
+/// The lines and routes to train on.
 #[derive(Debug)]
 pub(crate) struct Subset {
-    /// Rising places of the lines.
+    /// Line indices, ascending.
     pub(crate) lines: Vec<usize>,
-    /// Rising places of the routes: what the heads call route 0, 1, …
+    /// Route indices, ascending. The heads number routes by their position here.
     pub(crate) routes: Vec<usize>,
     /// Each route's place in `routes`.
     pub(crate) place: Vec<Option<usize>>,
 }
 
 impl Subset {
-    /// Those that the predicates choose; lines of routes not chosen are left out.
+    /// Selects lines and routes by predicate. Lines of unselected routes are omitted.
     pub(crate) fn of(
-        material: &EncodedSet,
+        encoded_set: &EncodedSet,
         route: impl Fn(usize) -> bool,
         line: impl Fn(usize) -> bool,
     ) -> Subset {
-        let mut place = vec![None; material.lesson.routes.len()];
+        let mut place = vec![None; encoded_set.lesson.routes.len()];
         let mut routes = Vec::new();
         for (at, place) in place.iter_mut().enumerate() {
             if route(at) {
@@ -43,11 +43,11 @@ impl Subset {
             }
         }
         let owner = |at: &usize| {
-            let line = material.lesson.lines.get(*at);
+            let line = encoded_set.lesson.lines.get(*at);
             line.and_then(|line| place.get(line.route as usize).copied().flatten())
         };
         Subset {
-            lines: (0..material.lesson.lines.len())
+            lines: (0..encoded_set.lesson.lines.len())
                 .filter(|at| line(*at) && owner(at).is_some())
                 .collect(),
             routes,
@@ -55,28 +55,28 @@ impl Subset {
         }
     }
 
-    /// Whose a line is, among the routes chosen; none when its own is not.
-    fn whose(&self, material: &EncodedSet, line: usize) -> Option<Targets> {
+    /// Returns a line's target routes, or `None` if its route is not in the subset.
+    fn targets(&self, encoded_set: &EncodedSet, line: usize) -> Option<Targets> {
         let place = |route: usize| self.place.get(route).copied().flatten();
-        let own = place(material.lesson.lines.get(line)?.route as usize)?;
-        let Some(shared) = material.shared.get(&line) else {
+        let own = place(encoded_set.lesson.lines.get(line)?.route as usize)?;
+        let Some(shared) = encoded_set.shared.get(&line) else {
             return Some([(own, 1.0)].into());
         };
         let chosen = shared.routes.iter();
         let chosen = chosen.filter_map(|(route, weight)| Some((place(*route)?, *weight)));
-        let mut whose: Targets = chosen.collect();
-        let all: f32 = whose.iter().map(|(_, weight)| weight).sum();
-        whose.iter_mut().for_each(|(_, weight)| *weight /= all);
-        Some(whose)
+        let mut targets: Targets = chosen.collect();
+        let all: f32 = targets.iter().map(|(_, weight)| weight).sum();
+        targets.iter_mut().for_each(|(_, weight)| *weight /= all);
+        Some(targets)
     }
 
-    /// Everything.
-    pub(crate) fn all(material: &EncodedSet) -> Subset {
-        Subset::of(material, |_| true, |_| true)
+    /// Selects all lines and routes.
+    pub(crate) fn all(encoded_set: &EncodedSet) -> Subset {
+        Subset::of(encoded_set, |_| true, |_| true)
     }
 }
 
-/// What was learnt, in the form in which learning can go on.
+/// Trainable weights with their optimizer state.
 #[derive(Debug, Clone)]
 pub(crate) struct Weights {
     pub(crate) tuning: Tuning,
@@ -91,76 +91,80 @@ pub(crate) struct Calibrations {
 }
 
 impl Weights {
-    /// Learns the chosen lines from nothing.
-    pub(crate) fn anew(table: &Table, material: &EncodedSet, choice: &Subset) -> Weights {
+    /// Trains on the subset from scratch.
+    pub(crate) fn from_scratch(
+        table: &Table,
+        encoded_set: &EncodedSet,
+        subset: &Subset,
+    ) -> Weights {
         let mut learnt = Weights {
-            tuning: Tuning::new(table, choice.routes.len()),
-            sentences: material
+            tuning: Tuning::new(table, subset.routes.len()),
+            sentences: encoded_set
                 .sentences
                 .as_ref()
-                .map(|spoken| Head::new(choice.routes.len(), spoken.dimensions)),
+                .map(|embedded| Head::new(subset.routes.len(), embedded.dimensions)),
         };
-        let pace = Schedule {
+        let schedule = Schedule {
             epochs: EPOCHS,
             rows: tuning::RATE,
             head: tuning::RATE,
             seed: 1,
         };
         let counts = |at: usize| {
-            material
+            encoded_set
                 .lesson
                 .lines
                 .get(at)
                 .map_or(0.0, |line| line.weight)
         };
-        learnt.go_through(material, choice, &choice.lines, counts, pace);
-        learnt.hear(material, choice, &choice.lines, counts, EPOCHS);
+        learnt.train_words(encoded_set, subset, &subset.lines, counts, schedule);
+        learnt.train_sentence_head(encoded_set, subset, &subset.lines, counts, EPOCHS);
         learnt
     }
 
     /// Tunes words and their head on these lines.
-    pub(crate) fn go_through(
+    pub(crate) fn train_words(
         &mut self,
-        material: &EncodedSet,
-        choice: &Subset,
+        encoded_set: &EncodedSet,
+        subset: &Subset,
         lines: &[usize],
         weight: impl Fn(usize) -> f32,
-        pace: Schedule,
+        schedule: Schedule,
     ) {
         let taught = |at: &usize| {
             Some(Sample {
-                bag: material.bags.get(*at)?,
-                whose: choice.whose(material, *at)?,
+                bag: encoded_set.bags.get(*at)?,
+                targets: subset.targets(encoded_set, *at)?,
                 weight: weight(*at),
             })
         };
         let lines: Vec<Sample<'_>> = lines.iter().filter_map(taught).collect();
-        self.tuning.learn(&lines, pace);
+        self.tuning.learn(&lines, schedule);
     }
 
     /// Trains the sentence head, if there is one, on these lines.
-    pub(crate) fn hear(
+    pub(crate) fn train_sentence_head(
         &mut self,
-        material: &EncodedSet,
-        choice: &Subset,
+        encoded_set: &EncodedSet,
+        subset: &Subset,
         lines: &[usize],
         weight: impl Fn(usize) -> f32,
         epochs: usize,
     ) {
-        let (Some(head), Some(spoken)) = (self.sentences.as_mut(), &material.sentences) else {
+        let (Some(head), Some(embedded)) = (self.sentences.as_mut(), &encoded_set.sentences) else {
             return;
         };
         let sentence = |at: &usize| {
             Some(Sentence {
                 at: *at,
-                whose: choice.whose(material, *at)?,
+                targets: subset.targets(encoded_set, *at)?,
                 weight: weight(*at),
             })
         };
         let lines: Vec<Sentence> = lines.iter().filter_map(sentence).collect();
         let lessons = sentence_head::Epochs {
             head,
-            vectors: &spoken.lines,
+            vectors: &embedded.lines,
             lines: &lines,
             epochs,
             rate: sentence_head::RATE,
@@ -172,25 +176,29 @@ impl Weights {
     /// The tables for the router, and the tuned encoder whose vectors they judge.
     pub(crate) fn tables(
         &self,
-        material: &EncodedSet,
-        choice: &Subset,
+        encoded_set: &EncodedSet,
+        subset: &Subset,
         calibrations: Calibrations,
     ) -> (Tables, Tuned) {
         let tuned = self.tuning.tuned();
         let mut words_examples = Examples::default();
-        for bag in choice.lines.iter().filter_map(|at| material.bags.get(*at)) {
+        for bag in subset
+            .lines
+            .iter()
+            .filter_map(|at| encoded_set.bags.get(*at))
+        {
             words_examples.push(&tuned.vector(bag));
         }
-        let sentences = self.sentences.as_ref().zip(material.sentences.as_ref());
+        let sentences = self.sentences.as_ref().zip(encoded_set.sentences.as_ref());
         let tables = Tables {
-            routes: table_routes(material, choice),
+            routes: table_routes(encoded_set, subset),
             words: self.tuning.head.centred(),
             words_examples,
-            plain_examples: material.plain.chosen(&choice.lines, WORDS_DIMENSIONS),
+            plain_examples: encoded_set.plain.chosen(&subset.lines, WORDS_DIMENSIONS),
             words_calibration: calibrations.words,
-            sentences: sentences.map(|(head, spoken)| tables::Sentences {
+            sentences: sentences.map(|(head, embedded)| tables::Sentences {
                 head: head.centred(),
-                examples: spoken.lines.chosen(&choice.lines, spoken.dimensions),
+                examples: embedded.lines.chosen(&subset.lines, embedded.dimensions),
                 calibration: calibrations.sentences,
                 mix: MIX,
             }),
@@ -199,19 +207,19 @@ impl Weights {
     }
 }
 
-fn table_routes(material: &EncodedSet, choice: &Subset) -> Vec<tables::Route> {
-    let mut counts = vec![0u32; material.lesson.routes.len()];
-    for line in choice
+fn table_routes(encoded_set: &EncodedSet, subset: &Subset) -> Vec<tables::Route> {
+    let mut counts = vec![0u32; encoded_set.lesson.routes.len()];
+    for line in subset
         .lines
         .iter()
-        .filter_map(|at| material.lesson.lines.get(*at))
+        .filter_map(|at| encoded_set.lesson.lines.get(*at))
     {
         if let Some(count) = counts.get_mut(line.route as usize) {
             *count += 1;
         }
     }
     let route = |at: &usize| {
-        let route = material.lesson.routes.get(*at)?;
+        let route = encoded_set.lesson.routes.get(*at)?;
         Some(tables::Route {
             agent: route.agent.clone(),
             cluster: route.cluster.clone(),
@@ -220,5 +228,5 @@ fn table_routes(material: &EncodedSet, choice: &Subset) -> Vec<tables::Route> {
             is_taught: route.is_taught,
         })
     };
-    choice.routes.iter().filter_map(route).collect()
+    subset.routes.iter().filter_map(route).collect()
 }

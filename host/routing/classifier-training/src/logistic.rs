@@ -13,13 +13,13 @@ const STEPS_MAX: usize = 50;
 pub(crate) struct Case {
     /// As many as the prior has weights, all finite.
     pub(crate) features: Vec<f64>,
-    /// Whether it is one of those whose probability is wanted.
+    /// Whether this is a positive example.
     pub(crate) is_one: bool,
     /// How much it counts, 0.0 or more.
     pub(crate) weight: f64,
 }
 
-/// How strongly the fit is drawn to the prior.
+/// Strength of the regularization towards the prior.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Regularization {
     /// Towards the prior's weights, in units of one standard deviation of each feature,
@@ -52,33 +52,33 @@ pub(crate) fn fit(cases: &[Case], prior: &Logistic, pull: Regularization) -> Log
     let towards = into_scaled(prior, &means, &deviations);
     let mut found = towards;
     for _ in 0..STEPS_MAX {
-        let (mut slope, mut bend) = ([0.0; TERMS_MAX], [[0.0; TERMS_MAX]; TERMS_MAX]);
+        let (mut gradient, mut hessian) = ([0.0; TERMS_MAX], [[0.0; TERMS_MAX]; TERMS_MAX]);
         for (row, case) in rows.iter().zip(cases) {
             let p = sigmoid(row.iter().zip(&found).map(|(x, w)| x * w).sum());
             let weight = case.weight / total;
             let off = weight * (p - if case.is_one { 1.0 } else { 0.0 });
             let curve = weight * p * (1.0 - p);
-            for ((slope, bend), x) in slope.iter_mut().zip(&mut bend).zip(row) {
-                *slope += off * x;
-                let products = bend.iter_mut().zip(row);
-                products.for_each(|(bend, y)| *bend += curve * x * y);
+            for ((gradient, hessian), x) in gradient.iter_mut().zip(&mut hessian).zip(row) {
+                *gradient += off * x;
+                let products = hessian.iter_mut().zip(row);
+                products.for_each(|(hessian, y)| *hessian += curve * x * y);
             }
         }
-        let terms = slope.iter_mut().zip(bend.iter_mut().enumerate());
-        for ((slope, (at, bend)), (found, towards)) in terms.zip(found.iter().zip(&towards)) {
+        let terms = gradient.iter_mut().zip(hessian.iter_mut().enumerate());
+        for ((gradient, (at, hessian)), (found, towards)) in terms.zip(found.iter().zip(&towards)) {
             let pull = if at == features {
                 pull.intercept
             } else {
                 pull.weights
             };
-            *slope += pull * (found - towards);
-            if let Some(diagonal) = bend.get_mut(at) {
+            *gradient += pull * (found - towards);
+            if let Some(diagonal) = hessian.get_mut(at) {
                 // Unused terms have no slope; this keeps them where they are.
                 *diagonal += pull.max(1e-9);
             }
         }
-        let step = solved(bend, slope);
-        // Newton leaps over the optimum where the curve is flat; no term needs to move further.
+        let step = solved(hessian, gradient);
+        // Clamp the step, because Newton's method overshoots where the loss is flat.
         let longest = step.iter().fold(0.0f64, |most, x| most.max(x.abs()));
         let shorten = if longest > 2.0 { 2.0 / longest } else { 1.0 };
         let moved = found.iter_mut().zip(&step);
@@ -153,8 +153,8 @@ fn from_scaled(scaled: &[f64; TERMS_MAX], means: &[f64], deviations: &[f64]) -> 
     Logistic { intercept, weights }
 }
 
-/// x of `matrix` · x = `right`, by elimination. The matrix is positive definite, so its
-/// pivots are above zero in any order.
+/// Solves `matrix` · x = `right` by Gaussian elimination. The matrix is positive definite, so
+/// no pivoting is needed.
 fn solved(
     mut matrix: [[f64; TERMS_MAX]; TERMS_MAX],
     mut right: [f64; TERMS_MAX],

@@ -6,9 +6,8 @@
 //! score that is not a number counts as 0.0.
 //!
 //! In reading order: [`Outcome`]; whether the right route comes first ([`accuracy`],
-//! [`macro_f1`], [`confusions`]); whether it is known that nobody does this
-//! ([`oos_auroc`], [`oos_f1`], [`oos_threshold`], [`fpr95`]); whether a probability
-//! means what it says ([`ece`], [`acceptance`], [`wilson`]).
+//! [`macro_f1`], [`confusions`]); out-of-scope detection ([`oos_auroc`], [`oos_f1`],
+//! [`oos_threshold`], [`fpr95`]); calibration ([`ece`], [`acceptance`], [`wilson`]).
 
 use std::collections::BTreeMap;
 
@@ -20,15 +19,15 @@ pub const ACCEPTED_SHARE: f64 = 0.95;
 /// Standard deviations of the 95 % interval that [`wilson`] gives.
 const DEVIATIONS: f64 = 1.959_964;
 
-/// A labelled question and what became of it.
+/// A labelled question and its prediction.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Outcome {
-    /// The right route; `None` when nobody does this.
+    /// The correct route; `None` when out of scope.
     pub right: Option<u32>,
     /// The route that comes first, before any threshold; `None` when nothing was
     /// found.
     pub best: Option<u32>,
-    /// Probability that anybody here does this, 0.0 to 1.0.
+    /// Probability of being in scope, 0.0 to 1.0.
     pub in_scope: f32,
     /// Probability that `best` is right, 0.0 to 1.0.
     pub confidence: f32,
@@ -45,7 +44,7 @@ impl Outcome {
     }
 }
 
-/// One route taken for another.
+/// An entry of the confusion matrix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confusion {
     /// The right route.
@@ -65,7 +64,7 @@ pub struct Threshold {
     pub f1: f64,
 }
 
-/// What is accepted from some confidence on.
+/// The result of applying a confidence threshold.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Acceptance {
     /// The smallest confidence that is accepted, 0.0 to 1.0.
@@ -141,8 +140,8 @@ pub fn confusions(outcomes: &[Outcome], limit: usize) -> Vec<Confusion> {
 /// equal scores counting half; `None` unless there are both.
 pub fn oos_auroc(outcomes: &[Outcome]) -> Option<f64> {
     let (inside, outside) = counts(outcomes)?;
-    // From the lowest score on: each in scope is above what was passed, and half
-    // above what is equal.
+    // In ascending score order, each in-scope question beats all earlier out-of-scope ones, and
+    // ties count half.
     let (mut below, mut above) = (0.0, 0.0);
     for (_, group_in, group_out) in groups(outcomes) {
         above += group_in * (below + group_out / 2.0);
@@ -162,10 +161,9 @@ pub fn oos_f1(outcomes: &[Outcome], at: f32) -> Option<f64> {
     (labelled > 0).then(|| f1(hit, taken, labelled))
 }
 
-/// The threshold of the best out-of-scope F1, the lowest of several. With `share`,
-/// as if that share of the questions (above 0.0, below 1.0) were out of scope: how
-/// many there are in a file says little about how many there will be. `None` unless
-/// there are questions of both kinds.
+/// Returns the lowest threshold that maximizes out-of-scope F1. `share` (strictly between 0.0
+/// and 1.0) reweights the data to that out-of-scope rate, since a file's rate says little
+/// about production. `None` unless there are questions of both kinds.
 pub fn oos_threshold(outcomes: &[Outcome], share: Option<f64>) -> Option<Threshold> {
     let (inside, outside) = counts(outcomes)?;
     let share = share.filter(|share| *share > 0.0 && *share < 1.0);
@@ -199,7 +197,7 @@ pub fn fpr95(outcomes: &[Outcome]) -> Option<f64> {
     for (_, group_in, group_out) in groups(outcomes).iter().rev() {
         accepted_in += group_in;
         accepted_out += group_out;
-        // A count times .95 may come out a bit above the whole number it is.
+        // Rounding can put count × .95 slightly above an exact integer.
         if accepted_in >= wanted - 1e-9 {
             break;
         }
@@ -229,9 +227,8 @@ pub fn ece(outcomes: &[Outcome]) -> Option<f64> {
     (!outcomes.is_empty()).then(|| error.sum::<f64>() / outcomes.len() as f64)
 }
 
-/// The smallest confidence from which on at least `precision` (0.0 to 1.0) of what
-/// is accepted is right, so that the most is accepted; `None` when no confidence
-/// reaches it. A question out of scope that is accepted is wrong.
+/// Returns the lowest confidence threshold that reaches `precision` (0.0 to 1.0), if any.
+/// An accepted out-of-scope question counts as wrong.
 pub fn acceptance(outcomes: &[Outcome], precision: f64) -> Option<Acceptance> {
     let mut sorted: Vec<(f32, bool)> = outcomes
         .iter()
@@ -257,9 +254,9 @@ pub fn acceptance(outcomes: &[Outcome], precision: f64) -> Option<Acceptance> {
     best
 }
 
-/// The 95 % interval of a share that was seen as `count` of `all`, 0.0 to 1.0; all
-/// of it when nothing was seen. Source: Wilson 1927, "Probable Inference, the Law of
-/// Succession, and Statistical Inference".
+/// Returns the 95 % confidence interval of the proportion `count` / `all`; (0.0, 1.0) if
+/// `all` is 0. Source: Wilson 1927, "Probable Inference, the Law of Succession, and
+/// Statistical Inference".
 pub fn wilson(count: usize, all: usize) -> (f64, f64) {
     let Some(seen) = share(count.min(all), all) else {
         return (0.0, 1.0);
@@ -317,7 +314,7 @@ fn probability(value: f32) -> f64 {
     if value.is_nan() {
         return 0.0;
     }
-    // Adding nothing makes one zero of both.
+    // Adding 0.0 turns -0.0 into 0.0.
     f64::from(value.clamp(0.0, 1.0)) + 0.0
 }
 

@@ -8,7 +8,7 @@ use kgents_classifier::{Calibrated, Error, Report, Table, TierReport};
 use sha2::{Digest, Sha256};
 
 use crate::calibration::{self, Fitted, Tier};
-use crate::cross_validation::{self, Evidence, Kind, Label, Observation, Split};
+use crate::cross_validation::{self, Kind, Label, Observation, Observations, Split};
 use crate::encoded_set::{self, EncodedSet};
 use crate::learner::{Calibrations, Subset, Weights};
 use crate::ports::{Judge, Progress, Sentences};
@@ -17,33 +17,32 @@ use crate::summary;
 use crate::training_accuracy::TrainingAccuracy;
 use crate::training_set::TrainingSet;
 
-/// Background lines that the sentence encoder is asked for: 300 gave the same figures as
-/// 2,000, and each costs a millisecond.
+/// Background lines to embed with the sentence encoder. Each costs a millisecond, and 300 gave
+/// the same metrics as 2,000.
 const BACKGROUND_SENTENCES: usize = 500;
 
-/// What was learnt from a lesson. Immutable: a change makes another.
+/// An immutable trained model. An update returns a new one.
 #[derive(Debug, Clone)]
 pub struct Model {
     pub(crate) classifier: Arc<Classifier>,
-    pub(crate) material: Arc<EncodedSet>,
-    /// In the form in which learning can go on.
+    pub(crate) encoded_set: Arc<EncodedSet>,
+    /// The weights with their optimizer state.
     pub(crate) learnt: Weights,
-    /// Which of its own lines it leads right.
+    /// Accuracy on the training set.
     pub(crate) fit: TrainingAccuracy,
 }
 
 impl Model {
-    /// Learns a lesson in full: five folds to calibrate by, then all of it. About six
-    /// times what one pass takes; 15,000 lines of 150 routes take some seconds.
+    /// Trains from scratch: five cross-validation folds for calibration, then the full set. Costs
+    /// about six training runs; 15,000 lines of 150 routes take a few seconds.
     ///
-    /// Odd input is no error: without lines, with one route, with texts that are all alike
-    /// or empty there is a model, whose probabilities are low. With too few lines to hold
-    /// any out (no route with four) they are those of constants fitted beforehand.
+    /// Degenerate input (no lines, one route, identical or empty texts) gives a model with low
+    /// probabilities. If no route has four lines, the built-in calibration is used.
     ///
     /// # Errors
-    /// [`Error::TooLarge`], [`Error::UnknownRoute`] and [`Error::Weight`] for a lesson that
-    /// cannot be learnt, [`Error::Sentences`] for vectors of the wrong length, and
-    /// [`Error::Judge`] when the router does not judge.
+    /// [`Error::TooLarge`], [`Error::UnknownRoute`] and [`Error::Weight`] for an invalid training
+    /// set, [`Error::Sentences`] for vectors of the wrong length, and [`Error::Judge`] when the
+    /// router fails.
     pub fn train(
         lesson: TrainingSet,
         table: Arc<Table>,
@@ -51,66 +50,65 @@ impl Model {
         judge: &dyn Judge,
         told: &dyn Progress,
     ) -> Result<Model, Error> {
-        let material = EncodedSet::new(lesson, &table, sentences, None)?;
-        let split = Split::of(&material);
+        let encoded_set = EncodedSet::new(lesson, &table, sentences, None)?;
+        let split = Split::of(&encoded_set);
         let parts = split.count + 1;
-        let mut evidence = Evidence::default();
+        let mut observations = Observations::default();
         told.at(0, parts);
         for fold in 0..split.count {
-            cross_validation::run(&split, fold, &material, &table, judge, &mut evidence)?;
+            cross_validation::run(&split, fold, &encoded_set, &table, judge, &mut observations)?;
             told.at(fold + 1, parts);
         }
-        let choice = Subset::all(&material);
-        let learnt = Weights::anew(&table, &material, &choice);
+        let subset = Subset::all(&encoded_set);
+        let learnt = Weights::from_scratch(&table, &encoded_set, &subset);
         let (tables, tuned) =
-            learnt.tables(&material, &choice, cross_validation::bare_calibrations());
+            learnt.tables(&encoded_set, &subset, cross_validation::bare_calibrations());
         let mut model = Model {
             classifier: Arc::new(Classifier {
-                report: initial_report(&material, version(&material, &table, None)),
+                report: initial_report(&encoded_set, version(&encoded_set, &table, None)),
                 table,
                 tuned,
                 tables,
             }),
-            material: Arc::new(material),
+            encoded_set: Arc::new(encoded_set),
             learnt,
             fit: TrainingAccuracy::default(),
         };
         if split.count > 0 {
-            model.see_background(sentences, judge, &mut evidence)?;
+            model.observe_background(sentences, judge, &mut observations)?;
             Arc::make_mut(&mut model.classifier).report.calibrated = Calibrated::Folds;
         }
-        let similar = similar::bounds(&evidence.pairs);
+        let similar = similar::bounds(&observations.pairs);
         let report = &mut Arc::make_mut(&mut model.classifier).report;
         (report.similar_probability_min, report.similar_cosine_min) = similar;
-        model.take_in(&evidence);
+        model.fit_calibrations(&observations);
         Arc::make_mut(&mut model.classifier).report.by_route =
-            summary::by_route(&model.material, evidence.best_tier());
-        model.fit = TrainingAccuracy::measure(&model.material, &model.classifier, judge, None)?;
+            summary::by_route(&model.encoded_set, observations.best_tier());
+        model.fit = TrainingAccuracy::measure(&model.encoded_set, &model.classifier, judge, None)?;
         Arc::make_mut(&mut model.classifier).report.fit = model.fit.share();
         told.at(parts, parts);
         Ok(model)
     }
 
-    /// What a training asks the sentence encoder for beside the lines of its lesson.
+    /// Returns the background texts that training also sends to the sentence encoder.
     pub fn background(table: &Table) -> &[String] {
         let all = table.background();
         all.get(..BACKGROUND_SENTENCES).unwrap_or(all)
     }
 
-    /// This model with its probabilities fitted to labelled lines: each a text and its
-    /// place in the lesson's routes, or none for one that nobody here takes. Without any
-    /// of the latter the table's background stands in for them.
+    /// Returns this model recalibrated on labelled lines: each a text and its route index, or
+    /// `None` for out of scope. Uses the background texts if no line is out of scope.
     ///
     /// # Errors
     /// [`Error::Calibration`] when no line has a route, [`Error::UnknownRoute`] for one
-    /// that the lesson does not have, and as [`Model::train`].
+    /// that the training set does not have, and as [`Model::train`].
     pub fn calibrate(
         &self,
         lines: &[(String, Option<u32>)],
         sentences: Option<&dyn Sentences>,
         judge: &dyn Judge,
     ) -> Result<Model, Error> {
-        let routes = self.material.lesson.routes.len();
+        let routes = self.encoded_set.lesson.routes.len();
         for (line, (_, route)) in lines.iter().enumerate() {
             if let Some(route) = route.filter(|route| *route as usize >= routes) {
                 return Err(Error::UnknownRoute {
@@ -127,12 +125,12 @@ impl Model {
             });
         }
         let mut model = self.bare();
-        let mut evidence = Evidence::default();
+        let mut observations = Observations::default();
         let asked: Vec<(&str, Label)> = lines
             .iter()
             .map(|(text, route)| {
                 let kind = if route.is_some() {
-                    Kind::Own
+                    Kind::InScope
                 } else {
                     Kind::Background
                 };
@@ -148,17 +146,17 @@ impl Model {
                 )
             })
             .collect();
-        model.see(&asked, usize::MAX, sentences, judge, &mut evidence)?;
+        model.observe(&asked, usize::MAX, sentences, judge, &mut observations)?;
         if lines.iter().all(|(_, route)| route.is_some()) {
-            model.see_background(sentences, judge, &mut evidence)?;
+            model.observe_background(sentences, judge, &mut observations)?;
         }
-        model.take_in(&evidence);
+        model.fit_calibrations(&observations);
         Arc::make_mut(&mut model.classifier).report.calibrated = Calibrated::Lines;
         Ok(model)
     }
 
-    /// The text in the model's encoders; `sentence` is what its sentence encoder gave, of
-    /// any length but zero. Some microseconds.
+    /// Embeds `text` with the static encoders, in microseconds. `sentence` is its sentence
+    /// embedding, of any non-zero norm.
     #[must_use]
     pub fn vectors(&self, text: &str, sentence: Option<Vec<f32>>) -> Vectors {
         self.classifier.vectors(text, sentence)
@@ -170,26 +168,26 @@ impl Model {
         &self.classifier
     }
 
-    /// What the router is to load.
+    /// Returns the tables that the router loads.
     #[must_use]
     pub fn tables(&self) -> &Tables {
         &self.classifier.tables
     }
 
-    /// The lesson learnt, its lines in the order of their routes.
+    /// Returns the training set, with its lines sorted by route.
     #[must_use]
     pub fn lesson(&self) -> &TrainingSet {
-        &self.material.lesson
+        &self.encoded_set.lesson
     }
 
-    /// How good it is.
+    /// Returns the evaluation metrics.
     #[must_use]
     pub fn report(&self) -> &Report {
         &self.classifier.report
     }
 
-    /// Smallest probability and smallest cosine (of [`Vectors::words`]) at which a
-    /// paraphrase may go where its like went; the probability is above 1.0 when never.
+    /// Returns the minimum probability and cosine (of [`Vectors::words`]) at which a paraphrase
+    /// may reuse a cached route. A probability above 1.0 disables reuse.
     #[must_use]
     pub fn similar(&self) -> (f32, f32) {
         self.classifier.similar()
@@ -209,12 +207,12 @@ impl Model {
         }
     }
 
-    /// Adds what the router makes of the background.
-    fn see_background(
+    /// Scores the background texts and records the observations.
+    fn observe_background(
         &self,
         sentences: Option<&dyn Sentences>,
         judge: &dyn Judge,
-        evidence: &mut Evidence,
+        observations: &mut Observations,
     ) -> Result<(), Error> {
         let known = Label {
             kind: Kind::Background,
@@ -223,59 +221,58 @@ impl Model {
         };
         let texts = self.classifier.table.background().iter();
         let asked: Vec<(&str, Label)> = texts.map(|text| (text.as_str(), known)).collect();
-        self.see(&asked, BACKGROUND_SENTENCES, sentences, judge, evidence)
+        self.observe(&asked, BACKGROUND_SENTENCES, sentences, judge, observations)
     }
 
-    /// Adds what the router makes of texts, at most `spoken_max` of them in the tier of
-    /// sentences.
-    fn see(
+    /// Scores texts and records the observations, at most `sentences_max` in the sentence tier.
+    fn observe(
         &self,
         asked: &[(&str, Label)],
-        spoken_max: usize,
+        sentences_max: usize,
         encoder: Option<&dyn Sentences>,
         judge: &dyn Judge,
-        evidence: &mut Evidence,
+        observations: &mut Observations,
     ) -> Result<(), Error> {
-        let choice = Subset::all(&self.material);
+        let subset = Subset::all(&self.encoded_set);
         let words = asked
             .iter()
             .map(|(text, known)| (self.vectors(text, None), *known));
         let (questions, known): (Vec<Vectors>, Vec<Label>) = words.collect();
         let seen =
-            cross_validation::judged(judge, &self.classifier.tables, &questions, &known, &choice)?;
-        evidence.words.extend(seen);
+            cross_validation::judged(judge, &self.classifier.tables, &questions, &known, &subset)?;
+        observations.words.extend(seen);
         let Some(encoder) = encoder.filter(|_| self.classifier.tables.sentences.is_some()) else {
             return Ok(());
         };
         let (mut questions, mut known) = (Vec::new(), Vec::new());
-        let spoken = asked.iter().take(spoken_max);
-        encoder.expect(&spoken.clone().map(|(text, _)| *text).collect::<Vec<_>>());
-        for (text, of_text) in spoken {
+        let embedded = asked.iter().take(sentences_max);
+        encoder.expect(&embedded.clone().map(|(text, _)| *text).collect::<Vec<_>>());
+        for (text, of_text) in embedded {
             if let Some(sentence) = encoded_set::encoded(encoder, text)? {
                 questions.push(self.vectors(text, Some(sentence)));
                 known.push(*of_text);
             }
         }
         let seen =
-            cross_validation::judged(judge, &self.classifier.tables, &questions, &known, &choice)?;
-        evidence.sentences.extend(seen);
+            cross_validation::judged(judge, &self.classifier.tables, &questions, &known, &subset)?;
+        observations.sentences.extend(seen);
         Ok(())
     }
 
-    /// Fits the calibrations to what was seen, and reports it.
-    fn take_in(&mut self, evidence: &Evidence) {
-        let material = Arc::clone(&self.material);
+    /// Fits the calibrations to the observations and updates the report.
+    fn fit_calibrations(&mut self, observations: &Observations) {
+        let encoded_set = Arc::clone(&self.encoded_set);
         let is_right = |seen: &Observation| {
             let right = seen.right;
-            right.is_some_and(|right| material.is_same_agent(right, seen.best))
+            right.is_some_and(|right| encoded_set.is_same_agent(right, seen.best))
         };
         let tier = |tier, seen: &[Observation]| -> (Fitted, TierReport) {
             let fitted = calibration::fitted(tier, seen, is_right);
             let report = summary::tier(tier, &fitted, seen, is_right);
             (fitted, report)
         };
-        let (words, words_report) = tier(Tier::Words, &evidence.words);
-        let (sentences, sentences_report) = tier(Tier::Sentences, &evidence.sentences);
+        let (words, words_report) = tier(Tier::Words, &observations.words);
+        let (sentences, sentences_report) = tier(Tier::Sentences, &observations.sentences);
         self.set_calibrations(Calibrations {
             words: words.calibration,
             sentences: sentences.calibration,
@@ -290,8 +287,8 @@ impl Model {
     }
 }
 
-impl Evidence {
-    /// What the best tier saw of its own lines.
+impl Observations {
+    /// Returns the observations of the best available tier.
     fn best_tier(&self) -> &[Observation] {
         match self.sentences.is_empty() {
             true => &self.words,
@@ -301,17 +298,17 @@ impl Evidence {
 }
 
 /// The report of a training set, before anything is measured.
-fn initial_report(material: &EncodedSet, version: String) -> Report {
-    let lesson = &material.lesson;
+fn initial_report(encoded_set: &EncodedSet, version: String) -> Report {
+    let lesson = &encoded_set.lesson;
     Report {
         version,
         routes: lesson.routes.len(),
         lines: lesson.lines.len(),
         taught: lesson.routes.iter().filter(|route| route.is_taught).count(),
-        encoder: material
+        encoder: encoded_set
             .sentences
             .as_ref()
-            .map(|spoken| spoken.encoder.clone()),
+            .map(|embedded| embedded.encoder.clone()),
         calibrated: Calibrated::Shipped,
         changes: 0,
         fit: None,
@@ -326,11 +323,18 @@ fn initial_report(material: &EncodedSet, version: String) -> Report {
 }
 
 /// Digest of all that a model depends on, in 16 hexadecimal digits.
-pub(crate) fn version(material: &EncodedSet, table: &Table, changed_from: Option<&str>) -> String {
+pub(crate) fn version(
+    encoded_set: &EncodedSet,
+    table: &Table,
+    changed_from: Option<&str>,
+) -> String {
     let mut hash = Sha256::new();
-    hash.update(material.lesson.digest());
+    hash.update(encoded_set.lesson.digest());
     hash.update(table.digest());
-    let encoder = material.sentences.as_ref().map(|spoken| &spoken.encoder);
+    let encoder = encoded_set
+        .sentences
+        .as_ref()
+        .map(|embedded| &embedded.encoder);
     for text in [encoder.map(String::as_str), changed_from] {
         let text = text.unwrap_or_default();
         hash.update((text.len() as u64).to_le_bytes());

@@ -8,28 +8,27 @@ pub trait Sentences: Send + Sync {
     fn name(&self) -> &str;
     /// Numbers in a vector, 1 to 4,096.
     fn dimensions(&self) -> usize;
-    /// The text's vector of any length but zero, `dimensions` long; none when it cannot
-    /// be had now (an endpoint that does not answer): such a line is learnt by words alone.
+    /// Embeds `text` as `dimensions` values of any non-zero norm. Returns `None` if the encoder is
+    /// unavailable; the line then trains only the static tier.
     fn encode(&self, text: &str) -> Option<Vec<f32>>;
-    /// These are asked for next: an encoder may make many vectors in one step.
+    /// Announces the next texts, so that an encoder can batch them.
     fn expect(&self, _texts: &[&str]) {}
 }
 
-/// How the router judged a question.
+/// The router's scores for a question.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Judged {
     /// The best route of the best agent.
     pub route: u32,
-    /// P(anybody here does this), 0.0 to 1.0.
+    /// P(in scope), 0.0 to 1.0.
     pub in_scope: f32,
     /// P(the best agent is right), 0.0 to 1.0.
     pub confidence: f32,
-    /// What both were made of.
+    /// The features behind both probabilities.
     pub features: Features,
 }
 
-/// The router, so that what calibration is fitted on and what is calibrated later are
-/// one implementation.
+/// The router's scoring. Calibration uses the same implementation as routing.
 pub trait Judge {
     /// Loads the tables and judges every question, in order: ranks at most
     /// [`RANKED_MAX`](crate::RANKED_MAX) routes, then judges among them all. None for a
@@ -37,17 +36,17 @@ pub trait Judge {
     /// iff the tables have it and the question has its vector.
     ///
     /// # Errors
-    /// What the router said, when it did not take the tables or did not answer.
+    /// The router's error message, if it rejected the tables or failed.
     fn judge(&self, tables: &Tables, questions: &[Vectors]) -> Result<Vec<Option<Judged>>, String>;
 }
 
-/// Hears how far training is.
+/// Receives training progress.
 pub trait Progress {
     /// `done` of `of` parts of about the same length are done.
     fn at(&self, done: usize, of: usize);
 }
 
-/// Nobody listens.
+/// Ignores progress.
 impl Progress for () {
     fn at(&self, _done: usize, _of: usize) {}
 }

@@ -3,28 +3,28 @@
 use kgents_classifier::simd::{self, Work};
 use kgents_classifier::tables::Examples;
 
-use crate::head::{Head, Step, Targets, take_right};
+use crate::head::{Head, Step, Targets, subtract_targets};
 use crate::random::Random;
 
-/// The learning rate at the beginning; it falls to zero evenly.
+/// Initial learning rate; it decays linearly to zero.
 pub(crate) const RATE: f32 = 0.03;
 
-/// Errors below this are not learnt from.
+/// Errors below this are skipped.
 const SKIP: f32 = 1e-3;
 
-/// Share of a route's weights that a full step takes away.
+/// Weight decay per full step.
 const DECAY: f32 = 3e-3;
 
-/// A line as it is learnt.
+/// A training sample.
 #[derive(Clone)]
 pub(crate) struct Sentence {
     /// Place of its vector.
     pub(crate) at: usize,
-    pub(crate) whose: Targets,
+    pub(crate) targets: Targets,
     pub(crate) weight: f32,
 }
 
-/// A run through the lines.
+/// A training run.
 pub(crate) struct Epochs<'a> {
     pub(crate) head: &'a mut Head,
     pub(crate) vectors: &'a Examples,
@@ -62,7 +62,7 @@ impl Work for Epochs<'_> {
                 let (Some(steps), Some(scale)) = (steps, self.vectors.scales.get(line.at)) else {
                     continue;
                 };
-                // A line whose vector could not be had is learnt by words alone.
+                // A line whose vector could not be had is learned by words alone.
                 if steps.iter().all(|step| *step == 0) {
                     continue;
                 }
@@ -75,7 +75,7 @@ impl Work for Epochs<'_> {
                     decay: DECAY,
                     weight: line.weight,
                 };
-                take_right(&mut shares, &line.whose);
+                subtract_targets(&mut shares, &line.targets);
                 self.head.learn(&vector, &shares, step, None);
             }
         }

@@ -4,24 +4,24 @@
 use kgents_classifier::simd::{self, Work, dot};
 use kgents_classifier::tables::{Head, LOGIT_SCALE, WORDS_DIMENSIONS};
 
-/// Share of what is answered that may be wrong on the model's own held-out lines. Others
-/// are harder: on lines of a later file it was three times as many.
+/// Maximum error rate of reused routes on held-out lines. On a separate test file the rate
+/// was three times higher.
 const WRONG_MAX: f64 = 0.0025;
 
-/// Smallest cosine. Below, texts share hardly more than their frame. Measured: with it no
-/// request out of scope was taken for a paraphrase.
+/// Minimum cosine. Below it, texts share little but phrasing. Measured: at this value no
+/// out-of-scope request passed as a paraphrase.
 const COSINE_MIN: f32 = 0.7;
 
-/// The probability that is asked for where too little was seen to ask for less.
+/// The default probability threshold, used when there is too little data to lower it.
 const PROBABILITY_USUAL: f32 = 0.8;
 
-/// Answers seen that it takes to ask for less than usual.
+/// Samples needed to go below the default threshold.
 const ANSWERS_MIN: usize = 400;
 
 /// Probabilities that are tried, in hundredths.
 const TRIED: std::ops::RangeInclusive<u8> = 50..=95;
 
-/// Above every probability: never.
+/// A threshold that no probability reaches.
 pub(crate) const NEVER: f32 = 2.0;
 
 /// A held-out line and the nearest other one.

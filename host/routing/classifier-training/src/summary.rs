@@ -7,15 +7,15 @@ use crate::cross_validation::{Kind, Observation};
 use crate::encoded_set::EncodedSet;
 use crate::measures::{self, Outcome};
 
-/// One tier's figures. Out of scope are background lines, repeated or left out so that they
-/// are a fifth of all: the figures are those of the mix that the calibration assumes.
+/// Computes one tier's metrics. Background lines are resampled to a fifth of the total, the
+/// out-of-scope rate that the calibration assumes.
 pub(crate) fn tier(
     tier: Tier,
     fitted: &Fitted,
     seen: &[Observation],
     is_right: impl Fn(&Observation) -> bool,
 ) -> TierReport {
-    let own = seen.iter().filter(|seen| seen.kind == Kind::Own);
+    let own = seen.iter().filter(|seen| seen.kind == Kind::InScope);
     let in_scope = own.clone().count();
     let background = seen.iter().filter(|seen| seen.kind == Kind::Background);
     let out_of_scope = background.clone().count();
@@ -46,16 +46,16 @@ pub(crate) fn tier(
     }
 }
 
-/// What became of each route's held-out lines.
-pub(crate) fn by_route(material: &EncodedSet, seen: &[Observation]) -> Vec<RouteReport> {
-    let routes = &material.lesson.routes;
+/// Summarizes the held-out predictions for each route.
+pub(crate) fn by_route(encoded_set: &EncodedSet, seen: &[Observation]) -> Vec<RouteReport> {
+    let routes = &encoded_set.lesson.routes;
     let mut all: Vec<(usize, usize, Vec<usize>)> = vec![Default::default(); routes.len()];
-    for seen in seen.iter().filter(|seen| seen.kind == Kind::Own) {
+    for seen in seen.iter().filter(|seen| seen.kind == Kind::InScope) {
         let right = seen.right.unwrap_or(usize::MAX);
-        if let Some((held_out, led, taken)) = all.get_mut(right) {
+        if let Some((held_out, correct, taken)) = all.get_mut(right) {
             *held_out += 1;
-            if material.is_same_agent(right, seen.best) {
-                *led += 1;
+            if encoded_set.is_same_agent(right, seen.best) {
+                *correct += 1;
             } else {
                 taken.push(seen.best);
             }

@@ -11,42 +11,47 @@ use crate::encoded_set::EncodedSet;
 use crate::ports::Judge;
 use crate::training_set::Line;
 
-/// Lines that are looked at, at most; half as many at least, where there are so many.
+/// Maximum sample size. At least half as many are sampled, if the set has them.
 const LINES: usize = 1_000;
 
-/// Lines by what they say and whose they are, so that a changed model looks at the same
-/// ones as the model it comes from.
+/// Predictions keyed by a hash of text and route, so that an updated model samples the same lines.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TrainingAccuracy(HashMap<u64, Prediction>);
 
-/// Whether a line was led to its agent.
+/// Whether a line was routed correctly.
 #[derive(Debug, Clone, Copy)]
 struct Prediction {
     now: bool,
-    /// By the first model that knew it since the last training in full.
+    /// The result when the line was first measured since the last full training.
     first: bool,
 }
 
 impl TrainingAccuracy {
-    /// Share of the lines that are led right; none of none.
+    /// Returns the share of correct predictions; `None` without lines.
     pub(crate) fn share(&self) -> Option<f64> {
-        let right = self.0.values().filter(|led| led.now).count();
+        let right = self.0.values().filter(|prediction| prediction.now).count();
         (!self.0.is_empty()).then(|| right as f64 / self.0.len() as f64)
     }
 
-    /// How much less of the lines that both know is led right than by the model before.
+    /// Returns the accuracy lost since `before`, over the lines that both models have.
     pub(crate) fn lost_since(&self, before: &Self) -> f64 {
-        let known = |(line, led): (&u64, &Prediction)| Some((before.0.get(line)?.now, led.now));
+        let known = |(line, prediction): (&u64, &Prediction)| {
+            Some((before.0.get(line)?.now, prediction.now))
+        };
         lost(self.0.iter().filter_map(known))
     }
 
-    /// How much less is led right than when each line was new, or the model trained in full.
+    /// Returns the accuracy lost since each line was added or the last full training.
     pub(crate) fn lost_in_all(&self) -> f64 {
-        lost(self.0.values().map(|led| (led.first, led.now)))
+        lost(
+            self.0
+                .values()
+                .map(|prediction| (prediction.first, prediction.now)),
+        )
     }
 }
 
-/// Of lines that were led right or not and are now: the share of those lost, less those won.
+/// Returns the net share of regressions, given each line's correctness before and now.
 fn lost(lines: impl Iterator<Item = (bool, bool)>) -> f64 {
     let (mut all, mut lost) = (0_usize, 0_i32);
     for (before, now) in lines {
@@ -57,46 +62,46 @@ fn lost(lines: impl Iterator<Item = (bool, bool)>) -> f64 {
 }
 
 impl TrainingAccuracy {
-    /// Has the router judge some of the model's own lines, which also makes sure that it
-    /// takes the tables. `before` is that of the model this one was changed from.
+    /// Scores a sample of the training set, which also verifies that the router accepts the
+    /// tables. `before` is the previous model's result.
     pub(crate) fn measure(
-        material: &EncodedSet,
+        encoded_set: &EncodedSet,
         classifier: &Classifier,
         judge: &dyn Judge,
         before: Option<&TrainingAccuracy>,
     ) -> Result<TrainingAccuracy, Error> {
-        let lines = &material.lesson.lines;
+        let lines = &encoded_set.lesson.lines;
         // Powers of two, so that with more lines some of the same ones stay.
         let every = lines.len().div_ceil(LINES).next_power_of_two() as u64;
         let chosen: Vec<(u64, usize, &Line)> = lines
             .iter()
             .enumerate()
-            .map(|(at, line)| (Self::key(material, line), at, line))
+            .map(|(at, line)| (Self::key(encoded_set, line), at, line))
             .filter(|(name, ..)| name % every == 0)
             .collect();
         let question =
-            |(_, at, _): &(u64, usize, &Line)| material.question(*at, &classifier.tuned, true);
+            |(_, at, _): &(u64, usize, &Line)| encoded_set.question(*at, &classifier.tuned, true);
         let questions: Vec<_> = chosen.iter().filter_map(question).collect();
         if questions.is_empty() {
             return Ok(TrainingAccuracy::default());
         }
-        let answers = cross_validation::asked(judge, &classifier.tables, &questions)?;
-        let led = chosen.iter().zip(answers).map(|((name, _, line), answer)| {
+        let answers = cross_validation::score_all(judge, &classifier.tables, &questions)?;
+        let prediction = chosen.iter().zip(answers).map(|((name, _, line), answer)| {
             let best = answer.map(|answer| answer.route as usize);
-            let now = best.is_some_and(|best| material.is_same_agent(line.route as usize, best));
+            let now = best.is_some_and(|best| encoded_set.is_same_agent(line.route as usize, best));
             let known = before.and_then(|before| before.0.get(name));
             let first = known.map_or(now, |known| known.first);
             (*name, Prediction { now, first })
         });
-        Ok(TrainingAccuracy(led.collect()))
+        Ok(TrainingAccuracy(prediction.collect()))
     }
 
-    /// A line with its route, whatever its place.
-    fn key(material: &EncodedSet, line: &Line) -> u64 {
-        let route = material.lesson.routes.get(line.route as usize);
+    /// Hashes a line's text and route, independently of its index.
+    fn key(encoded_set: &EncodedSet, line: &Line) -> u64 {
+        let route = encoded_set.lesson.routes.get(line.route as usize);
         let key = route.map(|route| [&*route.agent, &*route.cluster, &*route.skill]);
         let parts = key.into_iter().flatten().chain([line.text.as_str()]);
-        // No text has this byte: it is none of UTF-8.
+        // The separator byte never occurs in UTF-8.
         fnv1a(parts.flat_map(|part| part.bytes().chain([0xff])))
     }
 }
@@ -106,7 +111,7 @@ mod tests {
     use super::*;
 
     fn fit(lines: &[(u64, bool, bool)]) -> TrainingAccuracy {
-        let led = |(line, first, now): &(u64, bool, bool)| {
+        let prediction = |(line, first, now): &(u64, bool, bool)| {
             (
                 *line,
                 Prediction {
@@ -115,11 +120,11 @@ mod tests {
                 },
             )
         };
-        TrainingAccuracy(lines.iter().map(led).collect())
+        TrainingAccuracy(lines.iter().map(prediction).collect())
     }
 
     #[test]
-    fn what_a_change_costs_is_told_by_the_lines_that_both_know() {
+    fn accuracy_loss_is_measured_on_shared_lines() {
         let before = fit(&[
             (1, true, true),
             (2, true, true),

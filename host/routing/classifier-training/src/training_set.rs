@@ -11,7 +11,7 @@ pub const ROUTES_MAX: usize = 4_096;
 pub const LINES_MAX: usize = 65_536;
 
 /// One skill of one agent. Agent, cluster and skill are its key: a route of the same
-/// key in a later lesson is the same route.
+/// key in a later training set is the same route.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     /// Name of the agent.
@@ -22,8 +22,8 @@ pub struct Route {
     pub skill: String,
     /// Name of the skill, for reasons; not part of the key.
     pub skill_name: String,
-    /// Whether it has lines of its own kind, examples, and not just a description. A
-    /// route that is not taught is told apart, but never chosen by what was learnt.
+    /// Whether the route has examples, not only a description. The classifier never chooses a
+    /// route without them.
     pub is_taught: bool,
 }
 
@@ -32,27 +32,24 @@ pub struct Route {
 pub struct Line {
     /// Place of the route in [`TrainingSet::routes`].
     pub route: u32,
-    /// What a caller might say. Any text; one without a known word teaches nothing.
+    /// An example request. A text without a known word has no effect.
     pub text: String,
-    /// How much the line counts, above 0.0 and at most 1.0. Bounds what one author's
-    /// lines can do together.
+    /// The line's weight, above 0.0 and at most 1.0. Used to limit one author's influence.
     pub weight: f32,
 }
 
-/// All that a model is learnt from.
+/// The input to training.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct TrainingSet {
     /// At most [`ROUTES_MAX`].
     pub routes: Vec<Route>,
-    /// In any order, at most [`LINES_MAX`]: examples, and descriptions for routes with
-    /// few of them. Within a route the order of the lines decides which of them is held
-    /// out together with which.
+    /// Examples, plus descriptions for routes with few examples; at most [`LINES_MAX`]. Any order
+    /// is allowed, but the order within a route determines the cross-validation folds.
     pub lines: Vec<Line>,
 }
 
 impl TrainingSet {
-    /// The lesson with its lines in the order of their routes, or what keeps it from
-    /// being learnt.
+    /// Validates the training set and sorts its lines by route.
     pub(crate) fn ordered(mut self) -> Result<TrainingSet, Error> {
         too_large("routes", self.routes.len(), ROUTES_MAX)?;
         too_large("lines", self.lines.len(), LINES_MAX)?;

@@ -1,7 +1,7 @@
 //! Fine-tunes the static embeddings together with their linear head.
 //!
-//! Per line: leave out a fifth of its rows, sum the rest, take the direction, judge it
-//! with the head, and move head and rows against the error.
+//! For each line: drop a fifth of its rows, sum and normalize the rest, apply the head, and
+//! take a gradient step on the head and the rows.
 
 use kgents_classifier::Table;
 use kgents_classifier::Tuned;
@@ -9,30 +9,30 @@ use kgents_classifier::bag::{Bag, PAIR_ROWS};
 use kgents_classifier::simd::{self, Work, dot};
 use kgents_classifier::tables::{LOGIT_SCALE, WORDS_DIMENSIONS};
 
-use crate::head::{Head, Step, Targets, take_right};
+use crate::head::{Head, Step, Targets, subtract_targets};
 use crate::random::Random;
 
-/// The learning rate of rows and head, at the beginning; it falls to zero evenly.
+/// Initial learning rate of the rows and the head; it decays linearly to zero.
 pub(crate) const RATE: f32 = 0.01;
 
-/// Of 65,536: how often a row is left out. A fifth.
+/// Dropout rate out of 65,536: one fifth.
 const LEFT_OUT: u32 = 13_107;
 
-/// Errors below this are not learnt from.
+/// Errors below this are skipped.
 const SKIP: f32 = 1e-5;
 
 /// Keeps the first rates finite.
 const FIRST: f32 = 1e-8;
 
-/// A line as it is learnt.
+/// A training sample.
 #[derive(Clone)]
 pub(crate) struct Sample<'a> {
     pub(crate) bag: &'a Bag,
-    pub(crate) whose: Targets,
+    pub(crate) targets: Targets,
     pub(crate) weight: f32,
 }
 
-/// How often and how fast lines are gone through.
+/// The number of epochs and the learning rates.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Schedule {
     pub(crate) epochs: usize,
@@ -54,7 +54,7 @@ pub(crate) struct Tuning {
 }
 
 impl Tuning {
-    /// As shipped, with a head that knows nothing of so many routes.
+    /// Starts from the built-in embeddings and a zeroed head.
     pub(crate) fn new(table: &Table, routes: usize) -> Tuning {
         let mut rows = vec![[0.0; WORDS_DIMENSIONS]; table.rows() + PAIR_ROWS];
         for (row, token) in rows.iter_mut().zip(0u32..) {
@@ -69,16 +69,16 @@ impl Tuning {
         }
     }
 
-    /// Goes through the lines at this pace, each epoch in another order.
-    pub(crate) fn learn(&mut self, lines: &[Sample<'_>], pace: Schedule) {
+    /// Trains on the lines, shuffling them for each epoch.
+    pub(crate) fn learn(&mut self, lines: &[Sample<'_>], schedule: Schedule) {
         simd::run(Epochs {
             tuning: self,
             lines,
-            pace,
+            schedule,
         });
     }
 
-    /// The encoder as it judges: in steps.
+    /// Returns the quantized embeddings for inference.
     pub(crate) fn tuned(&self) -> Tuned {
         let mut tuned = Tuned::default();
         for row in &self.rows {
@@ -89,14 +89,14 @@ impl Tuning {
     }
 }
 
-/// A run through the lines.
+/// A training run.
 struct Epochs<'a> {
     tuning: &'a mut Tuning,
     lines: &'a [Sample<'a>],
-    pace: Schedule,
+    schedule: Schedule,
 }
 
-/// What is written over for every line.
+/// Buffers reused for every line.
 #[derive(Default)]
 struct Scratch {
     /// The rows that were not left out, with their weights.
@@ -110,11 +110,11 @@ impl Work for Epochs<'_> {
     #[inline(always)]
     fn done(self) {
         let mut order: Vec<usize> = (0..self.lines.len()).collect();
-        let mut random = Random::seeded(self.pace.seed);
+        let mut random = Random::seeded(self.schedule.seed);
         let mut scratch = Scratch::default();
-        let steps = (self.pace.epochs * order.len()).max(1) as f32;
+        let steps = (self.schedule.epochs * order.len()).max(1) as f32;
         let mut taken = 0.0f32;
-        for _ in 0..self.pace.epochs {
+        for _ in 0..self.schedule.epochs {
             random.shuffle(&mut order);
             for line in order.iter().filter_map(|at| self.lines.get(*at)) {
                 let left = 1.0 - taken / steps;
@@ -126,7 +126,7 @@ impl Work for Epochs<'_> {
                     }
                 }
                 if !scratch.kept.is_empty() {
-                    self.tuning.step(line, self.pace, left, &mut scratch);
+                    self.tuning.step(line, self.schedule, left, &mut scratch);
                 }
             }
         }
@@ -135,7 +135,7 @@ impl Work for Epochs<'_> {
 
 impl Tuning {
     #[inline(always)]
-    fn step(&mut self, line: &Sample<'_>, pace: Schedule, left: f32, scratch: &mut Scratch) {
+    fn step(&mut self, line: &Sample<'_>, schedule: Schedule, left: f32, scratch: &mut Scratch) {
         let mut vector = [0.0f32; WORDS_DIMENSIONS];
         for (row, weight) in &scratch.kept {
             if let Some(row) = self.rows.get(*row) {
@@ -147,21 +147,21 @@ impl Tuning {
         self.head.shares(&vector, &mut scratch.shares);
         let mut back = [0.0f32; WORDS_DIMENSIONS];
         let step = Step {
-            rate: pace.head * left,
+            rate: schedule.head * left,
             skip: SKIP,
             decay: 0.0,
             weight: line.weight,
         };
-        take_right(&mut scratch.shares, &line.whose);
+        subtract_targets(&mut scratch.shares, &line.targets);
         self.head
             .learn(&vector, &scratch.shares, step, Some(&mut back));
-        if pace.rows > 0.0 {
+        if schedule.rows > 0.0 {
             simd::scale(&mut back, LOGIT_SCALE);
-            // What would only change the length changes nothing.
+            // Remove the radial part of the gradient, which normalization cancels.
             let along = dot(&back, &vector);
             simd::add(&mut back, -along, &vector);
             simd::scale(&mut back, shorten);
-            self.move_rows(&back, pace.rows * left, &scratch.kept);
+            self.move_rows(&back, schedule.rows * left, &scratch.kept);
         }
     }
 
@@ -200,17 +200,17 @@ mod tests {
             .iter()
             .map(|(bag, route)| Sample {
                 bag,
-                whose: [(*route, 1.0)].into(),
+                targets: [(*route, 1.0)].into(),
                 weight: 1.0,
             })
             .collect();
-        let pace = Schedule {
+        let schedule = Schedule {
             epochs: 8,
             rows: RATE,
             head: RATE,
             seed,
         };
-        tuning.learn(&lines, pace);
+        tuning.learn(&lines, schedule);
         tuning
     }
 

@@ -138,7 +138,7 @@ impl Sentences for Letters {
 }
 
 #[test]
-fn what_was_taught_is_recognised_and_what_was_not_is_doubted() {
+fn trained_topics_score_high_and_unknown_ones_low() {
     let model = trained(lesson(6));
     for (text, wanted) in [
         ("where is my passport", "travel"),
@@ -245,7 +245,7 @@ fn what_did_not_change_hardly_moves() {
             assert!((was.1 - is.1).abs() < 0.1, "{text}: {was:?} {is:?}");
         }
     }
-    // A lesson that is the same learns nothing.
+    // A training set that is the same learns nothing.
     let same = before.change(lesson(6), None, &BruteForce).unwrap();
     assert_eq!(same.tables(), before.tables());
     assert_ne!(same.report().version, before.report().version);
@@ -453,21 +453,21 @@ fn a_judge_or_encoder_that_fails_is_named() {
 #[test]
 fn progress_is_told_from_none_to_all() {
     #[derive(Default)]
-    struct Told(AtomicUsize);
-    impl Progress for Told {
+    struct LastProgress(AtomicUsize);
+    impl Progress for LastProgress {
         fn at(&self, done: usize, of: usize) {
             assert!(done <= of && of == 6);
             assert_eq!(self.0.fetch_add(1, Ordering::Relaxed), done);
         }
     }
-    let told = Told::default();
+    let progress = LastProgress::default();
     Model::train(
         lesson(2),
         Table::shipped().unwrap(),
         None,
         &BruteForce,
-        &told,
+        &progress,
     )
     .unwrap();
-    assert_eq!(told.0.load(Ordering::Relaxed), 7);
+    assert_eq!(progress.0.load(Ordering::Relaxed), 7);
 }

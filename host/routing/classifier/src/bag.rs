@@ -22,7 +22,7 @@ pub struct Bag {
 }
 
 impl Bag {
-    /// Of a text; the rows of pairs come behind those of the vocabulary.
+    /// Tokenizes a text. Bigram rows are numbered after the vocabulary's.
     pub fn of(text: &str, pieces: &WordPiece) -> Bag {
         let tokens = pieces.tokens(text, PIECES_MAX);
         let inner = tokens

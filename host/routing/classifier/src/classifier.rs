@@ -23,8 +23,8 @@ pub struct Classifier {
 }
 
 impl Classifier {
-    /// The text in the model's encoders; `sentence` is what its sentence encoder gave, of
-    /// any length but zero. Some microseconds.
+    /// Embeds `text` with the static encoders, in microseconds. `sentence` is its sentence
+    /// embedding, of any non-zero norm.
     #[must_use]
     pub fn vectors(&self, text: &str, sentence: Option<Vec<f32>>) -> Vectors {
         let bag = Bag::of(text, self.table.pieces());
@@ -42,8 +42,8 @@ impl Classifier {
         }
     }
 
-    /// Smallest probability and smallest cosine (of [`Vectors::words`]) at which a
-    /// paraphrase may go where its like went; the probability is above 1.0 when never.
+    /// Returns the minimum probability and cosine (of [`Vectors::words`]) at which a paraphrase
+    /// may reuse a cached route. A probability above 1.0 disables reuse.
     #[must_use]
     pub fn similar(&self) -> (f32, f32) {
         (

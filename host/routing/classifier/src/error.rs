@@ -3,8 +3,7 @@
 /// A model cannot be made.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A part of the static encoder is not what this build reads. The shipped parts are
-    /// compiled in, so a shipped one never is.
+    /// A file of the static encoder is invalid. Does not occur for the built-in files.
     #[error("the static encoder's {part} {problem}; regenerate it with table/make.py")]
     Table {
         /// Name of the file: `static64.bin`, `vocab.txt` or `background.txt`.
@@ -12,8 +11,7 @@ pub enum Error {
         /// What is wrong with it.
         problem: String,
     },
-    /// More than is learnt from in the time that a change of cards may take. The search
-    /// rung serves such a mesh without a model.
+    /// The training set is too large to train in time. Routing then uses the search alone.
     #[error("too many {what} to train a model ({found}, limit {max}); routing uses search instead")]
     TooLarge {
         /// `routes` or `lines`.
@@ -23,7 +21,7 @@ pub enum Error {
         /// How many there may be.
         max: usize,
     },
-    /// A line belongs to no route of its lesson.
+    /// A line belongs to no route of its training set.
     #[error("line {line} refers to route {route}, but the training set has {routes} routes")]
     UnknownRoute {
         /// Place of the line, from 0.
@@ -41,7 +39,7 @@ pub enum Error {
         /// The weight as text.
         weight: String,
     },
-    /// The sentence encoder's vectors cannot be learnt from.
+    /// The sentence encoder's vectors cannot be learned from.
     #[error("the sentence encoder `{encoder}` {problem}")]
     Sentences {
         /// The encoder's name.
@@ -54,7 +52,7 @@ pub enum Error {
     Calibration {
         /// How many lines were given.
         lines: usize,
-        /// What no line has.
+        /// The kind of line that is missing.
         missing: &'static str,
     },
     /// The decider did not judge.

@@ -3,15 +3,15 @@
 use crate::simd;
 use crate::tables::Examples;
 
-/// Added and taken away again, this rounds a number below 2^22 to the nearest whole one,
-/// of two the even one: everywhere the same, and in any instruction set a single step.
-const WHOLE: f32 = 12_582_912.0;
+/// Adding and subtracting this rounds a number below 2^22 to the nearest integer, ties to
+/// even. It is fast and identical on every CPU.
+const ROUND: f32 = 12_582_912.0;
 
-/// A vector's steps, −127 to 127, and its scale, above 0.0.
+/// Appends a vector's quantized values (−127 to 127) to `steps` and returns its positive scale.
 pub fn quantize(vector: &[f32], steps: &mut Vec<i8>) -> f32 {
     let largest = vector.iter().fold(0.0f32, |most, x| most.max(x.abs()));
     let scale = largest / 127.0 + 1e-12;
-    let whole = |x: &f32| ((x / scale).clamp(-127.0, 127.0) + WHOLE) - WHOLE;
+    let whole = |x: &f32| ((x / scale).clamp(-127.0, 127.0) + ROUND) - ROUND;
     steps.extend(vector.iter().map(|x| whole(x) as i8));
     scale
 }
@@ -29,7 +29,7 @@ impl Examples {
         steps.is_some_and(|steps| steps.iter().any(|step| *step != 0))
     }
 
-    /// Takes over a vector of another's.
+    /// Appends a vector copied from `from`.
     pub fn copy(&mut self, from: &Examples, at: usize, dimensions: usize) -> bool {
         let steps = from.steps.get(at * dimensions..(at + 1) * dimensions);
         let (Some(steps), Some(scale)) = (steps, from.scales.get(at)) else {

@@ -2,16 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How good a model is, by its own cross-validation: five trainings, each without a
-/// fifth of the lines and a fifth of the routes. Whoever trains measures the time.
+/// A model's metrics from five-fold cross-validation, where each fold holds out a fifth of
+/// the lines and of the routes. The caller measures training time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// Digest of lesson, table and encoder, and of a changed model also of the version
+    /// Digest of training set, table and encoder, and of a changed model also of the version
     /// it was changed from: 16 hexadecimal digits.
     pub version: String,
-    /// Routes in the lesson.
+    /// Routes in the training set.
     pub routes: usize,
-    /// Lines in the lesson.
+    /// Lines in the training set.
     pub lines: usize,
     /// Routes that are taught by examples.
     pub taught: usize,
@@ -19,16 +19,15 @@ pub struct Report {
     pub encoder: Option<String>,
     /// What the calibration was fitted on.
     pub calibrated: Calibrated,
-    /// Changes since the last training in full, which is what the figures are of.
+    /// Incremental updates since the last full training, which the metrics describe.
     pub changes: usize,
-    /// Share of the lines learnt that the heads themselves lead to their own agent, at
-    /// most 1,000 of them looked at; measured after each change. Always higher than
-    /// `accuracy`, and low where agents say much the same.
+    /// Accuracy on at most 1,000 training lines, measured after each update. Always higher than
+    /// `accuracy`, and low when agents overlap.
     pub fit: Option<f64>,
-    /// How much less it is than that of the model it was changed from, over the lines that
-    /// both learnt: what the change cost what was there. Below 0.0 where it won some.
+    /// Training accuracy lost by the last update, over the lines that both models have.
+    /// Negative for a gain.
     pub lost: f64,
-    /// The same since the last training in full, for which a large one asks.
+    /// The same since the last full training. A large value calls for another.
     pub lost_in_all: f64,
     /// Figures of the tier `words`.
     pub words: TierReport,
@@ -36,8 +35,7 @@ pub struct Report {
     pub sentences: Option<TierReport>,
     /// Each route's held-out lines, in the order of the routes.
     pub by_route: Vec<RouteReport>,
-    /// Smallest probability at which a paraphrase goes where its like went; above 1.0
-    /// when never.
+    /// Minimum probability at which a paraphrase reuses a cached route; above 1.0 disables reuse.
     pub similar_probability_min: f32,
     /// Smallest cosine of the two.
     pub similar_cosine_min: f32,
@@ -47,7 +45,7 @@ pub struct Report {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Calibrated {
-    /// Nothing of this lesson: too few lines to hold any out. The constants shipped.
+    /// The built-in constants, because there were too few lines to hold any out.
     Shipped,
     /// Lines that the folds held out, and the shipped background of other requests.
     Folds,
@@ -55,9 +53,8 @@ pub enum Calibrated {
     Lines,
 }
 
-/// Figures of one tier. A figure is none when there was nothing to measure it on. Out of
-/// scope are requests of nobody in particular that are shipped with the static encoder (or
-/// those that the operator labelled so), counted as a fifth of all.
+/// Metrics of one tier, each `None` without data. Out-of-scope lines are the built-in generic
+/// requests or those that the operator labelled, weighted as a fifth of the total.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct TierReport {
     /// Lines measured that were in scope.
@@ -76,8 +73,7 @@ pub struct TierReport {
     pub fpr95: Option<f64>,
     /// Mean distance of confidence and truth.
     pub ece: Option<f64>,
-    /// The probability of being in scope from which on a question is best taken for
-    /// one, when a fifth of all are not.
+    /// The best in-scope threshold, assuming that a fifth of requests are out of scope.
     pub in_scope_min: f32,
 }
 
@@ -92,13 +88,13 @@ pub struct RouteReport {
     pub skill: String,
     /// Lines held out; 0 for a route with too few lines, or new since.
     pub held_out: usize,
-    /// Those of them led to the route's agent.
+    /// Held-out lines routed to the correct agent.
     pub right: usize,
     /// The route that took most of the others, and how many.
     pub taken_by: Option<TakenBy>,
 }
 
-/// Who takes a route's lines.
+/// The route that a route's lines are confused with.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TakenBy {
     /// Name of the agent.

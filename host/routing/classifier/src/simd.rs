@@ -1,23 +1,22 @@
 //! Vector arithmetic with the same summation order on every processor.
 //!
-//! The only file with `unsafe`. A sum runs in eight lanes that are added up in a fixed
-//! order, and Rust neither fuses nor reorders floating point: so the code compiled for
-//! AVX2 gives the bits that the code compiled for any processor gives, only sooner.
+//! The only file with `unsafe`. Sums run in eight lanes that are combined in a fixed order, and
+//! Rust neither fuses nor reorders floating-point operations, so the AVX2 and portable builds
+//! give identical results.
 
 /// Numbers that are summed side by side.
 const LANES: usize = 8;
 
-/// Code that is compiled once for each set of instructions. A trait rather than a
-/// closure, because only a named function can be told to always become part of its
-/// caller; its own callees have to be `#[inline(always)]` as well.
+/// A computation that is compiled once per instruction set. It is a trait because a closure
+/// cannot be marked `#[inline(always)]`. Its callees need that attribute too.
 pub trait Work {
-    /// What the work is for.
+    /// The result of the computation.
     type Output;
-    /// Does it. To be declared `#[inline(always)]`.
+    /// Runs the computation. Implementations must be `#[inline(always)]`.
     fn done(self) -> Self::Output;
 }
 
-/// Does the work with the widest instructions of this processor.
+/// Runs the computation with the widest instruction set that this CPU supports.
 pub fn run<W: Work>(work: W) -> W::Output {
     #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("avx2") {
@@ -83,7 +82,7 @@ pub fn scale(to: &mut [f32], factor: f32) {
     to.iter_mut().for_each(|to| *to *= factor);
 }
 
-/// Makes a vector one of length 1, and one of no or no finite length all zeros.
+/// Normalizes a vector to length 1. Zeroes it if its length is zero or not finite.
 pub fn unit(vector: &mut [f32]) {
     let length = dot(vector, vector).sqrt();
     if length > 1e-12 && length.is_finite() {
@@ -93,7 +92,7 @@ pub fn unit(vector: &mut [f32]) {
     }
 }
 
-/// Logits further below the best than this have shares below 1e-7: they move nothing.
+/// Logits this far below the maximum have probabilities under 1e-7, which are negligible.
 const NEGLIGIBLE: f32 = -17.0;
 
 /// Turns logits into shares that sum to 1.

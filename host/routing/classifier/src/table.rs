@@ -47,8 +47,8 @@ impl Table {
             .clone()
     }
 
-    /// Reads a table: its rows (`static64.bin`), its vocabulary (`vocab.txt`) and requests
-    /// of nobody in particular (`background.txt`, one a line).
+    /// Parses a table from its rows (`static64.bin`), vocabulary (`vocab.txt`) and generic
+    /// requests (`background.txt`, one per line).
     ///
     /// # Errors
     /// [`Error::Table`], naming the part, when one is damaged or they do not fit.
@@ -128,12 +128,12 @@ impl Table {
         Some((self.steps.get(at)?, *self.scales.get(at)?))
     }
 
-    /// What splits texts into tokens.
+    /// Returns the tokenizer.
     pub fn pieces(&self) -> &WordPiece {
         &self.pieces
     }
 
-    /// Requests of nobody in particular: what is out of scope almost everywhere.
+    /// Returns generic requests that are out of scope for almost every mesh.
     pub fn background(&self) -> &[String] {
         &self.background
     }

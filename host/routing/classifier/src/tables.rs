@@ -4,7 +4,7 @@
 /// Numbers in a vector of the static encoder.
 pub const WORDS_DIMENSIONS: usize = 64;
 
-/// Routes that are judged of any question: as many as the router is to rank.
+/// Number of top routes that the router scores for each question.
 pub const RANKED_MAX: usize = 32;
 
 /// Logits are this many times the cosine-like products, so that weights have a size
@@ -22,12 +22,12 @@ pub struct Route {
     pub skill: String,
     /// Number of its examples in every [`Examples`].
     pub examples: u32,
-    /// False when nothing but its description was learnt from.
+    /// False when nothing but its description was learned from.
     pub is_taught: bool,
 }
 
-/// Unit vectors in whole steps: a vector is its scale times its steps. A text without
-/// a known word has steps of zero.
+/// Quantized unit vectors: each is its scale times its steps. A text without a known word has
+/// all-zero steps.
 #[derive(Debug, Clone, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Examples {
     /// −127 to 127, one vector after the other.
@@ -59,7 +59,7 @@ pub struct Logistic {
 /// How one tier's features become probabilities.
 #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Calibration {
-    /// P(anybody here does this). Features of the tier `words`: `words_mean`,
+    /// P(in scope). Features of the tier `words`: `words_mean`,
     /// `words_best`, `plain_mean`, `plain_best`; of the tier `sentences`: `energy`,
     /// `sentence_mean`, `words_mean`.
     pub in_scope: Logistic,
@@ -80,10 +80,10 @@ pub struct Sentences {
     pub mix: f32,
 }
 
-/// What a model is made of.
+/// A model's weights, examples and calibrations.
 #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Tables {
-    /// In the order of all that is one per route.
+    /// The routes. All per-route arrays use this order.
     pub routes: Vec<Route>,
     /// Over the static encoder's vectors, tuned to these routes.
     pub words: Head,
@@ -109,7 +109,7 @@ pub struct Vectors {
     pub sentence: Option<Vec<f32>>,
 }
 
-/// What a probability was made of, as the router found it.
+/// The features from which the router computed a probability.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Features {
     /// log Σ exp(logit) over the ranked routes.

@@ -17,8 +17,8 @@ pub struct Tuned {
 }
 
 impl Tuned {
-    /// Brings a text's rows, these and the table's, into the processor's cache. A loop that does
-    /// nothing else waits for all of them at once; one that adds them up, for few at a time.
+    /// Prefetches a text's tuned and built-in rows. A loop that only loads overlaps more cache
+    /// misses than one that also sums.
     #[inline(always)]
     pub(crate) fn fetch(&self, table: &Table, bag: &Bag) {
         let tuned = bag.rows().filter_map(|(row, _)| {

@@ -11,8 +11,8 @@ use crate::model::Norm;
 /// Partial sums of a long sum; wide enough for two AVX2 registers to overlap.
 const LANES: usize = 16;
 
-/// Added and taken away again, rounds a float below 2²² to the nearest integer, ties to even,
-/// and leaves that integer in the low bits of the sum.
+/// Adding and subtracting this rounds a float below 2²² to the nearest integer, ties to even.
+/// The intermediate sum holds that integer in its low bits.
 const ROUND: f32 = 12_582_912.0;
 
 /// Largest magnitude of a quantised activation: 13 bits beside the sign.
@@ -48,7 +48,7 @@ pub(crate) fn dot(left: &[f32; DIMENSIONS], right: &[f32; DIMENSIONS]) -> f32 {
     sum(&products, |product| product)
 }
 
-/// The largest of `values`; the least float of none.
+/// Returns the maximum of `values`, or `f32::MIN` if empty.
 #[inline(always)]
 fn max(values: &[f32]) -> f32 {
     let (blocks, rest) = values.as_chunks::<LANES>();

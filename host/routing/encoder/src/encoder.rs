@@ -19,9 +19,9 @@ use crate::vector::Embedding;
 /// would only push activations out of the processor's caches.
 const PASS_ROWS_MAX: usize = 128;
 
-/// Rows of a pass whose work is shared: those of a question. Fewer are done sooner than another
-/// thread is awake; more are a batch, which nobody waits for and which leaves the other processors
-/// to whoever is.
+/// Batch sizes, in tokens, that are parallelized: those of a typical query. Smaller ones finish
+/// before another thread wakes up. Larger ones are background work, which should leave the
+/// other CPUs to queries.
 const SHARED_ROWS: RangeInclusive<usize> = 6..=64;
 
 /// Token vectors kept of a question: about 95 English words, 50 KB.
@@ -30,14 +30,14 @@ const QUESTION_TOKENS_MAX: usize = 128;
 /// Bytes of a file that are read: well above the 23 MB of the model, far below all memory.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// A sentence encoder. Shared by all threads: each call borrows or makes its own memory, at most
-/// 5 MB, which the next call reuses.
+/// A sentence encoder, shared by all threads. Each call takes a scratch buffer of at most 5 MB
+/// from a pool.
 #[derive(Debug)]
 pub struct Encoder {
     model: Model,
     kernel: Kernel,
     scratches: Mutex<Vec<Scratch>>,
-    /// Threads that share questions, one for each processor; none where there is but one.
+    /// Worker threads for queries, one per CPU; `None` on a single CPU.
     helpers: Option<ThreadPool>,
 }
 
@@ -96,9 +96,8 @@ impl Encoder {
         self.model.tokenizer.tokens(text, tokens_max)
     }
 
-    /// The vector of `text`. What is beyond 256 tokens (about 190 English words) is left out; an
-    /// empty text has a vector too. Computes for milliseconds, a question's on two processors if
-    /// another is idle: call it off an async thread.
+    /// Embeds `text`, which may be empty and is truncated to 256 tokens (about 190 English words).
+    /// Blocks for milliseconds and may use a second idle CPU, so do not call it on an async thread.
     #[must_use]
     pub fn encode(&self, text: &str) -> Embedding {
         let mut vectors = self.encode_all(&[text]);
@@ -157,7 +156,7 @@ impl Encoder {
     }
 
     fn borrow_scratch(&self) -> Scratch {
-        // A poisoned pool is as good as any: a scratch's content never matters.
+        // Poisoning is harmless, because scratch contents are always overwritten.
         let mut pool = self
             .scratches
             .lock()
@@ -174,17 +173,17 @@ impl Encoder {
     }
 }
 
-/// A pool of its own, so that no question waits for whatever else is shared out.
+/// Builds a dedicated thread pool, so that queries never queue behind other parallel work.
 fn helpers() -> Option<ThreadPool> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let pool = ThreadPoolBuilder::new().num_threads(processors);
     let pool = pool.thread_name(|number| format!("encoder-{number}"));
-    // Without threads a question takes longer, and nothing else.
+    // Without the pool, queries are only slower.
     pool.build().ok().filter(|_| processors > 1)
 }
 
-/// Where the packed model lies: `kgents/models/all-minilm-l6-v2.kgmodel` in the user's cache
-/// folder. Takes the values of `XDG_CACHE_HOME` and `HOME`; none when neither names a folder.
+/// Returns the packed model's path, `kgents/models/all-minilm-l6-v2.kgmodel` in the user's cache
+/// folder, from the values of `XDG_CACHE_HOME` and `HOME`. `None` if neither names a folder.
 ///
 /// As the XDG specification wants it, an `XDG_CACHE_HOME` that is not absolute counts as unset.
 #[must_use]

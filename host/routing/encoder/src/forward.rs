@@ -1,7 +1,7 @@
 //! The forward pass: token ids in, one vector a text out.
 //!
-//! Texts of one pass lie one behind the other, without padding; rows only meet within their own
-//! text's attention. A text's vector therefore does not depend on what shares its pass.
+//! The texts of a batch are concatenated without padding, and attention stays within each
+//! text. A text's vector therefore does not depend on the rest of the batch.
 
 use crate::arithmetic::{add_and_normalise, gelu, normalise, quantise, softmax, to_unit};
 use crate::kernel::{Kernel, Work};
@@ -33,8 +33,8 @@ impl Scratch {
 }
 
 impl Model {
-    /// The vectors of `texts`, each the token ids of one text: not empty, every id one of this
-    /// model's, no more of them than it has positions.
+    /// Embeds `texts`, given as token ids. Each text must be non-empty, use only this model's ids
+    /// and fit its maximum sequence length.
     pub(crate) fn forward(
         &self,
         kernel: Kernel,
@@ -62,7 +62,7 @@ impl Work for Pass<'_> {
     type Output = Vec<Embedding>;
 
     #[inline(always)]
-    fn done(mut self) -> Vec<Embedding> {
+    fn compute(mut self) -> Vec<Embedding> {
         let rows: usize = self.texts.iter().map(Vec::len).sum();
         resize(&mut self.scratch.hidden, rows * DIMENSIONS);
         resize(&mut self.scratch.narrow, rows * DIMENSIONS);
@@ -127,7 +127,7 @@ fn add(hidden: &mut [f32], other: &[f32], norm: &Norm) {
     }
 }
 
-/// Gives `values` exactly `length` places, whatever is in them.
+/// Resizes `values` to `length`. The contents are unspecified.
 #[inline(always)]
 fn resize(values: &mut Vec<f32>, length: usize) {
     values.resize(length, 0.0);
@@ -139,8 +139,8 @@ fn pool(texts: &[Vec<u32>], hidden: &[f32]) -> Vec<Embedding> {
     let (mut rest, _) = hidden.as_chunks::<DIMENSIONS>();
     let mut embeddings = Vec::with_capacity(texts.len());
     for ids in texts {
-        let (rows, behind) = rest.split_at_checked(ids.len()).unwrap_or((rest, &[]));
-        rest = behind;
+        let (rows, remainder) = rest.split_at_checked(ids.len()).unwrap_or((rest, &[]));
+        rest = remainder;
         // The mean's division is left out: the length is made 1 anyway.
         let mut total = [0.0f32; DIMENSIONS];
         for row in rows {
@@ -182,17 +182,17 @@ impl Quantised {
             steps: &mut self.steps,
             sums: &mut self.sums,
         };
-        // A thread of a pool has others beside it, of which an idle one takes half of the rows.
+        // On a pool thread, an idle worker can steal half of the rows.
         if rayon::current_thread_index().is_some() {
             let (first, rest) = all.halves();
             rayon::join(|| kernel.run(first), || kernel.run(rest));
         } else {
-            all.done();
+            all.compute();
         }
     }
 }
 
-/// Some rows on their way through a layer.
+/// The inputs and output buffers of a dense layer for a range of rows.
 struct Rows<'a> {
     kernel: Kernel,
     dense: &'a Dense,
@@ -209,7 +209,7 @@ impl Rows<'_> {
         let half = self.steps.len() / 2;
         let inputs = half * self.dense.inputs;
         let outputs = half * self.dense.biases.len();
-        // Every row has its place in each, so nothing is ever cut short.
+        // Every buffer is sized for all rows, so no split fails.
         let (input, input_rest) = self.input.split_at_checked(inputs).unwrap_or_default();
         let output = self.output.split_at_mut_checked(outputs);
         let (output, output_rest) = output.unwrap_or_default();
@@ -244,7 +244,7 @@ impl Work for Rows<'_> {
     type Output = ();
 
     #[inline(always)]
-    fn done(self) {
+    fn compute(self) {
         let Rows {
             dense,
             pairs,
@@ -291,7 +291,7 @@ impl Attention {
         let (mut mixed, _) = mixed.as_chunks_mut::<HEAD_WIDTH>();
         for ids in texts {
             let tokens = ids.len();
-            let Some((text, behind)) = rows.split_at_checked(tokens * 3 * HEADS) else {
+            let Some((text, remainder)) = rows.split_at_checked(tokens * 3 * HEADS) else {
                 return;
             };
             let Some((out, out_behind)) = mixed.split_at_mut_checked(tokens * HEADS) else {
@@ -300,7 +300,7 @@ impl Attention {
             for head in 0..HEADS {
                 self.head(text, out, head, tokens);
             }
-            (rows, mixed) = (behind, out_behind);
+            (rows, mixed) = (remainder, out_behind);
         }
     }
 

@@ -24,8 +24,8 @@ use scans::{bounds_avx2, scan_above_avx2, scan_avx2};
 /// Bytes of a panel for one pair of inputs: two weights of each output.
 const PAIR_BYTES: usize = 2 * PANEL;
 
-/// A set of instructions that this processor is known to have. There is no way to make one that
-/// it lacks, which is what the unsafe calls below rely on.
+/// An instruction set that this CPU supports. The unsafe calls below rely on a `Kernel` being
+/// constructed only after feature detection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kernel(Instructions);
 
@@ -84,7 +84,7 @@ impl Kernel {
             #[cfg(target_arch = "x86_64")]
             // SAFETY: a `Kernel` of AVX2 is only made where AVX2 was detected.
             Instructions::Avx2 => unsafe { with_avx2(work) },
-            _ => work.done(),
+            _ => work.compute(),
         }
     }
 
@@ -94,17 +94,17 @@ impl Kernel {
             #[cfg(target_arch = "x86_64")]
             // SAFETY: a `Kernel` of AVX2 is only made where AVX2 was detected.
             Instructions::Avx2 => unsafe { scan_avx2(scan) },
-            _ => scan.done(),
+            _ => scan.compute(),
         }
     }
 
-    /// Scans the rows for which more than the threshold is known already.
+    /// Scans only the rows whose upper bound exceeds `threshold`.
     pub(crate) fn scan_above(self, threshold: f32, scan: Scan<'_>) {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
             // SAFETY: a `Kernel` of AVX2 is only made where AVX2 was detected.
             Instructions::Avx2 => unsafe { scan_above_avx2(threshold, scan) },
-            _ => scan.done_above(threshold),
+            _ => scan.compute_above(threshold),
         }
     }
 
@@ -114,7 +114,7 @@ impl Kernel {
             #[cfg(target_arch = "x86_64")]
             // SAFETY: a `Kernel` of AVX2 is only made where AVX2 was detected.
             Instructions::Avx2 => unsafe { bounds_avx2(bounds) },
-            _ => bounds.done(),
+            _ => bounds.compute(),
         }
     }
 
@@ -136,23 +136,22 @@ impl Kernel {
     }
 }
 
-/// Code that is compiled once for each set of instructions. A trait rather than a closure,
-/// because only a named function can be told to always become part of its caller; its own
-/// callees have to be `#[inline(always)]` as well.
+/// A computation that is compiled once per instruction set. It is a trait because a closure
+/// cannot be marked `#[inline(always)]`. Its callees need that attribute too.
 pub(crate) trait Work {
-    /// What the work is for.
+    /// The result of the computation.
     type Output;
-    /// Does it. To be declared `#[inline(always)]`.
-    fn done(self) -> Self::Output;
+    /// Runs the computation. Implementations must be `#[inline(always)]`.
+    fn compute(self) -> Self::Output;
 }
 
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
 fn with_avx2<W: Work>(work: W) -> W::Output {
-    work.done()
+    work.compute()
 }
 
-/// Rows a tile should have so that `rows` fall into as few, as equal tiles as the registers allow.
+/// Returns the tile height that splits `rows` into the fewest, most even tiles.
 #[cfg(target_arch = "x86_64")]
 fn tile_rows(rows: usize, tile_max: usize) -> usize {
     rows.div_ceil(rows.div_ceil(tile_max).max(1)).max(1)
@@ -161,11 +160,11 @@ fn tile_rows(rows: usize, tile_max: usize) -> usize {
 /// Rows of a tile in plain Rust: a panel's weights are spread out once for so many rows.
 const PORTABLE_ROWS: usize = 4;
 
-/// As the others, in a shape that compilers turn into widening multiply-and-adds of 16 lanes: the
-/// weights of first and second inputs drawn apart, then each row's two inputs times them.
+/// The portable kernel. Deinterleaves the weights of each input pair so that compilers emit
+/// 16-lane widening multiply-adds.
 ///
-/// LLVM 22 computes some near-by shapes wrongly at -O3 (an array of the two inputs repeated 16
-/// times, as the left operand), so a change here has to pass the test of every kernel on release.
+/// LLVM 22 miscompiles some similar forms at -O3 (the two inputs repeated 16 times as the left
+/// operand), so run the kernel tests in release mode after any change.
 fn panel_portable(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) {
     let (panel, _) = panel.as_chunks::<PAIR_BYTES>();
     let pairs = panel.len().max(1);
@@ -173,7 +172,7 @@ fn panel_portable(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) 
     for (rows, sums) in tiles.zip(sums.chunks_mut(PORTABLE_ROWS)) {
         let mut totals = [[0i32; PANEL]; PORTABLE_ROWS];
         for (at, weights) in panel.iter().enumerate() {
-            let (firsts, seconds) = drawn_apart(weights);
+            let (firsts, seconds) = deinterleave(weights);
             for (totals, both) in totals.iter_mut().zip(rows.iter().skip(at).step_by(pairs)) {
                 let (first, second) = (*both as i16, (*both >> 16) as i16);
                 for (total, (left, right)) in totals.iter_mut().zip(firsts.iter().zip(&seconds)) {
@@ -191,7 +190,7 @@ fn panel_portable(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) 
 
 /// A pair of inputs' weights: those of the first input, and those of the second.
 #[inline(always)]
-fn drawn_apart(weights: &[u8; PAIR_BYTES]) -> ([i16; PANEL], [i16; PANEL]) {
+fn deinterleave(weights: &[u8; PAIR_BYTES]) -> ([i16; PANEL], [i16; PANEL]) {
     let (mut firsts, mut seconds) = ([0i16; PANEL], [0i16; PANEL]);
     let (weights, _) = weights.as_chunks::<2>();
     for ((first, second), [left, right]) in firsts.iter_mut().zip(&mut seconds).zip(weights) {
@@ -225,8 +224,8 @@ fn panel_avx2(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) {
 fn tile_avx2<const ROWS: usize>(activations: &[i32], panel: &[u8], sums: &mut [[i32; PANEL]]) {
     let pairs = (panel.len() / PAIR_BYTES).min(activations.len() / ROWS);
     let mut totals = [[_mm256_setzero_si256(); 2]; ROWS];
-    // The next panel lies behind this one. All of them are more than the caches near by hold, and
-    // the processor itself stops at the end of each page.
+    // Prefetch the next panel: the weights exceed the nearest caches, and the hardware prefetcher
+    // stops at page boundaries.
     let next = panel.as_ptr().wrapping_add(panel.len());
     for pair in 0..pairs {
         // A hint: nothing is read, so it may point beyond the last panel.

@@ -50,5 +50,5 @@ pub const NAME: &str = "all-minilm-l6-v2/int8";
 /// Numbers in a vector.
 pub const DIMENSIONS: usize = 384;
 
-/// Dimensions that one attention head sees. The weights do not tell; it is the model's.
+/// Dimensions per attention head. The weight file does not record this.
 pub(crate) const HEAD_WIDTH: usize = 32;

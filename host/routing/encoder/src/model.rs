@@ -25,7 +25,7 @@ const LAYERS_MAX: usize = 48;
 /// that an i32 holds.
 const INPUTS_MAX: usize = 2048;
 
-/// What the sizes of a model's tensors follow from.
+/// The hyperparameters that determine the tensor sizes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Dimensions {
     /// Transformer layers, 1 to 48.
@@ -41,7 +41,7 @@ pub(crate) struct Dimensions {
 }
 
 impl Dimensions {
-    /// Refuses what the forward pass cannot compute or would take absurd memory.
+    /// Rejects dimensions that the forward pass does not support or that need too much memory.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let refuse = |field, found: usize, allowed| {
             Err(Error::Dimension {
@@ -91,7 +91,7 @@ impl Dimensions {
 /// A dense layer: int8 weights in panels, and what turns its integer sums into floats.
 #[derive(Debug)]
 pub(crate) struct Dense {
-    /// Values a row has on its way in. Even.
+    /// Number of inputs; always even.
     pub(crate) inputs: usize,
     /// What each input is multiplied by before it is quantised; see packing.
     pub(crate) factors: Box<[f32]>,
@@ -136,7 +136,7 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    /// Reads a packed model. Its digest is checked before anything else of it is believed.
+    /// Parses a packed model, verifying its digest first.
     ///
     /// # Errors
     /// [`Error::NotAModel`], [`Error::Version`], [`Error::Truncated`], [`Error::Corrupt`],
@@ -174,7 +174,7 @@ impl Model {
     }
 }
 
-/// What of the file is still to be read, its trailer excluded.
+/// A cursor over the file, without its trailer.
 struct Reader<'a> {
     rest: &'a [u8],
 }

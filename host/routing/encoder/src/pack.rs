@@ -19,12 +19,11 @@
 //! weights. That is the order in which the kernels read them, so loading copies and never
 //! rearranges.
 //!
-//! The factors move spread from weights to activations: a few inputs have weights far above the
-//! rest, and would make the steps of int8 coarse for all. Each input's weights are divided by the
-//! root of their largest, and the activation, which has 13 bits and so bits to spare, is
-//! multiplied by it. On the golden texts that lifts the worst cosine to the float vectors from
-//! .9964 to .9988. Source: SmoothQuant (Xiao et al. 2023), the other way round: it follows the
-//! weights' spread alone, at half strength.
+//! The factors move outliers from weights to activations. A few inputs have very large weights,
+//! which would make int8 coarse for all. Each input's weights are divided by the square root of
+//! their maximum, and the 13-bit activation is multiplied by it. On the golden texts this raises
+//! the worst cosine to the float vectors from .9964 to .9988. Source: SmoothQuant (Xiao et al.
+//! 2023), reversed, using only the weights' range, at half strength.
 
 use sha2::{Digest, Sha256};
 

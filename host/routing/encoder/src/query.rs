@@ -8,8 +8,8 @@ use crate::vector::{Embedding, Quantized, Scan, steps};
 /// Largest magnitude of a query's value during a scan: 384 × 127 × 32767 fits an i32.
 const QUERY_MAX: f32 = 32767.0;
 
-/// A query made ready to be compared with vectors, wherever they lie: an index keeps them in many
-/// places, and making it ready costs as much as comparing a hundred.
+/// A quantized query, reusable across the blocks of an index. Preparing it costs as much as a
+/// hundred comparisons.
 #[derive(Debug, Clone)]
 pub struct Query {
     steps: Box<[i16; DIMENSIONS]>,
@@ -59,11 +59,10 @@ impl Query {
         });
     }
 
-    /// As [`Query::scores`], exact where a cosine is above the threshold; what is given for any
-    /// other row is not above it either, and tells no more. `sketches` are those of the rows.
+    /// Like [`Query::scores`], but exact only above the threshold; other rows get some value at
+    /// or below it. `sketches` has one sketch per row.
     ///
-    /// Most rows are judged by their sketches alone, which takes half the memory to be read: that
-    /// is what a scan of many vectors waits for.
+    /// Most rows are pruned by their sketch, which halves the reads of this memory-bound scan.
     pub fn scores_above(
         &self,
         threshold: f32,
@@ -81,7 +80,7 @@ impl Query {
         self.kernel.scan_above(threshold, scan);
     }
 
-    /// What the cosine with each sketched vector is not above.
+    /// Computes an upper bound on the cosine with each sketched vector.
     pub(crate) fn bounds(&self, sketches: &[Sketch], out: &mut Vec<f32>) {
         out.clear();
         out.resize(sketches.len(), 0.0);

@@ -8,19 +8,18 @@ use crate::vector::Quantized;
 /// Bytes of a sketch: one for two numbers.
 pub(crate) const PAIRS: usize = DIMENSIONS / 2;
 
-/// Size of a level in numbers of a vector of length 1: the one at which 16 levels lose least of
-/// a normal distribution, which the numbers of most vectors resemble. Source: Max, "Quantizing for
-/// minimum distortion", 1960: 0.3352 standard deviations, of 1/√384 here.
+/// Quantization step for a unit vector: the optimum for 16 levels and normally distributed
+/// values. Source: Max, "Quantizing for minimum distortion", 1960: 0.3352 standard deviations,
+/// each 1/√384 here.
 const LEVEL: f32 = 0.3352 / 19.595_918;
 
 /// Largest magnitude of a query's step: a lane's 12 products of up to 15 × 127 fit an i16.
 const STEP_MAX: f32 = 127.0;
 
-/// More than all roundings of a bound and of an exact cosine together: each is a few times 2^-24
-/// of a number that is hardly above 1.
+/// Margin for the rounding errors of a bound and an exact cosine, each a few times 2^-24.
 const ROUNDING: f32 = 1e-5;
 
-/// What a vector is roughly, and how far that is from it.
+/// A 4-bit approximation of a vector, with its quantization error.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sketch {
     /// Levels of the numbers: the first half in the low four bits, the second in the high ones.
@@ -31,7 +30,7 @@ pub struct Sketch {
 }
 
 impl Sketch {
-    /// Of a stored vector.
+    /// Sketches a stored vector.
     #[must_use]
     pub fn of(vector: &Quantized) -> Sketch {
         let mut squares = 0.0;
@@ -54,14 +53,14 @@ impl Sketch {
     }
 }
 
-/// A query, made ready to be compared with sketches.
+/// A query quantized for comparison with sketches.
 #[derive(Debug, Clone)]
 pub(crate) struct CoarseQuery {
     /// At most [`STEP_MAX`] in magnitude.
     pub(crate) steps: Box<[i8; DIMENSIONS]>,
     /// 15 times the sum of all steps.
     sum: i32,
-    /// What a step times half a level is.
+    /// The query's step size times half a level.
     scale: f32,
     /// Distance from the query.
     distance: f32,
@@ -86,8 +85,8 @@ impl CoarseQuery {
         }
     }
 
-    /// What the cosine is not above, from the sum of steps times levels: the rough product,
-    /// and as much more as the two distances allow.
+    /// Returns an upper bound on the cosine: the approximate product (from the sum of steps times
+    /// levels) plus the most that both quantization errors can add.
     #[inline(always)]
     pub(crate) fn bound(&self, product: i32, sketch: &Sketch) -> f32 {
         let coarse = (2 * product - self.sum) as f32 * self.scale;
@@ -95,7 +94,7 @@ impl CoarseQuery {
     }
 }
 
-/// A query and sketches of what it is compared with.
+/// The inputs and output of a scan over sketches.
 pub(crate) struct Bounds<'a> {
     pub(crate) query: &'a CoarseQuery,
     pub(crate) sketches: &'a [Sketch],
@@ -110,8 +109,8 @@ const LANES: usize = 32;
 const _: () = assert!(PAIRS.is_multiple_of(LANES) && 2 * PAIRS / LANES <= 12);
 
 impl Bounds<'_> {
-    /// By the definition.
-    pub(crate) fn done(self) {
+    /// The portable implementation.
+    pub(crate) fn compute(self) {
         let (first, second) = self.query.steps.split_at(PAIRS);
         for (out, sketch) in self.out.iter_mut().zip(self.sketches) {
             let mut sums = [0i16; LANES];

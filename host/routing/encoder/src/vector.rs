@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// Largest magnitude of a stored value.
 const VALUE_MAX: f32 = 127.0;
 
-/// A text's meaning as a direction: 384 numbers, of length 1.
+/// A sentence embedding: a unit vector of 384 values.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Embedding {
     values: Box<[f32; DIMENSIONS]>,
@@ -176,7 +176,7 @@ pub fn quantize(embedding: &Embedding) -> Quantized {
     Quantized { values, scale }
 }
 
-/// Each value in steps of which the largest magnitude has `most`.
+/// Scales the values so that the largest magnitude is `most`.
 pub(crate) fn steps(embedding: &Embedding, most: f32) -> [f32; DIMENSIONS] {
     let values = embedding.values();
     let largest = values
@@ -186,7 +186,7 @@ pub(crate) fn steps(embedding: &Embedding, most: f32) -> [f32; DIMENSIONS] {
     values.map(|value| (value * inverse).round().clamp(-most, most))
 }
 
-/// A query and what it is compared with.
+/// The inputs and output of a scan over vectors.
 pub(crate) struct Scan<'a> {
     pub(crate) query: &'a [i16; DIMENSIONS],
     /// Size of the query's step.
@@ -197,8 +197,8 @@ pub(crate) struct Scan<'a> {
 }
 
 impl Scan<'_> {
-    /// Only the rows for which more than the threshold is in `out` already.
-    pub(crate) fn done_above(self, threshold: f32) {
+    /// Scans only the rows whose value in `out` exceeds `threshold`.
+    pub(crate) fn compute_above(self, threshold: f32) {
         let above = self.out.iter_mut().zip(self.rows);
         for (out, row) in above.filter(|(out, _)| **out > threshold) {
             let one = Scan {
@@ -206,12 +206,12 @@ impl Scan<'_> {
                 out: std::slice::from_mut(out),
                 ..self
             };
-            one.done();
+            one.compute();
         }
     }
 
-    /// By the definition. Sums wrap but cannot overflow, so their order does not matter.
-    pub(crate) fn done(self) {
+    /// The portable implementation. Sums cannot overflow, so their order does not matter.
+    pub(crate) fn compute(self) {
         for (out, row) in self.out.iter_mut().zip(self.rows) {
             let mut sum = 0i32;
             for (query, value) in self.query.iter().zip(&row.values) {

@@ -26,7 +26,7 @@ const TOKENS_USUAL: usize = 32;
 /// What marks a vocabulary entry as the continuation of a word.
 const CONTINUATION: &str = "##";
 
-/// Pieces with their ids. They lie in the table itself, so that finding one waits for memory once.
+/// Maps pieces to ids. Keys are stored inline, so a lookup costs one memory access.
 type Pieces = HashMap<SmolStr, u32>;
 
 /// A vocabulary that splits texts into token ids. Immutable, so shared by all threads.
@@ -94,7 +94,7 @@ impl WordPiece {
         if !text.is_ascii() {
             return self.split(&normalised(text), tokens_max);
         }
-        // Most texts: nothing to take apart, which takes longer than all the rest.
+        // Fast path: most texts need no Unicode decomposition, which is the slowest step.
         let mut plain = text.to_ascii_lowercase();
         if plain.bytes().any(|byte| byte.is_ascii_control()) {
             plain.retain(|c| !is_control(c));
@@ -102,8 +102,7 @@ impl WordPiece {
         self.split(&plain, tokens_max)
     }
 
-    /// Splits a normalised text. Its words are looked up one right after the other, so that the
-    /// processor waits for several of them at once.
+    /// Splits a normalised text. Looks up all words in one loop, so that cache misses overlap.
     fn split(&self, text: &str, tokens_max: usize) -> Vec<u32> {
         let pieces_end = tokens_max.max(2) - 1;
         let words = words(text, pieces_end);
@@ -128,23 +127,23 @@ impl WordPiece {
         let before = ids.len();
         let (mut rest, mut table) = (word, &self.starts);
         while !rest.is_empty() {
-            let Some((id, behind)) = self.longest(table, rest) else {
+            let Some((id, remainder)) = self.longest(table, rest) else {
                 ids.truncate(before);
                 ids.push(self.unknown);
                 break;
             };
             ids.push(id);
-            (rest, table) = (behind, &self.continuations);
+            (rest, table) = (remainder, &self.continuations);
         }
     }
 
-    /// The longest beginning of `rest` that `table` knows, and what is behind it.
+    /// Returns the id of the longest prefix of `rest` in `table`, and the remainder.
     fn longest<'a>(&self, table: &Pieces, rest: &'a str) -> Option<(u32, &'a str)> {
         let mut end = rest.floor_char_boundary(self.piece_bytes_max);
         while end > 0 {
-            let (piece, behind) = rest.split_at_checked(end)?;
+            let (piece, remainder) = rest.split_at_checked(end)?;
             if let Some(id) = table.get(piece) {
-                return Some((*id, behind));
+                return Some((*id, remainder));
             }
             end = rest.floor_char_boundary(end - 1);
         }
@@ -152,8 +151,7 @@ impl WordPiece {
     }
 }
 
-/// The first `limit` words of a normalised text: white space parts them, and each mark of
-/// punctuation is one.
+/// Returns the first `limit` words of a normalised text. Each punctuation mark is a word.
 fn words(text: &str, limit: usize) -> Vec<&str> {
     let mut words = Vec::with_capacity(TOKENS_USUAL);
     let mut begin = 0;

@@ -25,7 +25,7 @@ fn golden() -> Vec<Golden> {
     serde_json::from_str(include_str!("../reference/golden.json")).unwrap()
 }
 
-/// The model, or none after saying so.
+/// Loads the model, or prints that the test is skipped.
 fn model(test: &str) -> Option<Encoder> {
     let variable = |name| std::env::var_os(name);
     let named = variable("KGENTS_MODEL").map(PathBuf::from);
@@ -119,8 +119,8 @@ fn threads_share_one_encoder() {
     });
 }
 
-/// A change in a dependency (its Unicode tables) or in the arithmetic that moves vectors has to be
-/// seen, because stored vectors and recorded decisions rest on them.
+/// Detects any change to the vectors, from the arithmetic or a dependency's Unicode tables.
+/// Stored vectors and recorded decisions depend on the exact bits.
 #[test]
 fn vectors_are_the_bits_they_were() {
     let Some(encoder) = model("vectors_are_the_bits_they_were") else {

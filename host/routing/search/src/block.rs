@@ -8,27 +8,26 @@ use kgents_encoder::{Quantized, Query, Sketch};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Most a block weighs, unless it is one heavy agent. Measured: smaller ones make
-/// questions slower (a word is looked up in every block), larger ones changes.
+/// Maximum block weight, unless a single agent exceeds it. Measured: smaller blocks slow down
+/// queries (each word is looked up in every block), larger ones slow down updates.
 #[cfg(not(test))]
 pub(crate) const WEIGHT_MAX: usize = 4096;
 /// Small in unit tests, so that a few agents are cut and joined all the time.
 #[cfg(test)]
 pub(crate) const WEIGHT_MAX: usize = 64;
 
-/// Where blocks are cut when one has become too heavy, so that there is room for
-/// further changes.
-const WEIGHT_AIM: usize = WEIGHT_MAX * 3 / 4;
+/// Target weight when splitting a block, which leaves room to grow.
+const WEIGHT_TARGET: usize = WEIGHT_MAX * 3 / 4;
 
 /// Below this a changed block is joined with its neighbour.
 pub(crate) const WEIGHT_MIN: usize = WEIGHT_MAX / 4;
 
-/// What an agent adds to the cost of rebuilding a block: itself, its texts, its vectors.
+/// Returns an agent's contribution to the cost of rebuilding a block.
 pub(crate) fn weight(skills: usize, vectors: usize) -> usize {
     1 + skills + vectors
 }
 
-/// An agent as a block holds it; shared by all blocks that it is rebuilt into.
+/// An indexed agent, shared across rebuilds of its block.
 #[derive(Debug)]
 pub(crate) struct Agent {
     pub(crate) key: AgentKey,
@@ -52,7 +51,7 @@ pub(crate) struct Block {
     pub(crate) postings: Postings,
 }
 
-/// What a block is made of: an agent of an old block or a new one.
+/// An input to a new block: an agent from an old block, or a new agent.
 pub(crate) enum Source<'a> {
     Kept { old: &'a OldBlock<'a>, agent: usize },
     New(AgentDoc),
@@ -68,7 +67,7 @@ impl<'a> OldBlock<'a> {
     pub(crate) fn new(block: &'a Block) -> Self {
         Self {
             block,
-            words: block.postings.unfolded(),
+            words: block.postings.forward_index(),
         }
     }
 
@@ -90,28 +89,28 @@ impl Source<'_> {
     }
 }
 
-/// Builds the blocks for agents in the order of their keys, none for none.
+/// Builds blocks from agents in key order.
 pub(crate) fn build(sources: Vec<Source<'_>>) -> Vec<Arc<Block>> {
     let total: usize = sources.iter().map(Source::weight).sum();
     let share = if total <= WEIGHT_MAX {
         WEIGHT_MAX
     } else {
-        total.div_ceil(total.div_ceil(WEIGHT_AIM))
+        total.div_ceil(total.div_ceil(WEIGHT_TARGET))
     };
     let mut blocks = Vec::new();
-    let mut making = BlockBuilder::default();
+    let mut builder = BlockBuilder::default();
     let mut so_far = 0;
     for source in sources {
         let more = source.weight();
         if so_far > 0 && so_far + more > share {
-            blocks.push(std::mem::take(&mut making).finish());
+            blocks.push(std::mem::take(&mut builder).finish());
             so_far = 0;
         }
         so_far += more;
-        making.add(source);
+        builder.add(source);
     }
     if so_far > 0 {
-        blocks.push(making.finish());
+        blocks.push(builder.finish());
     }
     blocks
 }
@@ -125,7 +124,7 @@ struct BlockBuilder<'a> {
     rows: Vec<Quantized>,
     sketches: Vec<Sketch>,
     words: Builder,
-    /// Per old block: which of its words have which number here.
+    /// For each old block, the mapping from its word numbers to this block's.
     renumbered: Vec<(&'a Block, Renumbered)>,
 }
 
@@ -223,8 +222,8 @@ impl Block {
         self.rows.len()
     }
 
-    /// Cosine of each row, as far as it is above the threshold; what is given for any
-    /// other is not above it either.
+    /// Computes each row's cosine, exactly if it exceeds the threshold. Other rows get some value
+    /// at or below the threshold.
     pub(crate) fn cosines_above(&self, threshold: f32, query: &Query, cosines: &mut Vec<f32>) {
         query.scores_above(threshold, &self.rows, &self.sketches, cosines);
     }
@@ -243,12 +242,12 @@ impl Block {
         self.rows.get(row)
     }
 
-    /// What it costs to rebuild.
+    /// Returns the cost of rebuilding the block.
     pub(crate) fn weight(&self) -> usize {
         self.agents.len() + self.document_count() + self.rows.len()
     }
 
-    /// What one agent adds to that.
+    /// Returns one agent's part of the block's weight.
     pub(crate) fn agent_weight(&self, agent: usize) -> usize {
         weight(self.documents(agent).len(), self.agent_rows(agent).len())
     }
@@ -270,12 +269,12 @@ impl Block {
         at(documents.start)..at(documents.end)
     }
 
-    /// Whose text it is.
+    /// Returns the agent that owns a text.
     pub(crate) fn agent_of(&self, document: usize) -> usize {
         owner(&self.first_documents, document)
     }
 
-    /// Which text the row is of.
+    /// Returns the text that owns a row.
     pub(crate) fn document_of(&self, row: usize) -> usize {
         owner(&self.first_rows, row)
     }
@@ -303,7 +302,7 @@ impl Block {
     }
 }
 
-/// Where the parts of `at` lie.
+/// Returns the range of entry `at` in an offset table.
 fn range(firsts: &[u32], at: usize) -> Range<usize> {
     match (firsts.get(at), firsts.get(at + 1)) {
         (Some(start), Some(end)) => *start as usize..*end as usize,
@@ -311,8 +310,7 @@ fn range(firsts: &[u32], at: usize) -> Range<usize> {
     }
 }
 
-/// Whose part it is: the last one that begins at or before it. One without parts
-/// begins where the next one does, and is not meant.
+/// Returns the entry of an offset table whose range contains `part`, skipping empty ranges.
 fn owner(firsts: &[u32], part: usize) -> usize {
     firsts
         .partition_point(|first| *first as usize <= part)

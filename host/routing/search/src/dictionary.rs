@@ -4,9 +4,8 @@ use std::hash::BuildHasher;
 use std::hash::RandomState;
 use std::sync::LazyLock;
 
-/// One seed for all blocks of a process, so that a question's words are hashed
-/// once. Random, so that no card can be written to make look-ups slow. No result
-/// depends on it: numbers come from the order of arrival.
+/// One hash seed per process, so that a query's words are hashed once for all blocks. It is
+/// random to prevent hash flooding. Results do not depend on it.
 static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// A slot that is free.
@@ -88,7 +87,7 @@ impl Dictionary {
         self.text.get(start as usize..end as usize)
     }
 
-    /// Gives back what was reserved for further words.
+    /// Releases spare capacity.
     pub(crate) fn shrink(&mut self) {
         self.text.shrink_to_fit();
         self.ends.shrink_to_fit();
@@ -152,8 +151,8 @@ mod tests {
             let mut map: HashMap<String, u32> = HashMap::new();
             for word in &words {
                 let next = map.len() as u32;
-                let wanted = *map.entry(word.clone()).or_insert(next);
-                prop_assert_eq!(dictionary.intern(word, Hash::of(word)), wanted);
+                let expected = *map.entry(word.clone()).or_insert(next);
+                prop_assert_eq!(dictionary.intern(word, Hash::of(word)), expected);
             }
             prop_assert_eq!(dictionary.len(), map.len());
             for (word, number) in map {

@@ -6,17 +6,16 @@ use kgents_encoder::Quantized;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-/// An agent's name, unique in an index. Its byte order decides among equals.
+/// An agent's name, unique in an index. Ties are broken by its byte order.
 pub type AgentKey = Arc<str>;
 
-/// Tells whether an agent answers, which changes while its card, and so an index, does not.
+/// Reports an agent's availability, which can change without an index update.
 pub trait Availability: Debug + Send + Sync {
-    /// Whether questions may find the agent now. Asked in the midst of a search, so it has
-    /// to be quick.
+    /// Whether searches may return the agent now. Called during a search, so it must be fast.
     fn is_available(&self) -> bool;
 }
 
-/// Always the same.
+/// A fixed availability.
 impl Availability for bool {
     fn is_available(&self) -> bool {
         *self
@@ -30,7 +29,7 @@ pub struct AgentDoc {
     pub agent: AgentKey,
     /// Whether it answers.
     pub availability: Arc<dyn Availability>,
-    /// Its skills in the order of its card; none is allowed, it is never found then.
+    /// Its skills in card order. An agent without skills is never found.
     pub skills: Vec<SkillDoc>,
 }
 
@@ -39,7 +38,7 @@ pub struct AgentDoc {
 pub struct SkillDoc {
     /// The skill's name.
     pub name: String,
-    /// Everything that is said of it, for the words. Read up to
+    /// The text for lexical search. Read up to
     /// [`crate::words::QUESTION_BYTES_MAX`].
     pub text: String,
     /// The vector of the text, then one for each example; empty without an encoder.
@@ -52,7 +51,7 @@ impl AgentDoc {
         self.skills.iter().map(|skill| skill.vectors.len()).sum()
     }
 
-    /// Whether an index can number everything in it.
+    /// Checks the limits on skills and vectors.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let agent = || self.agent.to_string();
         let (skills, vectors) = (self.skills.len(), self.vectors());

@@ -2,7 +2,7 @@
 
 use crate::limits::{SKILLS_MAX, VECTORS_MAX};
 
-/// A change that an index cannot take. Nothing is changed then.
+/// A rejected update. The index is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// An agent has more skills than one agent may have.

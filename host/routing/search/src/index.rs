@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 /// Agents' skills, searchable. A clone is another handle on the same snapshot.
 ///
-/// What it answers depends on the agents in it alone, not on the changes that led
-/// there: all counts are exact and every sum has one order.
+/// Results depend only on the contents, not on the update history: counts are exact and sums
+/// have a fixed order.
 #[derive(Clone, Debug, Default)]
 pub struct Index {
     blocks: Arc<[Arc<Block>]>,
@@ -37,7 +37,7 @@ pub struct Stats {
 }
 
 impl Index {
-    /// An index of these agents; of two with one key the last counts.
+    /// Builds an index. For duplicate keys the last agent wins.
     ///
     /// # Errors
     /// When an agent is too large; see [`Error`].
@@ -45,9 +45,8 @@ impl Index {
         Self::default().change(&[], agents)
     }
 
-    /// The index after a change: first agents are taken out, then others are put in,
-    /// each in place of one of the same key. An agent to be taken out that is not in
-    /// it is passed over; of two to be put in with one key the last counts.
+    /// Returns a new index after applying the removals, then the additions. An addition replaces
+    /// the agent with the same key, and the last duplicate wins. Unknown removals are ignored.
     ///
     /// Takes time in proportion to the change: every agent in it costs at most the
     /// rebuilding of two blocks, some milliseconds.
@@ -111,10 +110,9 @@ impl Index {
         runs
     }
 
-    /// The agents that a question resembles: the best `limit` by words and the best
-    /// `limit` by their vectors, each agent once, in the order of their keys; among
-    /// equal scores those whose keys come first. A vector is compared only when
-    /// `query` is given. Others take the place of agents that are not available.
+    /// Returns the union of the top `limit` agents by words and, if `query` is given, the top
+    /// `limit` by vectors, in key order. Ties go to the smaller key. Unavailable agents are
+    /// skipped and do not count towards the limit.
     ///
     /// Reads the first 16 KiB of the text and their first 512 distinct words.
     pub fn search(&self, text: &str, query: Option<&Embedding>, limit: usize) -> Vec<Hit> {
@@ -162,7 +160,7 @@ impl Index {
     }
 }
 
-/// An agent put in, or taken out.
+/// An agent to add or remove.
 type Change = (AgentKey, Option<AgentDoc>);
 type Changes = BTreeMap<AgentKey, Option<AgentDoc>>;
 
@@ -171,7 +169,7 @@ struct Run<'a> {
     blocks: Vec<&'a Arc<Block>>,
     /// In the order of their keys.
     changes: Vec<Change>,
-    /// What they will weigh.
+    /// Total weight after the changes.
     weight: usize,
 }
 
@@ -197,13 +195,12 @@ impl<'a> Run<'a> {
         !self.changes.is_empty() || self.blocks.len() > 1
     }
 
-    /// Whether it would leave a block behind that is too light: many such would
-    /// make questions slow.
+    /// Whether the resulting block would be too small. Many small blocks slow down queries.
     fn is_short(&self) -> bool {
         self.is_changed() && self.weight < block::WEIGHT_MIN
     }
 
-    /// Takes in the one that follows.
+    /// Merges the next run into this one.
     fn join(&mut self, next: Self) {
         self.blocks.extend(next.blocks);
         self.changes.extend(next.changes);
@@ -259,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_shares_what_it_does_not_touch_and_leaves_no_crumbs() {
+    fn an_update_shares_untouched_blocks_and_leaves_no_tiny_ones() {
         let mut index = Index::build((0..400).map(agent).collect()).unwrap();
         // In an order that empties block after block, then a scattered one.
         let order = (100..200).chain((0..400).map(|n| n * 7 % 400));

@@ -31,20 +31,20 @@ impl Span {
     }
 }
 
-/// What BM25 has to know of all texts of an index.
+/// Index-wide statistics for BM25.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Corpus {
     documents: f32,
-    /// What a text's saturation is without its length, and what each word adds.
+    /// The constant term of BM25's length normalization, and its per-word term.
     base: f32,
     slope: f32,
 }
 
 impl Corpus {
-    /// What no word's [`Corpus::weight`] exceeds.
+    /// Upper bound of [`Corpus::weight`].
     pub(crate) const WEIGHT_MAX: f32 = K1 + 1.0;
 
-    /// Of the exact number of texts and words, so that it does not depend on how they came.
+    /// Takes exact counts, so that the result does not depend on the update history.
     pub(crate) fn new(documents: u64, words: u64) -> Self {
         let mean = (words as f64 / (documents as f64).max(1.0)).max(1.0) as f32;
         Self {
@@ -60,7 +60,7 @@ impl Corpus {
         ((self.documents - containing + 0.5) / (containing + 0.5)).ln_1p()
     }
 
-    /// What a word counts that occurs `count` times in a text of `length` words, per rarity.
+    /// Returns BM25's term frequency factor for `count` occurrences in a text of `length` words.
     pub(crate) fn weight(&self, count: u16, length: u16) -> f32 {
         let count = f32::from(count);
         count * (K1 + 1.0) / (count + (self.base + self.slope * f32::from(length)))
@@ -148,8 +148,8 @@ impl Postings {
         documents.binary_search_by(order).is_ok()
     }
 
-    /// The postings by text: what a block is rebuilt from.
-    pub(crate) fn unfolded(&self) -> ForwardIndex<'_> {
+    /// Builds the forward index (words by text), from which a block is rebuilt.
+    pub(crate) fn forward_index(&self) -> ForwardIndex<'_> {
         let mut ends = vec![0u32; self.lengths.len()];
         for document in &self.documents {
             if let Some(end) = ends.get_mut(usize::from(*document)) {
@@ -215,7 +215,7 @@ impl ForwardIndex<'_> {
         self.entries.get(start..end).unwrap_or_default()
     }
 
-    /// Whose texts these are, to begin a [`Renumbered`] for another block.
+    /// Returns an empty mapping from this block's word numbers to a new block's.
     pub(crate) fn renumbered(&self) -> Renumbered {
         Renumbered(vec![None; self.postings.dictionary.len()])
     }
@@ -297,8 +297,8 @@ impl Builder {
     pub(crate) fn finish(mut self) -> Postings {
         self.dictionary.shrink();
         self.lengths.shrink_to_fit();
-        // Entry i + 1 counts word i at first, then says where its next posting goes,
-        // and at last where its postings end, which is where those of i + 1 begin.
+        // A counting sort: entry i + 1 first counts word i, then serves as its write cursor, and
+        // finally holds the end of its postings, which is the start of word i + 1.
         let mut starts = vec![0u32; self.dictionary.len() + 1];
         for entry in &self.entries {
             if let Some(count) = starts.get_mut(entry.word as usize + 1) {
@@ -352,14 +352,14 @@ mod tests {
 
     /// Each text as sorted words with their counts.
     fn read(postings: &Postings) -> Vec<Vec<(String, u16)>> {
-        let unfolded = postings.unfolded();
+        let forward_index = postings.forward_index();
         (0..postings.lengths.len())
             .map(|document| {
                 let named = |entry: &Entry| {
                     let (word, _) = postings.dictionary.word(entry.word).unwrap();
                     (word.to_owned(), entry.count)
                 };
-                let mut words: Vec<_> = unfolded.entries(document).iter().map(named).collect();
+                let mut words: Vec<_> = forward_index.entries(document).iter().map(named).collect();
                 words.sort();
                 words
             })
@@ -370,20 +370,20 @@ mod tests {
     fn a_text_reads_back_as_its_words() {
         let postings = postings(&["b a b", "", "c"]);
         let word = |word: &str, count| (word.to_owned(), count);
-        let wanted = [vec![word("a", 1), word("b", 2)], vec![], vec![word("c", 1)]];
-        assert_eq!(read(&postings), wanted);
+        let expected = [vec![word("a", 1), word("b", 2)], vec![], vec![word("c", 1)]];
+        assert_eq!(read(&postings), expected);
         assert_eq!(postings.length_total(), 4);
     }
 
     #[test]
     fn kept_texts_are_as_they_were() {
         let old = postings(&["one two", "two three two", "four"]);
-        let unfolded = old.unfolded();
-        let mut known = unfolded.renumbered();
+        let forward_index = old.forward_index();
+        let mut known = forward_index.renumbered();
         let mut builder = Builder::default();
-        builder.keep(&unfolded, 1, &mut known);
+        builder.keep(&forward_index, 1, &mut known);
         builder.add("five two");
-        builder.keep(&unfolded, 2, &mut known);
+        builder.keep(&forward_index, 2, &mut known);
         let new = builder.finish();
         assert_eq!(
             read(&new),

@@ -11,20 +11,20 @@ use std::sync::Arc;
 /// reads no more of a text either, and it bounds what a question can cost.
 pub const QUESTION_WORDS_MAX: usize = 512;
 
-/// A question, as far as words go.
+/// The lexical part of a query.
 pub(crate) struct QueryTerms {
     /// In order, each once; so all sums are in one order.
     words: Vec<QueryTerm>,
-    /// Where each word's postings are: for one block after the other, a span a word.
+    /// The postings of each word in each block, grouped by block.
     spans: Vec<Span>,
     corpus: Corpus,
-    /// Of all words together, so also of those that nobody has.
+    /// Sum over all words, including those that occur in no text.
     rarity_total: f32,
     /// Positions of the words that many texts have, the commonest first.
     common: Vec<usize>,
     /// How many of those are left out of the scoring of blocks.
     left_out: usize,
-    /// What the words left out add to a score at most.
+    /// Upper bound on the score that the skipped words can add.
     left_out_most: f32,
 }
 
@@ -33,12 +33,11 @@ struct QueryTerm {
     is_left_out: bool,
 }
 
-/// A word is common that one text in so many has. Leaving out what is rarer saves
-/// less than it costs.
+/// A word is common if it occurs in one of this many texts. Skipping rarer words does not pay.
 const COMMON_SHARE: u64 = 4;
 
-/// The share of the threshold that words left out may make up. Measured: with more of
-/// it, so many texts have to be looked at again that nothing is saved.
+/// Share of the threshold that skipped words may contribute. Measured: with a larger share,
+/// rescoring costs as much as skipping saves.
 const LEFT_OUT_SHARE: f32 = 0.125;
 
 /// Sums of up to 512 numbers differ by less than this share when they are added in
@@ -46,19 +45,19 @@ const LEFT_OUT_SHARE: f32 = 0.125;
 const ROUNDING: f32 = 0.001;
 
 impl QueryTerms {
-    /// Looks a text's words up. `spans` is space that was used before.
+    /// Looks up the words of `text`. `spans` is a reused buffer.
     pub(crate) fn new(
         text: &str,
         blocks: &[Arc<Block>],
         corpus: Corpus,
         mut spans: Vec<Span>,
     ) -> Self {
-        let mut asked = distinct(text);
-        asked.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        let mut term = distinct(text);
+        term.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         spans.clear();
-        let mut containing = vec![0u64; asked.len()];
+        let mut containing = vec![0u64; term.len()];
         for block in blocks {
-            for ((word, hash), containing) in asked.iter().zip(&mut containing) {
+            for ((word, hash), containing) in term.iter().zip(&mut containing) {
                 let span = block.postings.find(word, *hash);
                 *containing += u64::from(span.len());
                 spans.push(span);
@@ -69,7 +68,7 @@ impl QueryTerms {
             let containing = containing.get(*at).copied().unwrap_or(0);
             containing * COMMON_SHARE >= texts as u64 && containing > 0
         };
-        let mut common: Vec<usize> = (0..asked.len()).filter(is_common).collect();
+        let mut common: Vec<usize> = (0..term.len()).filter(is_common).collect();
         common.sort_by_key(|at| containing.get(*at).map(|containing| u64::MAX - containing));
         let words: Vec<QueryTerm> = containing
             .into_iter()
@@ -81,7 +80,7 @@ impl QueryTerms {
         Self {
             spans,
             corpus,
-            rarity_total: words.iter().map(|asked| asked.rarity).sum(),
+            rarity_total: words.iter().map(|term| term.rarity).sum(),
             words,
             common,
             left_out: 0,
@@ -89,33 +88,31 @@ impl QueryTerms {
         }
     }
 
-    /// Leaves common words out of the scoring of further blocks, as many as cannot
-    /// bring a text anywhere near the threshold: it is then other words that decide who
-    /// gets there, and the long postings of the common ones are not read. Thresholds
-    /// have to rise. Source: Turtle and Flood, "Query evaluation: strategies and
+    /// Skips common words in the remaining blocks while their combined score stays far below
+    /// `threshold`, which avoids reading their long postings. The threshold must not decrease
+    /// between calls. Source: Turtle and Flood, "Query evaluation: strategies and
     /// optimizations", 1995 (MaxScore).
     pub(crate) fn leave_out(&mut self, threshold: f32) {
         while let Some(at) = self.common.get(self.left_out) {
-            let Some(asked) = self.words.get_mut(*at) else {
+            let Some(term) = self.words.get_mut(*at) else {
                 return;
             };
-            let most = self.left_out_most + asked.rarity * Corpus::WEIGHT_MAX;
+            let most = self.left_out_most + term.rarity * Corpus::WEIGHT_MAX;
             if most > threshold * LEFT_OUT_SHARE {
                 return;
             }
-            asked.is_left_out = true;
+            term.is_left_out = true;
             self.left_out += 1;
             self.left_out_most = most;
         }
     }
 
-    /// Whether what [`QueryTerms::score`] gives lacks words, so that it tells who may
-    /// be above a threshold, but not by how much.
+    /// Whether [`QueryTerms::score`] skips words, so that its scores only select candidates.
     pub(crate) fn is_partial(&self) -> bool {
         self.left_out > 0
     }
 
-    /// What a score of [`QueryTerms::score`] is above when the full one is above `threshold`.
+    /// Converts a threshold on full scores into one on the partial scores of [`QueryTerms::score`].
     pub(crate) fn partial(&self, threshold: f32) -> f32 {
         if self.is_partial() {
             threshold * (1.0 - ROUNDING) - self.left_out_most * (1.0 + ROUNDING)
@@ -128,19 +125,19 @@ impl QueryTerms {
     /// when none of them has a word.
     pub(crate) fn score(&self, number: usize, block: &Block, scores: &mut Vec<f32>) {
         let both = self.words.iter().zip(self.spans(number));
-        let read = both.filter(|(asked, span)| span.len() > 0 && !asked.is_left_out);
+        let read = both.filter(|(term, span)| span.len() > 0 && !term.is_left_out);
         let mut read = read.peekable();
         scores.clear();
         if read.peek().is_some() {
             scores.resize(block.document_count(), 0.0);
         }
-        for (asked, span) in read {
+        for (term, span) in read {
             let postings = &block.postings;
-            postings.add_scores(*span, asked.rarity, &self.corpus, scores);
+            postings.add_scores(*span, term.rarity, &self.corpus, scores);
         }
     }
 
-    /// Scores some texts of a block by all words, the first of them first.
+    /// Scores a range of a block's texts with all words.
     pub(crate) fn score_within(
         &self,
         number: usize,
@@ -150,18 +147,18 @@ impl QueryTerms {
     ) {
         scores.clear();
         scores.resize(texts.len(), 0.0);
-        for (asked, span) in self.words.iter().zip(self.spans(number)) {
-            let word = (*span, asked.rarity);
+        for (term, span) in self.words.iter().zip(self.spans(number)) {
+            let word = (*span, term.rarity);
             let postings = &block.postings;
             postings.add_scores_within(word, texts.clone(), &self.corpus, scores);
         }
     }
 
-    /// The rarity-weighted share of the words that one text of a block has, 0.0 to 1.0.
+    /// Returns the IDF-weighted share of the query's words that a text contains, 0.0 to 1.0.
     pub(crate) fn coverage(&self, number: usize, block: &Block, text: usize) -> f32 {
         let both = self.words.iter().zip(self.spans(number));
         let shared = both.filter(|(_, span)| block.postings.has(**span, text));
-        let rarity: f32 = shared.map(|(asked, _)| asked.rarity).sum();
+        let rarity: f32 = shared.map(|(term, _)| term.rarity).sum();
         if self.rarity_total > 0.0 {
             (rarity / self.rarity_total).min(1.0)
         } else {
@@ -169,7 +166,7 @@ impl QueryTerms {
         }
     }
 
-    /// The space it used.
+    /// Returns the buffer for reuse.
     pub(crate) fn into_spans(self) -> Vec<Span> {
         self.spans
     }

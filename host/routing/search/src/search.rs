@@ -37,20 +37,20 @@ pub struct Hit {
     pub vector: Option<f32>,
 }
 
-/// Space for scores, kept by each thread from one question to the next.
+/// Per-thread score buffers, reused across queries.
 #[derive(Default)]
-struct Space {
+struct Buffers {
     spans: Vec<Span>,
     lexical: Vec<f32>,
     cosines: Vec<f32>,
 }
 
 thread_local! {
-    // Taken out while in use: who searches in the midst of a search gets space of its own.
-    static SPACE: Cell<Space> = const { Cell::new(Space::new()) };
+    // Taken out while in use, so that a reentrant search gets fresh buffers.
+    static BUFFERS: Cell<Buffers> = const { Cell::new(Buffers::new()) };
 }
 
-impl Space {
+impl Buffers {
     const fn new() -> Self {
         Self {
             spans: Vec::new(),
@@ -60,7 +60,7 @@ impl Space {
     }
 }
 
-/// What is searched.
+/// The blocks to search and their statistics.
 pub(crate) struct SearchInput<'a> {
     pub(crate) blocks: &'a [Arc<Block>],
     pub(crate) corpus: Corpus,
@@ -73,34 +73,34 @@ impl SearchInput<'_> {
         if limit == 0 {
             return Vec::new();
         }
-        let mut space = SPACE.take();
-        let spans = std::mem::take(&mut space.spans);
+        let mut buffers = BUFFERS.take();
+        let spans = std::mem::take(&mut buffers.spans);
         let mut question = QueryTerms::new(text, self.blocks, self.corpus, spans);
         let tokens = query.map_or(&[][..], Embedding::tokens);
         let query = query.map(Query::new);
         let mut found = TopHits::new(limit);
         for (number, block) in self.blocks.iter().enumerate() {
             question.leave_out(found.by_words.threshold());
-            question.score(number, block, &mut space.lexical);
+            question.score(number, block, &mut buffers.lexical);
             match &query {
                 Some(query) => {
                     let threshold = found.by_meaning.threshold();
-                    block.cosines_above(threshold, query, &mut space.cosines);
+                    block.cosines_above(threshold, query, &mut buffers.cosines);
                 }
-                None => space.cosines.clear(),
+                None => buffers.cosines.clear(),
             }
             found.take(&Scores {
                 number,
                 block,
                 question: &question,
-                lexical: &space.lexical,
-                cosines: &space.cosines,
+                lexical: &buffers.lexical,
+                cosines: &buffers.cosines,
             });
         }
         let hit = |candidate: &Candidate| self.hit(candidate, &question, query.as_ref(), tokens);
         let hits = found.best().iter().filter_map(hit).collect();
-        space.spans = question.into_spans();
-        SPACE.set(space);
+        buffers.spans = question.into_spans();
+        BUFFERS.set(buffers);
         hits
     }
 
@@ -141,9 +141,9 @@ fn reranked(cosine: f32, row: &Quantized, tokens: &[Quantized]) -> f32 {
     (cosine + TOKEN_WEIGHT_MAX * length * (best - cosine) + RERANKED_OFFSET).min(1.0)
 }
 
-/// The best of what was seen so far.
+/// The top agents so far.
 struct TopHits {
-    /// All that were ever among the best, in the order of the agents' keys.
+    /// Every agent that was ever in the top k, in key order.
     candidates: Vec<Candidate>,
     by_words: TopK,
     by_meaning: TopK,
@@ -151,7 +151,7 @@ struct TopHits {
     full: Vec<f32>,
 }
 
-/// What a question scores in one block.
+/// A query's scores in one block.
 struct Scores<'a> {
     /// The block's number.
     number: usize,
@@ -163,15 +163,15 @@ struct Scores<'a> {
     cosines: &'a [f32],
 }
 
-/// One agent's best, each as a number within its block and the score.
+/// An agent's best matches, each as an index within its block and a score.
 #[derive(Clone, Copy, Debug)]
 struct Candidate {
     block: usize,
     agent: usize,
     /// A text, and BM25.
     by_words: Option<(usize, f32)>,
-    /// A row, and its cosine; none where the agent is kept for its words alone: few of
-    /// these stay, and only then it matters.
+    /// A row and its cosine. `None` for a lexical-only match, whose cosine is computed only if
+    /// it stays in the top k.
     by_meaning: Option<(usize, f32)>,
 }
 
@@ -185,9 +185,8 @@ impl TopHits {
         }
     }
 
-    /// Looks through a block's scores. Either kind may be absent. Only agents with
-    /// a score that is among the best are looked at; the others are passed over a
-    /// stride of scores at a time.
+    /// Scans a block's lexical and vector scores, either of which may be absent. Skips a
+    /// stride at a time while no score can enter the top k.
     fn take(&mut self, scores: &Scores<'_>) {
         let block = scores.block;
         let by_words = |from: usize, best: &TopK| {
@@ -239,7 +238,7 @@ impl TopHits {
         if by_meaning.is_none() && !is_by_words {
             return;
         }
-        // Last, as it is not at hand like the scores.
+        // Checked last, because it costs a memory access.
         let known = block.agents().get(agent);
         if !known.is_some_and(|known| known.availability.is_available()) {
             return;
@@ -259,7 +258,7 @@ impl TopHits {
         });
     }
 
-    /// Those that stayed among the best, in the order of their keys.
+    /// Returns the final top candidates in key order.
     fn best(&self) -> Vec<Candidate> {
         let both = self.by_words.numbers().chain(self.by_meaning.numbers());
         let mut numbers: Vec<usize> = both.collect();
@@ -270,7 +269,7 @@ impl TopHits {
     }
 }
 
-/// The lesser of what there is.
+/// Returns the smaller value, ignoring `None`.
 fn least(one: Option<usize>, other: Option<usize>) -> Option<usize> {
     match (one, other) {
         (Some(one), Some(other)) => Some(one.min(other)),

@@ -3,11 +3,11 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-/// The best `limit` of all scores offered; among equals those that came first.
+/// Keeps the `limit` highest scores. Earlier ones win ties.
 #[derive(Debug)]
 pub(crate) struct TopK {
     limit: usize,
-    /// What a score has to be above, however few there are yet.
+    /// Exclusive minimum score, even while there are fewer than `limit`.
     floor: f32,
     /// The worst on top.
     kept: BinaryHeap<Scored>,
@@ -29,7 +29,7 @@ impl TopK {
         }
     }
 
-    /// What a score has to be above to get in.
+    /// Returns the score that a new entry must exceed.
     pub(crate) fn threshold(&self) -> f32 {
         match self.kept.peek() {
             Some(worst) if self.kept.len() >= self.limit => worst.score,
@@ -37,8 +37,7 @@ impl TopK {
         }
     }
 
-    /// Takes a score in when it is above the threshold. Numbers have to rise from
-    /// one offer to the next.
+    /// Inserts a score if it exceeds the threshold. `number` must increase with each call.
     pub(crate) fn offer(&mut self, score: f32, number: usize) {
         if score > self.threshold() {
             if self.kept.len() >= self.limit {
@@ -96,7 +95,7 @@ pub(crate) fn first_above(values: &[f32], from: usize, threshold: f32) -> Option
     None
 }
 
-/// The greatest value above `floor`, and where it is first.
+/// Returns the first position and the value of the maximum above `floor`.
 pub(crate) fn greatest(values: &[f32], floor: f32) -> Option<(usize, f32)> {
     let mut best = None;
     let mut most = floor;
@@ -127,11 +126,11 @@ mod tests {
             }
             let mut kept: Vec<usize> = best.numbers().collect();
             kept.sort_unstable();
-            let mut wanted: Vec<usize> = (0..scores.len()).filter(|n| scores[*n] > 0.0).collect();
-            wanted.sort_by(|a, b| scores[*b].total_cmp(&scores[*a]));
-            wanted.truncate(limit);
-            wanted.sort_unstable();
-            prop_assert_eq!(kept, wanted);
+            let mut expected: Vec<usize> = (0..scores.len()).filter(|n| scores[*n] > 0.0).collect();
+            expected.sort_by(|a, b| scores[*b].total_cmp(&scores[*a]));
+            expected.truncate(limit);
+            expected.sort_unstable();
+            prop_assert_eq!(kept, expected);
         }
 
         #[test]
@@ -140,8 +139,8 @@ mod tests {
             from in 0usize..220,
         ) {
             let values: Vec<f32> = values.into_iter().map(f32::from).collect();
-            let wanted = (from..values.len()).find(|at| values[*at] > 2.0);
-            prop_assert_eq!(first_above(&values, from, 2.0), wanted);
+            let expected = (from..values.len()).find(|at| values[*at] > 2.0);
+            prop_assert_eq!(first_above(&values, from, 2.0), expected);
         }
     }
 

@@ -11,7 +11,7 @@ mod reference;
 #[path = "../tests/reference/texts.rs"]
 mod texts;
 
-/// Who goes and who comes, by number.
+/// The agents to remove and to add, by number.
 type Step = (Vec<u8>, Vec<(u8, u64)>);
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -57,7 +57,7 @@ fn bits(hits: &[Hit]) -> Vec<Exactly<'_>> {
 
 proptest! {
     #[test]
-    fn a_history_leaves_no_trace_in_the_answers(
+    fn results_do_not_depend_on_update_history(
         steps in steps(),
         question in any::<u64>(),
         encoded in any::<bool>(),
@@ -70,17 +70,17 @@ proptest! {
         let query = encoded.then(|| &VECTORS[numbers.below(VECTORS.len())]);
         let hits = index.search(&text, query, limit);
         let from_fresh = fresh.search(&text, query, limit);
-        let wanted = reference::search(&agents, &text, query, limit);
+        let expected = reference::search(&agents, &text, query, limit);
         prop_assert_eq!(bits(&hits), bits(&from_fresh));
-        prop_assert_eq!(bits(&hits), bits(&wanted));
+        prop_assert_eq!(bits(&hits), bits(&expected));
     }
 
     #[test]
-    fn an_index_holds_exactly_who_came_and_did_not_go(steps in steps()) {
+    fn an_index_holds_the_agents_added_and_not_removed(steps in steps()) {
         let (index, agents) = after(steps);
         let held: Vec<&str> = index.agents().map(|key| &**key).collect();
-        let wanted: Vec<&str> = agents.keys().map(String::as_str).collect();
-        prop_assert_eq!(held, wanted);
+        let expected: Vec<&str> = agents.keys().map(String::as_str).collect();
+        prop_assert_eq!(held, expected);
         for number in 0..=u8::MAX {
             let name = name(number);
             prop_assert_eq!(index.contains(&name), agents.contains_key(&name));

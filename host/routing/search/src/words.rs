@@ -5,22 +5,22 @@ use std::borrow::Cow;
 /// Longest text that is read, in bytes; what is beyond is not looked at.
 pub const QUESTION_BYTES_MAX: usize = 16 * 1024;
 
-/// What English hangs on a word with an apostrophe. Few cards have these, so as words they
-/// would count as rare and telling.
+/// English suffixes after an apostrophe. They are rare in cards, so BM25 would overrate them.
 const CLITICS: [&str; 7] = ["s", "t", "d", "m", "re", "ve", "ll"];
 const APOSTROPHES: [char; 2] = ['\'', '’'];
 
-/// The words of a text, each as [`word_form`] has it: runs of letters and digits, but for
-/// the `s` of "Ann's" and its like.
+/// Splits a text into runs of letters and digits, each in its [`word_form`]. Drops clitics
+/// such as the `s` of "Ann's".
 pub fn words(text: &str) -> impl Iterator<Item = Cow<'_, str>> {
-    let is_between = |c: char| !c.is_alphanumeric();
-    let mut hangs_on = false;
+    let is_separator = |c: char| !c.is_alphanumeric();
+    let mut after_apostrophe = false;
     clip(text)
-        .split_inclusive(is_between)
+        .split_inclusive(is_separator)
         .filter_map(move |piece| {
-            let word = piece.strip_suffix(is_between).unwrap_or(piece);
-            let is_clitic = hangs_on && CLITICS.iter().any(|one| one.eq_ignore_ascii_case(word));
-            hangs_on = !word.is_empty() && piece.ends_with(APOSTROPHES);
+            let word = piece.strip_suffix(is_separator).unwrap_or(piece);
+            let is_clitic =
+                after_apostrophe && CLITICS.iter().any(|one| one.eq_ignore_ascii_case(word));
+            after_apostrophe = !word.is_empty() && piece.ends_with(APOSTROPHES);
             (!word.is_empty() && !is_clitic).then(|| word_form(word))
         })
 }
@@ -37,11 +37,10 @@ pub fn word_form(word: &str) -> Cow<'_, str> {
     Cow::Owned(lower)
 }
 
-/// Without the `s` of a plural; `ss`, `us` and `is` are none, nor is a word of three
-/// letters. Cards say "invoices" where people ask for an invoice: by words alone the
-/// right one of 110 agents was first for 61.6 % of 898 questions instead of 58.4 % (47
-/// gained, 18 lost); cutting `ies` to `y` as well gained nothing more. After Harman,
-/// "How effective is suffixing?", 1991.
+/// Strips a plural `s`, except from words of up to three letters and from `ss`, `us` and `is`.
+/// This raised lexical top-1 accuracy from 58.4 % to 61.6 % (110 agents, 898 queries; 47
+/// gained, 18 lost); also stemming `ies` gained nothing. Source: Harman, "How effective is
+/// suffixing?", 1991.
 fn singular(word: &str) -> &str {
     match word.strip_suffix('s') {
         Some(stem) if stem.chars().nth(2).is_some() && !stem.ends_with(['s', 'u', 'i']) => stem,
@@ -66,8 +65,8 @@ pub fn normalise(text: &str) -> String {
         }
     }
     out.make_ascii_lowercase();
-    let is_between = |c: char| !c.is_alphanumeric();
-    let words = out.trim_end_matches(is_between);
+    let is_separator = |c: char| !c.is_alphanumeric();
+    let words = out.trim_end_matches(is_separator);
     if words.is_empty() {
         return String::new();
     }
@@ -75,21 +74,21 @@ pub fn normalise(text: &str) -> String {
     let signs = after.len() - after.trim_start_matches(SIGNS).len();
     let end = words.len() + signs;
     out.truncate(end);
-    let before = out.len() - out.trim_start_matches(is_between).len();
+    let before = out.len() - out.trim_start_matches(is_separator).len();
     let before = out.get(..before).unwrap_or_default();
     let cut = before.trim_end_matches(SIGNS).len();
     out.drain(..cut);
     out
 }
 
-/// A question as encoders are to read it: [`clip`]ped, with at most one mark at either end, and
-/// with spaces for the controls that are white space. What [`normalise`] makes no difference of
-/// then hardly makes one to them.
+/// Prepares a query for the encoders: [`clip`]s it, keeps at most one punctuation mark at each
+/// end, and replaces whitespace controls with spaces. Queries that [`normalise`] treats as
+/// equal then get similar vectors.
 pub fn tidy(text: &str) -> String {
     let text = clip(text.trim());
-    let is_between = |c: char| !c.is_alphanumeric();
-    let words = text.trim_matches(is_between);
-    let (before, rest) = text.split_at(text.len() - text.trim_start_matches(is_between).len());
+    let is_separator = |c: char| !c.is_alphanumeric();
+    let words = text.trim_matches(is_separator);
+    let (before, rest) = text.split_at(text.len() - text.trim_start_matches(is_separator).len());
     let after = rest.get(words.len()..).unwrap_or_default();
     let mut before = before.trim_end_matches(SIGNS).chars();
     let mut after = after.trim_start_matches(SIGNS).chars();
@@ -116,7 +115,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_same_question_in_another_dress_is_the_same() {
+    fn normalising_ignores_case_spacing_and_outer_punctuation() {
         for text in [
             "Who can translate?",
             "  who   can TRANSLATE ",
@@ -150,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_apostrophe_hangs_on_a_word_is_none() {
+    fn clitics_are_not_words() {
         let found: Vec<_> = words("Ann's pay, WE’LL size 's' O'Neil").collect();
         assert_eq!(found, ["ann", "pay", "we", "size", "s", "o", "neil"]);
     }
@@ -179,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn one_thing_and_many_of_it_are_the_same_word() {
+    fn singular_and_plural_are_the_same_word() {
         for (many, one) in [
             ("invoices", "invoice"),
             ("PODS", "pod"),

@@ -75,14 +75,14 @@ fn words_of_any_script_are_found() {
     let agents = texts.iter().enumerate();
     let agents = agents.map(|(n, text)| agent(&format!("{n}"), vec![skill("s", text)]));
     let index = Index::build(agents.collect()).unwrap();
-    for (text, wanted) in [
+    for (text, expected) in [
         ("مرحبا 🙂", "0"),
         ("\u{202b}بالعالم\u{202c}", "0"),
         ("KÖLN", "1"),
         ("日本", "2"),
         ("b", "3"),
     ] {
-        assert_eq!(names(&index, text, 5), [wanted], "{text:?}");
+        assert_eq!(names(&index, text, 5), [expected], "{text:?}");
     }
 }
 
@@ -139,7 +139,7 @@ fn a_hit_names_the_skill_that_fits_best_by_meaning_else_by_words() {
 }
 
 #[test]
-fn who_is_not_available_does_not_take_a_place() {
+fn unavailable_agents_do_not_count_towards_the_limit() {
     let agents = (0..50).map(|n| AgentDoc {
         availability: Arc::new(n > 40),
         ..agent(&format!("a{n:02}"), vec![skill("s", "report")])

@@ -55,7 +55,7 @@ fn same_answers(index: &Index, agents: &Agents, numbers: &mut Numbers) {
         let query = (limit != 10).then_some(query);
         let hits = index.search(&text, query, limit);
         assert_eq!(hits, fresh.search(&text, query, limit), "seed {SEED}");
-        let wanted = reference::search(agents, &text, query, limit);
-        assert_eq!(hits, wanted, "seed {SEED}");
+        let expected = reference::search(agents, &text, query, limit);
+        assert_eq!(hits, expected, "seed {SEED}");
     }
 }

@@ -12,11 +12,10 @@ const SIZES: [(usize, usize); 6] = [(3, 3), (5, 5), (10, 3), (20, 10), (50, 5), 
 /// Draws of each size.
 const DRAWS: [usize; 4] = [1, 2, 3, 4];
 
-/// Of lines that belong to routes left out, one in so many is asked.
+/// One in this many lines of omitted routes is scored.
 const OTHERS: usize = 7;
 
-/// Prints what small models made of lines that they had not seen, one line of JSON each;
-/// `table/few.py` fits the constants to them.
+/// Prints small models' scores on unseen lines as JSON Lines, for `table/few.py` to fit.
 pub fn print(train: &[Labelled], data: &[Labelled], encoder: Option<&dyn Sentences>) -> Result<()> {
     let all = lesson(train);
     for (routes, lines) in SIZES {
@@ -39,7 +38,7 @@ pub fn print(train: &[Labelled], data: &[Labelled], encoder: Option<&dyn Sentenc
     Ok(())
 }
 
-/// `asked`: text, its route, and whether it is one that nobody takes.
+/// `asked` holds each text, its route, and whether it is out of scope.
 fn print_judged(
     model: &Model,
     asked: &[(&str, Option<u32>, bool)],
@@ -81,7 +80,7 @@ fn print_judged(
     Ok(())
 }
 
-/// So many routes, with the first so many lines of each, drawn in a fixed way.
+/// Samples `routes` routes deterministically, with the first `lines` lines of each.
 fn part(all: &TrainingSet, routes: usize, lines: usize, draw: usize) -> TrainingSet {
     let mut order: Vec<usize> = (0..all.routes.len()).collect();
     order.sort_by_key(|at| (at * 7_919 + draw * 104_729) * draw % 10_007);

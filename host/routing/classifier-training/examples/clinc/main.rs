@@ -1,9 +1,9 @@
-//! Trains on labelled lines and says how good the model is on others: a check while
-//! developing, with a plain judge in place of the router component.
+//! Trains on labelled lines and evaluates on others. A development tool that uses a reference
+//! scorer in place of the router component.
 //!
 //! `clinc --train FILE --data FILE [--calibrate FILE] [--model FILE] [--few] [--change] [--split]`: files of lines
 //! `{"query": text, "route": label or null}`; a null is for nobody. `--model` is a packed
-//! sentence encoder. `--few` prints what the constants for small lessons are fitted to.
+//! sentence encoder. `--few` prints what the constants for small training sets are fitted to.
 //! `--change` takes a route away and adds it again. `--split` makes seven routes of each.
 
 mod few;
@@ -54,7 +54,7 @@ fn main() -> Result<()> {
     let train = read(file("--train")?)?;
     let data = read(file("--data")?)?;
     let encoder = match paths.get("--model") {
-        Some(path) => Some(Remembering::open(Path::new(path))?),
+        Some(path) => Some(CachingEncoder::open(Path::new(path))?),
         None => None,
     };
     let encoder = encoder.as_ref().map(|encoder| encoder as &dyn Sentences);
@@ -65,15 +65,15 @@ fn main() -> Result<()> {
     if flags.iter().any(|flag| flag == "--split") {
         split(&mut lesson);
     }
-    let began = Instant::now();
+    let started = Instant::now();
     let mut model = Model::train(
         lesson.clone(),
         Table::shipped()?,
         encoder,
         &BruteForce,
-        &Told(began),
+        &PrintProgress(started),
     )?;
-    eprintln!("trained in {:.1?}", began.elapsed());
+    eprintln!("trained in {:.1?}", started.elapsed());
     if let Some(path) = paths.get("--calibrate") {
         model = model.calibrate(&labelled(&read(path)?, &lesson), encoder, &BruteForce)?;
     }
@@ -87,18 +87,18 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Judges nothing, so that the time is that of learning.
-struct Silent;
+/// A no-op scorer, so that timings cover only training.
+struct NoopJudge;
 
-impl Judge for Silent {
+impl Judge for NoopJudge {
     fn judge(&self, _: &Tables, questions: &[Vectors]) -> Result<Vec<Option<Judged>>, String> {
         Ok(vec![None; questions.len()])
     }
 }
 
-struct Told(Instant);
+struct PrintProgress(Instant);
 
-impl Progress for Told {
+impl Progress for PrintProgress {
     fn at(&self, done: usize, of: usize) {
         eprintln!("{done}/{of} after {:.1?}", self.0.elapsed());
     }
@@ -137,7 +137,7 @@ pub fn lesson(train: &[Labelled]) -> TrainingSet {
     }
 }
 
-/// As many routes as a large mesh has: a route's lines dealt to seven.
+/// Simulates a large mesh by splitting each route's lines over seven routes.
 fn split(lesson: &mut TrainingSet) {
     const PARTS: u32 = 7;
     let parts = |route: &Route| {
@@ -174,13 +174,13 @@ fn measure(
     let lines = labelled(data, lesson);
     let tiers = [None, encoder];
     for encoder in tiers.iter().take(1 + usize::from(encoder.is_some())) {
-        let began = Instant::now();
+        let started = Instant::now();
         let sentence = |text: &str| encoder.and_then(|encoder| encoder.encode(text));
         let questions: Vec<Vectors> = lines
             .iter()
             .map(|(text, _)| model.vectors(text, sentence(text)))
             .collect();
-        let each = began.elapsed() / lines.len().max(1) as u32;
+        let each = started.elapsed() / lines.len().max(1) as u32;
         let answers = BruteForce.judge(model.tables(), &questions);
         let answers = answers.map_err(anyhow::Error::msg)?;
         let outcomes: Vec<Outcome> = answers
@@ -229,7 +229,7 @@ fn a_fifth_out_of_scope(outcomes: Vec<Outcome>) -> Vec<Outcome> {
     own.into_iter().chain(repeated).collect()
 }
 
-/// Takes some routes away and adds each again, telling what that costs and does.
+/// Removes and re-adds some routes, and prints the time and accuracy of each update.
 fn change(
     model: &Model,
     lesson: &TrainingSet,
@@ -251,12 +251,12 @@ fn change(
         for line in &mut fewer.lines {
             line.route -= u32::from(line.route > gone);
         }
-        let began = Instant::now();
+        let started = Instant::now();
         let fewer = Model::train(fewer, Table::shipped()?, encoder, &BruteForce, &())?;
-        let trained = began.elapsed();
-        let began = Instant::now();
-        fewer.change(lesson.clone(), encoder, &Silent)?;
-        let changed = began.elapsed();
+        let trained = started.elapsed();
+        let started = Instant::now();
+        fewer.change(lesson.clone(), encoder, &NoopJudge)?;
+        let changed = started.elapsed();
         println!("route {gone}: {trained:.2?} without it, {changed:.2?} to add it, unjudged");
         let again = fewer.change(lesson.clone(), encoder, &BruteForce)?;
         measure(&again, lesson, data, encoder)?;
@@ -275,33 +275,33 @@ fn change(
         measure(&again, lesson, &own, encoder)?;
         print!("  those of the model in full: ");
         measure(model, lesson, &own, encoder)?;
-        let began = Instant::now();
+        let started = Instant::now();
         let removed = again.change(without, encoder, &BruteForce)?;
         println!(
             "  its lines taken away in {:.2?}, fit {:?}",
-            began.elapsed(),
+            started.elapsed(),
             removed.report().fit
         );
     }
     Ok(())
 }
 
-/// An encoder that remembers: lines come several times.
-struct Remembering {
+/// A caching encoder, since lines repeat.
+struct CachingEncoder {
     encoder: Encoder,
     known: Mutex<HashMap<String, Vec<f32>>>,
 }
 
-impl Remembering {
-    fn open(path: &Path) -> Result<Remembering> {
-        Ok(Remembering {
+impl CachingEncoder {
+    fn open(path: &Path) -> Result<CachingEncoder> {
+        Ok(CachingEncoder {
             encoder: Encoder::open(path)?,
             known: Mutex::default(),
         })
     }
 }
 
-impl Sentences for Remembering {
+impl Sentences for CachingEncoder {
     fn name(&self) -> &str {
         kgents_encoder::NAME
     }

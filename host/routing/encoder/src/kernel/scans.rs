@@ -37,14 +37,13 @@ pub(super) fn scan_avx2(scan: Scan<'_>) {
     }
 }
 
-/// Rows that are asked for at once where only some are scanned: they come from memory together,
-/// not one after the other.
-const ASKED_ROWS: usize = 64;
+/// Rows to prefetch together in a sparse scan, so that their loads overlap.
+const PREFETCH_ROWS: usize = 64;
 
 #[target_feature(enable = "avx2")]
 pub(super) fn scan_above_avx2(threshold: f32, scan: Scan<'_>) {
-    let rows = scan.rows.chunks(ASKED_ROWS);
-    for (rows, out) in rows.zip(scan.out.chunks_mut(ASKED_ROWS)) {
+    let rows = scan.rows.chunks(PREFETCH_ROWS);
+    for (rows, out) in rows.zip(scan.out.chunks_mut(PREFETCH_ROWS)) {
         for (row, _) in rows.iter().zip(&*out).filter(|(_, out)| **out > threshold) {
             let values = row.values.as_ptr();
             for line in 0..DIMENSIONS / 64 + 1 {
@@ -83,8 +82,8 @@ fn scan_tile_avx2<const ROWS: usize>(
     }
 }
 
-/// How far ahead sketches are asked for, in bytes: the processor itself stops at the end of each
-/// page, which made the scan wait a third longer.
+/// Prefetch distance for sketches, in bytes. The hardware prefetcher stops at page boundaries,
+/// which made the scan a third slower.
 const AHEAD: usize = 2048;
 
 #[target_feature(enable = "avx2")]

@@ -24,7 +24,7 @@ pub const WORDS: [&str; 16] = [
     "zebra",
 ];
 
-/// Numbers that follow from a seed, for the same agents every time.
+/// A seeded pseudo-random generator.
 pub struct Numbers(pub u64);
 
 impl Numbers {
