@@ -7,17 +7,17 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use crate::fault::Fault;
 use crate::object::{Object, Raw};
 
-/// The member of params and results in which protocol and applications leave remarks.
+/// The metadata field of params and results.
 pub const META: &str = "_meta";
 /// In `_meta`: the revision of a request.
 pub const PROTOCOL_VERSION: &str = "io.modelcontextprotocol/protocolVersion";
-/// In `_meta`: who asks.
+/// In `_meta`: the client's name and version.
 pub const CLIENT_INFO: &str = "io.modelcontextprotocol/clientInfo";
-/// In `_meta`: what whoever asks can do.
+/// In `_meta`: the client's capabilities.
 pub const CLIENT_CAPABILITIES: &str = "io.modelcontextprotocol/clientCapabilities";
-/// In `_meta`: from which level on the client wants to read the log.
+/// In `_meta`: the minimum log level that the client wants.
 pub const LOG_LEVEL: &str = "io.modelcontextprotocol/logLevel";
-/// In `_meta`: who answers.
+/// In `_meta`: the server's name and version.
 pub const SERVER_INFO: &str = "io.modelcontextprotocol/serverInfo";
 /// In `_meta`: which `subscriptions/listen` a notification belongs to.
 pub const SUBSCRIPTION_ID: &str = "io.modelcontextprotocol/subscriptionId";
@@ -25,7 +25,7 @@ pub const SUBSCRIPTION_ID: &str = "io.modelcontextprotocol/subscriptionId";
 pub const TASKS: &str = "io.modelcontextprotocol/tasks";
 /// In a result: what kind it is.
 pub const RESULT_TYPE: &str = "resultType";
-/// A result that wants the client's answers before it goes on.
+/// The result type of a request that needs client input to continue.
 pub const INPUT_REQUIRED: &str = "input_required";
 
 /// Levels of the log, the least urgent first.
@@ -40,14 +40,11 @@ const LEVELS: [&str; 8] = [
     "emergency",
 ];
 
-/// Checks a level of the log that a client wants.
-///
-/// # Errors
-/// `InvalidParams` where there is no such level.
-pub fn level(wanted: &serde_json::value::RawValue) -> Result<Raw, Fault> {
-    let text: Option<String> = serde_json::from_str(wanted.get()).ok();
+/// Validates a log level; an unknown one is `InvalidParams`.
+pub fn level(requested: &serde_json::value::RawValue) -> Result<Raw, Fault> {
+    let text: Option<String> = serde_json::from_str(requested.get()).ok();
     if text.is_some_and(|text| LEVELS.contains(&text.as_str())) {
-        Ok(wanted.to_owned())
+        Ok(requested.to_owned())
     } else {
         let levels = LEVELS.join(", ");
         Err(Fault::params(format!(
@@ -61,36 +58,36 @@ pub fn level(wanted: &serde_json::value::RawValue) -> Result<Raw, Fault> {
 pub struct Ask {
     /// The method, such as `tools/call`.
     pub method: String,
-    /// Its parameters, `_meta` among them without what stands in `client`.
+    /// The parameters, without the `_meta` fields that were moved to `client`.
     pub params: Object,
-    /// Who asks.
+    /// The client that sent the request.
     pub client: Client,
     /// Headers `Mcp-Param-*` that mirror arguments, as they came; names in lower case.
     pub mirrored: Vec<(String, String)>,
 }
 
-/// What a client tells of itself.
+/// A client's identity and capabilities.
 #[derive(Clone, Debug, Default)]
 pub struct Client {
-    /// What it can do: `elicitation`, `sampling`, `roots`, `extensions`.
+    /// Its capabilities: `elicitation`, `sampling`, `roots`, `extensions`.
     pub capabilities: Object,
-    /// Name and version, if it tells.
+    /// Name and version, if sent.
     pub info: Option<Raw>,
-    /// From which level on it wants the log; not at all where there is none.
+    /// The minimum log level to send to the client.
     pub log_level: Option<Raw>,
-    /// Tells it from others, for servers that keep something for each. Whose client it is
-    /// stands before the last `/`; nothing does where nobody can tell.
+    /// Identifies the client to stateful servers. The part before the last `/` is the caller,
+    /// and is empty for an anonymous one.
     pub session: String,
-    /// Whether it speaks an earlier revision, so that it can be asked at any moment.
+    /// Whether the client uses a legacy revision, so it accepts requests at any time.
     pub is_legacy: bool,
-    /// Whether it has no stream of its own on which the server could ask it: then its calls
-    /// bring that along.
+    /// Whether the client has no standalone stream, so server requests must travel in the
+    /// responses to its calls.
     pub hears_in_calls: bool,
 }
 
 impl Client {
-    /// The mesh itself where it stands for its callers, most of whom can be asked to fill in a
-    /// form. Few can sample or have roots, and a server may have another way without those.
+    /// The mesh acting for its callers. It declares only elicitation: few callers support
+    /// sampling or roots, and a server may have a fallback without them.
     #[must_use]
     pub fn askable() -> Self {
         let mut askable = Self::default();
@@ -98,55 +95,53 @@ impl Client {
         askable
     }
 
-    /// Whether it wants a line of the log that has this level. One of an earlier revision that has
-    /// named none wants what the server chooses.
+    /// Whether to forward a log message of this level. A legacy client that set no level gets all.
     pub(crate) fn wants_log(&self, level: Option<&str>) -> bool {
-        let Some(wanted) = &self.log_level else {
+        let Some(requested) = &self.log_level else {
             return self.is_legacy;
         };
         let urgency = |name: &str| LEVELS.iter().position(|level| *level == name);
-        let wanted: Option<String> = serde_json::from_str(wanted.get()).ok();
-        level.and_then(urgency) >= wanted.as_deref().and_then(urgency)
+        let requested: Option<String> = serde_json::from_str(requested.get()).ok();
+        level.and_then(urgency) >= requested.as_deref().and_then(urgency)
     }
 }
 
-/// A piece of an answer.
+/// One event of a response.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// That the answer comes as a stream, whatever is in it: the first, if at all.
+    /// Marks the response as a stream. Optional, and always first.
     Opened,
-    /// Something about it while it is worked on, or what was subscribed to.
+    /// A notification about the request or a subscription.
     Notification {
         /// Such as `notifications/progress`.
         method: String,
-        /// About what.
+        /// The notification's parameters.
         params: Object,
     },
-    /// The end.
+    /// The final result or error.
     End(Result<Object, Fault>),
 }
 
 /// An answer: notifications, then its end. Dropping it cancels the request.
 pub type Events = BoxStream<'static, Event>;
 
-/// What answers.
+/// An MCP request handler.
 pub trait Service: Send + Sync {
     /// Answers one request.
     fn answer(&self, ask: Ask) -> Events;
 
-    /// Ends what is kept for the client whose requests had this [`Client::session`]: it is gone,
-    /// and nothing of it is under way any more.
+    /// Frees the state of a [`Client::session`] that has ended and has no requests in flight.
     fn release(&self, _session: &str) {}
 }
 
 impl Ask {
-    /// The remarks that came with it.
+    /// Returns the request's `_meta`.
     #[must_use]
     pub fn meta(&self) -> Object {
         self.params.object(META)
     }
 
-    /// The name of what it is about: a tool, a prompt, a resource's URI or a task.
+    /// Returns the target: a tool name, prompt name, resource URI or task id.
     #[must_use]
     pub fn name(&self) -> Option<String> {
         self.params.text(name_member(&self.method)?)
@@ -164,16 +159,16 @@ pub fn name_member(method: &str) -> Option<&'static str> {
     }
 }
 
-/// An answer at once.
+/// Builds a response from a ready result.
 #[must_use]
 pub fn once(outcome: Result<Object, Fault>) -> Events {
     stream::iter([Event::End(outcome)]).boxed()
 }
 
-/// An answer that has to be worked out, without notifications.
-pub fn later<F>(working: F) -> Events
+/// Builds a response without notifications from a future.
+pub fn later<F>(future: F) -> Events
 where
     F: Future<Output = Result<Object, Fault>> + Send + 'static,
 {
-    stream::once(async move { Event::End(working.await) }).boxed()
+    stream::once(async move { Event::End(future.await) }).boxed()
 }

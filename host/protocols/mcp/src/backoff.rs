@@ -5,21 +5,19 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// The first wait,
+/// The initial delay.
 const WAIT: Duration = Duration::from_secs(1);
-/// and the longest, since each time leaves its line in the trail. A stream that lasted longer has
-/// the next wait begin anew.
+/// The maximum delay; each attempt writes an audit event. A stream that lasts longer resets it.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The waits of one listener.
+/// The exponential backoff of one subscriber.
 pub(crate) struct Backoff {
-    /// When it listened last.
+    /// When the last subscription started.
     since: Instant,
     wait: Duration,
 }
 
 impl Backoff {
-    /// Of a listener that begins now.
     pub fn new() -> Self {
         Self {
             since: Instant::now(),
@@ -27,7 +25,7 @@ impl Backoff {
         }
     }
 
-    /// Waits until it may listen again.
+    /// Sleeps until the next attempt is due.
     pub async fn wait(&mut self) {
         if self.since.elapsed() > WAIT_MAX {
             self.wait = WAIT;

@@ -16,19 +16,19 @@ use crate::item;
 use crate::object::{Object, Raw};
 use crate::version;
 
-/// Items of one list, at most; and pages, where a server gives no end.
+/// Limits on one list's items and pages, in case pagination never ends.
 const ITEMS_MAX: usize = 4096;
 const PAGES_MAX: usize = 256;
-/// So many items are named that were left out.
+/// The maximum number of rejected items to report.
 const LEFT_OUT_MAX: usize = 16;
-/// Of one list all together: it is kept for as long as its server is known.
+/// The size limit of one list, which stays in memory while its server is registered.
 const LIST_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// All that a server offers, each item as it came.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Offer {
-    /// What it says of itself.
+    /// The result of `server/discover`.
     pub about: Object,
     /// Its tools.
     pub tools: Vec<Object>,
@@ -36,18 +36,15 @@ pub struct Offer {
     pub prompts: Vec<Object>,
     /// Its resources.
     pub resources: Vec<Object>,
-    /// Its patterns of resources.
+    /// Its resource templates.
     pub resource_templates: Vec<Object>,
-    /// What these lists had that cannot be used, and why; the first of it.
+    /// The first few rejected items, each with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<String>,
 }
 
 impl Offer {
-    /// Reads it.
-    ///
-    /// # Errors
-    /// When the server does not say what it is, or does not tell of what it says it has.
+    /// Fetches a server's lists. Fails if discovery or a declared list fails.
     pub async fn read(service: &dyn Service) -> Result<Self, Fault> {
         let about = ask(service, "server/discover", Object::default()).await?;
         let has = about.object("capabilities");
@@ -57,49 +54,46 @@ impl Offer {
         };
         let left_out = &mut offer.left_out;
         if has.has("tools") {
-            offer.tools = all(service, ("tools/list", "tools"), left_out).await?;
+            offer.tools = list_all(service, "tools/list", "tools", left_out).await?;
         }
         if has.has("prompts") {
-            offer.prompts = all(service, ("prompts/list", "prompts"), left_out).await?;
+            offer.prompts = list_all(service, "prompts/list", "prompts", left_out).await?;
         }
         if has.has("resources") {
-            offer.resources = all(service, ("resources/list", "resources"), left_out).await?;
-            // Not every server that has resources has patterns, or knows the question.
-            let patterns = all(
+            offer.resources = list_all(service, "resources/list", "resources", left_out).await?;
+            // Templates are optional, and some servers do not implement the method.
+            let templates = list_all(
                 service,
-                ("resources/templates/list", "resourceTemplates"),
+                "resources/templates/list",
+                "resourceTemplates",
                 left_out,
             )
             .await;
-            offer.resource_templates = patterns.unwrap_or_default();
+            offer.resource_templates = templates.unwrap_or_default();
         }
         Ok(offer)
     }
 
-    /// The headers that a request has for the arguments that a tool wants mirrored.
+    /// Builds the `Mcp-Param-*` headers that the called tool requires.
     #[must_use]
     pub fn mirrored(offer: &Payload, ask: &Ask) -> Vec<(String, String)> {
-        let schema = Self::marked(offer, ask).unwrap_or_default();
+        let schema = Self::annotated_schema(offer, ask).unwrap_or_default();
         header_params::arguments(&schema, &ask.params.object("arguments"))
     }
 
-    /// Checks that the headers of a request say what the arguments are that a tool wants
-    /// mirrored.
-    ///
-    /// # Errors
-    /// `HeaderMismatch`: one is missing, or says something else.
+    /// Checks that the `Mcp-Param-*` headers match the arguments; else returns `HeaderMismatch`.
     pub fn check(offer: &Payload, ask: &Ask) -> Result<(), Fault> {
-        let schema = Self::marked(offer, ask).unwrap_or_default();
+        let schema = Self::annotated_schema(offer, ask).unwrap_or_default();
         header_params::check_arguments(&schema, &ask.params.object("arguments"), &ask.mirrored)
     }
 
-    /// The schema of the tool that a request calls; none where no tool wants anything mirrored.
-    fn marked(offer: &Payload, ask: &Ask) -> Option<Object> {
+    /// Returns the called tool's input schema, or `None` if no tool has header annotations.
+    fn annotated_schema(offer: &Payload, ask: &Ask) -> Option<Object> {
         if ask.method != "tools/call" {
             return None;
         }
         let text = std::str::from_utf8(offer.as_bytes()).ok()?;
-        // Few tools want any, and reading all of them takes its time.
+        // Few tools have annotations, and parsing the offer is slow.
         if !text.contains(header_params::MARK) {
             return None;
         }
@@ -118,7 +112,7 @@ impl Offer {
                 .text("title")
                 .or_else(|| tool.object("annotations").text("title"));
             let name = title.unwrap_or_else(|| id.clone());
-            // A2A wants one.
+            // A2A requires a description.
             let description = tool.text("description").filter(|text| !text.is_empty());
             Some(json!({
                 "id": line(&id, NAME_CHARS_MAX),
@@ -127,7 +121,7 @@ impl Offer {
                 "tags": ["mcp"],
             }))
         };
-        // Names that differ may be the same once they are one short line.
+        // Distinct names can collide after truncation.
         let mut ids = HashSet::new();
         self.tools
             .iter()
@@ -183,7 +177,7 @@ async fn ask(service: &dyn Service, method: &str, params: Object) -> Result<Obje
     let mut events = service.answer(Ask {
         method: method.to_owned(),
         params,
-        // Some servers keep tools that ask from who cannot be asked.
+        // Some servers hide interactive tools from clients without elicitation.
         client: Client::askable(),
         ..Ask::default()
     });
@@ -199,19 +193,20 @@ async fn ask(service: &dyn Service, method: &str, params: Object) -> Result<Obje
 }
 
 /// All items of a list. What [`item::read`] refuses goes to `left_out`.
-async fn all(
+async fn list_all(
     service: &dyn Service,
-    (method, name): (&str, &str),
+    method: &str,
+    name: &str,
     left_out: &mut Vec<String>,
 ) -> Result<Vec<Object>, Fault> {
     let mut items = Vec::new();
-    let mut known = HashSet::new();
-    let mut at = 0_usize;
+    let mut seen = HashSet::new();
+    let mut index = 0_usize;
     let mut bytes = 0_usize;
     let mut params = Object::default();
     for _ in 0..PAGES_MAX {
         let page = match ask(service, method, params).await {
-            // Some say that they have what they then do not know of.
+            // Some servers declare a capability but do not implement it.
             Err(fault) if fault.code == fault::METHOD_NOT_FOUND => break,
             page => page?,
         };
@@ -221,14 +216,14 @@ async fn all(
             return Err(Fault::new(fault::INTERNAL, message));
         }
         for item in page.read::<Vec<Raw>>(name).unwrap_or_default() {
-            match item::read(&item, name, &mut known) {
+            match item::read(&item, name, &mut seen) {
                 Ok(item) => items.push(item),
                 Err(why) if left_out.len() < LEFT_OUT_MAX => {
-                    left_out.push(format!("{name}[{at}]: {why}"));
+                    left_out.push(format!("{name}[{index}]: {why}"));
                 }
                 Err(_) => {}
             }
-            at += 1;
+            index += 1;
         }
         let next = page.text("nextCursor").filter(|next| !next.is_empty());
         let Some(next) = next.filter(|_| items.len() < ITEMS_MAX) else {
@@ -260,10 +255,10 @@ mod tests {
     use super::*;
     use crate::ask::{Events, once};
 
-    /// Says that it has everything, and knows of tools alone.
-    struct Boaster;
+    /// Declares every capability, but implements only tools.
+    struct ToolsOnly;
 
-    impl Service for Boaster {
+    impl Service for ToolsOnly {
         fn answer(&self, ask: Ask) -> Events {
             once(match ask.method.as_str() {
                 "server/discover" => Ok(Object::of(&json!({
@@ -286,8 +281,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_that_a_server_does_not_know_is_empty() {
-        let offer = Offer::read(&Boaster).await.unwrap();
+    async fn unimplemented_lists_are_empty() {
+        let offer = Offer::read(&ToolsOnly).await.unwrap();
         assert_eq!(offer.tools.len(), 1);
         let left_out = [
             "tools[0]: it is not an object",

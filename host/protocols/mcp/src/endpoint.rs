@@ -16,14 +16,14 @@ use crate::object::Object;
 use crate::origin_check::OriginCheck;
 use crate::reply::Reply;
 
-/// An address at which the protocol is spoken.
+/// An MCP HTTP endpoint.
 #[derive(Default)]
 pub struct Endpoint {
-    /// Who may come near at all.
+    /// The `Origin` and `Host` check.
     pub guard: OriginCheck,
-    /// Of clients of earlier revisions.
+    /// The sessions of legacy clients.
     pub sessions: Sessions,
-    /// True from when no more is told to who listens.
+    /// Set on shutdown, to end subscription streams.
     pub closing: watch::Sender<bool>,
 }
 
@@ -39,16 +39,13 @@ pub struct Request<'a> {
 }
 
 impl Endpoint {
-    /// Ends the streams of those who listen, which have no end of their own.
+    /// Ends all subscription streams, which would otherwise stay open.
     pub fn close(&self) {
         self.closing.send_replace(true);
         self.sessions.close();
     }
 
-    /// Looks at the head alone, before anybody is identified or a body read.
-    ///
-    /// # Errors
-    /// The refusal.
+    /// Validates the request head before authentication. The error is the response to send.
     pub fn admit(&self, request: Request<'_>) -> Result<(), Box<Reply>> {
         let refuse = |status, message: &str| {
             let fault = Fault::new(fault::INVALID_REQUEST, message);
@@ -86,7 +83,7 @@ impl Endpoint {
             Method::DELETE => return self.sessions.end(request.headers, &to.caller),
             _ => {}
         }
-        // Which revision it is, the session tells.
+        // The session's revision decides whether batches are allowed.
         if message::is_batch(body) && request.headers.contains_key(SESSION) {
             return self.sessions.answer_all(request.headers, body, to).await;
         }
@@ -104,7 +101,7 @@ impl Endpoint {
                 };
                 modern::answer(request.headers, id, method, params, &service).await
             }
-            // None of this revision has anything to say over HTTP.
+            // The modern revision defines no client notifications over HTTP.
             Ok(Message::Notification { method, params })
                 if modern::is_modern(request.headers, &method, &params) =>
             {
@@ -114,7 +111,7 @@ impl Endpoint {
         }
     }
 
-    /// The id of the request in a body, for a refusal that comes before it is taken.
+    /// Extracts the request id from a body, for an early error response.
     #[must_use]
     pub fn id_of(body: &Bytes) -> Option<Id> {
         match Message::read(body) {
@@ -124,7 +121,7 @@ impl Endpoint {
     }
 }
 
-/// A service that ends what it tells to who listens when the endpoint closes.
+/// A service whose subscriptions end when the endpoint closes.
 struct Closing {
     service: Arc<dyn Service>,
     closing: watch::Receiver<bool>,

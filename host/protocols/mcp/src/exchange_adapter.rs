@@ -9,7 +9,7 @@ use crate::ask::{Ask, Client, Event};
 use crate::fault::{self, Fault};
 use crate::object::{Object, Raw};
 
-/// The member of a piece that says nothing but that others follow.
+/// The field that encodes [`Event::Opened`].
 const OPENED: &str = "opened";
 
 /// A request as a call.
@@ -25,8 +25,8 @@ pub fn call(ask: Ask) -> McpCall {
     } = ask.client;
     let mut client = Object::default();
     client.set("capabilities", &capabilities);
-    for (name, is_so) in [("isLegacy", is_legacy), ("hearsInCalls", hears_in_calls)] {
-        if is_so {
+    for (name, is_set) in [("isLegacy", is_legacy), ("hearsInCalls", hears_in_calls)] {
+        if is_set {
             client.set(name, &true);
         }
     }
@@ -44,7 +44,7 @@ pub fn call(ask: Ask) -> McpCall {
     }
 }
 
-/// A call as the request it was.
+/// Converts an exchange call back to an MCP request.
 #[must_use]
 pub fn ask(call: &McpCall) -> Ask {
     let read = |payload: &Payload| -> Object {
@@ -66,10 +66,7 @@ pub fn ask(call: &McpCall) -> Ask {
     }
 }
 
-/// A piece of an answer on its way to the caller.
-///
-/// # Errors
-/// The server's own error, or what kept it from answering.
+/// Encodes a response event for the exchange. An MCP error becomes a failure.
 pub fn piece(event: Event) -> Result<Payload, Failure> {
     let mut piece = Object::default();
     match event {
@@ -84,7 +81,7 @@ pub fn piece(event: Event) -> Result<Payload, Failure> {
     Ok(Payload::of(&piece))
 }
 
-/// What a server answered, or why it did not, as the exchange knows failures.
+/// Converts an MCP error to an exchange failure.
 #[must_use]
 pub fn failure(fault: Fault) -> Failure {
     if fault.is_unreached() {
@@ -100,7 +97,7 @@ pub fn failure(fault: Fault) -> Failure {
     failure
 }
 
-/// A piece that came through the exchange.
+/// Decodes a response event from the exchange.
 #[must_use]
 pub fn event(piece: Result<Payload, Failure>) -> Event {
     let piece: Object = match piece {
@@ -117,7 +114,7 @@ pub fn event(piece: Result<Payload, Failure>) -> Event {
     }
 }
 
-/// A failure as the protocol has errors: the server's own as it was.
+/// Converts a failure to an MCP error, preserving an upstream server's error.
 pub(crate) fn fault_of(failure: Failure) -> Fault {
     if let Some(error) = failure.agent_error {
         let data = error

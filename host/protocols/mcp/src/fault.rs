@@ -5,23 +5,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::object::Raw;
 
-/// The bytes are no JSON.
+/// The body is not JSON.
 pub const PARSE: i64 = -32700;
-/// JSON, but no request.
+/// The JSON is not a valid request.
 pub const INVALID_REQUEST: i64 = -32600;
 /// No such method.
 pub const METHOD_NOT_FOUND: i64 = -32601;
-/// Arguments that do not fit; also a resource that is not there.
+/// Invalid arguments, or an unknown resource.
 pub const INVALID_PARAMS: i64 = -32602;
-/// Something went wrong here.
+/// An internal error.
 pub const INTERNAL: i64 = -32603;
 /// A resource that is not there, up to 2025-11-25.
 pub const RESOURCE_NOT_FOUND: i64 = -32002;
-/// Headers say something else than the body.
+/// Headers do not match the body.
 pub const HEADER_MISMATCH: i64 = -32020;
-/// The client cannot do what it takes.
+/// The client lacks a required capability.
 pub const MISSING_CAPABILITY: i64 = -32021;
-/// The version is not spoken here.
+/// The protocol version is not supported.
 pub const UNSUPPORTED_VERSION: i64 = -32022;
 
 /// The member `error` of an answer.
@@ -31,10 +31,10 @@ pub struct Fault {
     pub code: i64,
     /// One sentence.
     pub message: String,
-    /// More about it.
+    /// Additional details.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<Raw>,
-    /// The HTTP status that goes with it where the code alone does not tell.
+    /// Overrides the HTTP status that the code implies.
     #[serde(skip)]
     pub status: Option<StatusCode>,
 }
@@ -64,8 +64,8 @@ impl Fault {
         self
     }
 
-    /// The server has not begun, or ended meanwhile, and got nothing of the request: whoever
-    /// begins anew may send it again.
+    /// Creates the error for a request that never reached the server, which had not started or
+    /// had exited. It is safe to retry after reconnecting.
     pub fn unsent(message: impl Into<String>) -> Self {
         Self::new(INTERNAL, message).status(StatusCode::MISDIRECTED_REQUEST)
     }
@@ -76,32 +76,31 @@ impl Fault {
         self.status == Some(StatusCode::MISDIRECTED_REQUEST)
     }
 
-    /// Whether the server has not answered, and this is what is said instead.
+    /// Whether the error was generated locally because the server did not respond.
     #[must_use]
     pub fn is_unreached(&self) -> bool {
         self.is_unsent() || self.status == Some(StatusCode::BAD_GATEWAY)
     }
 
-    /// Whether the mesh does not know who asks, or not any more.
+    /// Whether the caller's credentials are missing, invalid or expired.
     #[must_use]
     pub fn is_unauthenticated(&self) -> bool {
         self.status == Some(StatusCode::UNAUTHORIZED)
     }
 
-    /// Arguments that do not fit.
+    /// Creates an `InvalidParams` error.
     pub fn params(message: impl Into<String>) -> Self {
         Self::new(INVALID_PARAMS, message)
     }
 
-    /// A method that is not there.
+    /// Creates a `MethodNotFound` error.
     #[must_use]
     pub fn method(name: &str) -> Self {
         let name: String = name.chars().take(64).collect();
         Self::new(METHOD_NOT_FOUND, format!("unknown method `{name}`"))
     }
 
-    /// The status of an answer with this fault, in the revision since which one belongs to
-    /// each code.
+    /// Returns the HTTP status for this error under the modern revision.
     #[must_use]
     pub fn http_status(&self) -> StatusCode {
         self.status.unwrap_or(match self.code {

@@ -10,9 +10,9 @@ use serde_json::value::RawValue;
 use crate::header_params::MARK;
 use crate::object::{Object, Raw};
 
-/// Types of arguments that headers can say.
+/// Argument types that can be sent in a header.
 const TYPES: [&str; 3] = ["string", "integer", "boolean"];
-/// Members of a schema, besides `properties`, that hold one or a list of them,
+/// Keywords, besides `properties`, whose value is a schema or a list of schemas.
 const SCHEMAS: [&str; 15] = [
     "items",
     "prefixItems",
@@ -30,7 +30,7 @@ const SCHEMAS: [&str; 15] = [
     "then",
     "else",
 ];
-/// and those that hold them by name. All others hold none.
+/// Keywords whose value maps names to schemas.
 const NAMED: [&str; 4] = [
     "patternProperties",
     "dependentSchemas",
@@ -38,7 +38,7 @@ const NAMED: [&str; 4] = [
     "definitions",
 ];
 
-/// The result of `tools/list` without tools that have a flaw.
+/// Removes tools with invalid annotations from a `tools/list` result.
 #[must_use]
 pub fn admitted(mut result: Object) -> Object {
     let is_marked = |tools: &RawValue| tools.get().contains(MARK);
@@ -50,7 +50,7 @@ pub fn admitted(mut result: Object) -> Object {
     result
 }
 
-/// Which tool it is and what is wrong with its marks, if anything is.
+/// Describes a tool's first invalid annotation, if any.
 #[must_use]
 pub fn first_error(tool: &RawValue) -> Option<String> {
     if !tool.get().contains(MARK) {
@@ -58,18 +58,18 @@ pub fn first_error(tool: &RawValue) -> Option<String> {
     }
     let tool: Object = serde_json::from_str(tool.get()).ok()?;
     let schema = serde_json::from_str(tool.get("inputSchema")?.get());
-    let looked = schema
+    let validated = schema
         .map_err(|error| error.to_string())
-        .and_then(|schema: Value| look(&schema, true, &mut BTreeSet::new()));
+        .and_then(|schema: Value| validate(&schema, true, &mut BTreeSet::new()));
     let name = tool.text("name").unwrap_or_default();
-    looked.err().map(|why| format!("`{name:.64}`: {why}"))
+    validated.err().map(|why| format!("`{name:.64}`: {why}"))
 }
 
-/// Looks through a schema. It `is_argument` where `properties` alone lead to it.
-fn look(schema: &Value, is_argument: bool, known: &mut BTreeSet<String>) -> Result<(), String> {
+/// Validates a schema recursively. `is_argument` is true if only `properties` lead to it.
+fn validate(schema: &Value, is_argument: bool, seen: &mut BTreeSet<String>) -> Result<(), String> {
     let members = match schema {
         Value::Object(members) => members,
-        Value::Array(all) => return all.iter().try_for_each(|one| look(one, false, known)),
+        Value::Array(all) => return all.iter().try_for_each(|one| validate(one, false, seen)),
         _ => return Ok(()),
     };
     if let Some(mark) = members.get(MARK) {
@@ -86,7 +86,7 @@ fn look(schema: &Value, is_argument: bool, known: &mut BTreeSet<String>) -> Resu
                 "`{MARK}: {mark:.64}` is on a type that cannot be sent in a header"
             ));
         }
-        if !known.insert(mark.to_ascii_lowercase()) {
+        if !seen.insert(mark.to_ascii_lowercase()) {
             return Err(format!("`{MARK}: {mark:.64}` is used twice"));
         }
     }
@@ -94,11 +94,11 @@ fn look(schema: &Value, is_argument: bool, known: &mut BTreeSet<String>) -> Resu
         match (name.as_str(), member) {
             ("properties", Value::Object(properties)) => properties
                 .values()
-                .try_for_each(|property| look(property, is_argument, known))?,
+                .try_for_each(|property| validate(property, is_argument, seen))?,
             (name, Value::Object(named)) if NAMED.contains(&name) => named
                 .values()
-                .try_for_each(|schema| look(schema, false, known))?,
-            (name, _) if SCHEMAS.contains(&name) => look(member, false, known)?,
+                .try_for_each(|schema| validate(schema, false, seen))?,
+            (name, _) if SCHEMAS.contains(&name) => validate(member, false, seen)?,
             _ => {}
         }
     }
@@ -111,7 +111,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_tool_whose_marks_no_header_can_follow_is_left_out() {
+    fn tools_with_invalid_annotations_are_dropped() {
         let marked = |kind: &str, mark: &str| json!({ "type": kind, "x-mcp-header": mark });
         let good = marked("string", "Region");
         for (schema, is_admitted) in [
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marked_argument_says_that_it_is_of_one_plain_type() {
+    fn annotated_arguments_need_one_primitive_type() {
         for mut argument in [
             json!({}),
             json!({ "type": "null" }),

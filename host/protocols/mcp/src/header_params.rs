@@ -17,9 +17,9 @@ use crate::object::{Object, Raw};
 pub const VERSION: &str = "mcp-protocol-version";
 /// Its method.
 pub const METHOD: &str = "mcp-method";
-/// What it is about.
+/// Its target: a tool, prompt, resource or task.
 pub const NAME: &str = "mcp-name";
-/// What headers begin with that mirror arguments of a tool.
+/// The prefix of headers that mirror tool arguments.
 pub const PARAM: &str = "mcp-param-";
 
 /// In a tool's schema: the rest of the name of the header that mirrors an argument.
@@ -48,21 +48,21 @@ pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>,
 /// Checks the headers that every request has.
 ///
 /// # Errors
-/// `HeaderMismatch`: one is missing, or says something else than the body.
+/// `HeaderMismatch` if a header is missing or differs from the body.
 pub fn check(headers: &HeaderMap, method: &str, params: &Object) -> Result<(), Fault> {
     match header(headers, METHOD)? {
-        Some(said) if said == method => {}
-        Some(said) => return Err(differs(METHOD, said, method)),
+        Some(received) if received == method => {}
+        Some(received) => return Err(differs(METHOD, received, method)),
         None => return Err(mismatch(format!("the header `{METHOD}` is missing"))),
     }
     let name = name_member(method).and_then(|member| params.text(member));
     let Some(name) = name else {
         return Ok(());
     };
-    let Some(said) = header(headers, NAME)? else {
+    let Some(received) = header(headers, NAME)? else {
         return Err(mismatch(format!("the header `{NAME}` is missing")));
     };
-    match decoded(said) {
+    match decoded(received) {
         Some(decoded) if decoded == name => Ok(()),
         Some(decoded) => Err(differs(NAME, &decoded, &name)),
         None => Err(mismatch(format!("the header `{NAME}` is not valid base64"))),
@@ -80,10 +80,7 @@ pub fn of(method: &str, params: &Object) -> Vec<(&'static str, String)> {
     version.into_iter().chain([method]).chain(name).collect()
 }
 
-/// Headers that mirror arguments, as they came.
-///
-/// # Errors
-/// `HeaderMismatch` for one given twice, or that is no text.
+/// Collects the `Mcp-Param-*` headers. A duplicate or non-text one is `HeaderMismatch`.
 pub fn mirrored(headers: &HeaderMap) -> Result<Vec<(String, String)>, Fault> {
     let names = headers
         .keys()
@@ -95,61 +92,62 @@ pub fn mirrored(headers: &HeaderMap) -> Result<Vec<(String, String)>, Fault> {
     names.map(value).collect()
 }
 
-/// The headers for arguments that a tool's schema wants mirrored; only texts, whole numbers
-/// and truth values are.
+/// Builds the headers for annotated arguments. Only strings, numbers and booleans get one.
 #[must_use]
-pub fn arguments(schema: &Object, given: &Object) -> Vec<(String, String)> {
-    let wanted = marked(schema, given).into_iter();
+pub fn arguments(schema: &Object, args: &Object) -> Vec<(String, String)> {
+    let wanted = annotated_headers(schema, args).into_iter();
     wanted
         .filter_map(|(header, value)| Some((header, encoded(&text(&value?)))))
         .collect()
 }
 
-/// Checks the headers `said` for arguments that a tool's schema wants mirrored.
+/// Checks the received headers against the annotated arguments.
 ///
 /// # Errors
-/// `HeaderMismatch`: one is missing, or says something else than the body.
+/// `HeaderMismatch` if a header is missing or differs from the body.
 pub fn check_arguments(
     schema: &Object,
-    given: &Object,
-    said: &[(String, String)],
+    args: &Object,
+    received: &[(String, String)],
 ) -> Result<(), Fault> {
-    for (header, value) in marked(schema, given) {
-        let said = said.iter().find(|(name, _)| *name == header);
-        let said = match (said, &value) {
+    for (header, value) in annotated_headers(schema, args) {
+        let received = received.iter().find(|(name, _)| *name == header);
+        let received = match (received, &value) {
             (None, None) => continue,
             (None, Some(_)) => return Err(mismatch(format!("the header `{header}` is missing"))),
-            (Some((_, said)), _) => decoded(said)
+            (Some((_, received)), _) => decoded(received)
                 .ok_or_else(|| mismatch(format!("the header `{header}` is not valid base64")))?,
         };
-        if !value.as_deref().is_some_and(|value| says(&said, value)) {
+        if !value
+            .as_deref()
+            .is_some_and(|value| header_equals(&received, value))
+        {
             let value = value.as_deref().map(text).unwrap_or_default();
-            return Err(differs(&header, &said, &value));
+            return Err(differs(&header, &received, &value));
         }
     }
     Ok(())
 }
 
-/// The headers that a tool's schema wants, each with the argument that it mirrors, if that is
-/// given.
-fn marked(schema: &Object, given: &Object) -> BTreeMap<String, Option<Raw>> {
+/// Maps each annotated header name to its argument's value, if present.
+fn annotated_headers(schema: &Object, args: &Object) -> BTreeMap<String, Option<Raw>> {
     let mut headers = BTreeMap::new();
-    // What is nested too deeply to be read marks nothing.
+    // A schema that is too deeply nested to parse has no annotations.
     let schema = serde_json::to_value(schema).unwrap_or_default();
-    mark(&schema, given, &mut headers);
+    mark(&schema, args, &mut headers);
     headers
 }
 
-fn mark(schema: &Value, given: &Object, headers: &mut BTreeMap<String, Option<Raw>>) {
+fn mark(schema: &Value, args: &Object, headers: &mut BTreeMap<String, Option<Raw>>) {
     let properties = schema.get("properties").and_then(Value::as_object);
     for (name, property) in properties.into_iter().flatten() {
         if let Some(mark) = property.get(MARK).and_then(Value::as_str) {
-            let value = given.get(name).filter(|value| is_mirrored(value));
+            let value = args.get(name).filter(|value| is_mirrored(value));
             let header = format!("{PARAM}{}", mark.to_ascii_lowercase());
             headers.insert(header, value.map(ToOwned::to_owned));
         }
         if property.get("properties").is_some() {
-            mark(property, &given.object(name), headers);
+            mark(property, &args.object(name), headers);
         }
     }
 }
@@ -159,22 +157,22 @@ fn is_mirrored(value: &RawValue) -> bool {
     !value.get().starts_with(['n', '[', '{'])
 }
 
-/// A value as headers say it.
+/// Formats a value as header text.
 fn text(value: &RawValue) -> String {
     let text = serde_json::from_str(value.get());
     text.unwrap_or_else(|_| value.get().to_owned())
 }
 
-/// Whether a header says this value. Numbers may be written in several ways.
-fn says(said: &str, value: &RawValue) -> bool {
+/// Whether a header equals this value. Numbers are compared numerically.
+fn header_equals(received: &str, value: &RawValue) -> bool {
     let number = |text: &str| text.parse::<f64>().ok();
     match number(value.get()) {
-        Some(value) => number(said) == Some(value),
-        None => said == text(value),
+        Some(value) => number(received) == Some(value),
+        None => received == text(value),
     }
 }
 
-/// What a header's value stands for; nothing where it claims to be base64 and is none.
+/// Decodes a header value. Returns `None` for invalid base64.
 #[must_use]
 pub fn decoded(value: &str) -> Option<String> {
     let inner = value
@@ -186,7 +184,7 @@ pub fn decoded(value: &str) -> Option<String> {
     }
 }
 
-/// A value as it can stand in a header.
+/// Encodes a header value, in base64 if necessary.
 #[must_use]
 pub fn encoded(value: &str) -> String {
     let is_plain = value.bytes().all(|byte| (0x20..0x7f).contains(&byte))
@@ -204,11 +202,11 @@ pub fn mismatch(message: impl Into<String>) -> Fault {
     Fault::new(fault::HEADER_MISMATCH, message)
 }
 
-fn differs(name: &str, said: &str, body: &str) -> Fault {
+fn differs(name: &str, received: &str, body: &str) -> Fault {
     let clip = |text: &str| text.chars().take(64).collect::<String>();
-    let (said, body) = (clip(said), clip(body));
+    let (received, body) = (clip(received), clip(body));
     mismatch(format!(
-        "the header `{name}` is `{said}`, but the body has `{body}`"
+        "the header `{name}` is `{received}`, but the body has `{body}`"
     ))
 }
 
@@ -229,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_say_what_the_body_says_or_the_request_is_refused() {
+    fn headers_must_match_the_body() {
         let name = encoded("größe");
         assert_eq!(checked("tools/call", Some(&name)), Ok(()));
         for (method, name) in [
@@ -247,16 +245,16 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_mirrored_that_the_schema_marks() {
+    fn annotated_arguments_become_headers() {
         let schema = Object::of(&serde_json::json!({ "properties": {
             "region": { "x-mcp-header": "Region" }, "limit": { "x-mcp-header": "Limit" },
             "none": { "x-mcp-header": "None" }, "query": {},
             "in": { "properties": { "city": { "x-mcp-header": "City" } } },
         }}));
-        let given = Object::of(&serde_json::json!({
+        let args = Object::of(&serde_json::json!({
             "region": "us", "limit": 42, "none": null, "query": "q", "in": { "city": "Köln" },
         }));
-        let mirrored = arguments(&schema, &given);
+        let mirrored = arguments(&schema, &args);
         let mirrored: Vec<_> = mirrored
             .iter()
             .map(|(a, b)| (a.as_str(), b.as_str()))
@@ -271,21 +269,21 @@ mod tests {
     }
 
     #[test]
-    fn headers_of_arguments_say_what_the_arguments_are() {
+    fn argument_headers_must_match_the_arguments() {
         let schema = Object::of(&serde_json::json!({ "properties": {
             "region": { "x-mcp-header": "Region" }, "query": {},
             "in": { "properties": { "size": { "x-mcp-header": "Size" } } },
         }}));
-        let checked = |given: serde_json::Value, said: &[(&str, &str)]| {
-            let said = said
+        let checked = |args: serde_json::Value, received: &[(&str, &str)]| {
+            let received = received
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            let said: Vec<_> = said.collect();
-            check_arguments(&schema, &Object::of(&given), &said).map_err(|fault| fault.code)
+            let received: Vec<_> = received.collect();
+            check_arguments(&schema, &Object::of(&args), &received).map_err(|fault| fault.code)
         };
         let (region, size) = ("mcp-param-region", "mcp-param-size");
         let encoded = encoded("größe");
-        for (given, said) in [
+        for (args, received) in [
             (
                 serde_json::json!({ "query": "q" }),
                 vec![("mcp-param-other", "x")],
@@ -304,9 +302,9 @@ mod tests {
                 vec![(size, "42.0")],
             ),
         ] {
-            assert_eq!(checked(given.clone(), &said), Ok(()), "{given}");
+            assert_eq!(checked(args.clone(), &received), Ok(()), "{args}");
         }
-        for (given, said) in [
+        for (args, received) in [
             (serde_json::json!({ "region": "a" }), vec![(region, "b")]),
             (serde_json::json!({ "region": "a" }), vec![]),
             (
@@ -324,13 +322,13 @@ mod tests {
             ),
         ] {
             let refused = Err(fault::HEADER_MISMATCH);
-            assert_eq!(checked(given.clone(), &said), refused, "{given}");
+            assert_eq!(checked(args.clone(), &received), refused, "{args}");
         }
     }
 
     proptest! {
         #[test]
-        fn what_is_encoded_fits_a_header_and_reads_back(text in "\\PC{0,40}|=\\?base64\\?[a-z]{0,5}\\?=| [a-z]") {
+        fn encoded_values_are_valid_headers_and_round_trip(text in "\\PC{0,40}|=\\?base64\\?[a-z]{0,5}\\?=| [a-z]") {
             let value = encoded(&text);
             prop_assert!(HeaderValue::from_str(&value).is_ok());
             prop_assert_eq!(decoded(&value), Some(text));

@@ -13,7 +13,7 @@ use crate::schema;
 
 const SCHEMAS: [&str; 2] = ["inputSchema", "outputSchema"];
 
-/// A JSON pointer, and what has to hold of its value if there is one. `*` is each element.
+/// A JSON pointer and a predicate for its value, if present. `*` matches each element.
 type Rule = (&'static str, fn(&Value) -> bool);
 
 const RULES: [Rule; 25] = [
@@ -28,34 +28,39 @@ const RULES: [Rule; 25] = [
     ("/annotations/destructiveHint", Value::is_boolean),
     ("/annotations/idempotentHint", Value::is_boolean),
     ("/annotations/openWorldHint", Value::is_boolean),
-    ("/annotations/priority", |it| {
-        it.as_f64().is_some_and(|it| (0.0..=1.0).contains(&it))
+    ("/annotations/priority", |value| {
+        value
+            .as_f64()
+            .is_some_and(|value| (0.0..=1.0).contains(&value))
     }),
-    ("/annotations/audience", |it| {
-        each(it, |it| it == "user" || it == "assistant")
+    ("/annotations/audience", |value| {
+        each(value, |value| value == "user" || value == "assistant")
     }),
-    ("/arguments", |it| each(it, |it| it["name"].is_string())),
+    ("/arguments", |value| {
+        each(value, |value| value["name"].is_string())
+    }),
     ("/arguments/*/description", Value::is_string),
     ("/arguments/*/required", Value::is_boolean),
-    ("/icons", |it| each(it, |it| it["src"].is_string())),
-    ("/icons/*/mimeType", Value::is_string),
-    ("/icons/*/sizes", |it| each(it, Value::is_string)),
-    ("/icons/*/theme", |it| it == "light" || it == "dark"),
-    ("/execution", Value::is_object),
-    ("/execution/taskSupport", |it| {
-        it == "forbidden" || it == "optional" || it == "required"
+    ("/icons", |value| {
+        each(value, |value| value["src"].is_string())
     }),
-    ("/inputSchema/type", |it| it == "object"),
+    ("/icons/*/mimeType", Value::is_string),
+    ("/icons/*/sizes", |value| each(value, Value::is_string)),
+    ("/icons/*/theme", |value| {
+        value == "light" || value == "dark"
+    }),
+    ("/execution", Value::is_object),
+    ("/execution/taskSupport", |value| {
+        value == "forbidden" || value == "optional" || value == "required"
+    }),
+    ("/inputSchema/type", |value| value == "object"),
     ("/inputSchema", is_schema),
     ("/outputSchema", is_schema),
 ];
 
-/// An item of the `list` of this name, mended where that changes no meaning. `known` are the names
-/// of those before it.
-///
-/// # Errors
-/// Why it is left out, in a phrase.
-pub fn read(item: &RawValue, list: &str, known: &mut HashSet<String>) -> Result<Object, String> {
+/// Validates and normalizes an item of `list`. `seen` holds the keys of earlier items. The error
+/// is the reason for rejecting the item.
+pub fn read(item: &RawValue, list: &str, seen: &mut HashSet<String>) -> Result<Object, String> {
     if let Some(flaw) = header_annotations::first_error(item) {
         return Err(flaw);
     }
@@ -65,35 +70,40 @@ pub fn read(item: &RawValue, list: &str, known: &mut HashSet<String>) -> Result<
         "resourceTemplates" => "uriTemplate",
         _ => "name",
     };
-    let is_said = |text: &String| text.chars().any(|c| !c.is_whitespace() && !c.is_control());
+    let is_nonblank = |text: &String| text.chars().any(|c| !c.is_whitespace() && !c.is_control());
     let text = |name| {
         item.text(name)
-            .filter(is_said)
+            .filter(is_nonblank)
             .ok_or_else(|| format!("it has no `{name}`"))
     };
-    let own = text("name").and(text(key))?;
-    // Half a surrogate pair, or nesting beyond what readers take.
-    let value = serde_json::to_value(&item).map_err(|error| format!("`{own:.64}`: {error}"))?;
-    if let Some((at, _)) = RULES.iter().find(|(at, rule)| !holds(&value, at, *rule)) {
-        Err(format!("`{own:.64}`: `{at}` does not match the MCP schema"))
+    let id = text("name").and(text(key))?;
+    // Fails on an unpaired surrogate or too deep nesting.
+    let value = serde_json::to_value(&item).map_err(|error| format!("`{id:.64}`: {error}"))?;
+    if let Some((pointer, _)) = RULES
+        .iter()
+        .find(|(pointer, rule)| !holds(&value, pointer, *rule))
+    {
+        Err(format!(
+            "`{id:.64}`: `{pointer}` does not match the MCP schema"
+        ))
     } else if let Some(flaw) = SCHEMAS.iter().find_map(|name| {
         let flaw = schema::first_error(value.get(name)?, *name == "inputSchema")?;
         Some(format!("`{name}` {flaw}"))
     }) {
-        Err(format!("`{own:.64}`: {flaw}"))
+        Err(format!("`{id:.64}`: {flaw}"))
     } else if list == "tools" && !item.has("inputSchema") {
-        Err(format!("`{own:.64}`: it has no `inputSchema`"))
-    } else if known.replace(own).is_some() {
+        Err(format!("`{id:.64}`: it has no `inputSchema`"))
+    } else if seen.replace(id).is_some() {
         Err(format!("an earlier item has the same `{key}`"))
     } else {
         Ok(item)
     }
 }
 
-/// What is untouched stays as it came, to the byte.
+/// Fixes harmless deviations from the schema. Other fields stay byte for byte.
 fn normalized(mut item: Object) -> Object {
-    // Some servers write what they leave out so.
-    for name in named(&item, "null") {
+    // Some servers write `null` for absent fields.
+    for name in keys_with_value(&item, "null") {
         item.remove(&name);
     }
     // Arguments are an object whether or not their schema says so.
@@ -106,7 +116,7 @@ fn normalized(mut item: Object) -> Object {
     for name in SCHEMAS {
         let mut schema = item.object(name);
         let mut properties = schema.object("properties");
-        let any = named(&properties, "true");
+        let any = keys_with_value(&properties, "true");
         any.iter().for_each(|name| properties.set(name, &json!({})));
         if !any.is_empty() {
             schema.set("properties", &properties);
@@ -117,7 +127,7 @@ fn normalized(mut item: Object) -> Object {
 }
 
 /// The names of the members that are this JSON.
-fn named(object: &Object, json: &str) -> Vec<String> {
+fn keys_with_value(object: &Object, json: &str) -> Vec<String> {
     let these = object.iter().filter(|(_, value)| value.get() == json);
     these.map(|(name, _)| name.to_owned()).collect()
 }
@@ -136,15 +146,16 @@ fn each(list: &Value, rule: impl Fn(&Value) -> bool) -> bool {
     list.as_array().is_some_and(|all| all.iter().all(rule))
 }
 
-/// As far as the protocol looks into one.
+/// Checks only the schema keywords that MCP constrains.
 fn is_schema(schema: &Value) -> bool {
-    let are_objects = |it: &Value| {
-        it.as_object()
-            .is_some_and(|it| it.values().all(Value::is_object))
+    let are_objects = |value: &Value| {
+        value
+            .as_object()
+            .is_some_and(|value| value.values().all(Value::is_object))
     };
     schema.is_object()
         && holds(schema, "/$schema", Value::is_string)
-        && holds(schema, "/required", |it| each(it, Value::is_string))
+        && holds(schema, "/required", |value| each(value, Value::is_string))
         && holds(schema, "/properties", are_objects)
 }
 
@@ -162,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_would_refuse_is_left_out_and_told_by_its_place() {
+    fn invalid_items_are_rejected_with_their_location() {
         let deep = format!(r#""x": {}{}"#, "[".repeat(200), "]".repeat(200));
         for (members, why) in [
             (r#""annotations": {"readOnlyHint": "x"}"#, "readOnlyHint"),
@@ -173,15 +184,15 @@ mod tests {
             (r#""description": "\ud800""#, "escape"),
             (&deep, "recursion"),
         ] {
-            let told = tool(members).unwrap_err();
-            assert!(told.contains(why), "{members}: {told}");
+            let error = tool(members).unwrap_err();
+            assert!(error.contains(why), "{members}: {error}");
         }
         let unnamed = RawValue::from_string(r#"{"name": " ", "inputSchema": {}}"#.into()).unwrap();
         assert!(read(&unnamed, "tools", &mut HashSet::new()).is_err());
     }
 
     #[test]
-    fn what_means_the_same_in_a_form_that_clients_take_is_written_so() {
+    fn harmless_deviations_are_normalized() {
         let tool = tool(r#""title": null, "outputSchema": {"properties": {"a": true}}"#);
         let expected = json!({
             "name": "t",

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use crate::fault::{self, Fault};
 use crate::object::{Object, Raw};
 
-/// Messages in a batch, at most: each may be a call of its own.
+/// The maximum batch size; each message may be a separate call.
 const BATCH_MAX: usize = 64;
 
 /// The id of a request: a string or a whole number, as it came.
@@ -18,35 +18,35 @@ pub struct Id(Raw);
 /// One message.
 #[derive(Clone, Debug)]
 pub enum Message {
-    /// Wants an answer.
+    /// A message that expects a response.
     Request {
-        /// Tells its answer from others.
+        /// Matches the response to this request.
         id: Id,
-        /// What is wanted.
+        /// The method name.
         method: String,
-        /// About what.
+        /// The parameters.
         params: Object,
     },
-    /// Wants none.
+    /// A message that expects no response.
     Notification {
-        /// What it tells.
+        /// The method name.
         method: String,
-        /// About what.
+        /// The parameters.
         params: Object,
     },
     /// An answer.
     Response {
-        /// Of the request; an error about what could not be read has none.
+        /// The request id; absent in an error about an unparsable request.
         id: Option<Id>,
-        /// What came of it.
+        /// The result or error.
         outcome: Result<Object, Fault>,
     },
 }
 
-/// A message that cannot be taken, and whose it is as far as that can be told.
+/// An invalid message.
 #[derive(Clone, Debug)]
 pub struct Unread {
-    /// Of the request.
+    /// The request id, if it could be read.
     pub id: Option<Id>,
     /// What is wrong with it.
     pub fault: Fault,
@@ -62,19 +62,19 @@ impl Unread {
 }
 
 impl Id {
-    /// An id of our own making.
+    /// Creates a numeric id.
     #[must_use]
     pub fn number(number: u64) -> Option<Self> {
         serde_json::value::to_raw_value(&number).ok().map(Self)
     }
 
-    /// As it stands in the message: what tells it from others.
+    /// Returns the id as raw JSON, suitable as a map key.
     #[must_use]
     pub fn as_str(&self) -> &str {
         self.0.get()
     }
 
-    /// `null` is no id: whose answer would it be?
+    /// Accepts a string or an integer; `null` is not a valid id.
     fn of(raw: &RawValue) -> Option<Self> {
         let text = raw.get();
         let is_id = text.starts_with('"')
@@ -88,7 +88,7 @@ impl Id {
 struct Envelope<'a> {
     #[serde(borrow)]
     jsonrpc: Option<std::borrow::Cow<'a, str>>,
-    /// Also where it is `null`, which is none.
+    /// `Some` even for `null`, to distinguish it from an absent id.
     #[serde(borrow, default, deserialize_with = "given")]
     id: Option<&'a RawValue>,
     #[serde(borrow)]
@@ -149,7 +149,7 @@ impl Message {
     }
 }
 
-/// Whether a body has several messages, if it has any.
+/// Whether the body is a JSON array.
 #[must_use]
 pub fn is_batch(body: &[u8]) -> bool {
     body.trim_ascii_start().starts_with(b"[")
@@ -208,8 +208,8 @@ fn object(raw: &RawValue) -> Result<Object, serde_json::Error> {
     serde_json::from_str(raw.get())
 }
 
-/// Writes a message. What JSON cannot hold, which nothing of ours produces, is `null`.
-fn written<T: Serialize>(message: &T) -> Bytes {
+/// Serializes a message. Falls back to `null`, which none of these types can trigger.
+fn serialize<T: Serialize>(message: &T) -> Bytes {
     serde_json::to_vec(message).map_or_else(|_| Bytes::from_static(b"null"), Bytes::from)
 }
 
@@ -219,7 +219,7 @@ pub fn response(id: Option<&Id>, outcome: &Result<Object, Fault>) -> Bytes {
     #[derive(Serialize)]
     struct Response<'a> {
         jsonrpc: &'static str,
-        // Left out where it is not known: clients take `null` for no id at all.
+        // Omitted if unknown, because clients reject a `null` id.
         #[serde(skip_serializing_if = "Option::is_none")]
         id: Option<&'a Id>,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -227,7 +227,7 @@ pub fn response(id: Option<&Id>, outcome: &Result<Object, Fault>) -> Bytes {
         #[serde(skip_serializing_if = "Option::is_none")]
         error: Option<&'a Fault>,
     }
-    written(&Response {
+    serialize(&Response {
         jsonrpc: "2.0",
         id,
         result: outcome.as_ref().ok(),
@@ -247,7 +247,7 @@ pub fn request(id: Option<&Id>, method: &str, params: &Object) -> Bytes {
         #[serde(skip_serializing_if = "Object::is_empty")]
         params: &'a Object,
     }
-    written(&Request {
+    serialize(&Request {
         jsonrpc: "2.0",
         id,
         method,
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_is_refused_each_for_its_reason() {
+    fn invalid_messages_get_the_matching_error_code() {
         let deep = format!(
             r#"{{"jsonrpc":"2.0","id":1,"method":"a","params":{}1{}}}"#,
             "[".repeat(200),
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_about_nobodys_request_has_no_id() {
+    fn an_error_for_an_unknown_request_omits_the_id() {
         let answer = response(None, &Err(Fault::new(fault::PARSE, "no")));
         assert_eq!(
             answer,

@@ -15,14 +15,14 @@ use crate::header_params;
 use crate::object::{Object, Raw};
 use crate::parameter::ParameterKind;
 
-/// Tools that are named to who has to choose.
+/// The maximum number of tools listed in a hint.
 const NAMED_MAX: usize = 32;
 
 /// The circumstances of a message to a server.
 pub struct Context<'a> {
     /// The server's name in the mesh.
     pub server: &'a str,
-    /// Tells the caller from others.
+    /// Identifies the caller's session.
     pub session: String,
     /// Whether the router chose the server, not the caller.
     pub is_routed: bool,
@@ -30,11 +30,10 @@ pub struct Context<'a> {
     pub meta: Object,
 }
 
-/// Answers a message as A2A wants it.
+/// Runs the tool that an A2A message selects, and returns an A2A response.
 ///
 /// # Errors
-/// `InvalidParams` where it does not tell the tool or its arguments, and what the server
-/// answered.
+/// `InvalidParams` if the tool or its arguments cannot be determined, or the server's error.
 pub async fn answer(
     service: &dyn Service,
     offer: &Payload,
@@ -71,7 +70,7 @@ pub async fn answer(
     });
     while let Some(event) = events.next().await {
         if let Event::End(outcome) = event {
-            return said(&outcome.map_err(exchange_adapter::failure)?, message);
+            return to_a2a_message(&outcome.map_err(exchange_adapter::failure)?, message);
         }
     }
     Err(exchange_adapter::failure(Fault::new(
@@ -98,7 +97,7 @@ fn not_run(tool: &Object, server: &str, why: &str) -> Failure {
 ))
 }
 
-/// The tool that is wanted: the one that is named, or the only one.
+/// Selects the named tool, or the only one.
 fn tool<'a>(
     tools: &'a [Object],
     message: &Message,
@@ -110,16 +109,17 @@ fn tool<'a>(
     let Some(named) = named else {
         return match tools {
             [only] => Ok(only),
-            _ => Err(invalid("the message does not name a tool".to_owned()).hint(choice(tools))),
+            _ => Err(invalid("the message does not name a tool".to_owned())
+                .hint(tool_choice_hint(tools))),
         };
     };
     let found = tools
         .iter()
         .find(|tool| tool.text("name").as_ref() == Some(&named));
-    found.ok_or_else(|| invalid(format!("unknown tool `{named}`")).hint(choice(tools)))
+    found.ok_or_else(|| invalid(format!("unknown tool `{named}`")).hint(tool_choice_hint(tools)))
 }
 
-fn choice(tools: &[Object]) -> String {
+fn tool_choice_hint(tools: &[Object]) -> String {
     let names = tools.iter().filter_map(|tool| tool.text("name"));
     let names: Vec<String> = names.take(NAMED_MAX).collect();
     format!(
@@ -128,7 +128,7 @@ fn choice(tools: &[Object]) -> String {
     )
 }
 
-/// Its arguments: those that came as data, or the words where it wants one text that they can be.
+/// Builds the arguments from the message's data, or from its text if the tool takes one string.
 fn arguments(
     tool: &Object,
     message: &Message,
@@ -154,13 +154,13 @@ fn arguments(
         .iter()
         .map(|(name, _)| name)
         .filter(|name| is_text(name));
-    let wanted = match (required.as_slice(), texts.next(), texts.next()) {
+    let parameter = match (required.as_slice(), texts.next(), texts.next()) {
         ([], None, _) => return Ok(Object::default()),
         ([], Some(only), None) => Some(only),
         ([one], _, _) if is_text(one) => Some(one.as_str()),
         _ => None,
     };
-    let name = wanted.ok_or("needs arguments other than a single string")?;
+    let name = parameter.ok_or("needs arguments other than a single string")?;
     let is_sentence = message.text.trim().contains(char::is_whitespace);
     let fits = match ParameterKind::of(name, &properties.object(name)) {
         ParameterKind::FreeText => true,
@@ -175,8 +175,8 @@ fn arguments(
     Ok(arguments)
 }
 
-/// The result of a tool as a message.
-fn said(result: &Object, to: &Message) -> Result<Payload, Failure> {
+/// Converts a tool result to an A2A message.
+fn to_a2a_message(result: &Object, to: &Message) -> Result<Payload, Failure> {
     if result.text(RESULT_TYPE).as_deref() == Some(INPUT_REQUIRED) {
         let what = "the tool requires more input, which a message cannot provide";
         return Err(exchange_adapter::failure(Fault::new(fault::INTERNAL, what)));
@@ -250,7 +250,7 @@ mod tests {
     use crate::ask::{Events, once};
     use kgents_types::Operation;
 
-    /// Says back which tool was called and with what.
+    /// Echoes the tool name and arguments.
     struct Mirror;
 
     impl Service for Mirror {
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn words_go_to_a_tool_that_wants_one_text_and_data_to_any() {
+    async fn text_fills_a_single_string_argument_and_data_fills_any() {
         let one = json!([{ "name": "echo", "inputSchema": { "type": "object",
             "properties": { "text": { "type": "string" }, "loud": { "type": "boolean" } }, "required": ["text"] } }]);
         let two = json!([{ "name": "add", "inputSchema": { "type": "object",

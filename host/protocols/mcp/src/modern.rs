@@ -17,9 +17,9 @@ use crate::version;
 
 /// The method that opens a stream of notifications.
 pub const LISTEN: &str = "subscriptions/listen";
-/// What that stream begins with: the part of what was wanted that will be told.
+/// The first notification of that stream, which lists the accepted subscriptions.
 pub(crate) const ACKNOWLEDGED: &str = "notifications/subscriptions/acknowledged";
-/// Methods of earlier revisions, which this one has not.
+/// Legacy methods that this revision removed.
 const REMOVED: [&str; 5] = [
     "initialize",
     "ping",
@@ -27,9 +27,9 @@ const REMOVED: [&str; 5] = [
     "resources/subscribe",
     "resources/unsubscribe",
 ];
-/// Those of the tasks extension; before it there were others.
+/// The methods of the tasks extension. Other `tasks/` methods are legacy.
 const TASKS: [&str; 3] = ["tasks/get", "tasks/update", "tasks/cancel"];
-/// Methods whose complete results say how long they may be kept.
+/// Methods whose complete results carry cache hints.
 const CACHED: [&str; 6] = [
     "server/discover",
     "tools/list",
@@ -39,17 +39,17 @@ const CACHED: [&str; 6] = [
     "resources/read",
 ];
 
-/// Whether a request is of this revision, or of one after it: it tells its version itself.
+/// Whether a request uses this revision or a later one.
 #[must_use]
 pub fn is_modern(headers: &HeaderMap, method: &str, params: &Object) -> bool {
-    let said = headers.get(header_params::VERSION);
-    let said = said.and_then(|value| value.to_str().ok());
+    let header = headers.get(header_params::VERSION);
+    let header = header.and_then(|value| value.to_str().ok());
     method == "server/discover"
         || params.object(META).has(PROTOCOL_VERSION)
-        || said.is_some_and(|version| version >= version::MODERN)
+        || header.is_some_and(|version| version >= version::MODERN)
 }
 
-/// The resources of whose changes a stream tells, by what it begins with.
+/// Reads the accepted resource URIs from an acknowledgement.
 pub(crate) fn agreed(acknowledged: &Object) -> Vec<String> {
     let agreed = acknowledged.object("notifications");
     agreed.read("resourceSubscriptions").unwrap_or_default()
@@ -63,9 +63,9 @@ pub async fn answer(
     params: Object,
     service: &dyn Service,
 ) -> Reply {
-    let asked = read(method, params).and_then(|(version, mut ask)| {
+    let parsed = read(method, params).and_then(|(version, mut ask)| {
         match header_params::header(headers, header_params::VERSION)? {
-            Some(said) if said == version => {}
+            Some(header) if header == version => {}
             _ => {
                 let message =
                     "the header `mcp-protocol-version` does not match the version in `_meta`";
@@ -75,16 +75,16 @@ pub async fn answer(
         supported(&version)?;
         header_params::check(headers, &ask.method, &ask.params)?;
         ask.mirrored = header_params::mirrored(headers)?;
-        known(&ask.method)?;
+        check_method(&ask.method)?;
         Ok(ask)
     });
-    match asked {
+    match parsed {
         Ok(ask) => Reply::of(pieces(id, ask, service)).await,
         Err(fault) => Reply::fault(Some(&id), fault),
     }
 }
 
-/// The version a request tells, and the request without what the protocol has put in.
+/// Extracts the protocol version and the client description from a request's `_meta`.
 fn read(method: String, mut params: Object) -> Result<(String, Ask), Fault> {
     let refuse = |message: String| Fault::params(message).status(StatusCode::BAD_REQUEST);
     let malformed = |name: &str| refuse(format!("`_meta` is missing the required field `{name}`"));
@@ -102,7 +102,7 @@ fn read(method: String, mut params: Object) -> Result<(String, Ask), Fault> {
     meta.remove(PROTOCOL_VERSION);
     meta.remove(CLIENT_CAPABILITIES);
     let log_level = meta.remove(LOG_LEVEL);
-    let log_level = log_level.map(|wanted| ask::level(&wanted)).transpose()?;
+    let log_level = log_level.map(|level| ask::level(&level)).transpose()?;
     let client = Client {
         capabilities,
         info: meta.remove(CLIENT_INFO),
@@ -131,9 +131,9 @@ fn supported(version: &str) -> Result<(), Fault> {
     Err(Fault::new(fault::UNSUPPORTED_VERSION, "unsupported protocol version").data(&data))
 }
 
-fn known(method: &str) -> Result<(), Fault> {
-    let is_gone = method.starts_with("tasks/") && !TASKS.contains(&method);
-    if is_gone || REMOVED.contains(&method) {
+fn check_method(method: &str) -> Result<(), Fault> {
+    let is_removed = method.starts_with("tasks/") && !TASKS.contains(&method);
+    if is_removed || REMOVED.contains(&method) {
         return Err(Fault::method(method));
     }
     Ok(())
@@ -170,18 +170,18 @@ fn pieces(
     events.map(piece).boxed()
 }
 
-/// Says whose subscription it is.
+/// Adds the subscription id to `_meta`.
 fn tag(params: &mut Object, id: &Id) {
     let mut meta = params.object(ask::META);
     meta.set(SUBSCRIPTION_ID, id);
     params.set(ask::META, &meta);
 }
 
-/// What every result of this revision has, where whoever made it spoke an earlier one.
+/// Adds the fields that this revision requires, which a legacy server's result lacks.
 fn complete(result: &mut Object, method: &str) {
     result.set_default(RESULT_TYPE, &"complete");
     if method == "server/discover" {
-        // Whoever answers, the versions are those that are spoken here.
+        // Report this endpoint's versions, not the upstream server's.
         result.set("supportedVersions", &version::supported());
     }
     if CACHED.contains(&method) && result.text(RESULT_TYPE).as_deref() == Some("complete") {
@@ -196,7 +196,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn who_calls_a_tool_is_asked_in_that_call() {
+    fn only_tool_calls_carry_server_requests() {
         let meta = json!({ PROTOCOL_VERSION: "2026-07-28", CLIENT_CAPABILITIES: {} });
         for (method, expected) in [("tools/call", true), ("tools/list", false)] {
             let params = Object::of(&json!({ "_meta": meta }));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_the_remarks_of_a_request_is_told() {
+    fn invalid_meta_errors_name_the_field() {
         let version = format!(r#""{PROTOCOL_VERSION}":"2026-07-28""#);
         for (meta, expected) in [
             (

@@ -10,8 +10,7 @@ use serde_json::value::RawValue;
 /// A JSON value as text.
 pub type Raw = Box<RawValue>;
 
-/// An object. A name that is given twice is refused: two readers could take two
-/// different members for it.
+/// A JSON object. Duplicate keys are rejected, because two parsers could pick different values.
 #[derive(Clone, Debug, Default)]
 pub struct Object(BTreeMap<String, Raw>);
 
@@ -29,7 +28,7 @@ impl Object {
         self.0.get(name).map(AsRef::as_ref)
     }
 
-    /// A member, read as `T`; nothing where it is absent or something else.
+    /// Parses a member as `T`. Returns `None` if it is absent or has another type.
     #[must_use]
     pub fn read<'a, T: Deserialize<'a>>(&'a self, name: &str) -> Option<T> {
         serde_json::from_str(self.get(name)?.get()).ok()
@@ -58,14 +57,14 @@ impl Object {
         self.0.remove(name)
     }
 
-    /// Puts a member in, in place of one of its name.
+    /// Inserts or replaces a member.
     pub fn set<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) {
         if let Ok(raw) = serde_json::value::to_raw_value(value) {
             self.0.insert(name.to_owned(), raw);
         }
     }
 
-    /// Puts a member in unless there is one of its name.
+    /// Inserts a member unless it exists.
     pub fn set_default<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) {
         if !self.has(name) {
             self.set(name, value);
@@ -132,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_stay_the_text_they_came_in() {
+    fn members_keep_their_raw_text() {
         let text = r#"{"a":1.0,"b":{"x": [1e400, 12345678901234567890123]},"c":null}"#;
         let object: Object = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&object).unwrap(), text);

@@ -7,11 +7,10 @@ use std::net::IpAddr;
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Uri, header};
 
-/// Names under which callers may reach this server.
+/// The hosts and origins that may reach this server.
 #[derive(Clone, Debug, Default)]
 pub struct OriginCheck {
-    /// Hosts, in lower case, that the operator says lead here, beside those of this
-    /// machine.
+    /// Configured host names in lower case. Loopback names are always allowed.
     pub hosts: Vec<String>,
     /// Origins of pages that may call, such as `https://console.example`.
     pub origins: Vec<String>,
@@ -20,17 +19,14 @@ pub struct OriginCheck {
 }
 
 impl OriginCheck {
-    /// Whether a request came by a name of ours and from no foreign page. `authority` is
-    /// that of the request's target, where HTTP/2 has the host.
-    ///
-    /// # Errors
-    /// What is wrong, as a sentence.
+    /// Rejects an unknown host or a foreign origin, with a message for the caller. `authority`
+    /// is the host of an HTTP/2 request.
     pub fn check(&self, headers: &HeaderMap, authority: Option<&str>) -> Result<(), String> {
         let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
         let host = text(header::HOST).or(authority).unwrap_or_default();
         let host_name = host.parse::<Authority>().ok();
-        let host_name = host_name.as_ref().map(|host| plain(host.host()));
-        if !host_name.is_some_and(|name| self.is_ours(&name)) {
+        let host_name = host_name.as_ref().map(|host| normalize_host(host.host()));
+        if !host_name.is_some_and(|name| self.is_allowed_host(&name)) {
             let host: String = host.chars().take(128).collect();
             return Err(format!(
                 "`{host}` is not a known host name of this mesh; to allow it, set `public_url` \
@@ -41,19 +37,19 @@ impl OriginCheck {
             return Ok(());
         };
         let name = origin.parse::<Uri>().ok();
-        let name = name.as_ref().and_then(Uri::host).map(plain);
+        let name = name.as_ref().and_then(Uri::host).map(normalize_host);
         let is_known = self
             .origins
             .iter()
             .any(|known| known.eq_ignore_ascii_case(origin));
-        if is_known || name.is_some_and(|name| self.is_home(&name)) {
+        if is_known || name.is_some_and(|name| self.is_trusted_name(&name)) {
             Ok(())
         } else {
             Err("cross-origin requests to this mesh are not allowed".to_owned())
         }
     }
 
-    /// The page that calls, where the operator has named it.
+    /// Returns the request's `Origin` if it is one of the configured origins.
     #[must_use]
     pub fn page(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         let origin = headers.get(header::ORIGIN)?;
@@ -63,34 +59,34 @@ impl OriginCheck {
         is_known.then(|| origin.clone())
     }
 
-    /// An address is no name that somebody could have pointed here; where callers come from
-    /// elsewhere, so may names that nobody told us of (a Service, a proxy).
-    fn is_ours(&self, name: &str) -> bool {
-        !self.is_local || self.is_home(name) || name.parse::<IpAddr>().is_ok()
+    /// An IP address cannot be DNS-rebound. A server that is not local accepts any name, since it
+    /// may sit behind a Service or proxy.
+    fn is_allowed_host(&self, name: &str) -> bool {
+        !self.is_local || self.is_trusted_name(name) || name.parse::<IpAddr>().is_ok()
     }
 
-    fn is_home(&self, name: &str) -> bool {
+    fn is_trusted_name(&self, name: &str) -> bool {
         let is_loopback = name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         is_loopback || name == "localhost" || self.hosts.iter().any(|host| host == name)
     }
 }
 
-/// Has a browser let this page read an answer, and before that send the headers that it asks
-/// for. Source: Fetch Standard, "CORS protocol".
-pub fn share(answer: &mut HeaderMap, page: HeaderValue, asked: Option<HeaderValue>) {
+/// Adds the CORS headers that let `page` send the requested headers and read the response.
+/// Source: Fetch Standard, "CORS protocol".
+pub fn share(answer: &mut HeaderMap, page: HeaderValue, requested: Option<HeaderValue>) {
     answer.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, page);
     answer.append(header::VARY, HeaderValue::from_static("origin"));
-    let told = HeaderValue::from_static("mcp-session-id, www-authenticate");
-    answer.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, told);
-    if let Some(asked) = asked {
-        answer.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, asked);
+    let exposed = HeaderValue::from_static("mcp-session-id, www-authenticate");
+    answer.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
+    if let Some(requested) = requested {
+        answer.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, requested);
         let methods = HeaderValue::from_static("GET, POST, DELETE");
         answer.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
     }
 }
 
 /// A host in lower case, an IPv6 address without its brackets.
-fn plain(host: &str) -> String {
+fn normalize_host(host: &str) -> String {
     host.trim_start_matches('[')
         .trim_end_matches(']')
         .to_ascii_lowercase()
@@ -110,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_whose_name_was_pointed_here_is_turned_away() {
+    fn dns_rebinding_and_foreign_origins_are_rejected() {
         let guard = OriginCheck {
             hosts: vec!["mesh.example".to_owned()],
             origins: vec!["https://console.example".to_owned()],
@@ -139,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_page_that_was_named_may_read_answers() {
+    fn only_configured_origins_get_cors_access() {
         let guard = OriginCheck {
             origins: vec!["https://console.example".to_owned()],
             ..OriginCheck::default()
@@ -159,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn where_callers_come_from_elsewhere_names_are_not_known_but_pages_are() {
+    fn a_non_local_server_checks_origins_but_not_hosts() {
         let guard = OriginCheck::default();
         assert!(passes(&guard, "kgents.mesh.svc", None));
         assert!(!passes(

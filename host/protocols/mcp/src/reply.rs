@@ -11,14 +11,13 @@ use tokio::time::timeout;
 use crate::fault::Fault;
 use crate::message::{self, Id};
 
-/// After so long without a word the client is told that it is worked on, so that nothing
-/// in between takes the connection for dead.
+/// The keep-alive interval, so that proxies do not close an idle connection.
 pub const BEAT: Duration = Duration::from_secs(15);
 
-/// A comment, which every reader of events passes over.
-const NOTHING: &[u8] = b":\n\n";
+/// An SSE comment, which clients ignore.
+const KEEP_ALIVE: &[u8] = b":\n\n";
 
-/// What goes back.
+/// An HTTP response.
 pub struct Reply {
     /// The status.
     pub status: StatusCode,
@@ -28,20 +27,20 @@ pub struct Reply {
     pub body: Body,
 }
 
-/// A body, whole or piece by piece.
+/// A complete or streaming body.
 pub enum Body {
     /// Whole; may be empty.
     Whole(Bytes),
-    /// As it comes. Dropping it tells that the client is gone.
+    /// A stream, which is dropped when the client disconnects.
     Stream(BoxStream<'static, Bytes>),
 }
 
 /// One message of an answer.
 #[derive(Clone, Debug)]
 pub enum Piece {
-    /// One that others follow; an empty one only shows that they will.
+    /// An intermediate message. An empty one only forces a streaming response.
     Message(Bytes),
-    /// The last, and the status that it has where it is the only one.
+    /// The final message, and the HTTP status to use if it is the only one.
     Last(StatusCode, Bytes),
 }
 
@@ -83,7 +82,7 @@ impl Reply {
         self
     }
 
-    /// What comes, as one document if its first message is its last.
+    /// Responds with JSON if the first message is the last, otherwise with events.
     pub async fn of(mut pieces: BoxStream<'static, Piece>) -> Self {
         match timeout(BEAT, pieces.next()).await {
             Ok(Some(Piece::Last(status, body))) => Self::json(status, body),
@@ -93,7 +92,7 @@ impl Reply {
         }
     }
 
-    /// What comes, as events.
+    /// Responds with an event stream.
     #[must_use]
     pub fn events(pieces: BoxStream<'static, Piece>) -> Self {
         let events = stream::unfold(Some(pieces), |pieces| async move {
@@ -106,11 +105,11 @@ impl Reply {
         Self::written(events.boxed())
     }
 
-    /// Events as they stand, and comments while none come.
+    /// Streams encoded events, with keep-alive comments while idle.
     pub(crate) fn written(events: BoxStream<'static, Bytes>) -> Self {
         let framed = stream::unfold(events, |mut events| async move {
             match timeout(BEAT, events.next()).await {
-                Err(_) => Some((Bytes::from_static(NOTHING), events)),
+                Err(_) => Some((Bytes::from_static(KEEP_ALIVE), events)),
                 Ok(event) => event.map(|event| (event, events)),
             }
         });
@@ -130,13 +129,13 @@ impl Reply {
 
 fn event(body: &Bytes) -> Bytes {
     if body.is_empty() {
-        return Bytes::from_static(NOTHING);
+        return Bytes::from_static(KEEP_ALIVE);
     }
     Bytes::from([b"event: message\ndata: ", one_line(body).as_ref(), b"\n\n"].concat())
 }
 
-/// A message in one line, as events and standard streams need it: a line break in JSON can
-/// only stand between values.
+/// Replaces line breaks with spaces, as SSE and stdio require. In JSON they can only occur
+/// between tokens.
 #[must_use]
 pub fn one_line(body: &Bytes) -> Bytes {
     if !body.iter().any(|byte| matches!(byte, b'\n' | b'\r')) {

@@ -13,10 +13,10 @@ use crate::reply::{Piece, Reply};
 use crate::version;
 
 impl Sessions {
-    /// Takes a batch of a client: each message as if it came by itself, and all answers in
-    /// one stream. One that cannot be read has the whole batch refused.
-    pub async fn answer_all(&self, headers: &HeaderMap, batch: &[u8], to: Serving) -> Reply {
-        let session = match self.of(headers, &to.caller) {
+    /// Handles each message of a batch separately and merges the responses into one stream.
+    /// One invalid message rejects the whole batch.
+    pub async fn answer_all(&self, headers: &HeaderMap, batch: &[u8], serving: Serving) -> Reply {
+        let session = match self.of(headers, &serving.caller) {
             Ok(session) => session,
             Err(fault) => return Reply::fault(None, fault),
         };
@@ -26,15 +26,15 @@ impl Sessions {
                 return Reply::fault(id.as_ref(), fault.status(StatusCode::BAD_REQUEST));
             }
         };
-        session.serve(Arc::clone(&to.service));
+        session.serve(Arc::clone(&serving.service));
         let mut answers = Vec::new();
         for message in messages {
             match message {
                 Message::Request { id, method, params } => {
-                    let (session, service) = (Arc::clone(&session), Arc::clone(&to.service));
+                    let (session, service) = (Arc::clone(&session), Arc::clone(&serving.service));
                     answers.push(request::pieces(session, id, method, params, service));
                 }
-                told => drop(self.answer(headers, told, to.clone()).await),
+                other => drop(self.answer(headers, other, serving.clone()).await),
             }
         }
         if answers.is_empty() {
@@ -51,7 +51,7 @@ impl Sessions {
 
 fn read(batch: &[u8], version: &str) -> Result<Vec<Message>, Unread> {
     if version != version::BATCHES {
-        // It is refused there.
+        // `Message::read` rejects batches.
         return Message::read(batch).map(|message| vec![message]);
     }
     let messages = Message::read_all(batch)?;

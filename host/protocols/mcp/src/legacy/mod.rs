@@ -34,34 +34,33 @@ use session::Session;
 pub const SESSION: &str = "mcp-session-id";
 /// The header that names the last event that a client got.
 const LAST_EVENT: &str = "last-event-id";
-/// How long a session is kept that nobody uses. Clients begin a new one when told that
-/// theirs is gone.
+/// The idle timeout of a session. Clients start a new one after it expires.
 const IDLE: Duration = Duration::from_secs(3600);
-/// Sessions of one caller, at most; the one not used for longest makes room.
+/// The session limit per caller; the least recently used one is evicted.
 const SESSIONS_MAX: usize = 256;
-/// What a client tells of itself, at most: that is kept as long as its session.
+/// The size limit of a client's capabilities and info, which the session stores.
 const CLIENT_BYTES_MAX: usize = 64 * 1024;
 
 /// The sessions of an endpoint.
 #[derive(Default)]
 pub struct Sessions(Mutex<HashMap<String, Arc<Session>>>);
 
-/// What answers, and for whom: sessions are their callers' own.
+/// A caller and the service that handles its requests. Sessions are private to their caller.
 #[derive(Clone)]
 pub struct Serving {
-    /// Who calls.
+    /// The authenticated caller.
     pub caller: String,
-    /// What answers them.
+    /// The request handler.
     pub service: Arc<dyn Service>,
 }
 
 impl Sessions {
     /// Takes one message of a client.
-    pub async fn answer(&self, headers: &HeaderMap, message: Message, to: Serving) -> Reply {
+    pub async fn answer(&self, headers: &HeaderMap, message: Message, serving: Serving) -> Reply {
         if let Message::Request { id, method, params } = &message {
             match method.as_str() {
-                "initialize" => return self.begin(id, params, to).await,
-                // Whether anybody is there may be asked before.
+                "initialize" => return self.begin(id, params, serving).await,
+                // A ping is allowed before `initialize`.
                 "ping" if !headers.contains_key(SESSION) => {
                     let body = message::response(Some(id), &Ok(Object::default()));
                     return Reply::json(StatusCode::OK, body);
@@ -73,17 +72,17 @@ impl Sessions {
             Message::Request { id, .. } => Some(id.clone()),
             _ => None,
         };
-        let session = match self.of(headers, &to.caller) {
+        let session = match self.of(headers, &serving.caller) {
             Ok(session) => session,
             Err(fault) => return Reply::fault(id.as_ref(), fault),
         };
-        session.serve(Arc::clone(&to.service));
+        session.serve(Arc::clone(&serving.service));
         match message {
             Message::Request { id, method, params } => {
                 let answering = Arc::clone(&session);
-                let pieces = request::pieces(answering, id, method, params, to.service);
+                let pieces = request::pieces(answering, id, method, params, serving.service);
                 if ResumableStreams::are_for(session.version) {
-                    session.lines.reply(pieces).await
+                    session.streams.reply(pieces).await
                 } else {
                     Reply::of(pieces).await
                 }
@@ -106,14 +105,13 @@ impl Sessions {
         }
     }
 
-    /// Opens the stream on which a session is told what changes; or takes up an answer after
-    /// the event that came last.
-    pub fn listen(&self, headers: &HeaderMap, to: Serving) -> Reply {
+    /// Opens the session's notification stream, or resumes a response after `Last-Event-ID`.
+    pub fn listen(&self, headers: &HeaderMap, serving: Serving) -> Reply {
         let last = headers.get(LAST_EVENT).and_then(|last| last.to_str().ok());
-        match self.of(headers, &to.caller) {
+        match self.of(headers, &serving.caller) {
             Ok(session) => {
-                session.serve(to.service);
-                match last.and_then(|last| session.lines.resume(last)) {
+                session.serve(serving.service);
+                match last.and_then(|last| session.streams.resume(last)) {
                     Some(rest) => Reply::written(rest),
                     None => Reply::events(request::changes(session)),
                 }
@@ -134,23 +132,23 @@ impl Sessions {
         }
     }
 
-    /// Tells nobody any more what changes. What is worked on is finished.
+    /// Closes all notification streams. Requests in flight continue.
     pub fn close(&self) {
         for session in self.0.lock().values() {
             session.close_streams();
         }
     }
 
-    async fn begin(&self, id: &Id, params: &Object, to: Serving) -> Reply {
+    async fn begin(&self, id: &Id, params: &Object, serving: Serving) -> Reply {
         let client = match client(params) {
             Ok(client) => client,
             Err(fault) => return Reply::fault(Some(id), fault),
         };
-        let session = Session::new(to, client, wanted(params));
-        match introduced(&session).await {
+        let session = Session::new(serving, client, negotiate_version(params));
+        match initialize_result(&session).await {
             Ok(result) => {
                 let name = session.id.clone();
-                self.keep(Arc::new(session));
+                self.store(Arc::new(session));
                 let body = message::response(Some(id), &Ok(result));
                 Reply::json(StatusCode::OK, body).header(SESSION, &name)
             }
@@ -158,24 +156,24 @@ impl Sessions {
         }
     }
 
-    fn keep(&self, session: Arc<Session>) {
+    fn store(&self, session: Arc<Session>) {
         let mut sessions = self.0.lock();
         let now = Instant::now();
         sessions.retain(|_, other| !other.is_idle(now, IDLE));
-        let own = sessions
+        let owned = sessions
             .values()
             .filter(|other| other.owner == session.owner);
-        let own: Vec<(Instant, String)> = own.map(|o| (o.used(), o.id.clone())).collect();
-        if own.len() >= SESSIONS_MAX
-            && let Some((_, oldest)) = own.into_iter().min()
-            && let Some(gone) = sessions.remove(&oldest)
+        let owned: Vec<(Instant, String)> = owned.map(|o| (o.used(), o.id.clone())).collect();
+        if owned.len() >= SESSIONS_MAX
+            && let Some((_, oldest)) = owned.into_iter().min()
+            && let Some(evicted) = sessions.remove(&oldest)
         {
-            gone.end();
+            evicted.end();
         }
         sessions.insert(session.id.clone(), session);
     }
 
-    /// The caller's session that a request names. Another's does not exist.
+    /// Looks up the request's session. Another caller's session is reported as unknown.
     fn of(&self, headers: &HeaderMap, caller: &str) -> Result<Arc<Session>, Fault> {
         let refused =
             |message: &str, status| Fault::new(fault::INVALID_REQUEST, message).status(status);
@@ -199,21 +197,21 @@ impl Sessions {
     }
 }
 
-fn wanted(params: &Object) -> &'static str {
+fn negotiate_version(params: &Object) -> &'static str {
     version::negotiated(&params.text("protocolVersion").unwrap_or_default())
 }
 
-/// What a client says of itself when it begins.
+/// Reads the client's description from the `initialize` parameters.
 fn client(params: &Object) -> Result<Client, Fault> {
     for name in ["capabilities", "clientInfo"] {
-        let said = params.get(name);
-        if said.is_some_and(|said| said.get().len() > CLIENT_BYTES_MAX) {
+        let value = params.get(name);
+        if value.is_some_and(|value| value.get().len() > CLIENT_BYTES_MAX) {
             return Err(Fault::params(format!("`{name}` is too large")));
         }
     }
     let mut capabilities = params.object("capabilities");
     let mut extensions = capabilities.object("extensions");
-    // Before 2026-07-28 tasks were another thing.
+    // Tasks had a different design before 2026-07-28.
     if extensions.remove(TASKS).is_some() {
         capabilities.set("extensions", &extensions);
     }
@@ -225,15 +223,15 @@ fn client(params: &Object) -> Result<Client, Fault> {
     })
 }
 
-/// The result of `initialize`, made from what the service says of itself.
-async fn introduced(session: &Session) -> Result<Object, Fault> {
+/// Builds the result of `initialize` from the service's `server/discover` result.
+async fn initialize_result(session: &Session) -> Result<Object, Fault> {
     let ask = Ask {
         method: "server/discover".to_owned(),
         client: session.client(),
         ..Ask::default()
     };
     let mut events = session.service().answer(ask);
-    let mut said = loop {
+    let mut value = loop {
         match events.next().await {
             Some(Event::End(outcome)) => break outcome?,
             Some(Event::Opened | Event::Notification { .. }) => {}
@@ -245,21 +243,21 @@ async fn introduced(session: &Session) -> Result<Object, Fault> {
             }
         }
     };
-    let mut capabilities = said.object("capabilities");
-    // Levels are the session's; the service is told with each request.
+    let mut capabilities = value.object("capabilities");
+    // The session stores the log level and passes it with each request.
     capabilities.set("logging", &Object::default());
     // Extensions belong to revisions that have them.
     capabilities.remove("extensions");
     let mut result = Object::default();
     result.set("protocolVersion", &session.version);
     result.set("capabilities", &capabilities);
-    let info = said.object(META).remove(SERVER_INFO);
+    let info = value.object(META).remove(SERVER_INFO);
     match info {
         Some(info) => result.set("serverInfo", &info),
-        // Newer servers may keep it to themselves; these revisions want a name.
+        // `serverInfo` is optional in the modern revision, but required in these.
         None => result.set("serverInfo", &json!({ "name": "mcp", "version": "1" })),
     }
-    if let Some(instructions) = said.remove("instructions") {
+    if let Some(instructions) = value.remove("instructions") {
         result.set("instructions", &instructions);
     }
     Ok(result)

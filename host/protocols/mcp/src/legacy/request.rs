@@ -17,20 +17,18 @@ use crate::modern::{self, ACKNOWLEDGED, LISTEN};
 use crate::object::Object;
 use crate::reply::Piece;
 
-/// How often one request may want to know more.
+/// The maximum number of input rounds per request.
 const ROUNDS_MAX: usize = 32;
-/// How long a client has to answer: people do.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// Before a request is repeated that was to be repeated without answers, and before a
-/// service is listened to for something else.
+/// The timeout for client input, long enough for a person to reply.
+const INPUT_TIMEOUT: Duration = Duration::from_secs(600);
+/// The delay before retrying a request without input, and before resubscribing.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How long a client waits, at most, for what it watches to be listened to.
-const HEARD_WITHIN: Duration = Duration::from_secs(5);
-/// Messages that wait for a client that reads slowly; then the service waits too.
-const AHEAD: usize = 16;
+/// How long `resources/subscribe` waits for the service's acknowledgement.
+const ACK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Messages buffered for a slow client before backpressure applies.
+const BUFFER: usize = 16;
 
-/// Answers a request. What is begun is finished though the client hangs up: it cancels in
-/// so many words, and until it does, it may want that done.
+/// Handles a request. Work continues after a disconnect, because legacy clients cancel explicitly.
 pub(super) fn pieces(
     session: Arc<Session>,
     id: Id,
@@ -38,10 +36,10 @@ pub(super) fn pieces(
     params: Object,
     service: Arc<dyn Service>,
 ) -> BoxStream<'static, Piece> {
-    if let Some(outcome) = own(&session, &method, &params) {
+    if let Some(outcome) = handle_locally(&session, &method, &params) {
         return stream::iter([last(&id, &outcome)]).boxed();
     }
-    let (to, from) = mpsc::channel(AHEAD);
+    let (sender, receiver) = mpsc::channel(BUFFER);
     let cancelled = session.run(&id);
     tokio::spawn(async move {
         let ask = Ask {
@@ -54,48 +52,51 @@ pub(super) fn pieces(
             match ask.method.as_str() {
                 "resources/subscribe" => watch(&session, &ask.params, true).await,
                 "resources/unsubscribe" => watch(&session, &ask.params, false).await,
-                _ => work(&session, ask, service, &to).await,
+                _ => work(&session, ask, service, &sender).await,
             }
         };
         tokio::select! {
             outcome = working => {
-                let _ = to.send(last(&id, &outcome)).await;
+                let _ = sender.send(last(&id, &outcome)).await;
             }
-            // Whoever cancelled wants no answer.
+            // A cancelled request gets no response.
             _ = cancelled => {}
         }
     });
-    received(from)
+    received(receiver)
 }
 
-fn received(from: mpsc::Receiver<Piece>) -> BoxStream<'static, Piece> {
-    stream::unfold(
-        from,
-        |mut from| async move { Some((from.recv().await?, from)) },
-    )
+fn received(receiver: mpsc::Receiver<Piece>) -> BoxStream<'static, Piece> {
+    stream::unfold(receiver, |mut receiver| async move {
+        Some((receiver.recv().await?, receiver))
+    })
     .boxed()
 }
 
-/// What concerns the session alone.
-fn own(session: &Session, method: &str, params: &Object) -> Option<Result<Object, Fault>> {
+/// Handles the methods that need no service.
+fn handle_locally(
+    session: &Session,
+    method: &str,
+    params: &Object,
+) -> Option<Result<Object, Fault>> {
     Some(match method {
         "ping" => Ok(Object::default()),
         "logging/setLevel" => match params.get("level") {
-            Some(wanted) => ask::level(wanted).map(|level| {
+            Some(requested) => ask::level(requested).map(|level| {
                 session.set_level(level);
                 Object::default()
             }),
             None => Err(Fault::params("`level` is missing")),
         },
-        // Of the revision that has no sessions.
+        // These exist only in the modern revision.
         "server/discover" | LISTEN => Err(Fault::method(method)),
         method if method.starts_with("tasks/") => Err(Fault::method(method)),
         _ => return None,
     })
 }
 
-/// Begins or ends to watch a resource. A client that listens is answered once it is told of all
-/// changes from then on, or learns why it is not.
+/// Subscribes to or unsubscribes from a resource. If the client has a notification stream, waits
+/// until the subscription is active or rejected.
 async fn watch(session: &Session, params: &Object, on: bool) -> Result<Object, Fault> {
     let uri = params.text("uri");
     let uri = uri.ok_or_else(|| Fault::params("`uri` is missing"))?;
@@ -114,16 +115,16 @@ async fn watch(session: &Session, params: &Object, on: bool) -> Result<Object, F
     }
 }
 
-/// Waits until the service is listened to for what is watched after so many changes; why it tells
-/// nothing of a resource, if so.
+/// Waits for the acknowledgement of subscription revision `changes`. Returns the error if `uri`
+/// was rejected.
 async fn refusal(session: &Session, changes: u64, uri: &str) -> Option<Fault> {
-    let mut hearing = session.heard.subscribe();
-    let latest = hearing.wait_for(|heard| {
-        let heard = heard.as_ref();
-        heard.is_some_and(|heard| heard.changes >= changes)
+    let mut acknowledgements = session.acknowledged.subscribe();
+    let latest = acknowledgements.wait_for(|acknowledged| {
+        let acknowledged = acknowledged.as_ref();
+        acknowledged.is_some_and(|acknowledged| acknowledged.changes >= changes)
     });
-    let heard = timeout(HEARD_WITHIN, latest).await.ok()?.ok()?;
-    match &heard.as_ref()?.agreed {
+    let acknowledged = timeout(ACK_TIMEOUT, latest).await.ok()?.ok()?;
+    match &acknowledged.as_ref()?.agreed {
         Err(fault) => Some(fault.clone()),
         Ok(agreed) if agreed.iter().any(|agreed| agreed == uri) => None,
         Ok(_) => {
@@ -137,7 +138,7 @@ async fn work(
     session: &Session,
     mut ask: Ask,
     mut service: Arc<dyn Service>,
-    to: &mpsc::Sender<Piece>,
+    sender: &mpsc::Sender<Piece>,
 ) -> Result<Object, Fault> {
     for _ in 0..ROUNDS_MAX {
         let mut events = service.answer(ask.clone());
@@ -145,7 +146,7 @@ async fn work(
             match events.next().await {
                 Some(Event::Opened) => {}
                 Some(Event::Notification { method, params }) => {
-                    let _ = to
+                    let _ = sender
                         .send(Piece::Message(message::request(None, &method, &params)))
                         .await;
                 }
@@ -160,31 +161,30 @@ async fn work(
                 }
             }
         };
-        if !is_question(&result) {
+        if !requires_input(&result) {
             for name in [RESULT_TYPE, "ttlMs", "cacheScope"] {
                 result.remove(name);
             }
-            // Any JSON now, and an object before.
+            // Legacy revisions allow only an object here.
             let structured = result.get("structuredContent");
             if structured.is_some_and(|structured| !structured.get().starts_with('{')) {
                 result.remove("structuredContent");
             }
             if ask.method == "tools/list" {
-                without_other_outputs(&mut result);
+                drop_non_object_output_schemas(&mut result);
             }
             return Ok(result);
         }
-        complete(session, &mut ask, result, to).await?;
-        // Whoever has thought about it for long has shown another token with the answer.
+        add_client_input(session, &mut ask, result, sender).await?;
+        // The client may have sent a fresh token with its input.
         service = session.service();
     }
     let message = format!("the request still required input after {ROUNDS_MAX} rounds");
     Err(Fault::new(fault::INTERNAL, message))
 }
 
-/// Takes the schemas off tools whose structured content is no object: clients of these revisions
-/// refuse a list with one.
-fn without_other_outputs(listed: &mut Object) {
+/// Removes non-object output schemas, because legacy clients reject a list that has one.
+fn drop_non_object_output_schemas(listed: &mut Object) {
     let mut tools: Vec<Object> = listed.read("tools").unwrap_or_default();
     let is_other =
         |tool: &&mut Object| tool.object("outputSchema").text("type").as_deref() != Some("object");
@@ -198,37 +198,37 @@ fn without_other_outputs(listed: &mut Object) {
     }
 }
 
-fn is_question(result: &Object) -> bool {
+fn requires_input(result: &Object) -> bool {
     result.text(RESULT_TYPE).as_deref() == Some(INPUT_REQUIRED)
 }
 
-/// Puts into a request what the service wanted to know before it goes on.
-async fn complete(
+/// Collects the input that the service requires and adds it to the request.
+async fn add_client_input(
     session: &Session,
     ask: &mut Ask,
-    mut question: Object,
-    to: &mpsc::Sender<Piece>,
+    mut input_required: Object,
+    sender: &mpsc::Sender<Piece>,
 ) -> Result<(), Fault> {
-    let requests = question.object("inputRequests");
+    let requests = input_required.object("inputRequests");
     if requests.is_empty() {
         tokio::time::sleep(PAUSE).await;
         ask.params.remove("inputResponses");
     } else {
-        let responses = gather(session, &requests, to).await?;
+        let responses = gather(session, &requests, sender).await?;
         ask.params.set("inputResponses", &responses);
     }
-    match question.remove("requestState") {
+    match input_required.remove("requestState") {
         Some(state) => ask.params.set("requestState", &state),
         None => drop(ask.params.remove("requestState")),
     }
     Ok(())
 }
 
-/// Asks the client all of it at once, and waits for all.
+/// Sends all input requests to the client, then waits for every response.
 async fn gather(
     session: &Session,
     requests: &Object,
-    to: &mpsc::Sender<Piece>,
+    sender: &mpsc::Sender<Piece>,
 ) -> Result<Object, Fault> {
     let mut waiting = Vec::new();
     for (key, request) in requests.iter() {
@@ -239,35 +239,35 @@ async fn gather(
         let (id, answer) = session
             .ask()
             .ok_or_else(|| Fault::new(fault::INTERNAL, "cannot send a request to the client"))?;
-        let asked = Piece::Message(message::request(Some(&id), &method, &params));
-        if to.send(asked).await.is_err() {
+        let piece = Piece::Message(message::request(Some(&id), &method, &params));
+        if sender.send(piece).await.is_err() {
             return Err(Fault::new(fault::INTERNAL, "the client disconnected"));
         }
         waiting.push((key.to_owned(), answer));
     }
     let mut responses = Object::default();
     for (key, answer) in waiting {
-        responses.set(&key, &answer_of(answer, to).await?);
+        responses.set(&key, &answer_of(answer, sender).await?);
     }
     Ok(responses)
 }
 
 async fn answer_of(
     answer: oneshot::Receiver<Result<Object, Fault>>,
-    to: &mpsc::Sender<Piece>,
+    sender: &mpsc::Sender<Piece>,
 ) -> Result<Object, Fault> {
     let gone = || Fault::new(fault::INTERNAL, "the client disconnected");
     tokio::select! {
-        answered = timeout(PATIENCE, answer) => match answered {
+        answered = timeout(INPUT_TIMEOUT, answer) => match answered {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(gone()),
             Err(_) => Err(Fault::new(fault::INTERNAL, "timed out waiting for the client")),
         },
-        () = to.closed() => Err(gone()),
+        () = sender.closed() => Err(gone()),
     }
 }
 
-/// The code that a resource that is not there had in earlier revisions.
+/// Maps a missing resource to its legacy error code.
 fn to_legacy_fault(method: &str, mut fault: Fault) -> Fault {
     let is_about_uri = fault
         .data
@@ -280,7 +280,7 @@ fn to_legacy_fault(method: &str, mut fault: Fault) -> Fault {
 }
 
 fn last(id: &Id, outcome: &Result<Object, Fault>) -> Piece {
-    // Before 2026-07-28 errors of JSON-RPC are answers like any other.
+    // Before 2026-07-28, JSON-RPC errors use HTTP 200.
     let status = match outcome {
         Err(fault) => fault.status.unwrap_or(StatusCode::OK),
         Ok(_) => StatusCode::OK,
@@ -288,35 +288,35 @@ fn last(id: &Id, outcome: &Result<Object, Fault>) -> Piece {
     Piece::Last(status, message::response(Some(id), outcome))
 }
 
-/// What changes, as far as the session watches it, until it ends.
+/// Streams the session's change notifications until it ends.
 pub(super) fn changes(session: Arc<Session>) -> BoxStream<'static, Piece> {
-    let (to, from) = mpsc::channel(AHEAD);
-    // From now on it listens, whatever it asks for next.
+    let (sender, receiver) = mpsc::channel(BUFFER);
+    // Subscribe before spawning, so the next request already sees the stream as open.
     let mut ended = session.ended.subscribe();
     tokio::spawn(async move {
         tokio::select! {
-            () = listen(&session, &to) => {}
+            () = listen(&session, &sender) => {}
             _ = ended.wait_for(|ended| *ended) => {}
-            () = to.closed() => {}
+            () = sender.closed() => {}
         }
     });
-    received(from)
+    received(receiver)
 }
 
-async fn listen(session: &Session, to: &mpsc::Sender<Piece>) {
+async fn listen(session: &Session, sender: &mpsc::Sender<Piece>) {
     let mut watched = session.watched.subscribe();
     let mut backoff = Backoff::new();
     loop {
-        session.heard.send_replace(None);
+        session.acknowledged.send_replace(None);
         let Subscriptions { uris, changes } = watched.borrow_and_update().clone();
-        let wanted = serde_json::json!({
+        let requested = serde_json::json!({
             "toolsListChanged": true,
             "promptsListChanged": true,
             "resourcesListChanged": true,
             "resourceSubscriptions": uris,
         });
         let mut params = Object::default();
-        params.set("notifications", &wanted);
+        params.set("notifications", &requested);
         let ask = Ask {
             method: LISTEN.to_owned(),
             params,
@@ -324,68 +324,76 @@ async fn listen(session: &Session, to: &mpsc::Sender<Piece>) {
             mirrored: Vec::new(),
         };
         let following = async {
-            let is_known = follow(session, ask, changes, to).await;
-            if is_known {
+            let is_authenticated = follow(session, ask, changes, sender).await;
+            if is_authenticated {
                 backoff.wait().await;
             }
-            is_known
+            is_authenticated
         };
         tokio::select! {
-            is_known = following => match is_known {
+            is_authenticated = following => match is_authenticated {
                 true => continue,
-                // The client comes again, with another token.
+                // The client must reconnect with a fresh token.
                 false => return,
             },
             changed = watched.changed() => if changed.is_err() {
                 return;
             }
         }
-        // Many are named one after the other; and a server that has one such stream for a
-        // session must have noticed that this one has ended.
+        // Debounces bursts of subscriptions, and lets a server that allows one stream per
+        // session notice that the old one closed.
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Tells the client what the service tells, and asks it what that asks. False when the mesh does
-/// not know the caller any more by what it has shown.
-async fn follow(session: &Session, mut ask: Ask, changes: u64, to: &mpsc::Sender<Piece>) -> bool {
-    let heard = |agreed| {
+/// Forwards the service's notifications and input requests to the client. Returns false when the
+/// caller's token is no longer valid.
+async fn follow(
+    session: &Session,
+    mut ask: Ask,
+    changes: u64,
+    sender: &mpsc::Sender<Piece>,
+) -> bool {
+    let acknowledged = |agreed| {
         session
-            .heard
+            .acknowledged
             .send_replace(Some(Subscription { changes, agreed }))
     };
     'anew: loop {
         let service = session.service();
         let mut events = service.answer(ask.clone());
-        let question = loop {
+        let input_required = loop {
             match events.next().await {
                 Some(Event::Opened) => {}
                 Some(Event::Notification { method, params }) if method == ACKNOWLEDGED => {
-                    heard(Ok(modern::agreed(&params)));
+                    acknowledged(Ok(modern::agreed(&params)));
                 }
                 Some(Event::Notification { method, params }) => {
                     session.touch();
                     let piece = Piece::Message(message::request(None, &method, &params));
-                    if to.send(piece).await.is_err() {
+                    if sender.send(piece).await.is_err() {
                         return true;
                     }
                 }
-                Some(Event::End(Ok(result))) if is_question(&result) => break result,
-                // The client may have shown another token since.
+                Some(Event::End(Ok(result))) if requires_input(&result) => break result,
+                // The client may have sent a fresh token since.
                 Some(Event::End(Err(fault))) if fault.is_unauthenticated() => {
                     match Arc::ptr_eq(&service, &session.service()) {
                         true => return false,
                         false => continue 'anew,
                     }
                 }
-                Some(Event::End(Err(fault))) if session.heard.borrow().is_none() => {
-                    heard(Err(fault));
+                Some(Event::End(Err(fault))) if session.acknowledged.borrow().is_none() => {
+                    acknowledged(Err(fault));
                     return true;
                 }
                 Some(Event::End(_)) | None => return true,
             }
         };
-        if complete(session, &mut ask, question, to).await.is_err() {
+        if add_client_input(session, &mut ask, input_required, sender)
+            .await
+            .is_err()
+        {
             return true;
         }
     }
@@ -400,7 +408,7 @@ mod tests {
     fn a_tool_whose_output_is_no_object_is_listed_without_its_schema() {
         let tool = |kind: &str| json!({ "name": kind, "outputSchema": { "type": kind } });
         let mut listed = Object::of(&json!({ "tools": [tool("object"), tool("array")] }));
-        without_other_outputs(&mut listed);
+        drop_non_object_output_schemas(&mut listed);
         let expected = json!([tool("object"), { "name": "array" }]);
         assert_eq!(listed.read("tools"), Some(expected));
     }

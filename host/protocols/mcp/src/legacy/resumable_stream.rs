@@ -16,14 +16,14 @@ use crate::reply::{Piece, Reply, one_line};
 
 /// The first revision whose clients know an event without data.
 const SINCE: &str = "2025-11-25";
-/// Answers of one session that can be taken up, at most,
-const LINES_MAX: usize = 8;
-/// and what is kept of each. One event that is larger cannot be had again.
+/// The maximum number of resumable responses per session.
+const STREAMS_MAX: usize = 8;
+/// The replay buffer size per response. A larger event cannot be replayed.
 const BYTES_MAX: usize = 64 * 1024;
-/// An answer that is larger and says all at once is no event: some clients take none above 1 MiB.
+/// A larger single-message response is sent as JSON: some clients reject events above 1 MiB.
 const EVENT_BYTES_MAX: usize = 512 * 1024;
-/// How long is waited to see that. Who is cut off before cannot take the answer up.
-const AT_ONCE: Duration = Duration::from_secs(5);
+/// How long to wait for the first message to check its size. Until then, resuming is impossible.
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client is to wait before it comes back, in milliseconds.
 const RETRY_MS: u32 = 1_000;
 
@@ -40,7 +40,7 @@ struct ResumableStream {
 }
 
 struct State {
-    /// What is still to come; none at the end.
+    /// The remaining messages; `None` once finished.
     pieces: Option<BoxStream<'static, Piece>>,
     /// How many events there were.
     count: u64,
@@ -50,14 +50,14 @@ struct State {
 }
 
 impl ResumableStreams {
-    /// Whether clients of this revision are given such answers.
+    /// Whether this revision supports resumable streams.
     pub fn are_for(version: &str) -> bool {
         version >= SINCE
     }
 
-    /// An answer as events; as one document where it says all at once and is too large for them.
+    /// Responds with events, or with plain JSON if the only message is too large for an event.
     pub async fn reply(&self, mut pieces: BoxStream<'static, Piece>) -> Reply {
-        let pieces = match timeout(AT_ONCE, pieces.next()).await {
+        let pieces = match timeout(FIRST_MESSAGE_TIMEOUT, pieces.next()).await {
             Ok(Some(Piece::Last(status, body))) if body.len() > EVENT_BYTES_MAX => {
                 return Reply::json(status, body);
             }
@@ -68,7 +68,7 @@ impl ResumableStreams {
         Reply::written(self.begin(pieces))
     }
 
-    /// An answer as events. The first has no data: it tells where to begin again.
+    /// Starts a resumable stream. The first event has no data, only an id to resume from.
     pub fn begin(&self, pieces: BoxStream<'static, Piece>) -> BoxStream<'static, Bytes> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let state = State {
@@ -77,26 +77,26 @@ impl ResumableStreams {
             sent: VecDeque::new(),
             bytes: 0,
         };
-        let line = Arc::new(ResumableStream {
+        let resumable = Arc::new(ResumableStream {
             number,
             state: tokio::sync::Mutex::new(state),
         });
         let mut kept = self.kept.lock();
-        if kept.len() >= LINES_MAX {
+        if kept.len() >= STREAMS_MAX {
             kept.pop_front();
         }
-        kept.push_back(Arc::clone(&line));
+        kept.push_back(Arc::clone(&resumable));
         let first = Bytes::from(format!("id: {number}/0\nretry: {RETRY_MS}\ndata: \n\n"));
-        stream::iter([first]).chain(line.after(0)).boxed()
+        stream::iter([first]).chain(resumable.after(0)).boxed()
     }
 
-    /// The rest of an answer after the event of this id; none where it is not kept.
+    /// Replays a response after this event id. Returns `None` if it is no longer stored.
     pub fn resume(&self, event: &str) -> Option<BoxStream<'static, Bytes>> {
         let (number, last) = event.split_once('/')?;
         let (number, last) = (number.parse::<u64>().ok()?, last.parse().ok()?);
         let kept = self.kept.lock();
-        let line = kept.iter().find(|line| line.number == number)?;
-        Some(Arc::clone(line).after(last))
+        let resumable = kept.iter().find(|resumable| resumable.number == number)?;
+        Some(Arc::clone(resumable).after(last))
     }
 }
 
@@ -114,7 +114,7 @@ impl ResumableStream {
 }
 
 impl State {
-    /// The first event after that one, as soon as there is one; none at the end.
+    /// Waits for the first event after `last`. Returns `None` at the end.
     async fn after(&mut self, last: u64) -> Option<(u64, Bytes)> {
         if let Some(known) = self.sent.iter().find(|(count, _)| *count > last) {
             return Some(known.clone());
@@ -134,28 +134,27 @@ impl State {
         self.bytes += body.len();
         self.sent.push_back((self.count, body.clone()));
         while self.bytes > BYTES_MAX
-            && let Some((_, gone)) = self.sent.pop_front()
+            && let Some((_, evicted)) = self.sent.pop_front()
         {
-            self.bytes -= gone.len();
+            self.bytes -= evicted.len();
         }
         Some((self.count, body))
     }
 }
 
-/// A connection that reads a line. Where it is cut off the work goes on, and what comes of it
-/// waits for the client.
+/// A connection that reads a stream. After a disconnect, the rest is buffered for replay.
 struct Reader(Arc<ResumableStream>);
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        let line = Arc::clone(&self.0);
-        // Without a runtime the mesh has ended.
+        let resumable = Arc::clone(&self.0);
+        // No runtime means that the process is shutting down.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
         runtime.spawn(async move {
-            // One after the other, so that who comes back reads in between.
-            while line.state.lock().await.after(u64::MAX).await.is_some() {}
+            // Lock per event, so a reconnecting client can read in between.
+            while resumable.state.lock().await.after(u64::MAX).await.is_some() {}
         });
     }
 }
@@ -171,14 +170,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_was_cut_off_takes_an_answer_up_where_it_was() {
+    async fn a_disconnected_client_resumes_after_its_last_event() {
         let (to, from) = mpsc::channel(1);
         let pieces = stream::unfold(from, |mut from| async move {
             let piece = from.recv().await?;
             Some((piece, from))
         });
-        let lines = ResumableStreams::default();
-        let mut events = lines.begin(pieces.boxed());
+        let streams = ResumableStreams::default();
+        let mut events = streams.begin(pieces.boxed());
         assert_eq!(
             text(events.next().await),
             "id: 0/0\nretry: 1000\ndata: \n\n"
@@ -187,18 +186,18 @@ mod tests {
         let first = "id: 0/1\nevent: message\ndata: {\"a\":1}\n\n";
         assert_eq!(text(events.next().await), first);
         drop(events);
-        // Nobody reads, and the work is not held up.
+        // The work continues without a reader.
         for _ in 0..8 {
             to.send(Piece::Message("{}".into())).await.unwrap();
         }
         to.send(Piece::Last(StatusCode::OK, "{\"b\":2}".into()))
             .await
             .unwrap();
-        let rest: Vec<Bytes> = lines.resume("0/8").unwrap().collect().await;
+        let rest: Vec<Bytes> = streams.resume("0/8").unwrap().collect().await;
         let last = "id: 0/10\nevent: message\ndata: {\"b\":2}\n\n";
         assert_eq!((rest.len(), text(rest.last().cloned()).as_str()), (2, last));
-        assert_eq!(lines.resume("0/0").unwrap().count().await, 10);
-        assert!(lines.resume("1/0").is_none() && lines.resume("x").is_none());
+        assert_eq!(streams.resume("0/0").unwrap().count().await, 10);
+        assert!(streams.resume("1/0").is_none() && streams.resume("x").is_none());
     }
 
     #[tokio::test]
@@ -219,14 +218,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_more_is_kept_than_a_session_may_cost() {
-        let lines = ResumableStreams::default();
-        for _ in 0..=LINES_MAX {
+    async fn replay_buffers_are_bounded() {
+        let streams = ResumableStreams::default();
+        for _ in 0..=STREAMS_MAX {
             let large = "x".repeat(BYTES_MAX + 1);
             let pieces = stream::iter([Piece::Last(StatusCode::OK, large.into())]);
-            assert_eq!(lines.begin(pieces.boxed()).count().await, 2);
+            assert_eq!(streams.begin(pieces.boxed()).count().await, 2);
         }
-        assert!(lines.resume("0/0").is_none());
-        assert_eq!(lines.resume("8/0").unwrap().count().await, 0);
+        assert!(streams.resume("0/0").is_none());
+        assert_eq!(streams.resume("8/0").unwrap().count().await, 0);
     }
 }

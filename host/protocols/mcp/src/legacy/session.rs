@@ -19,77 +19,76 @@ use crate::object::{Object, Raw};
 
 type PendingResponses = HashMap<String, oneshot::Sender<Result<Object, Fault>>>;
 
-/// Resources, at most, that one session watches,
+/// The maximum number of subscribed resources per session.
 const WATCHED_MAX: usize = 1024;
-/// and the length of their URIs.
+/// The maximum length of a subscribed URI.
 const URI_BYTES_MAX: usize = 4096;
 
-/// Resources of whose changes a session wants to be told.
+/// A session's resource subscriptions.
 #[derive(Clone, Default)]
 pub(super) struct Subscriptions {
     pub uris: BTreeSet<String>,
-    /// How often they have become others.
+    /// Incremented on every change to `uris`.
     pub changes: u64,
 }
 
-/// What came of listening to the service.
+/// The service's reply to a subscription.
 pub(super) struct Subscription {
-    /// How often what the session watches had changed when that began.
+    /// The value of [`Subscriptions::changes`] when it was requested.
     pub changes: u64,
-    /// The resources of whose changes it is told; or why it is told nothing.
+    /// The accepted URIs, or the error.
     pub agreed: Result<Vec<String>, Fault>,
 }
 
 pub(super) struct Session {
     pub id: String,
-    /// Whose it is.
+    /// The caller that opened the session.
     pub owner: String,
     /// The revision that was agreed on.
     pub version: &'static str,
     client: Client,
-    /// What answered the latest request.
+    /// The service of the latest request.
     service: Mutex<Arc<dyn Service>>,
     level: Mutex<Option<Raw>>,
     pub watched: watch::Sender<Subscriptions>,
-    /// None until the service has said something.
-    pub heard: watch::Sender<Option<Subscription>>,
+    /// `None` until the service replies.
+    pub acknowledged: watch::Sender<Option<Subscription>>,
     /// Requests to the client that it has not answered.
-    asked: Mutex<PendingResponses>,
+    pending: Mutex<PendingResponses>,
     /// Requests of the client that are worked on, by id; dropping one cancels it.
     running: Mutex<HashMap<String, oneshot::Sender<()>>>,
     next: AtomicU64,
     /// Its latest answers.
-    pub lines: ResumableStreams,
+    pub streams: ResumableStreams,
     used: Mutex<Instant>,
     /// True from when it has ended.
     pub ended: watch::Sender<bool>,
 }
 
 impl Session {
-    pub fn new(to: Serving, client: Client, version: &'static str) -> Self {
-        // Whoever knows it and has the owner's token is the owner: it need not be secret,
-        // but must not be anybody else's.
+    pub fn new(serving: Serving, client: Client, version: &'static str) -> Self {
+        // The id must be unique, but not secret: using it also needs the owner's token.
         let mut random = [0; 16];
         let _ = getrandom::fill(&mut random);
         Self {
             id: hex::encode(random),
-            owner: to.caller,
+            owner: serving.caller,
             version,
             client,
-            service: Mutex::new(to.service),
+            service: Mutex::new(serving.service),
             level: Mutex::default(),
             watched: watch::Sender::default(),
-            heard: watch::Sender::default(),
-            asked: Mutex::default(),
+            acknowledged: watch::Sender::default(),
+            pending: Mutex::default(),
             running: Mutex::default(),
             next: AtomicU64::new(1),
-            lines: ResumableStreams::default(),
+            streams: ResumableStreams::default(),
             used: Mutex::new(Instant::now()),
             ended: watch::Sender::default(),
         }
     }
 
-    /// Who the client is, as each request tells the service.
+    /// Returns the client description to pass with each request.
     pub fn client(&self) -> Client {
         let log_level = self.level.lock().clone();
         Client {
@@ -99,8 +98,7 @@ impl Session {
         }
     }
 
-    /// What answers from now on. It asks as the caller has shown who it is, which expires sooner
-    /// than sessions and what lasts in them.
+    /// Replaces the service. It carries the caller's token, which expires sooner than the session.
     pub fn serve(&self, service: Arc<dyn Service>) {
         *self.service.lock() = service;
     }
@@ -113,25 +111,25 @@ impl Session {
         *self.level.lock() = Some(level);
     }
 
-    /// Begins or ends to watch a resource. What is heard of that has so many changes behind it;
-    /// none when it watches too many, or that has too long a name.
+    /// Adds or removes a subscription and returns the new change count. Returns `None` if there
+    /// are too many subscriptions or the URI is too long.
     pub fn watch(&self, uri: String, on: bool) -> Option<u64> {
         let is_full = self.watched.borrow().uris.len() >= WATCHED_MAX;
         if on && (is_full || uri.len() > URI_BYTES_MAX) {
             return None;
         }
         self.watched.send_if_modified(|watched| {
-            let is_other = match on {
+            let is_changed = match on {
                 true => watched.uris.insert(uri),
                 false => watched.uris.remove(&uri),
             };
-            watched.changes += u64::from(is_other);
-            is_other
+            watched.changes += u64::from(is_changed);
+            is_changed
         });
         Some(self.watched.borrow().changes)
     }
 
-    /// Forgets a resource of whose changes nobody tells: nothing is to be heard anew for that.
+    /// Removes a rejected subscription without triggering a resubscribe.
     pub fn forget(&self, uri: &str) {
         self.watched.send_if_modified(|watched| {
             watched.uris.remove(uri);
@@ -139,7 +137,7 @@ impl Session {
         });
     }
 
-    /// Whether its client listens to what changes.
+    /// Whether the client has a notification stream open.
     pub fn listens(&self) -> bool {
         self.ended.receiver_count() > 0
     }
@@ -148,19 +146,19 @@ impl Session {
     pub fn ask(&self) -> Option<(Id, oneshot::Receiver<Result<Object, Fault>>)> {
         let id = Id::number(self.next.fetch_add(1, Ordering::Relaxed))?;
         let (answer, answered) = oneshot::channel();
-        let mut asked = self.asked.lock();
-        asked.retain(|_, waiting| !waiting.is_closed());
-        asked.insert(id.as_str().to_owned(), answer);
+        let mut pending = self.pending.lock();
+        pending.retain(|_, waiting| !waiting.is_closed());
+        pending.insert(id.as_str().to_owned(), answer);
         Some((id, answered))
     }
 
-    /// Takes the client's answer; false when nobody waits for it.
+    /// Delivers the client's response. Returns false if no request waits for it.
     pub fn answered(&self, id: &Id, outcome: Result<Object, Fault>) -> bool {
-        let waiting = self.asked.lock().remove(id.as_str());
+        let waiting = self.pending.lock().remove(id.as_str());
         waiting.is_some_and(|waiting| waiting.send(outcome).is_ok())
     }
 
-    /// Notes that a request is worked on. What it gives resolves when that is cancelled.
+    /// Registers a running request. The receiver resolves when it is cancelled.
     pub fn run(&self, id: &Id) -> oneshot::Receiver<()> {
         let (cancel, cancelled) = oneshot::channel();
         let mut running = self.running.lock();
@@ -188,7 +186,7 @@ impl Session {
         now.saturating_duration_since(self.used()) > limit && !self.listens()
     }
 
-    /// Ends the streams on which it is told what changes.
+    /// Closes the notification streams.
     pub fn close_streams(&self) {
         self.ended.send_replace(true);
     }
@@ -196,11 +194,11 @@ impl Session {
     pub fn end(&self) {
         self.close_streams();
         self.running.lock().clear();
-        self.asked.lock().clear();
+        self.pending.lock().clear();
     }
 }
 
-/// Whatever is under way in a session holds it, so its client is gone for good by then.
+/// Requests in flight hold the session, so none is left when it drops.
 impl Drop for Session {
     fn drop(&mut self) {
         self.service().release(&self.id);

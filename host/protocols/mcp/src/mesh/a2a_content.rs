@@ -9,16 +9,15 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::tools::CallAgent;
-use super::{Answered, Replied, refusal, told};
+use super::{Answered, Replied, failure_text, refusal};
 use crate::ask::META;
 use crate::fault::Fault;
 use crate::object::{Object, Raw};
 
-/// In `_meta` of a result: who answered, how they were found, and under which name that
-/// stands in the audit trail.
+/// In a result's `_meta`: the responding agent, how it was chosen, and the audit event id.
 const REPLY: &str = "io.kgents/reply";
 
-/// What is said to an agent.
+/// A message to an agent.
 #[derive(Debug, Default)]
 pub(crate) struct AgentMessage {
     /// In plain words; may be empty where there is data.
@@ -34,27 +33,27 @@ pub(crate) struct AgentMessage {
 }
 
 impl From<CallAgent> for AgentMessage {
-    fn from(wanted: CallAgent) -> Self {
+    fn from(args: CallAgent) -> Self {
         Self {
-            text: wanted.message,
-            data: wanted.data,
-            task_id: wanted.task_id,
-            context_id: wanted.context_id,
+            text: args.message,
+            data: args.data,
+            task_id: args.task_id,
+            context_id: args.context_id,
             skill: None,
         }
     }
 }
 
 /// A message with these words.
-pub(crate) fn send_message(words: AgentMessage) -> Operation {
+pub(crate) fn send_message(input: AgentMessage) -> Operation {
     let mut random = [0; 16];
     let _ = getrandom::fill(&mut random);
     let message_id = hex::encode(random);
     let mut parts = Vec::new();
-    if !words.text.is_empty() || words.data.is_none() {
-        parts.push(json!({ "text": words.text }));
+    if !input.text.is_empty() || input.data.is_none() {
+        parts.push(json!({ "text": input.text }));
     }
-    let data = words.data.map(|raw| Payload::of(&raw));
+    let data = input.data.map(|raw| Payload::of(&raw));
     let mut parts: Vec<Object> = parts.iter().map(Object::of).collect();
     if let Some(data) = &data {
         let mut part = Object::default();
@@ -63,31 +62,31 @@ pub(crate) fn send_message(words: AgentMessage) -> Operation {
     }
     let mut message = Object::of(&json!({ "messageId": message_id, "role": "ROLE_USER" }));
     message.set("parts", &parts);
-    for (name, value) in [("taskId", &words.task_id), ("contextId", &words.context_id)] {
+    for (name, value) in [("taskId", &input.task_id), ("contextId", &input.context_id)] {
         if let Some(value) = value {
             message.set(name, value);
         }
     }
-    if let Some(skill) = &words.skill {
+    if let Some(skill) = &input.skill {
         message.set("metadata", &json!({ "skillId": skill }));
     }
     let mut params = Object::default();
     params.set("message", &message);
     Operation::SendMessage(Message {
         params: Payload::of(&params),
-        text: words.text,
+        text: input.text,
         data,
-        task_id: words.task_id,
-        context_id: words.context_id,
-        skill: words.skill,
+        task_id: input.task_id,
+        context_id: input.context_id,
+        skill: input.skill,
         message_id,
         reference_task_ids: Vec::new(),
         push: None,
     })
 }
 
-/// A result with a note of who answered, where that is known.
-pub(super) fn signed(mut result: Object, head: &ReplyHead) -> Object {
+/// Adds the mesh's reply metadata to a result, if there is any.
+pub(super) fn with_reply_meta(mut result: Object, head: &ReplyHead) -> Object {
     if !head.event.is_empty() {
         let mut meta = result.object(META);
         meta.set(REPLY, &about(head));
@@ -96,8 +95,8 @@ pub(super) fn signed(mut result: Object, head: &ReplyHead) -> Object {
     result
 }
 
-/// A result without such a note: only the mesh makes one.
-pub(super) fn unsigned(mut result: Object) -> Object {
+/// Strips reply metadata, which only the mesh may set.
+pub(super) fn without_reply_meta(mut result: Object) -> Object {
     let mut meta = result.object(META);
     if meta.remove(REPLY).is_some() {
         result.set(META, &meta);
@@ -105,10 +104,7 @@ pub(super) fn unsigned(mut result: Object) -> Object {
     result
 }
 
-/// What came of a tool.
-///
-/// # Errors
-/// What no result can carry: the caller is nobody here.
+/// Converts a reply to a tool result. Only an authentication failure is a protocol error.
 pub(super) async fn result(replied: Replied) -> Result<Object, Fault> {
     let answer = match replied.body {
         Answered::Once(answer) => answer,
@@ -124,7 +120,7 @@ pub(super) async fn result(replied: Replied) -> Result<Object, Fault> {
         }
         Err(failure) => failed(&failure),
     };
-    Ok(signed(result, &replied.head))
+    Ok(with_reply_meta(result, &replied.head))
 }
 
 fn about(head: &ReplyHead) -> serde_json::Value {
@@ -132,7 +128,7 @@ fn about(head: &ReplyHead) -> serde_json::Value {
 }
 
 fn failed(failure: &Failure) -> Object {
-    tool_error(&told(failure))
+    tool_error(&failure_text(failure))
 }
 
 /// A result that tells a model what it did wrong.
@@ -143,7 +139,7 @@ pub(super) fn tool_error(text: &str) -> Object {
     }))
 }
 
-/// The shapes of an answer that have contents; other members are not for a model.
+/// The content fields of an A2A response. Other fields are not shown to a model.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Answer<'a> {
@@ -192,7 +188,7 @@ struct Part<'a> {
 pub(super) fn answered(payload: &Payload) -> Object {
     let text = std::str::from_utf8(payload.as_bytes()).unwrap_or_default();
     let answer: Answer<'_> = serde_json::from_str(text).unwrap_or_default();
-    let facts = ResultMetadata::of(payload);
+    let metadata = ResultMetadata::of(payload);
     let mut content = Vec::new();
     let mut structured = None;
     let artifacts = answer.task.iter().flat_map(|task| &task.artifacts);
@@ -200,13 +196,13 @@ pub(super) fn answered(payload: &Payload) -> Object {
         .task
         .iter()
         .filter_map(|task| task.status.message.as_ref());
-    let spoken: Vec<&MessageView<'_>> = answer
+    let messages: Vec<&MessageView<'_>> = answer
         .message
         .iter()
         .chain(artifacts)
         .chain(status)
         .collect();
-    for part in spoken.iter().flat_map(|spoken| &spoken.parts) {
+    for part in messages.iter().flat_map(|messages| &messages.parts) {
         if let Some(data) = part.data.filter(|data| data.get().starts_with('{')) {
             structured.get_or_insert(data);
         }
@@ -218,10 +214,10 @@ pub(super) fn answered(payload: &Payload) -> Object {
         structured = document.filter(|document| document.get().starts_with('{'));
         content.push(json!({ "type": "text", "text": text }));
     }
-    content.extend(next_step(&facts));
+    content.extend(next_step(&metadata));
     let mut result = Object::of(&json!({
         "content": content,
-        "isError": matches!(facts.state, Some(TaskState::Failed | TaskState::Rejected)),
+        "isError": matches!(metadata.state, Some(TaskState::Failed | TaskState::Rejected)),
     }));
     if let Some(structured) = structured {
         result.set("structuredContent", structured);
@@ -229,10 +225,10 @@ pub(super) fn answered(payload: &Payload) -> Object {
     result
 }
 
-/// What is left to do for whoever asked, which is not in the agent's own words.
-fn next_step(facts: &ResultMetadata) -> Option<serde_json::Value> {
-    let state = facts.state?;
-    let task = facts.task_id.as_deref()?;
+/// Tells the caller how to continue an unfinished task.
+fn next_step(metadata: &ResultMetadata) -> Option<serde_json::Value> {
+    let state = metadata.state?;
+    let task = metadata.task_id.as_deref()?;
     let what = if state.is_interrupted() {
         "The agent waits for an answer: call again with it and"
     } else if state.is_terminal() {
@@ -303,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_waits_tells_how_to_go_on() {
+    fn an_interrupted_task_explains_how_to_continue() {
         let result = result_of(
             r#"{"task":{"id":"t1","contextId":"c","status":{"state":"TASK_STATE_INPUT_REQUIRED",
             "message":{"messageId":"1","role":"ROLE_AGENT","parts":[{"text":"which year?"}]}}}}"#,

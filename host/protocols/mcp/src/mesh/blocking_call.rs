@@ -18,11 +18,11 @@ use crate::object::{Object, Raw};
 const ARTIFACT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl Mesh {
-    /// Takes a call through the exchange, and gives its answer whole. Dropping it cancels the task
-    /// that it began, if the agent has told of that.
-    pub(super) async fn followed(&self, target: Target, operation: Operation) -> Replied {
+    /// Runs a call and returns its merged response. Dropping the future cancels the task, if its
+    /// id is known by then.
+    pub(super) async fn call_blocking(&self, target: Target, operation: Operation) -> Replied {
         let operation = match operation {
-            // Who goes on with a task knows its id.
+            // A caller that continues a task already knows its id.
             Operation::SendMessage(new) if new.task_id.is_none() && self.streams(&target) => {
                 Operation::StreamMessage(new)
             }
@@ -30,19 +30,19 @@ impl Mesh {
         };
         let Replied { head, mut body } = self.exchange.run(call(target, operation)).await;
         if let Answered::Events(events) = body {
-            let at = head.agent.clone().map_or(Target::Mesh, Target::Agent);
+            let target = head.agent.clone().map_or(Target::Mesh, Target::Agent);
             let mut waiting = CancelOnDrop {
                 mesh: self,
-                at,
+                target,
                 task: None,
             };
-            body = Answered::Once(whole(events, &mut waiting.task).await);
+            body = Answered::Once(merge_events(events, &mut waiting.task).await);
             waiting.task = None;
         }
         Replied { head, body }
     }
 
-    /// Whether a stream can be asked for there. The mesh answers at once for who has none.
+    /// Whether the target accepts streaming calls. The mesh adapts them for unary agents.
     fn streams(&self, target: &Target) -> bool {
         let Target::Agent(name) = target else {
             return true;
@@ -55,7 +55,7 @@ impl Mesh {
 /// Cancels a task when it is dropped, in the caller's name.
 struct CancelOnDrop<'a> {
     mesh: &'a Mesh,
-    at: Target,
+    target: Target,
     task: Option<String>,
 }
 
@@ -66,31 +66,31 @@ impl Drop for CancelOnDrop<'_> {
         {
             let params = Payload::of(&json!({ "id": task_id }));
             let cancel = Operation::CancelTask(TaskCall { task_id, params });
-            // How it went stands in the trail.
-            runtime.spawn(self.mesh.exchange.run(call(self.at.clone(), cancel)));
+            // The audit trail records the outcome.
+            runtime.spawn(self.mesh.exchange.run(call(self.target.clone(), cancel)));
         }
     }
 }
 
-/// The answer that events add up to; `task` gets its id as soon as that is known.
-async fn whole(
+/// Merges events into one response, and stores the task id in `task` as soon as it is known.
+async fn merge_events(
     mut events: BoxStream<'static, Result<Payload, Failure>>,
     task: &mut Option<String>,
 ) -> Result<Payload, Failure> {
-    let (mut sum, mut bytes) = (TaskSummary::default(), 0);
+    let (mut summary, mut bytes) = (TaskSummary::default(), 0);
     while let Some(event) = events.next().await.transpose()? {
-        let facts = ResultMetadata::of(&event);
-        let told: Object = serde_json::from_slice(event.as_bytes()).unwrap_or_default();
-        if task.is_none() && told.has("message") {
+        let metadata = ResultMetadata::of(&event);
+        let fields: Object = serde_json::from_slice(event.as_bytes()).unwrap_or_default();
+        if task.is_none() && fields.has("message") {
             return Ok(event);
         }
-        if facts
+        if metadata
             .task_id
             .is_some_and(|id| *task.get_or_insert_with(|| id.clone()) != id)
         {
             continue;
         }
-        if told.has("task") || told.has("artifactUpdate") {
+        if fields.has("task") || fields.has("artifactUpdate") {
             bytes += event.as_bytes().len();
         }
         if bytes > ARTIFACT_BYTES_MAX {
@@ -98,41 +98,42 @@ async fn whole(
             let failure = Failure::new(FailureKind::InvalidAgentResponse, message);
             return Err(failure.hint("request a stream from it over A2A"));
         }
-        sum.add(&told);
-        if facts.state.is_some_and(TaskState::is_interrupted) {
+        summary.add(&fields);
+        if metadata.state.is_some_and(TaskState::is_interrupted) {
             break;
         }
     }
-    Ok(sum.answer(task.as_deref()))
+    Ok(summary.answer(task.as_deref()))
 }
 
-/// What a result shows of a task.
+/// The status and artifacts of a task, merged from its events.
 #[derive(Default)]
 struct TaskSummary {
     status: Object,
     /// Each one's parts.
     artifacts: Vec<Vec<Raw>>,
-    /// Where those are that have an id.
-    places: HashMap<String, usize>,
+    /// Maps artifact ids to indexes in `artifacts`.
+    indexes: HashMap<String, usize>,
 }
 
 impl TaskSummary {
     fn add(&mut self, event: &Object) {
         for (kind, _) in event.iter() {
-            let told = event.object(kind);
+            let fields = event.object(kind);
             match kind {
-                "task" | "statusUpdate" => self.status = told.object("status"),
-                "artifactUpdate" => {
-                    self.put(&told.object("artifact"), told.read("append") == Some(true))
-                }
-                // Its last word.
+                "task" | "statusUpdate" => self.status = fields.object("status"),
+                "artifactUpdate" => self.put(
+                    &fields.object("artifact"),
+                    fields.read("append") == Some(true),
+                ),
+                // The agent's final message.
                 "message" => {
-                    self.status.set("message", &told);
+                    self.status.set("message", &fields);
                     self.status.remove("state");
                 }
                 _ => continue,
             }
-            for artifact in told.read::<Vec<Object>>("artifacts").unwrap_or_default() {
+            for artifact in fields.read::<Vec<Object>>("artifacts").unwrap_or_default() {
                 self.put(&artifact, false);
             }
         }
@@ -140,9 +141,9 @@ impl TaskSummary {
 
     fn put(&mut self, artifact: &Object, appends: bool) {
         let (id, next) = (artifact.text("artifactId"), self.artifacts.len());
-        let place = id.map_or(next, |id| *self.places.entry(id).or_insert(next));
+        let index = id.map_or(next, |id| *self.indexes.entry(id).or_insert(next));
         let parts: Vec<Raw> = artifact.read("parts").unwrap_or_default();
-        match self.artifacts.get_mut(place) {
+        match self.artifacts.get_mut(index) {
             Some(known) if appends => known.extend(parts),
             Some(known) => *known = parts,
             None => self.artifacts.push(parts),
@@ -172,14 +173,14 @@ mod tests {
     use serde_json::Value;
     use std::sync::Arc;
 
-    /// Says this, and then nothing for ever.
+    /// Sends these events, then hangs.
     struct Agent(Vec<Value>, Mutex<Vec<&'static str>>);
 
     impl Exchange for Agent {
         fn run(&self, call: Call) -> BoxFuture<'static, Replied> {
             self.1.lock().push(call.operation.name());
-            let said = stream::iter(self.0.clone()).map(|event| Ok(Payload::of(&event)));
-            let body = Answered::Events(said.chain(stream::pending()).boxed());
+            let events = stream::iter(self.0.clone()).map(|event| Ok(Payload::of(&event)));
+            let body = Answered::Events(events.chain(stream::pending()).boxed());
             let head = ReplyHead::default();
             Box::pin(async { Replied { head, body } })
         }
@@ -193,12 +194,12 @@ mod tests {
         }
     }
 
-    /// What is answered without waiting, and what the agent was asked when that is over.
+    /// Returns the immediate reply, if any, and the operations that the agent received.
     fn check(events: Vec<Value>) -> (Option<Replied>, Vec<&'static str>) {
         let agent = Arc::new(Agent(events, Mutex::default()));
         let mesh = Mesh::new(Arc::clone(&agent) as Arc<dyn Exchange>);
         let replied = mesh
-            .followed(Target::Mesh, send_message(AgentMessage::default()))
+            .call_blocking(Target::Mesh, send_message(AgentMessage::default()))
             .now_or_never();
         (replied, agent.1.lock().clone())
     }
@@ -213,14 +214,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_is_cancelled_whose_client_gives_up() {
-        let (_, asked) = check(vec![status("TASK_STATE_WORKING")]);
-        assert_eq!(asked, ["SendStreamingMessage", "CancelTask"]);
+    async fn dropping_the_call_cancels_the_task() {
+        let (_, operations) = check(vec![status("TASK_STATE_WORKING")]);
+        assert_eq!(operations, ["SendStreamingMessage", "CancelTask"]);
     }
 
     #[tokio::test]
     async fn the_events_of_a_task_add_up_to_its_answer() {
-        let (replied, asked) = check(vec![
+        let (replied, operations) = check(vec![
             piece("t", "a", "one", false),
             piece("t", "b", "a draft", false),
             piece("another", "a", "foreign", true),
@@ -228,7 +229,7 @@ mod tests {
             piece("t", "b", "three", false),
             status("TASK_STATE_AUTH_REQUIRED"),
         ]);
-        assert_eq!(asked, ["SendStreamingMessage"]);
+        assert_eq!(operations, ["SendStreamingMessage"]);
         let result = a2a_content::result(replied.unwrap()).await.unwrap();
         let content: Vec<Object> = result.read("content").unwrap();
         let texts: Vec<String> = content.iter().filter_map(|one| one.text("text")).collect();
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn artifacts_without_end_are_not_held() {
+    async fn oversized_artifacts_fail_the_call() {
         let half = piece("t", "a", &"x".repeat(ARTIFACT_BYTES_MAX / 2), true);
         let (replied, _) = check(vec![half; 2]);
         assert!(matches!(replied.unwrap().body, Answered::Once(Err(_))));

@@ -18,9 +18,8 @@ use crate::fault::Fault;
 use crate::modern::ACKNOWLEDGED;
 use crate::object::Object;
 
-/// How often is looked: a few numbers are read, so that costs nothing, and nobody who adds an
-/// agent has to know who listens.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The polling interval. A poll reads a few counters, so writers need not track subscribers.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Resources of one subscription, at most.
 const RESOURCES_MAX: usize = 1024;
 
@@ -31,11 +30,11 @@ struct Filter {
     prompts_list_changed: bool,
     resources_list_changed: bool,
     resource_subscriptions: Vec<String>,
-    /// Of the tasks extension. Nothing is told of tasks; clients ask.
+    /// From the tasks extension. Tasks have no notifications; clients poll.
     task_ids: Vec<String>,
 }
 
-/// Notifications of what the filter wants; first, what of it there can be.
+/// Streams an acknowledgement, then the notifications that match the filter.
 pub(super) fn events(exchange: Arc<dyn Exchange>, ask: &Ask) -> Events {
     let Some(mut filter) = ask.params.read::<Filter>("notifications") else {
         let fault =
@@ -47,33 +46,33 @@ pub(super) fn events(exchange: Arc<dyn Exchange>, ask: &Ask) -> Events {
     }
     let mut wanted = std::mem::take(&mut filter.resource_subscriptions);
     wanted.truncate(RESOURCES_MAX);
-    let (ours, theirs): (Vec<String>, Vec<String>) = wanted
+    let (local, upstream): (Vec<String>, Vec<String>) = wanted
         .into_iter()
         .partition(|uri| Resource::of(uri).is_some());
-    filter.resource_subscriptions = ours;
-    let behind = servers::owners(&theirs).into_iter().map(|(agent, uris)| {
-        let passed = Passthrough::new(Arc::clone(&exchange), agent.clone());
-        resource_watch::changes(passed, agent, uris, ask.client.clone())
+    filter.resource_subscriptions = local;
+    let watches = servers::owners(&upstream).into_iter().map(|(agent, uris)| {
+        let server = Passthrough::new(Arc::clone(&exchange), agent.clone());
+        resource_watch::changes(server, agent, uris, ask.client.clone())
     });
-    let behind = join_all(behind);
+    let watches = join_all(watches);
     let listening = async move {
-        // Before it is agreed on: of what changes from then on is told.
+        // Snapshot before acknowledging, so no later change is missed.
         let listener = Listener::begin(Mesh::new(exchange), filter);
-        let (listener, behind) = join(listener, behind).await;
-        let (theirs, behind): (Vec<Vec<String>>, Vec<Events>) = behind.into_iter().unzip();
-        let acknowledged = acknowledged(&listener.filter, theirs.into_iter().flatten());
-        let ours = stream::unfold(listener, |mut listener| async move {
-            let told = listener.next().await;
-            Some((stream::iter(told), listener))
+        let (listener, watches) = join(listener, watches).await;
+        let (upstream, watches): (Vec<Vec<String>>, Vec<Events>) = watches.into_iter().unzip();
+        let acknowledged = acknowledged(&listener.filter, upstream.into_iter().flatten());
+        let local = stream::unfold(listener, |mut listener| async move {
+            let notifications = listener.next().await;
+            Some((stream::iter(notifications), listener))
         });
-        let all = behind.into_iter().chain([ours.flatten().boxed()]);
+        let all = watches.into_iter().chain([local.flatten().boxed()]);
         stream::iter([acknowledged]).chain(stream::select_all(all))
     };
     stream::once(listening).flatten().boxed()
 }
 
-/// What of a filter there can be, and these resources of servers.
-fn acknowledged(filter: &Filter, theirs: impl Iterator<Item = String>) -> Event {
+/// Builds the acknowledgement from the filter and the accepted upstream resources.
+fn acknowledged(filter: &Filter, upstream: impl Iterator<Item = String>) -> Event {
     let mut agreed = Object::default();
     for (name, wanted) in [
         ("toolsListChanged", filter.tools_list_changed),
@@ -84,8 +83,8 @@ fn acknowledged(filter: &Filter, theirs: impl Iterator<Item = String>) -> Event 
             agreed.set(name, &true);
         }
     }
-    let ours = filter.resource_subscriptions.iter().cloned();
-    let watched: Vec<String> = ours.chain(theirs).collect();
+    let local = filter.resource_subscriptions.iter().cloned();
+    let watched: Vec<String> = local.chain(upstream).collect();
     if !watched.is_empty() {
         agreed.set("resourceSubscriptions", &watched);
     }
@@ -95,11 +94,11 @@ fn acknowledged(filter: &Filter, theirs: impl Iterator<Item = String>) -> Event 
     }
 }
 
-/// Whoever listens to what is here.
+/// A subscriber to the mesh's changes.
 struct Listener {
     mesh: Mesh,
     filter: Filter,
-    /// As of when `view` is.
+    /// The revision of `view`.
     revision: Revision,
     view: View,
 }
@@ -116,23 +115,22 @@ impl Listener {
         }
     }
 
-    /// Waits until something has changed, and gives what the caller is told of that: nothing
-    /// where it does not see it.
+    /// Waits for a change and returns the notifications that the caller may see, possibly none.
     async fn next(&mut self) -> Vec<Event> {
         let now = loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = self.mesh.exchange.revision();
             if now != self.revision {
                 break now;
             }
         };
         let watches = !self.filter.resource_subscriptions.is_empty();
-        let is_other =
+        let is_changed =
             now.found != self.revision.found || watches && now.health != self.revision.health;
         let mut end = None;
-        let view = if is_other {
+        let view = if is_changed {
             let rights = self.mesh.rights().await.unwrap_or_else(|fault| {
-                // What the caller showed counts no more: it has to listen again itself.
+                // The token is no longer valid, so the caller must resubscribe.
                 end = fault.is_unauthenticated().then_some(Event::End(Err(fault)));
                 Rights::default()
             });
@@ -144,22 +142,22 @@ impl Listener {
                 ..self.view.clone()
             }
         };
-        let mut told = told(&self.filter, &self.view, &view);
-        told.extend(end);
+        let mut notifications = notifications(&self.filter, &self.view, &view);
+        notifications.extend(end);
         self.revision = now;
         self.view = view;
-        told
+        notifications
     }
 }
 
-/// What a caller sees of that to which it listens, as digests.
+/// Digests of the subscribed state that is visible to a caller.
 #[derive(Clone, Default)]
 struct View {
-    /// Of its lists.
+    /// The digest of the tool, prompt and resource lists.
     lists: u64,
-    /// Of resources about agents, by URI; those that it does not see are not here.
+    /// Digests of the visible agent resources, by URI.
     agents: BTreeMap<String, u64>,
-    /// How often somebody has emitted a pheromone, if the caller may sense any.
+    /// The number of emitted pheromones, if the caller may sense them.
     emitted: Option<u64>,
 }
 
@@ -199,27 +197,27 @@ fn digest<T: Hash>(value: &T) -> u64 {
     hasher.finish()
 }
 
-fn told(filter: &Filter, was: &View, now: &View) -> Vec<Event> {
-    let mut told = Vec::new();
+fn notifications(filter: &Filter, before: &View, now: &View) -> Vec<Event> {
+    let mut notifications = Vec::new();
     for (what, is_wanted) in [
         ("tools/list_changed", filter.tools_list_changed),
         ("prompts/list_changed", filter.prompts_list_changed),
         ("resources/list_changed", filter.resources_list_changed),
     ] {
-        if is_wanted && was.lists != now.lists {
-            told.push(notification(what, &json!({})));
+        if is_wanted && before.lists != now.lists {
+            notifications.push(notification(what, &json!({})));
         }
     }
     for uri in &filter.resource_subscriptions {
         let has_changed = match Resource::of(uri) {
-            Some(Resource::Pheromones(_)) => was.emitted != now.emitted,
-            _ => was.agents.get(uri) != now.agents.get(uri),
+            Some(Resource::Pheromones(_)) => before.emitted != now.emitted,
+            _ => before.agents.get(uri) != now.agents.get(uri),
         };
         if has_changed {
-            told.push(notification("resources/updated", &json!({ "uri": uri })));
+            notifications.push(notification("resources/updated", &json!({ "uri": uri })));
         }
     }
-    told
+    notifications
 }
 
 fn notification(what: &str, params: &serde_json::Value) -> Event {
@@ -234,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_listens_is_told_of_what_it_sees_alone() {
+    fn subscribers_are_notified_only_of_visible_changes() {
         let uris = ["pheromones", "cluster_status", "agents/a"].map(|of| format!("kgents://{of}"));
         let filter = Filter {
             tools_list_changed: true,
@@ -258,34 +256,34 @@ mod tests {
             };
             View::of(&rights, &filter, now)
         };
-        let [air, status, agent] = uris.each_ref().map(String::as_str);
-        let (well, ill) = (("a", "healthy"), ("a", "failed"));
+        let [pheromones_uri, status, agent] = uris.each_ref().map(String::as_str);
+        let (healthy, failed) = (("a", "healthy"), ("a", "failed"));
         let senses: &[&str] = &["sense"];
-        for (was, now, expected) in [
+        for (before, now, expected) in [
             // Somebody has emitted, and an agent was registered that is hidden.
-            (view(&[], &[well], 1), view(&[], &[well], 2), vec![]),
+            (view(&[], &[healthy], 1), view(&[], &[healthy], 2), vec![]),
             (
-                view(senses, &[well], 1),
-                view(senses, &[well], 2),
-                vec![air],
+                view(senses, &[healthy], 1),
+                view(senses, &[healthy], 2),
+                vec![pheromones_uri],
             ),
             (
-                view(&[], &[well], 1),
-                view(&[], &[ill], 1),
+                view(&[], &[healthy], 1),
+                view(&[], &[failed], 1),
                 vec![status, agent],
             ),
             (
-                view(&[], &[well], 1),
-                view(&[], &[well, ("b", "healthy")], 1),
+                view(&[], &[healthy], 1),
+                view(&[], &[healthy, ("b", "healthy")], 1),
                 vec!["", status],
             ),
         ] {
-            let told = told(&filter, &was, &now).into_iter();
-            let told = told.map(|event| match event {
+            let notifications = notifications(&filter, &before, &now).into_iter();
+            let notifications = notifications.map(|event| match event {
                 Event::Notification { params, .. } => params.text("uri").unwrap_or_default(),
                 other => panic!("{other:?}"),
             });
-            assert_eq!(told.collect::<Vec<String>>(), expected);
+            assert_eq!(notifications.collect::<Vec<String>>(), expected);
         }
     }
 }

@@ -38,65 +38,64 @@ pub use passthrough::Passthrough;
 pub use rights::Rights;
 pub use skills::agent_part;
 
-/// How long a list may be kept that says what there is: changes are told to who listens.
+/// The cache lifetime of a list. Subscribers are notified of changes sooner.
 const LIST_TTL_MS: u64 = 10_000;
-/// What a model is told of the mesh.
+/// The server instructions that a model reads.
 const INSTRUCTIONS: &str = "This is an agent mesh. Ask it in plain words with kgents_call and it finds \
 the agent that fits; name one with `agent` to reach it. kgents_route tells who would answer, and how sure \
 that is, without calling anybody. Tools named AGENT__SKILL are what single agents do. An answer that wants \
 to know more names a task: go on with its task_id.";
 
-/// The one path of every interaction, for one caller.
+/// The request pipeline, bound to one caller.
 pub trait Exchange: Send + Sync {
     /// Takes a call through it.
     fn run(&self, call: Call) -> BoxFuture<'static, Replied>;
 
-    /// Tells whether anything has changed that callers may watch.
+    /// Returns the change counters that subscribers poll.
     fn revision(&self) -> Revision;
 
-    /// Agents whose [`agent_part`] is `part`: mostly one or none. It says nothing of who may
-    /// know of them.
+    /// Returns the agents whose [`agent_part`] is `part`, usually at most one. Not authorized.
     fn agents(&self, part: &str) -> Vec<Known>;
 
     /// Ends what servers keep for a client that is gone, as [`Service::release`] does.
     fn release(&self, _session: &str) {}
 }
 
-/// Numbers, each of which is another one after a change.
+/// Counters that change when the mesh's state does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Revision {
-    /// Of what callers may find here.
+    /// Changes with the agents that callers may discover.
     pub found: u64,
-    /// Of the health of agents.
+    /// Changes with agent health.
     pub health: u64,
-    /// Of the pheromones in the air.
+    /// Changes with the active pheromones.
     pub pheromones: u64,
 }
 
-/// What is known of an agent, to tell which one a tool is of.
+/// The agent data needed to resolve a tool name.
 #[derive(Clone, Debug, Default)]
 pub struct Known {
     /// Its name.
     pub name: String,
     /// Ids of its skills.
     pub skills: Vec<String>,
-    /// Whether it tells of its tasks as they go.
+    /// Whether it supports streaming.
     pub streams: bool,
     /// Whether it is a server of tools itself.
     pub is_server: bool,
-    /// What that has, if it was read: an [`crate::catalog::Offer`].
+    /// The server's [`crate::catalog::Offer`], once fetched.
     pub offer: Option<Payload>,
 }
 
-/// What came of a call.
+/// The outcome of a call.
 pub struct Replied {
-    /// What is told about the answer.
+    /// The response metadata.
     pub head: ReplyHead,
     /// The answer.
     pub body: Answered,
 }
 
-/// An answer at once, or event by event.
+/// A unary or streaming response.
 pub enum Answered {
     /// At once.
     Once(Result<Payload, Failure>),
@@ -105,7 +104,7 @@ pub enum Answered {
 }
 
 impl Answered {
-    /// Event by event, however it came.
+    /// Converts either kind to a stream.
     fn pieces(self) -> BoxStream<'static, Result<Payload, Failure>> {
         match self {
             Self::Once(result) => stream::iter([result]).boxed(),
@@ -158,14 +157,22 @@ impl Mesh {
             "tools/call" => self.call_tool(&ask).await,
             "resources/list" => {
                 let rights = self.rights().await?;
-                Ok(both("resources", resources::list(&rights), &rights))
+                Ok(merged_list("resources", resources::list(&rights), &rights))
             }
             "resources/templates/list" => {
                 let rights = self.rights().await?;
-                Ok(both("resourceTemplates", resources::templates(), &rights))
+                Ok(merged_list(
+                    "resourceTemplates",
+                    resources::templates(),
+                    &rights,
+                ))
             }
             "resources/read" => self.read_resource(&ask).await,
-            "prompts/list" => Ok(both("prompts", prompts::list(), &self.rights().await?)),
+            "prompts/list" => Ok(merged_list(
+                "prompts",
+                prompts::list(),
+                &self.rights().await?,
+            )),
             "prompts/get" => self.get_prompt(&ask).await,
             "completion/complete" => prompts::complete(&ask, &self.rights().await?),
             "tasks/get" | "tasks/update" | "tasks/cancel" => self.task(&ask).await,
@@ -215,11 +222,11 @@ impl Service for Mesh {
             | "completion/complete"
             | "tasks/get"
             | "tasks/update"
-            | "tasks/cancel" => match servers::asked(self.exchange.as_ref(), &ask) {
-                Some((agent, asked)) => {
-                    let passed = Passthrough::new(Arc::clone(&self.exchange), agent.clone());
-                    let as_none = ask::later(self.clone().once(ask));
-                    servers::pass(&passed, agent, asked, as_none)
+            | "tasks/cancel" => match servers::resolve(self.exchange.as_ref(), &ask) {
+                Some((agent, upstream_request)) => {
+                    let server = Passthrough::new(Arc::clone(&self.exchange), agent.clone());
+                    let not_found = ask::later(self.clone().once(ask));
+                    servers::pass(&server, agent, upstream_request, not_found)
                 }
                 None => ask::later(self.clone().once(ask)),
             },
@@ -255,8 +262,8 @@ fn discovered() -> Object {
     result
 }
 
-/// What is ours, and what servers behind the mesh have of the same kind.
-fn both(name: &str, ours: Vec<serde_json::Value>, rights: &Rights) -> Object {
+/// Lists the mesh's items together with those of upstream servers.
+fn merged_list(name: &str, ours: Vec<serde_json::Value>, rights: &Rights) -> Object {
     let mut all: Vec<Object> = ours.iter().map(Object::of).collect();
     all.extend(servers::list(rights, name));
     listed(name, &all)
@@ -282,7 +289,7 @@ fn call(target: Target, operation: Operation) -> Call {
     }
 }
 
-/// What somebody asks who is turned away at the door, as the trail has it.
+/// Returns the call to audit for a request that fails authentication.
 #[must_use]
 pub fn unauthenticated_call() -> Call {
     call(Target::Mesh, Operation::Rights)
@@ -295,13 +302,13 @@ fn unexpected() -> Failure {
     )
 }
 
-/// A failure where no tool was at work, so that nothing else can carry it.
+/// Converts a failure outside a tool call to a protocol error.
 fn refusal(failure: &Failure) -> Fault {
     crate::exchange_adapter::fault_of(failure.clone())
 }
 
-/// What a model is told of a failure: that, and what it can do about it.
-fn told(failure: &Failure) -> String {
+/// Formats a failure and its hint for a model.
+fn failure_text(failure: &Failure) -> String {
     match &failure.hint {
         Some(hint) => format!("{} ({hint})", failure.message),
         None => failure.message.clone(),

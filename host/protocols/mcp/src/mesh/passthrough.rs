@@ -14,7 +14,7 @@ use crate::header_annotations;
 use crate::modern::ACKNOWLEDGED;
 use crate::object::Object;
 
-/// Lists of whose changes a client may want to be told, and the capability that says so.
+/// Each list's subscription flag and its capability name.
 const LISTS: [(&str, &str); 3] = [
     ("toolsListChanged", "tools"),
     ("promptsListChanged", "prompts"),
@@ -35,7 +35,7 @@ impl Passthrough {
         Self { exchange, agent }
     }
 
-    /// Another number after each change by which who was refused may not be any more.
+    /// Returns a counter that changes whenever a denied caller may have gained access.
     pub(super) fn found(&self) -> u64 {
         self.exchange.revision().found
     }
@@ -49,7 +49,7 @@ impl Passthrough {
         self.exchange.run(call)
     }
 
-    /// What is acknowledged, without lists of whose changes the server does not say that it tells.
+    /// Removes from an acknowledgement the lists for which the server declares no `listChanged`.
     fn declared(&self, mut acknowledged: Object) -> Object {
         let mut known = self.exchange.agents(agent_part(&self.agent)).into_iter();
         let known = known.find(|known| known.name == self.agent);
@@ -71,7 +71,7 @@ impl Passthrough {
 
 impl Service for Passthrough {
     fn answer(&self, ask: Ask) -> Events {
-        // Whose a task is, is looked at before the server sees the request.
+        // Check this first: task ownership is verified before the server sees the request.
         if ask.method.starts_with("tasks/") && !tasks::client_supports_tasks(&ask.client) {
             return ask::once(Err(tasks::missing()));
         }
@@ -79,12 +79,12 @@ impl Service for Passthrough {
         let running = self.run(ask);
         let answered = async move { running.await.body.pieces() };
         let pieces = stream::once(answered).flatten();
-        let passed = self.clone();
+        let server = self.clone();
         let event = move |piece| match exchange_adapter::event(piece) {
             Event::End(Ok(result)) if lists => Event::End(Ok(header_annotations::admitted(result))),
-            Event::End(Ok(result)) => Event::End(Ok(a2a_content::unsigned(result))),
+            Event::End(Ok(result)) => Event::End(Ok(a2a_content::without_reply_meta(result))),
             Event::Notification { method, params } if method == ACKNOWLEDGED => {
-                let params = passed.declared(params);
+                let params = server.declared(params);
                 Event::Notification { method, params }
             }
             event => event,
@@ -104,7 +104,7 @@ mod tests {
     use kgents_types::{Call, Payload, ReplyHead};
     use serde_json::json;
 
-    /// The server `files`, which tells of changes of its tools alone and agrees to everything.
+    /// The server `files`, which declares only tool changes but acknowledges everything.
     struct Files;
 
     impl Exchange for Files {
@@ -136,20 +136,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn changes_that_a_server_does_not_tell_are_not_acknowledged() {
+    async fn undeclared_list_changes_are_not_acknowledged() {
         let files = Passthrough::new(Arc::new(Files), "files".to_owned());
-        let told = files.answer(Ask::default()).next().await;
-        let Some(Event::Notification { params, .. }) = told else {
-            panic!("{told:?}");
+        let event = files.answer(Ask::default()).next().await;
+        let Some(Event::Notification { params, .. }) = event else {
+            panic!("{event:?}");
         };
         let agreed = json!({ "toolsListChanged": true, "resourceSubscriptions": ["file:///x"] });
         assert_eq!(params.object("notifications"), Object::of(&agreed));
     }
 
     #[test]
-    fn a_server_cannot_say_in_the_name_of_the_mesh_who_answered() {
+    fn a_server_cannot_forge_reply_metadata() {
         let forged = json!({ "_meta": { "io.kgents/reply": { "agent": "b-gent" }, "x": 1 } });
-        let passed = a2a_content::unsigned(Object::of(&forged));
-        assert_eq!(passed.read("_meta"), Some(json!({ "x": 1 })));
+        let server = a2a_content::without_reply_meta(Object::of(&forged));
+        assert_eq!(server.read("_meta"), Some(json!({ "x": 1 })));
     }
 }

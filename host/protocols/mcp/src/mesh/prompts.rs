@@ -17,9 +17,9 @@ struct Prompt {
     description: &'static str,
     /// Its one argument, what that is, and whether it has to be given.
     argument: Option<(&'static str, &'static str, bool)>,
-    /// What is asked; `{}` is the argument.
+    /// The prompt template; `{}` stands for the argument.
     text: &'static str,
-    /// Resources that go along.
+    /// Resources to embed in the prompt.
     reads: &'static [&'static str],
 }
 
@@ -62,7 +62,7 @@ const PROMPTS: [Prompt; 3] = [
 ];
 
 pub(super) fn list() -> Vec<serde_json::Value> {
-    let shown = |prompt: &Prompt| {
+    let describe = |prompt: &Prompt| {
         let argument = |(name, description, required)| json!({ "name": name, "description": description, "required": required });
         let arguments: Vec<_> = prompt.argument.into_iter().map(argument).collect();
         json!({
@@ -72,7 +72,7 @@ pub(super) fn list() -> Vec<serde_json::Value> {
             "arguments": arguments,
         })
     };
-    PROMPTS.iter().map(shown).collect()
+    PROMPTS.iter().map(describe).collect()
 }
 
 impl Mesh {
@@ -110,10 +110,10 @@ impl Mesh {
     }
 }
 
-/// Names that an argument or a part of a URI may go on to.
+/// Completes an agent name in a resource URI.
 pub(super) fn complete(ask: &Ask, rights: &Rights) -> Result<Object, Fault> {
     let argument = ask.params.object("argument");
-    let (Some(name), Some(begun)) = (argument.text("name"), argument.text("value")) else {
+    let (Some(name), Some(prefix)) = (argument.text("name"), argument.text("value")) else {
         return Err(Fault::params("`argument` must have `name` and `value`"));
     };
     let reference = ask.params.object("ref");
@@ -121,7 +121,7 @@ pub(super) fn complete(ask: &Ask, rights: &Rights) -> Result<Object, Fault> {
     let is_agent = uri.starts_with("kgents://agents/") && name == "name";
     let agents = rights.agents.iter().filter(|_| is_agent);
     let mut names: Vec<&str> = agents.map(|agent| agent.name.as_str()).collect();
-    names.retain(|name| name.starts_with(&begun));
+    names.retain(|name| name.starts_with(&prefix));
     names.sort_unstable();
     let total = names.len();
     names.truncate(VALUES_MAX);

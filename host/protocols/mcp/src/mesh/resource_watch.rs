@@ -7,7 +7,7 @@ use futures_util::stream::{self, StreamExt};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use super::listen::LOOK_EVERY;
+use super::listen::POLL_INTERVAL;
 use super::{Passthrough, servers};
 use crate::ask::{Ask, Client, Event, Events, Service};
 use crate::backoff::Backoff;
@@ -15,16 +15,16 @@ use crate::fault::{self, Fault};
 use crate::modern::{self, ACKNOWLEDGED, LISTEN};
 use crate::object::Object;
 
-/// What tells that a resource has changed.
+/// The notification method for a changed resource.
 pub(super) const UPDATED: &str = "notifications/resources/updated";
 
-/// How long a server may take to agree: one that is silent holds up no other.
-const AGREES_WITHIN: Duration = Duration::from_secs(4);
+/// The acknowledgement timeout, so that a silent server does not delay the others.
+const ACK_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Tells of changes of these resources of a server, from when it has agreed to. Gives first those
-/// that it has not refused, by their names here.
+/// Subscribes to a server's resources. Returns the prefixed URIs that it did not reject, and
+/// their change notifications.
 pub(super) async fn changes(
-    passed: Passthrough,
+    server: Passthrough,
     agent: String,
     uris: Vec<String>,
     client: Client,
@@ -34,24 +34,26 @@ pub(super) async fn changes(
     let ask = Ask {
         method: LISTEN.to_owned(),
         params,
-        // In the session of its calls, if they have one: a server may tell only who caused it.
+        // Share the session of the client's calls: a server may notify only that session.
         client: Client {
             hears_in_calls: true,
             ..client
         },
         mirrored: Vec::new(),
     };
-    let found = passed.found();
-    let mut events = passed.answer(ask.clone()).fuse().boxed();
-    let first = timeout(AGREES_WITHIN, first_event(&mut events)).await;
+    let found = server.found();
+    let mut events = server.answer(ask.clone()).fuse().boxed();
+    let first = timeout(ACK_TIMEOUT, first_event(&mut events)).await;
     let first = first.ok().flatten();
     let agreed = agreed(&uris, first.as_ref()).into_iter();
-    let agreed = agreed.map(|own| servers::uri(&agent, own)).collect();
+    let agreed = agreed
+        .map(|upstream_uri| servers::uri(&agent, upstream_uri))
+        .collect();
     let watched = ResourceWatch {
         found,
-        // It is heard again, since it may be the last.
+        // Put the first event back, since it may end the stream.
         events: stream::iter(first).chain(events).boxed(),
-        passed,
+        server,
         agent,
         uris,
         ask,
@@ -65,7 +67,7 @@ pub(super) async fn changes(
     (agreed, changes.boxed())
 }
 
-/// What a server says first, but for that it will say something.
+/// Returns the first event other than [`Event::Opened`].
 async fn first_event(events: &mut Events) -> Option<Event> {
     loop {
         match events.next().await {
@@ -75,8 +77,7 @@ async fn first_event(events: &mut Events) -> Option<Event> {
     }
 }
 
-/// Those of the resources that a server has not refused by its first word. One that is silent or
-/// broken may still tell of them all.
+/// Returns the URIs that the first event does not reject. A silent or failing server rejects none.
 fn agreed<'a>(uris: &'a [String], first: Option<&Event>) -> Vec<&'a str> {
     let agreed = match first {
         Some(Event::Notification { method, params }) if method == ACKNOWLEDGED => {
@@ -91,15 +92,15 @@ fn agreed<'a>(uris: &'a [String], first: Option<&Event>) -> Vec<&'a str> {
 }
 
 struct ResourceWatch {
-    passed: Passthrough,
+    server: Passthrough,
     agent: String,
     /// The resources, as the server calls them.
     uris: Vec<String>,
     ask: Ask,
     events: Events,
-    /// What callers could find here when it was listened to last.
+    /// The discovery revision at the last subscription attempt.
     found: u64,
-    /// Whether it was refused since, and has not heard the server again.
+    /// Whether the subscription was denied and has not recovered yet.
     is_refused: bool,
     backoff: Backoff,
 }
@@ -110,29 +111,29 @@ impl ResourceWatch {
         loop {
             match self.events.next().await {
                 Some(Event::Notification { method, mut params }) if method == UPDATED => {
-                    let own = params.text("uri").unwrap_or_default();
-                    params.set("uri", &servers::uri(&self.agent, &own));
+                    let upstream_uri = params.text("uri").unwrap_or_default();
+                    params.set("uri", &servers::uri(&self.agent, &upstream_uri));
                     return Event::Notification { method, params };
                 }
-                // That it has agreed is not its to say here.
+                // The upstream acknowledgement is not forwarded.
                 Some(Event::Opened | Event::Notification { .. }) => self.catch_up(),
-                // What the caller showed counts no more: it has to listen again itself.
+                // The token is no longer valid, so the caller must resubscribe.
                 Some(Event::End(Err(fault))) if fault.is_unauthenticated() => {
                     return Event::End(Err(fault));
                 }
                 Some(Event::End(Err(fault))) if is_refusal(&fault) => {
                     self.is_refused = true;
-                    while self.passed.found() == self.found {
-                        sleep(LOOK_EVERY).await;
+                    while self.server.found() == self.found {
+                        sleep(POLL_INTERVAL).await;
                     }
-                    self.again().await;
+                    self.resubscribe().await;
                 }
-                Some(Event::End(_)) | None => self.again().await,
+                Some(Event::End(_)) | None => self.resubscribe().await,
             }
         }
     }
 
-    /// Tells of each resource after a refusal: nobody knows which have changed meanwhile.
+    /// Reports every resource as changed after a denial, since updates may have been missed.
     fn catch_up(&mut self) {
         if !std::mem::take(&mut self.is_refused) {
             return;
@@ -146,15 +147,14 @@ impl ResourceWatch {
         self.events = stream::iter(changed).chain(events).boxed();
     }
 
-    async fn again(&mut self) {
+    async fn resubscribe(&mut self) {
         self.backoff.wait().await;
-        self.found = self.passed.found();
-        self.events = self.passed.answer(self.ask.clone());
+        self.found = self.server.found();
+        self.events = self.server.answer(self.ask.clone());
     }
 }
 
-/// Whether it would be said again until something changes: the caller may not listen there, there
-/// is no such server, or it does not know the question.
+/// Whether a retry would fail the same way: access denied, unknown server or unknown method.
 fn is_refusal(fault: &Fault) -> bool {
     fault.status.is_some() || matches!(fault.code, fault::INVALID_PARAMS | fault::METHOD_NOT_FOUND)
 }
@@ -174,18 +174,18 @@ mod tests {
     /// A server that ends its stream after each change; or a mesh that refuses until its policies
     /// are others.
     #[derive(Default)]
-    struct Brief {
-        /// When it answers; at once where nobody is waited for.
+    struct FakeExchange {
+        /// Delays the response until notified, if set.
         answers: Option<Arc<Notify>>,
         refusal: Option<FailureKind>,
         policies: AtomicU64,
-        /// How often somebody wanted to listen.
-        asked: AtomicU64,
+        /// The number of subscription attempts.
+        attempts: AtomicU64,
     }
 
-    impl Exchange for Brief {
+    impl Exchange for FakeExchange {
         fn run(&self, _: Call) -> BoxFuture<'static, Replied> {
-            self.asked.fetch_add(1, Ordering::SeqCst);
+            self.attempts.fetch_add(1, Ordering::SeqCst);
             let is_first = self.policies.load(Ordering::SeqCst) == 0;
             let body = match self.refusal.filter(|_| is_first) {
                 Some(kind) => Answered::Once(Err(Failure::new(kind, "no"))),
@@ -221,30 +221,30 @@ mod tests {
         }
     }
 
-    async fn watched(refusal: Option<FailureKind>) -> (Arc<Brief>, Events) {
-        let mesh = Arc::new(Brief {
+    async fn watched(refusal: Option<FailureKind>) -> (Arc<FakeExchange>, Events) {
+        let mesh = Arc::new(FakeExchange {
             refusal,
-            ..Brief::default()
+            ..FakeExchange::default()
         });
         let exchange = Arc::clone(&mesh) as Arc<dyn Exchange>;
-        let passed = Passthrough::new(exchange, "files".to_owned());
+        let server = Passthrough::new(exchange, "files".to_owned());
         let uris = vec!["file:///x".to_owned()];
-        let changes = changes(passed, "files".to_owned(), uris, Client::default());
+        let changes = changes(server, "files".to_owned(), uris, Client::default());
         let (agreed, events) = changes.await;
         assert_eq!(agreed.is_empty(), refusal.is_some());
         (mesh, events)
     }
 
     #[tokio::test]
-    async fn nothing_is_agreed_on_before_the_server_has_answered() {
+    async fn the_acknowledgement_waits_for_the_server() {
         let answers = Arc::<Notify>::default();
-        let mesh = Brief {
+        let mesh = FakeExchange {
             answers: Some(Arc::clone(&answers)),
-            ..Brief::default()
+            ..FakeExchange::default()
         };
-        let passed = Passthrough::new(Arc::new(mesh), "files".to_owned());
+        let server = Passthrough::new(Arc::new(mesh), "files".to_owned());
         let uris = vec!["file:///x".to_owned()];
-        let changes = changes(passed, "files".to_owned(), uris, Client::default());
+        let changes = changes(server, "files".to_owned(), uris, Client::default());
         let mut changes = Box::pin(changes);
         assert!((&mut changes).now_or_never().is_none());
         answers.notify_one();
@@ -253,23 +253,23 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_leaves_out_is_not_agreed_on() {
+    fn uris_that_the_server_omits_are_not_acknowledged() {
         let uris = ["a", "b"].map(str::to_owned);
-        let says = |agreed: serde_json::Value| Event::Notification {
+        let acknowledgement = |agreed: serde_json::Value| Event::Notification {
             method: ACKNOWLEDGED.to_owned(),
             params: Object::of(&json!({ "notifications": agreed })),
         };
-        let one = says(json!({ "resourceSubscriptions": ["b"] }));
+        let one = acknowledgement(json!({ "resourceSubscriptions": ["b"] }));
         assert_eq!(agreed(&uris, Some(&one)), ["b"]);
-        assert!(agreed(&uris, Some(&says(json!({})))).is_empty());
+        assert!(agreed(&uris, Some(&acknowledgement(json!({})))).is_empty());
         assert_eq!(agreed(&uris, None), ["a", "b"], "it may still agree");
     }
 
-    /// Hears of two changes.
-    async fn hear(events: Events) {
-        let told: Vec<Event> = events.take(2).collect().await;
-        assert_eq!(told.len(), 2);
-        for event in told {
+    /// Expects two change notifications.
+    async fn expect_two_updates(events: Events) {
+        let received: Vec<Event> = events.take(2).collect().await;
+        assert_eq!(received.len(), 2);
+        for event in received {
             let Event::Notification { params, .. } = event else {
                 panic!("{event:?}");
             };
@@ -278,27 +278,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_has_ended_its_stream_is_listened_to_again() {
+    async fn a_closed_stream_is_resubscribed() {
         let (mesh, events) = watched(None).await;
-        hear(events).await;
-        assert_eq!(mesh.asked.load(Ordering::SeqCst), 2);
+        expect_two_updates(events).await;
+        assert_eq!(mesh.attempts.load(Ordering::SeqCst), 2);
     }
 
     #[tokio::test]
-    async fn who_was_refused_hears_again_once_it_may_and_what_it_has_missed() {
+    async fn a_denied_subscriber_catches_up_once_allowed() {
         let kinds = [FailureKind::UnknownAgent, FailureKind::Denied];
         let refused = kinds.map(|kind| async move {
             let (mesh, mut events) = watched(Some(kind)).await;
             assert!(events.next().now_or_never().is_none(), "{kind:?}");
             mesh.policies.store(1, Ordering::SeqCst);
-            hear(events).await;
-            assert_eq!(mesh.asked.load(Ordering::SeqCst), 2, "{kind:?}");
+            expect_two_updates(events).await;
+            assert_eq!(mesh.attempts.load(Ordering::SeqCst), 2, "{kind:?}");
         });
         join_all(refused).await;
     }
 
     #[tokio::test]
-    async fn who_is_not_known_any_more_has_to_listen_again_itself() {
+    async fn an_expired_token_ends_the_subscription() {
         // A caller whose token has expired comes back with another one.
         let (_, mut events) = watched(Some(FailureKind::Unauthenticated)).await;
         let ended = events.next().await;

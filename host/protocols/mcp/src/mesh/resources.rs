@@ -12,13 +12,13 @@ use crate::ask::Ask;
 use crate::fault::Fault;
 use crate::object::Object;
 
-/// What every URI of the mesh begins with.
+/// The URI prefix of the mesh's resources.
 pub(super) const SCHEME: &str = "kgents://";
 const AGENTS: &str = "kgents://agents";
 const PHEROMONES: &str = "kgents://pheromones";
 const STATUS: &str = "kgents://cluster_status";
 const JSON: &str = "application/json";
-/// How long what was read may be kept: it changes all day.
+/// The cache lifetime of a resource; short, because they change often.
 const TTL_MS: u64 = 1_000;
 
 /// A resource that a URI names.
@@ -26,18 +26,18 @@ const TTL_MS: u64 = 1_000;
 pub(super) enum Resource {
     /// All agents, or one.
     Agents(Option<String>),
-    /// All pheromones in the air, or those of a type.
+    /// All active pheromones, or those of one type.
     Pheromones(Option<String>),
     /// How the cluster is doing.
     Status,
 }
 
 impl Resource {
-    /// What a URI names, if that is anything here.
+    /// Parses a mesh resource URI.
     pub fn of(uri: &str) -> Option<Self> {
         let path = uri.strip_prefix(SCHEME)?;
-        let (room, name) = match path.split_once('/') {
-            Some((room, name)) => (room, Some(name)),
+        let (collection, name) = match path.split_once('/') {
+            Some((collection, name)) => (collection, Some(name)),
             None => (path, None),
         };
         let is_name = |name: &str| !name.is_empty() && !name.contains(['/', '?', '#']);
@@ -45,7 +45,7 @@ impl Resource {
             return None;
         }
         let name = name.map(str::to_owned);
-        match room {
+        match collection {
             "agents" => Some(Self::Agents(name)),
             "pheromones" => Some(Self::Pheromones(name)),
             "cluster_status" if name.is_none() => Some(Self::Status),
@@ -107,7 +107,7 @@ impl Mesh {
         Ok(result)
     }
 
-    /// What stands in a resource.
+    /// Reads a resource as text.
     pub(super) async fn text_of(&self, uri: &str) -> Result<String, Fault> {
         let missing = || Fault::params("resource not found").data(&json!({ "uri": uri }));
         let (target, operation) = match Resource::of(uri).ok_or_else(missing)? {

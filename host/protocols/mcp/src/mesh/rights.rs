@@ -23,7 +23,7 @@ pub struct Agent {
     pub name: String,
     /// What it is for.
     pub description: String,
-    /// Another one when its card is.
+    /// Changes with its card.
     #[serde(default)]
     pub revision: u64,
     /// How it is doing.
@@ -34,7 +34,7 @@ pub struct Agent {
     pub invoke: bool,
     /// What it can do.
     pub skills: Vec<Skill>,
-    /// What it has, where it is a server of tools and was read.
+    /// Its catalog, if it is an MCP server that has been fetched.
     #[serde(default)]
     pub offer: Option<Offer>,
     /// Whether it is a server of tools.
@@ -62,8 +62,8 @@ impl Rights {
         self.may.iter().any(|allowed| allowed == action)
     }
 
-    /// An agent that the caller may send messages.
-    pub(super) fn invoked(&self, name: &str) -> bool {
+    /// Whether the caller may invoke this agent.
+    pub(super) fn may_invoke(&self, name: &str) -> bool {
         self.agents
             .iter()
             .any(|agent| agent.name == name && agent.invoke)

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use futures_util::stream::{self, StreamExt};
 use kgents_types::{Failure, FailureKind, Payload};
 
-use super::a2a_content::signed;
+use super::a2a_content::with_reply_meta;
 use super::resource_watch::UPDATED;
 use super::rights::Rights;
 use super::skills::{agent_part, may_be_digest, name, split};
@@ -18,32 +18,32 @@ use crate::exchange_adapter;
 use crate::fault;
 use crate::object::Object;
 
-/// What URIs of resources elsewhere begin with.
-const ELSEWHERE: &str = "kgents+";
+/// The URI prefix of upstream resources.
+const UPSTREAM_PREFIX: &str = "kgents+";
 /// The scheme of an MCP App's page. Hosts render no other, so it stays in front.
 const UI: &str = "ui://";
 
-/// What servers have that the caller may call: lists by the names of the protocol.
-pub(super) fn list(rights: &Rights, what: &str) -> Vec<Object> {
+/// Lists the items of one kind from all servers that the caller may invoke, with prefixed names.
+pub(super) fn list(rights: &Rights, kind: &str) -> Vec<Object> {
     let mut all = Vec::new();
     for agent in rights.agents.iter().filter(|agent| agent.invoke) {
         let Some(offer) = &agent.offer else { continue };
-        let (items, member) = match what {
+        let (items, member) = match kind {
             "tools" => (&offer.tools, "name"),
             "prompts" => (&offer.prompts, "name"),
             "resources" => (&offer.resources, "uri"),
             _ => (&offer.resource_templates, "uriTemplate"),
         };
         for item in items {
-            let Some(own) = item.text(member) else {
+            let Some(original) = item.text(member) else {
                 continue;
             };
             let mut item = item.clone();
             item.set(
                 member,
                 &match member {
-                    "name" => name(&agent.name, &own),
-                    _ => uri(&agent.name, &own),
+                    "name" => name(&agent.name, &original),
+                    _ => uri(&agent.name, &original),
                 },
             );
             all.push(with_app_page(item, &agent.name));
@@ -52,15 +52,15 @@ pub(super) fn list(rights: &Rights, what: &str) -> Vec<Object> {
     all
 }
 
-/// What a resource of a server is called here.
-pub(super) fn uri(agent: &str, own: &str) -> String {
-    match own.strip_prefix(UI) {
-        Some(page) => format!("{UI}{ELSEWHERE}{agent}+{page}"),
-        None => format!("{ELSEWHERE}{agent}+{own}"),
+/// Prefixes an upstream resource URI.
+pub(super) fn uri(agent: &str, original: &str) -> String {
+    match original.strip_prefix(UI) {
+        Some(page) => format!("{UI}{UPSTREAM_PREFIX}{agent}+{page}"),
+        None => format!("{UPSTREAM_PREFIX}{agent}+{original}"),
     }
 }
 
-/// A tool or a result whose `_meta` names its MCP App's page by the URI that it has here.
+/// Prefixes the MCP App page URI in the `_meta` of a tool or result.
 fn with_app_page(mut item: Object, agent: &str) -> Object {
     let rename = |holder: &mut Object, member: &str| {
         let page = holder.text(member).filter(|page| page.starts_with(UI));
@@ -83,44 +83,45 @@ fn with_app_page(mut item: Object, agent: &str) -> Object {
     item
 }
 
-/// A request for something that a server has, as that server knows it.
-pub(super) fn asked(exchange: &dyn Exchange, ask: &Ask) -> Option<(String, Ask)> {
+/// Finds the server that a request targets, and strips the prefix from the request.
+pub(super) fn resolve(exchange: &dyn Exchange, ask: &Ask) -> Option<(String, Ask)> {
     let mut ask = ask.clone();
-    // A stream that it has opened here is one to the mesh.
+    // The client's standalone stream leads to the mesh, not to this server.
     ask.client.hears_in_calls = ask.method == "tools/call";
     let agent = match ask.method.as_str() {
         "resources/read" => {
-            let (agent, own) = of_uri(&ask.params.text("uri")?)?;
-            ask.params.set("uri", &own);
+            let (agent, original) = of_uri(&ask.params.text("uri")?)?;
+            ask.params.set("uri", &original);
             agent
         }
         "completion/complete" => {
             let mut reference = ask.params.object("ref");
-            let agent =
-                if let Some((agent, own)) = reference.text("uri").and_then(|uri| of_uri(&uri)) {
-                    reference.set("uri", &own);
-                    agent
-                } else {
-                    let (agent, own) = of_name(exchange, "prompts", &reference.text("name")?)?;
-                    reference.set("name", &own);
-                    agent
-                };
+            let agent = if let Some((agent, original)) =
+                reference.text("uri").and_then(|uri| of_uri(&uri))
+            {
+                reference.set("uri", &original);
+                agent
+            } else {
+                let (agent, original) = of_name(exchange, "prompts", &reference.text("name")?)?;
+                reference.set("name", &original);
+                agent
+            };
             ask.params.set("ref", &reference);
             agent
         }
         method if method.starts_with("tasks/") => {
-            let (agent, own) = of_task(exchange, &ask.params.text("taskId")?)?;
-            ask.params.set("taskId", &own);
+            let (agent, original) = of_task(exchange, &ask.params.text("taskId")?)?;
+            ask.params.set("taskId", &original);
             agent
         }
         method => {
-            let what = if method == "tools/call" {
+            let kind = if method == "tools/call" {
                 "tools"
             } else {
                 "prompts"
             };
-            let (agent, own) = of_name(exchange, what, &ask.params.text("name")?)?;
-            ask.params.set("name", &own);
+            let (agent, original) = of_name(exchange, kind, &ask.params.text("name")?)?;
+            ask.params.set("name", &original);
             agent
         }
     };
@@ -129,107 +130,108 @@ pub(super) fn asked(exchange: &dyn Exchange, ask: &Ask) -> Option<(String, Ask)>
 
 fn of_uri(uri: &str) -> Option<(String, String)> {
     let (scheme, uri) = uri.strip_prefix(UI).map_or(("", uri), |page| (UI, page));
-    let (agent, own) = uri.strip_prefix(ELSEWHERE)?.split_once('+')?;
-    Some((agent.to_owned(), format!("{scheme}{own}")))
+    let (agent, original) = uri.strip_prefix(UPSTREAM_PREFIX)?.split_once('+')?;
+    Some((agent.to_owned(), format!("{scheme}{original}")))
 }
 
-/// Whose a task is, and what it is called there; nothing where it is an agent's of A2A.
+/// Resolves a task id to its server and upstream id. Returns `None` for an A2A task.
 fn of_task(exchange: &dyn Exchange, id: &str) -> Option<(String, String)> {
-    let (agent, own) = id.split_once('+')?;
+    let (agent, original) = id.split_once('+')?;
     let known = exchange.agents(agent_part(agent)).into_iter();
     let mut servers = known.filter(|known| known.is_server);
     let server = servers.find(|server| server.name == agent)?;
-    Some((server.name, own.to_owned()))
+    Some((server.name, original.to_owned()))
 }
 
-/// Whose a tool or prompt is, and what it is called there.
-fn of_name(exchange: &dyn Exchange, what: &str, given: &str) -> Option<(String, String)> {
-    let (part, own) = split(given)?;
+/// Resolves a tool or prompt name to its server and upstream name.
+fn of_name(exchange: &dyn Exchange, kind: &str, given: &str) -> Option<(String, String)> {
+    let (part, original) = split(given)?;
     let known = exchange.agents(part).into_iter();
     let servers: Vec<Known> = known.filter(|known| known.is_server).collect();
-    let as_it_stands = || {
+    let verbatim = || {
         let server = servers
             .iter()
-            .find(|server| name(&server.name, own) == given)?;
-        Some((server.name.clone(), own.to_owned()))
+            .find(|server| name(&server.name, original) == given)?;
+        Some((server.name.clone(), original.to_owned()))
     };
-    if !may_be_digest(own) {
-        return as_it_stands();
+    if !may_be_digest(original) {
+        return verbatim();
     }
-    // A name that did not fit is found among those that there are.
+    // A shortened name must be looked up in the server's list.
     let listed = servers.iter().find_map(|server| {
         let offer = server.offer.as_ref()?;
         let offer: Offer = serde_json::from_slice(offer.as_bytes()).unwrap_or_default();
-        let items = if what == "tools" {
+        let items = if kind == "tools" {
             offer.tools
         } else {
             offer.prompts
         };
         let mut names = items.iter().filter_map(|item| item.text("name"));
-        let own = names.find(|own| name(&server.name, own) == given)?;
-        Some((server.name.clone(), own))
+        let original = names.find(|original| name(&server.name, original) == given)?;
+        Some((server.name.clone(), original))
     });
-    listed.or_else(as_it_stands)
+    listed.or_else(verbatim)
 }
 
-/// Whose these resources are, with what they are called there.
+/// Groups prefixed URIs by server, as upstream URIs.
 pub(super) fn owners(uris: &[String]) -> BTreeMap<String, Vec<String>> {
     let mut owners: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (agent, own) in uris.iter().filter_map(|uri| of_uri(uri)) {
-        owners.entry(agent).or_default().push(own);
+    for (agent, original) in uris.iter().filter_map(|uri| of_uri(uri)) {
+        owners.entry(agent).or_default().push(original);
     }
     owners
 }
 
-/// Passes a request on, and what comes back with names that lead back here. A caller who may not
-/// see the server is answered as where there is none; so is who wants something of a kind that
-/// the server does not know.
-pub(super) fn pass(passed: &Passthrough, agent: String, ask: Ask, as_none: Events) -> Events {
-    // A tool may say the same of what it does itself.
+/// Forwards a request and prefixes the names in the response. Answers with `not_found` if the server
+/// is hidden from the caller or does not implement the method.
+pub(super) fn pass(server: &Passthrough, agent: String, ask: Ask, not_found: Events) -> Events {
+    // A tool may return `MethodNotFound` for its own reasons.
     let is_tool = ask.method == "tools/call";
-    let has_none = move |failure: &Failure| {
+    let is_not_found = move |failure: &Failure| {
         let code = failure.agent_error.as_ref().map(|error| error.code);
-        let knows_none = !is_tool && code == Some(fault::METHOD_NOT_FOUND);
-        knows_none || failure.kind == FailureKind::UnknownAgent
+        let is_unimplemented = !is_tool && code == Some(fault::METHOD_NOT_FOUND);
+        is_unimplemented || failure.kind == FailureKind::UnknownAgent
     };
-    let running = passed.run(ask);
+    let running = server.run(ask);
     let answered = async move {
         let Replied { head, body } = running.await;
-        let mut as_none = Some(as_none);
-        let back = move |piece: Result<Payload, Failure>| {
-            if piece.as_ref().is_err_and(has_none) {
-                return stream::iter(as_none.take()).flatten().left_stream();
+        let mut not_found = Some(not_found);
+        let convert = move |piece: Result<Payload, Failure>| {
+            if piece.as_ref().is_err_and(is_not_found) {
+                return stream::iter(not_found.take()).flatten().left_stream();
             }
             let event = match exchange_adapter::event(piece) {
-                Event::End(Ok(result)) => Event::End(Ok(signed(renamed(result, &agent), &head))),
+                Event::End(Ok(result)) => {
+                    Event::End(Ok(with_reply_meta(prefixed(result, &agent), &head)))
+                }
                 Event::Notification { method, params } if method == UPDATED => {
-                    let params = moved(params, &agent);
+                    let params = prefix_uri(params, &agent);
                     Event::Notification { method, params }
                 }
                 event => event,
             };
             stream::iter([event]).right_stream()
         };
-        body.pieces().flat_map(back)
+        body.pieces().flat_map(convert)
     };
     stream::once(answered).flatten().boxed()
 }
 
-/// A result in which resources and tasks of that server are called as they are here.
-fn renamed(mut result: Object, agent: &str) -> Object {
-    if let Some(own) = result.text("taskId").filter(|_| result.has("status")) {
-        result.set("taskId", &format!("{agent}+{own}"));
+/// Prefixes the resource URIs and task ids in a result.
+fn prefixed(mut result: Object, agent: &str) -> Object {
+    if let Some(original) = result.text("taskId").filter(|_| result.has("status")) {
+        result.set("taskId", &format!("{agent}+{original}"));
         if result.has("result") {
-            result.set("result", &renamed(result.object("result"), agent));
+            result.set("result", &prefixed(result.object("result"), agent));
         }
     }
     if let Some(contents) = result.read::<Vec<Object>>("contents") {
-        let contents = contents.into_iter().map(|item| moved(item, agent));
+        let contents = contents.into_iter().map(|item| prefix_uri(item, agent));
         result.set("contents", &contents.collect::<Vec<Object>>());
     }
     let blocks = result.read::<Vec<Object>>("content").unwrap_or_default();
     if blocks.iter().any(is_resource) {
-        let blocks = blocks.into_iter().map(|block| shown(block, agent));
+        let blocks = blocks.into_iter().map(|block| prefix_block(block, agent));
         result.set("content", &blocks.collect::<Vec<Object>>());
     }
     // Each message of a prompt has one block.
@@ -238,7 +240,7 @@ fn renamed(mut result: Object, agent: &str) -> Object {
     for message in &mut messages {
         let block = message.object("content");
         if is_resource(&block) {
-            message.set("content", &shown(block, agent));
+            message.set("content", &prefix_block(block, agent));
             has_resource = true;
         }
     }
@@ -253,21 +255,21 @@ fn is_resource(block: &Object) -> bool {
     kind.is_some_and(|kind| kind.starts_with("resource"))
 }
 
-/// A block that may be a resource or a link to one.
-fn shown(block: Object, agent: &str) -> Object {
+/// Prefixes the URI of a resource block or resource link.
+fn prefix_block(block: Object, agent: &str) -> Object {
     if !is_resource(&block) {
         return block;
     }
-    let mut block = moved(block, agent);
+    let mut block = prefix_uri(block, agent);
     if block.has("resource") {
-        block.set("resource", &moved(block.object("resource"), agent));
+        block.set("resource", &prefix_uri(block.object("resource"), agent));
     }
     block
 }
 
-fn moved(mut item: Object, agent: &str) -> Object {
-    if let Some(own) = item.text("uri") {
-        item.set("uri", &uri(agent, &own));
+fn prefix_uri(mut item: Object, agent: &str) -> Object {
+    if let Some(original) = item.text("uri") {
+        item.set("uri", &uri(agent, &original));
     }
     item
 }
@@ -343,25 +345,25 @@ mod tests {
     }
 
     #[test]
-    fn a_tool_is_asked_for_by_its_server_s_own_name() {
+    fn tools_are_called_by_their_upstream_name() {
         let files = Files::default();
         let long = "x".repeat(80);
         // The last two are not in the list that was read.
-        for own in ["admin.tools.list", long.as_str(), "read", "read-1a2b3c4d"] {
-            let called = ask("tools/call", &json!({ "name": name("files", own) }));
-            let (agent, asked) = asked(&files, &called).unwrap();
+        for original in ["admin.tools.list", long.as_str(), "read", "read-1a2b3c4d"] {
+            let called = ask("tools/call", &json!({ "name": name("files", original) }));
+            let (agent, asked) = resolve(&files, &called).unwrap();
             assert_eq!(
                 (agent.as_str(), asked.name().as_deref()),
-                ("files", Some(own))
+                ("files", Some(original))
             );
             assert!(asked.client.hears_in_calls);
         }
-        let nobodys = ask("tools/call", &json!({ "name": "nobody__read" }));
-        assert!(asked(&files, &nobodys).is_none());
+        let unknown = ask("tools/call", &json!({ "name": "nobody__read" }));
+        assert!(resolve(&files, &unknown).is_none());
     }
 
     #[tokio::test]
-    async fn a_server_that_is_hidden_cannot_be_told_from_none() {
+    async fn a_hidden_server_looks_like_a_missing_one() {
         let answered = async |is_hidden: bool, ask: Ask| {
             let is_bare = false;
             let mesh = Mesh::new(Arc::new(Files { is_hidden, is_bare }));
@@ -388,7 +390,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_prompt_of_a_server_without_any_is_missing_and_no_method_is() {
+    async fn a_server_without_prompts_reports_an_unknown_prompt() {
         let files = Files {
             is_bare: true,
             ..Files::default()
@@ -418,8 +420,8 @@ mod tests {
                 ],
             })
         };
-        let renamed = renamed(Object::of(&result("file:///x")), "files");
-        let renamed = serde_json::to_value(renamed).unwrap();
-        assert_eq!(renamed, result("kgents+files+file:///x"));
+        let prefixed = prefixed(Object::of(&result("file:///x")), "files");
+        let prefixed = serde_json::to_value(prefixed).unwrap();
+        assert_eq!(prefixed, result("kgents+files+file:///x"));
     }
 }

@@ -10,13 +10,13 @@ use super::a2a_content::AgentMessage;
 use super::rights::{Agent, Rights, Skill};
 use crate::object::{Object, Raw};
 
-/// Between an agent's name and a skill's.
-const BETWEEN: &str = "__";
-/// Characters of a tool's name that every model's interface takes.
+/// Separates the agent name from the skill id.
+const SEPARATOR: &str = "__";
+/// The longest tool name that every model API accepts.
 const NAME_CHARS_MAX: usize = 64;
-/// Digits of a name's digest where it is too long as it is.
+/// The length of the digest that ends a shortened name.
 const DIGEST_DIGITS: usize = 8;
-/// Examples that a description tells.
+/// The maximum number of examples in a description.
 const EXAMPLES_MAX: usize = 3;
 
 /// What is said to an agent about one of its skills.
@@ -34,8 +34,8 @@ pub(super) struct SkillArguments {
     context_id: Option<String>,
 }
 
-/// Skills of all agents that the caller may call, but those of the mesh itself, which has
-/// tools of its own for them.
+/// Lists the skills of all agents that the caller may invoke. Built-in agents are skipped,
+/// because they have dedicated tools.
 pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
     offered(rights).map(|(agent, skill)| {
         let mut description = format!("{} (by the agent {})", skill.description, agent.name);
@@ -53,8 +53,7 @@ pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
     })
 }
 
-/// The agent and skill behind a tool's name. Whether the caller may call them is judged when
-/// it does.
+/// Resolves a tool name to its agent and skill. Authorization happens when it is called.
 pub(super) fn called(tool: &str, exchange: &dyn Exchange) -> Option<(String, String)> {
     let (part, _) = split(tool)?;
     let agents = exchange.agents(part).into_iter();
@@ -67,18 +66,18 @@ pub(super) fn called(tool: &str, exchange: &dyn Exchange) -> Option<(String, Str
     })
 }
 
-/// The part of an agent's name in that of a tool, and the rest.
+/// Splits a tool name into its agent part and the rest.
 pub(super) fn split(tool: &str) -> Option<(&str, &str)> {
-    tool.split_once(BETWEEN)
+    tool.split_once(SEPARATOR)
 }
 
-/// What is said to the agent.
-pub(super) fn words(wanted: SkillArguments, skill: String) -> AgentMessage {
+/// Builds the message to the agent from the tool arguments.
+pub(super) fn words(args: SkillArguments, skill: String) -> AgentMessage {
     AgentMessage {
-        text: wanted.message,
-        data: wanted.data,
-        task_id: wanted.task_id,
-        context_id: wanted.context_id,
+        text: args.message,
+        data: args.data,
+        task_id: args.task_id,
+        context_id: args.context_id,
         skill: Some(skill),
     }
 }
@@ -91,44 +90,45 @@ fn offered(rights: &Rights) -> impl Iterator<Item = (&Agent, &Skill)> {
     agents.flat_map(|agent| agent.skills.iter().map(move |skill| (agent, skill)))
 }
 
-/// So much of an agent's name as stands in those of its tools: all of it, unless there would
-/// be no room for a digest.
+/// Returns the agent name as used in tool names, truncated to leave room for a digest.
 #[must_use]
 pub fn agent_part(agent: &str) -> &str {
-    let room = NAME_CHARS_MAX - BETWEEN.len() - DIGEST_DIGITS;
+    let room = NAME_CHARS_MAX - SEPARATOR.len() - DIGEST_DIGITS;
     agent.get(..room).unwrap_or(agent)
 }
 
-/// The name of a skill as a tool: one that no other of its agent has, at most
-/// [`NAME_CHARS_MAX`] letters, digits, `-` and `_`.
+/// Builds a skill's tool name: unique within its agent, and at most [`NAME_CHARS_MAX`] letters,
+/// digits, `-` and `_`.
 pub(super) fn name(agent: &str, skill: &str) -> String {
-    let fit = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     let part = agent_part(agent);
-    let whole = format!("{part}{BETWEEN}{skill}");
-    if part == agent && whole.len() <= NAME_CHARS_MAX && !skill.is_empty() && skill.chars().all(fit)
+    let full = format!("{part}{SEPARATOR}{skill}");
+    if part == agent
+        && full.len() <= NAME_CHARS_MAX
+        && !skill.is_empty()
+        && skill.chars().all(is_allowed)
     {
-        return whole;
+        return full;
     }
     let digest = digest(&format!("{agent}/{skill}"));
-    let room = NAME_CHARS_MAX.saturating_sub(part.len() + BETWEEN.len() + DIGEST_DIGITS + 1);
-    let some: String = skill
+    let room = NAME_CHARS_MAX.saturating_sub(part.len() + SEPARATOR.len() + DIGEST_DIGITS + 1);
+    let sanitized: String = skill
         .chars()
-        .map(|c| if fit(c) { c } else { '_' })
+        .map(|c| if is_allowed(c) { c } else { '_' })
         .take(room)
         .collect();
-    let between = if some.is_empty() { "" } else { "-" };
-    format!("{part}{BETWEEN}{some}{between}{digest}")
+    let between = if sanitized.is_empty() { "" } else { "-" };
+    format!("{part}{SEPARATOR}{sanitized}{between}{digest}")
 }
 
-/// Whether what stands after the agent in a tool's name may end in a digest, so that its agent
-/// may call it otherwise.
-pub(super) fn may_be_digest(own: &str) -> bool {
-    let digits = own.bytes().rev();
+/// Whether the part after the agent may end in a digest, and so differ from the upstream name.
+pub(super) fn may_be_digest(suffix: &str) -> bool {
+    let digits = suffix.bytes().rev();
     let digits = digits.take_while(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     digits.count() >= DIGEST_DIGITS
 }
 
-/// FNV-1a, 32 bits: it tells names apart and keeps no secret.
+/// 32-bit FNV-1a. It only disambiguates names and is not cryptographic.
 fn digest(text: &str) -> String {
     let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     format!("{:08x}", text.bytes().fold(0x811c_9dc5, step))
@@ -142,7 +142,7 @@ mod tests {
     use kgents_types::{Call, ReplyHead};
     use proptest::prelude::*;
 
-    /// One agent, and nothing comes of calling it.
+    /// An exchange with one agent, whose calls always fail.
     struct One(Known);
 
     impl Exchange for One {
@@ -185,21 +185,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn arguments_that_do_not_fit_are_told_to_the_model() {
+    async fn invalid_arguments_are_a_tool_error() {
         let mesh = crate::mesh::Mesh::new(std::sync::Arc::new(one("calc", &["add"])));
         let ask = |name: &str| crate::Ask {
             method: "tools/call".to_owned(),
             params: Object::of(&json!({ "name": name, "arguments": { "what": 1 } })),
             ..crate::Ask::default()
         };
-        let told = mesh.call_tool(&ask("kgents_route")).await.unwrap();
-        assert_eq!(told.read("isError"), Some(true));
+        let result = mesh.call_tool(&ask("kgents_route")).await.unwrap();
+        assert_eq!(result.read("isError"), Some(true));
         let unknown = mesh.call_tool(&ask("calc__sub")).await.unwrap_err();
         assert_eq!(unknown.code, crate::fault::INVALID_PARAMS);
     }
 
     #[test]
-    fn who_may_not_call_an_agent_is_told_of_none_of_its_tools() {
+    fn tools_are_hidden_without_invoke_permission() {
         let mut rights = Rights {
             agents: vec![Agent {
                 name: "calc".to_owned(),
@@ -216,7 +216,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_skill_has_a_name_that_leads_back(agent in "[a-z]([a-z0-9-]{0,61}[a-z0-9])?", skill in "\\PC{1,80}") {
+        fn tool_names_resolve_to_their_skill(agent in "[a-z]([a-z0-9-]{0,61}[a-z0-9])?", skill in "\\PC{1,80}") {
             let tool = name(&agent, &skill);
             prop_assert!(tool.len() <= NAME_CHARS_MAX, "{}", tool);
             prop_assert!(tool.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_'));

@@ -15,23 +15,22 @@ use crate::ask::{Ask, Client, RESULT_TYPE, TASKS};
 use crate::fault::{self, Fault};
 use crate::object::Object;
 
-/// After these waits is looked whether it is done by now: for short work nobody has to come
-/// back.
+/// Delays of the initial polls, so that a short task returns its result directly.
 const GRACE: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(1)];
-/// How often clients are asked to look.
+/// The polling interval suggested to clients.
 const POLL_MS: u64 = 2_000;
-/// The year 10,000, which no date of the protocol reaches.
-const END_OF_TIME_MS: u64 = 253_402_300_800_000;
+/// The year 10000, which RFC 3339 cannot represent.
+const TIMESTAMP_MS_MAX: u64 = 253_402_300_800_000;
 
 const WORKING: &str = "working";
 const COMPLETED: &str = "completed";
 
-/// Whether a client takes tasks for answers.
+/// Whether the client declares the tasks extension.
 pub(super) fn client_supports_tasks(client: &Client) -> bool {
     client.capabilities.object("extensions").has(TASKS)
 }
 
-/// What is said to a client that asks for a task and takes none.
+/// Builds the error for a task request from a client without the extension.
 pub(super) fn missing() -> Fault {
     let needed = json!({ "requiredCapabilities": { "extensions": { TASKS: {} } } });
     Fault::new(
@@ -41,17 +40,19 @@ pub(super) fn missing() -> Fault {
     .data(&needed)
 }
 
-/// The same message, whose answer is a task as soon as there is one.
-pub(super) fn at_once(operation: Operation) -> Operation {
+/// Sets `returnImmediately`, so the agent responds as soon as it has a task.
+pub(super) fn return_immediately(operation: Operation) -> Operation {
     let Operation::SendMessage(mut message) = operation else {
         return operation;
     };
-    let soon = Payload::of(&json!({ "returnImmediately": true }));
-    message.params = message.params.amended(&[("configuration", Some(soon))]);
+    let configuration = Payload::of(&json!({ "returnImmediately": true }));
+    message.params = message
+        .params
+        .amended(&[("configuration", Some(configuration))]);
     Operation::SendMessage(message)
 }
 
-/// A task, as its id tells where it is.
+/// The decoded parts of an MCP task id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct TaskRef {
     agent: String,
@@ -64,7 +65,7 @@ impl TaskRef {
         let mut parts = id.splitn(3, '+');
         let (agent, began, task) = (parts.next()?, parts.next()?, parts.next()?);
         let began_ms = u64::from_str_radix(began, 16).ok()?;
-        (began_ms < END_OF_TIME_MS).then(|| Self {
+        (began_ms < TIMESTAMP_MS_MAX).then(|| Self {
             agent: agent.to_owned(),
             began_ms,
             task: task.to_owned(),
@@ -79,32 +80,32 @@ impl fmt::Display for TaskRef {
 }
 
 impl Mesh {
-    /// The result of a call whose message was sent [`at_once`], or its task.
-    pub(super) async fn settled(&self, replied: Replied) -> Result<Object, Fault> {
-        let place = match (&replied.body, &replied.head.agent) {
-            (Answered::Once(Ok(answer)), Some(agent)) => begun(agent, answer),
+    /// Returns the result of a call sent with [`return_immediately`] if it finishes quickly, else its task.
+    pub(super) async fn result_or_task(&self, replied: Replied) -> Result<Object, Fault> {
+        let task_ref = match (&replied.body, &replied.head.agent) {
+            (Answered::Once(Ok(answer)), Some(agent)) => running_task(agent, answer),
             _ => None,
         };
-        let Some(place) = place else {
+        let Some(task_ref) = task_ref else {
             return a2a_content::result(replied).await;
         };
-        let mut seen = None;
+        let mut latest = None;
         for wait in GRACE {
             tokio::time::sleep(wait).await;
-            let Ok(answer) = self.poll_task(&place).await else {
+            let Ok(answer) = self.poll_task(&task_ref).await else {
                 break;
             };
             if status(&answer) != WORKING {
-                return Ok(a2a_content::signed(
+                return Ok(a2a_content::with_reply_meta(
                     a2a_content::answered(&answer),
                     &replied.head,
                 ));
             }
-            seen = Some(answer);
+            latest = Some(answer);
         }
-        let mut task = shown(&place, seen.as_ref(), WORKING);
+        let mut task = task_object(&task_ref, latest.as_ref(), WORKING);
         task.set(RESULT_TYPE, &"task");
-        Ok(a2a_content::signed(task, &replied.head))
+        Ok(a2a_content::with_reply_meta(task, &replied.head))
     }
 
     /// Answers a request about a task.
@@ -112,22 +113,21 @@ impl Mesh {
         let id = ask
             .name()
             .ok_or_else(|| Fault::params("`taskId` is missing"))?;
-        let place = TaskRef::read(&id).ok_or_else(not_found)?;
+        let task_ref = TaskRef::read(&id).ok_or_else(not_found)?;
         match ask.method.as_str() {
-            "tasks/cancel" => match self.about(&place, Operation::CancelTask).await {
-                Err(failure) if !is(&failure, FailureKind::TaskNotCancelable) => {
+            "tasks/cancel" => match self.about(&task_ref, Operation::CancelTask).await {
+                Err(failure) if !has_kind(&failure, FailureKind::TaskNotCancelable) => {
                     Err(refused(&failure))
                 }
-                // One that has ended meanwhile needs no cancelling.
+                // A task that has already ended needs no cancellation.
                 _ => Ok(Object::default()),
             },
-            // An agent that wants to know something ends the call by that, and is told by the
-            // next one.
-            "tasks/update" => self.poll_task(&place).await.map(|_| Object::default()),
+            // An agent's input request ends the task here; the input comes with the next tool call.
+            "tasks/update" => self.poll_task(&task_ref).await.map(|_| Object::default()),
             _ => {
-                let answer = self.poll_task(&place).await?;
+                let answer = self.poll_task(&task_ref).await?;
                 let status = status(&answer);
-                let mut task = shown(&place, Some(&answer), status);
+                let mut task = task_object(&task_ref, Some(&answer), status);
                 if status == COMPLETED {
                     task.set("result", &a2a_content::answered(&answer));
                 }
@@ -136,9 +136,9 @@ impl Mesh {
         }
     }
 
-    /// How a task is doing, as the answer to a message would tell it.
-    async fn poll_task(&self, place: &TaskRef) -> Result<Payload, Fault> {
-        let task = self.about(place, Operation::GetTask).await;
+    /// Fetches a task and wraps it like a `SendMessage` response.
+    async fn poll_task(&self, task_ref: &TaskRef) -> Result<Payload, Fault> {
+        let task = self.about(task_ref, Operation::GetTask).await;
         let mut answer = Object::default();
         answer.set("task", &task.map_err(|failure| refused(&failure))?);
         Ok(Payload::of(&answer))
@@ -146,20 +146,20 @@ impl Mesh {
 
     async fn about(
         &self,
-        place: &TaskRef,
+        task_ref: &TaskRef,
         operation: fn(TaskCall) -> Operation,
     ) -> Result<Payload, Failure> {
         let about = TaskCall {
-            task_id: place.task.clone(),
-            params: Payload::of(&json!({ "id": place.task })),
+            task_id: task_ref.task.clone(),
+            params: Payload::of(&json!({ "id": task_ref.task })),
         };
-        let target = Target::Agent(place.agent.clone());
+        let target = Target::Agent(task_ref.agent.clone());
         self.document(target, operation(about)).await
     }
 }
 
-/// The task that an answer is about, if it is still worked on.
-fn begun(agent: &str, answer: &Payload) -> Option<TaskRef> {
+/// Returns the response's task, if it is still running.
+fn running_task(agent: &str, answer: &Payload) -> Option<TaskRef> {
     let task = ResultMetadata::of(answer).task_id?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
     (status(answer) == WORKING).then(|| TaskRef {
@@ -173,20 +173,20 @@ fn status(answer: &Payload) -> &'static str {
     match ResultMetadata::of(answer).state {
         Some(TaskState::Submitted | TaskState::Working) => WORKING,
         Some(TaskState::Canceled) => "cancelled",
-        // What went wrong at work, and what the agent wants to know, is a result too.
+        // Failures and input requests are tool results too.
         _ => COMPLETED,
     }
 }
 
-/// A task as the protocol has it.
-fn shown(place: &TaskRef, answer: Option<&Payload>, status: &str) -> Object {
+/// Builds the MCP task object.
+fn task_object(task_ref: &TaskRef, answer: Option<&Payload>, status: &str) -> Object {
     let answer = answer.map_or(&b"null"[..], |answer| answer.as_bytes());
     let answer: Value = serde_json::from_slice(answer).unwrap_or_default();
     let text = |at: &str| answer.pointer(at).and_then(Value::as_str);
-    let began = UNIX_EPOCH + Duration::from_millis(place.began_ms);
+    let began = UNIX_EPOCH + Duration::from_millis(task_ref.began_ms);
     let began = humantime::format_rfc3339_millis(began).to_string();
     let mut task = Object::of(&json!({
-        "taskId": place.to_string(),
+        "taskId": task_ref.to_string(),
         "status": status,
         "createdAt": began,
         "lastUpdatedAt": text("/task/status/timestamp").unwrap_or(&began),
@@ -199,12 +199,13 @@ fn shown(place: &TaskRef, answer: Option<&Payload>, status: &str) -> Object {
     task
 }
 
-fn is(failure: &Failure, kind: FailureKind) -> bool {
+fn has_kind(failure: &Failure, kind: FailureKind) -> bool {
     failure.codes().reason == kind.code()
 }
 
 fn refused(failure: &Failure) -> Fault {
-    if is(failure, FailureKind::TaskNotFound) || is(failure, FailureKind::UnknownAgent) {
+    if has_kind(failure, FailureKind::TaskNotFound) || has_kind(failure, FailureKind::UnknownAgent)
+    {
         not_found()
     } else {
         refusal(failure)
@@ -224,16 +225,16 @@ mod tests {
     use parking_lot::Mutex;
     use std::sync::Arc;
 
-    /// An agent whose task is in each of these states in turn, and then in the last.
+    /// An agent whose task goes through these states and stays in the last.
     struct Agent {
         states: Mutex<Vec<&'static str>>,
-        asked: Mutex<Vec<&'static str>>,
+        operations: Mutex<Vec<&'static str>>,
     }
 
     impl Exchange for Agent {
         fn run(&self, call: Call) -> BoxFuture<'static, Replied> {
             let is_message = matches!(call.operation, Operation::SendMessage(_));
-            self.asked.lock().push(call.operation.name());
+            self.operations.lock().push(call.operation.name());
             let mut states = self.states.lock();
             let state = if states.len() > 1 {
                 states.remove(0)
@@ -269,7 +270,7 @@ mod tests {
     fn mesh(states: &[&'static str]) -> (Mesh, Arc<Agent>) {
         let agent = Arc::new(Agent {
             states: Mutex::new(states.to_vec()),
-            asked: Mutex::default(),
+            operations: Mutex::default(),
         });
         (Mesh::new(Arc::clone(&agent) as Arc<dyn Exchange>), agent)
     }
@@ -283,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_goes_through_the_states_of_the_agent_s() {
+    async fn task_status_follows_the_a2a_state() {
         let id = "slow+19aef1f7c00+t+1";
         for (state, status, has_result) in [
             ("TASK_STATE_WORKING", "working", false),
@@ -305,28 +306,28 @@ mod tests {
         for method in ["tasks/update", "tasks/cancel"] {
             assert!(mesh.task(&about(method, id)).await.unwrap().is_empty());
         }
-        assert_eq!(*agent.asked.lock(), ["GetTask", "CancelTask"]);
+        assert_eq!(*agent.operations.lock(), ["GetTask", "CancelTask"]);
     }
 
     #[tokio::test]
-    async fn what_is_no_id_of_ours_is_no_task() {
+    async fn malformed_task_ids_are_rejected() {
         let (mesh, agent) = mesh(&["TASK_STATE_WORKING"]);
         for id in ["", "t1", "slow+x+t", "slow+ffffffffffffffff+t", "slow+1"] {
             let refused = mesh.task(&about("tasks/get", id)).await.unwrap_err();
             assert_eq!(refused.code, fault::INVALID_PARAMS, "{id}");
         }
-        assert!(agent.asked.lock().is_empty());
+        assert!(agent.operations.lock().is_empty());
     }
 
     #[test]
-    fn an_id_reads_back_whatever_the_agent_calls_its_task() {
+    fn task_ids_round_trip() {
         for task in ["t1", "a+b", "", "größe"] {
-            let place = TaskRef {
+            let task_ref = TaskRef {
                 agent: "slow".to_owned(),
                 began_ms: 1_765_000_000_000,
                 task: task.to_owned(),
             };
-            assert_eq!(TaskRef::read(&place.to_string()), Some(place));
+            assert_eq!(TaskRef::read(&task_ref.to_string()), Some(task_ref));
         }
     }
 }

@@ -104,16 +104,16 @@ struct Propose {
     reason: String,
 }
 
-/// A tool of ours.
+/// A built-in tool.
 struct Tool {
     name: &'static str,
     title: &'static str,
     description: &'static str,
     schema: fn() -> serde_json::Value,
     /// Whether it only reads.
-    reads: bool,
-    /// Whether the caller may use it for something at least.
-    is_for: fn(&Rights) -> bool,
+    is_read_only: bool,
+    /// Whether the caller may use the tool on at least one resource.
+    is_allowed: fn(&Rights) -> bool,
 }
 
 const TOOLS: [Tool; 7] = [
@@ -123,8 +123,8 @@ const TOOLS: [Tool; 7] = [
         description: "Sends a request in plain words to the agent that fits best, or to the one you name, \
                       and gives back what it answers.",
         schema: schema::<CallAgent>,
-        reads: false,
-        is_for: |rights| rights.may("ask") || rights.agents.iter().any(|agent| agent.invoke),
+        is_read_only: false,
+        is_allowed: |rights| rights.may("ask") || rights.agents.iter().any(|agent| agent.invoke),
     },
     Tool {
         name: "kgents_route",
@@ -132,8 +132,8 @@ const TOOLS: [Tool; 7] = [
         description: "Tells which agent would take a request, how likely that is right, and which others \
                       come near, without calling anybody.",
         schema: schema::<Route>,
-        reads: true,
-        is_for: |rights| rights.may("ask"),
+        is_read_only: true,
+        is_allowed: |rights| rights.may("ask"),
     },
     Tool {
         name: "kgents_check_balance",
@@ -141,16 +141,16 @@ const TOOLS: [Tool; 7] = [
         description: "Tells how many tokens an account, or the whole mesh, has left, has spent and has \
                       reserved.",
         schema: schema::<CheckBalance>,
-        reads: true,
-        is_for: |rights| rights.may("balance") && rights.invoked(BUDGET),
+        is_read_only: true,
+        is_allowed: |rights| rights.may("balance") && rights.may_invoke(BUDGET),
     },
     Tool {
         name: "kgents_allocate",
         title: "Allocate tokens",
         description: "Moves tokens from the mesh's free pool to an account.",
         schema: schema::<Allocate>,
-        reads: false,
-        is_for: |rights| rights.may("allocate") && rights.invoked(BUDGET),
+        is_read_only: false,
+        is_allowed: |rights| rights.may("allocate") && rights.may_invoke(BUDGET),
     },
     Tool {
         name: "kgents_emit_pheromone",
@@ -158,34 +158,34 @@ const TOOLS: [Tool; 7] = [
         description: "Leaves a signal for other agents that fades with time: a warning, an opportunity, a \
                       state.",
         schema: schema::<EmitPheromone>,
-        reads: false,
-        is_for: |rights| rights.may("emit"),
+        is_read_only: false,
+        is_allowed: |rights| rights.may("emit"),
     },
     Tool {
         name: "kgents_audit",
         title: "Read the audit trail",
         description: "Lists the audit events of a task, or of a caller today.",
         schema: schema::<Audit>,
-        reads: true,
-        is_for: |rights| rights.invoked("n-gent"),
+        is_read_only: true,
+        is_allowed: |rights| rights.may_invoke("n-gent"),
     },
     Tool {
         name: "kgents_propose",
         title: "Propose a change",
         description: "Proposes a change to the mesh. A low risk merges by itself; others wait for approval.",
         schema: schema::<Propose>,
-        reads: false,
-        is_for: |rights| rights.may("propose"),
+        is_read_only: false,
+        is_allowed: |rights| rights.may("propose"),
     },
 ];
 
 /// The agent that keeps the budget.
 const BUDGET: &str = "b-gent";
 
-/// What a model is told of arguments.
+/// Generates a tool's input schema.
 pub(super) fn schema<T: JsonSchema>() -> serde_json::Value {
     let mut settings = SchemaSettings::draft2020_12();
-    // A model reads it each time: no more than it needs.
+    // Keep it short: a model reads it on every turn.
     settings.inline_subschemas = true;
     settings.meta_schema = None;
     let schema = settings.into_generator().into_root_schema_for::<T>();
@@ -197,9 +197,9 @@ pub(super) fn schema<T: JsonSchema>() -> serde_json::Value {
     schema
 }
 
-/// Those that the caller may use.
+/// Lists the built-in tools that the caller may use.
 pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
-    let usable = TOOLS.iter().filter(|tool| (tool.is_for)(rights));
+    let usable = TOOLS.iter().filter(|tool| (tool.is_allowed)(rights));
     usable.map(|tool| {
         Object::of(&json!({
             "name": tool.name,
@@ -207,7 +207,7 @@ pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
             "description": tool.description,
             "inputSchema": (tool.schema)(),
             "annotations": {
-                "readOnlyHint": tool.reads,
+                "readOnlyHint": tool.is_read_only,
                 "destructiveHint": false,
                 "openWorldHint": tool.name == "kgents_call",
             },
@@ -216,72 +216,72 @@ pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
 }
 
 impl Mesh {
-    /// Calls a tool. What goes wrong at work is a result too, and so are arguments that do
-    /// not fit, since a model can do something about it.
+    /// Calls a tool. Execution errors and invalid arguments are returned as results, so that a
+    /// model can react to them.
     pub(super) async fn call_tool(&self, ask: &Ask) -> Result<Object, Fault> {
         let name = ask
             .name()
             .ok_or_else(|| Fault::params("`name` is missing"))?;
-        let nobodys = || Fault::params(format!("unknown tool `{name}`"));
-        let is_own = TOOLS.iter().any(|tool| tool.name == name);
-        let wanted = if is_own {
-            own(&name, ask)
+        let unknown_tool = || Fault::params(format!("unknown tool `{name}`"));
+        let is_builtin = TOOLS.iter().any(|tool| tool.name == name);
+        let parsed = if is_builtin {
+            builtin_call(&name, ask)
         } else {
             let called = skills::called(&name, self.exchange.as_ref());
-            let (agent, skill) = called.ok_or_else(nobodys)?;
-            let wanted = arguments(ask)
-                .map(|wanted| a2a_content::send_message(skills::words(wanted, skill)));
-            if wanted.is_err() && !self.rights().await?.invoked(&agent) {
-                return Err(nobodys());
+            let (agent, skill) = called.ok_or_else(unknown_tool)?;
+            let parsed = arguments(ask)
+                .map(|parsed| a2a_content::send_message(skills::words(parsed, skill)));
+            if parsed.is_err() && !self.rights().await?.may_invoke(&agent) {
+                return Err(unknown_tool());
             }
-            wanted.map(|operation| (Target::Agent(agent), operation))
+            parsed.map(|operation| (Target::Agent(agent), operation))
         };
-        let (target, operation) = match wanted {
-            Ok(wanted) => wanted,
+        let (target, operation) = match parsed {
+            Ok(parsed) => parsed,
             Err(fault) => return Ok(a2a_content::tool_error(&fault.message)),
         };
         let takes_tasks = tasks::client_supports_tasks(&ask.client);
         let replied = match takes_tasks {
             true => {
-                let operation = tasks::at_once(operation);
+                let operation = tasks::return_immediately(operation);
                 self.exchange.run(call(target, operation)).await
             }
-            false => self.followed(target, operation).await,
+            false => self.call_blocking(target, operation).await,
         };
-        // Who may not see an agent is told the same as of one that is not there.
+        // A hidden agent must look the same as a missing one.
         let is_hidden = matches!(
             &replied.body,
             Answered::Once(Err(failure)) if failure.kind == FailureKind::UnknownAgent
         );
-        if is_hidden && !is_own {
-            return Err(nobodys());
+        if is_hidden && !is_builtin {
+            return Err(unknown_tool());
         }
         match takes_tasks {
-            true => self.settled(replied).await,
+            true => self.result_or_task(replied).await,
             false => a2a_content::result(replied).await,
         }
     }
 }
 
-/// What one of our own tools is to do.
-fn own(name: &str, ask: &Ask) -> Result<(Target, Operation), Fault> {
+/// Maps a built-in tool call to its target and operation.
+fn builtin_call(name: &str, ask: &Ask) -> Result<(Target, Operation), Fault> {
     Ok(match name {
         "kgents_call" => {
-            let wanted: CallAgent = arguments(ask)?;
-            let target = wanted.agent.clone().map_or(Target::Mesh, Target::Agent);
-            (target, a2a_content::send_message(wanted.into()))
+            let parsed: CallAgent = arguments(ask)?;
+            let target = parsed.agent.clone().map_or(Target::Mesh, Target::Agent);
+            (target, a2a_content::send_message(parsed.into()))
         }
         "kgents_route" => {
             let Route {
                 question: text,
                 explain,
             } = arguments(ask)?;
-            let asked = RouteCall {
+            let route = RouteCall {
                 text,
                 explain,
                 context_id: None,
             };
-            (Target::Mesh, Operation::Route(asked))
+            (Target::Mesh, Operation::Route(route))
         }
         "kgents_check_balance" => {
             let CheckBalance { account } = arguments(ask)?;
@@ -296,7 +296,7 @@ fn own(name: &str, ask: &Ask) -> Result<(Target, Operation), Fault> {
         }
         "kgents_audit" => {
             let Audit { question: message } = arguments(ask)?;
-            let wanted = CallAgent {
+            let parsed = CallAgent {
                 message,
                 agent: None,
                 data: None,
@@ -305,7 +305,7 @@ fn own(name: &str, ask: &Ask) -> Result<(Target, Operation), Fault> {
             };
             (
                 Target::Agent("n-gent".to_owned()),
-                a2a_content::send_message(wanted.into()),
+                a2a_content::send_message(parsed.into()),
             )
         }
         "kgents_propose" => {
@@ -334,17 +334,17 @@ fn budget(operation: serde_json::Value) -> (Target, Operation) {
     )
 }
 
-fn draft(wanted: EmitPheromone) -> Result<PheromoneDraft, Fault> {
-    let payload = wanted.payload.map(|raw| {
+fn draft(parsed: EmitPheromone) -> Result<PheromoneDraft, Fault> {
+    let payload = parsed.payload.map(|raw| {
         let text = Box::<str>::from(raw).into_string();
         Payload::parse(text.into()).map_err(|_| Fault::params("`payload` is not valid JSON"))
     });
     Ok(PheromoneDraft {
-        kind: wanted.kind,
-        intensity: wanted.intensity,
-        half_life_minutes: wanted.half_life_minutes,
-        target: wanted.target,
-        ttl_seconds: wanted.ttl_seconds,
+        kind: parsed.kind,
+        intensity: parsed.intensity,
+        half_life_minutes: parsed.half_life_minutes,
+        target: parsed.target,
+        ttl_seconds: parsed.ttl_seconds,
         payload: payload.transpose()?,
     })
 }
@@ -353,7 +353,7 @@ fn draft(wanted: EmitPheromone) -> Result<PheromoneDraft, Fault> {
 fn arguments<T: DeserializeOwned>(ask: &Ask) -> Result<T, Fault> {
     let text = ask.params.get("arguments").map_or("{}", |raw| raw.get());
     serde_json::from_str(text).map_err(|error| {
-        // Lines and columns are of a text that nobody has seen.
+        // Drop the position, which refers to text that the caller never sees.
         let error = error.to_string();
         let what = error.split(" at line ").next().unwrap_or_default();
         Fault::params(format!("`arguments`: {what}"))

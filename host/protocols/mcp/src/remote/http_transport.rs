@@ -11,27 +11,27 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use kgents_a2a::sse::{Decoder, Event, Resume};
 
-use super::{Outgoing, Received, Wire, broke_off};
+use super::{Outgoing, Received, Wire, ended_early};
 use crate::fault::{self, Fault};
 use crate::legacy::SESSION;
 use crate::message::{Id, Message};
 
 /// Largest message that is read.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// How often one answer is taken up again.
+/// The maximum number of times that one response is resumed.
 const RESUMED_MAX: usize = 16;
-/// Before a stream is taken up again whose server does not say how long to wait,
+/// The delay before resuming, if the server sends no `retry`.
 const RETRY_MS: u64 = 1_000;
-/// and the longest it may have us wait.
+/// The cap on a server's `retry`.
 const RETRY_MS_MAX: u64 = 30_000;
-/// How soon a body ends after the answer, else its connection is given up.
-const END_WITHIN: Duration = Duration::from_secs(1);
-const BOTH: HeaderValue = HeaderValue::from_static("application/json, text/event-stream");
+/// How long to drain a body after the response before dropping the connection.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+const ACCEPT: HeaderValue = HeaderValue::from_static("application/json, text/event-stream");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// Sends requests of HTTP to one address.
+/// An HTTP client bound to one URL.
 pub trait Http: Send + Sync {
-    /// Sends one and gives the head of the answer.
+    /// Sends a request and resolves when the response head arrives.
     fn send(
         &self,
         method: Method,
@@ -40,7 +40,7 @@ pub trait Http: Send + Sync {
     ) -> BoxFuture<'static, Result<Sending, Fault>>;
 }
 
-/// An answer whose body is still to come.
+/// An HTTP response with a streaming body.
 pub struct Sending {
     /// Its status.
     pub status: StatusCode,
@@ -54,7 +54,7 @@ pub struct Sending {
 pub struct HttpWire(Arc<dyn Http>);
 
 impl HttpWire {
-    /// Over this.
+    /// Creates a transport over this client.
     #[must_use]
     pub fn new(http: Arc<dyn Http>) -> Self {
         Self(http)
@@ -66,7 +66,7 @@ impl Wire for HttpWire {
         let http = Arc::clone(&self.0);
         Box::pin(async move {
             let mut headers = out.headers;
-            headers.insert(header::ACCEPT, BOTH);
+            headers.insert(header::ACCEPT, ACCEPT);
             let method = match out.body {
                 Some(_) => Method::POST,
                 None if out.ends => Method::DELETE,
@@ -82,19 +82,19 @@ impl Wire for HttpWire {
             let session = session.map(str::to_owned);
             let streams = status.is_success() && is_stream(&answer.headers);
             let messages = if streams {
-                let reading = EventReader {
+                let reader = EventReader {
                     http,
                     headers,
                     id: out.id,
                     body: answer.body,
                     decoder: Decoder::new(MESSAGE_BYTES_MAX),
                     ready: VecDeque::new(),
-                    place: Resume::default(),
+                    position: Resume::default(),
                     resumed: 0,
                 };
-                stream::unfold(Some(reading), next).boxed()
+                stream::unfold(Some(reader), next).boxed()
             } else {
-                let whole = whole(status, answer.body, out.id);
+                let whole = read_json_body(status, answer.body, out.id);
                 stream::once(whole)
                     .filter_map(|message| async { message })
                     .boxed()
@@ -114,13 +114,13 @@ fn is_stream(headers: &HeaderMap) -> bool {
     kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"))
 }
 
-/// The one message of a body; none where none was wanted.
-async fn whole(
+/// Reads a JSON body as one message. Returns `None` if no response is expected.
+async fn read_json_body(
     status: StatusCode,
     mut body: BoxStream<'static, Result<Bytes, Fault>>,
-    wanted: Option<Id>,
+    expected: Option<Id>,
 ) -> Option<Result<Message, Fault>> {
-    let own = wanted?;
+    let request_id = expected?;
     let mut whole = BytesMut::new();
     while let Some(piece) = body.next().await {
         match piece {
@@ -131,7 +131,7 @@ async fn whole(
             Err(fault) => return Some(Err(fault)),
         }
     }
-    Some(match read(&whole, Some(&own)) {
+    Some(match read(&whole, Some(&request_id)) {
         Err(_) if !status.is_success() => {
             let message = format!("the server returned {}", status.as_u16());
             Err(Fault::new(fault::INTERNAL, message))
@@ -140,18 +140,18 @@ async fn whole(
     })
 }
 
-/// A message that came for the request `own`. Only a result has to have its id: some servers
-/// have one of their own for errors.
-fn read(message: &[u8], own: Option<&Id>) -> Result<Message, Fault> {
+/// Parses a message for the request `request_id`. Only a result must match its id, because some servers
+/// use another id for errors.
+fn read(message: &[u8], request_id: Option<&Id>) -> Result<Message, Fault> {
     let message = Message::read(message).map_err(|_| unreadable())?;
-    match (&message, own) {
+    match (&message, request_id) {
         (
             Message::Response {
                 id: Some(id),
                 outcome: Ok(_),
             },
-            Some(own),
-        ) if id.as_str() != own.as_str() => {
+            Some(request_id),
+        ) if id.as_str() != request_id.as_str() => {
             let message = "the server's response has the id of another request";
             Err(Fault::new(fault::INTERNAL, message))
         }
@@ -159,44 +159,44 @@ fn read(message: &[u8], own: Option<&Id>) -> Result<Message, Fault> {
     }
 }
 
-/// A stream of events that is read.
+/// Reads an event stream, resuming it if it breaks.
 struct EventReader {
     http: Arc<dyn Http>,
     headers: HeaderMap,
-    /// The request whose answer is the end; none where there is no end.
+    /// The request whose response ends the stream; `None` for a notification stream.
     id: Option<Id>,
     body: BoxStream<'static, Result<Bytes, Fault>>,
     decoder: Decoder,
     ready: VecDeque<Event>,
-    /// Where it broke off last.
-    place: Resume,
+    /// The last event id and retry delay.
+    position: Resume,
     resumed: usize,
 }
 
 async fn next(
-    reading: Option<EventReader>,
+    reader: Option<EventReader>,
 ) -> Option<(Result<Message, Fault>, Option<EventReader>)> {
-    let mut reading = reading?;
+    let mut reader = reader?;
     loop {
-        if let Some(event) = reading.ready.pop_front() {
-            let message = read(&event.data, reading.id.as_ref());
-            let is_end = match (&message, &reading.id) {
-                (Ok(Message::Response { id: Some(id), .. }), Some(own)) => {
-                    id.as_str() == own.as_str()
+        if let Some(event) = reader.ready.pop_front() {
+            let message = read(&event.data, reader.id.as_ref());
+            let is_end = match (&message, &reader.id) {
+                (Ok(Message::Response { id: Some(id), .. }), Some(request_id)) => {
+                    id.as_str() == request_id.as_str()
                 }
                 (Ok(_), _) => false,
                 (Err(_), _) => true,
             };
             if is_end {
-                reading.drain();
+                reader.drain();
                 return Some((message, None));
             }
-            return Some((message, Some(reading)));
+            return Some((message, Some(reader)));
         }
-        match reading.body.next().await {
+        match reader.body.next().await {
             Some(Ok(piece)) => {
-                let ready = &mut reading.ready;
-                if reading
+                let ready = &mut reader.ready;
+                if reader
                     .decoder
                     .feed(&piece, |event| ready.push_back(event))
                     .is_err()
@@ -204,25 +204,25 @@ async fn next(
                     return Some((Err(too_large()), None));
                 }
             }
-            _ => match reading.resume().await {
-                Some(resumed) => reading = resumed,
-                None => return Some((Err(broke_off()), None)),
+            _ => match reader.resume().await {
+                Some(resumed) => reader = resumed,
+                None => return Some((Err(ended_early()), None)),
             },
         }
     }
 }
 
 impl EventReader {
-    /// The same stream from where it broke off, if the server says that there is a place.
+    /// Reconnects after the last event, if the server sent event ids.
     async fn resume(mut self) -> Option<Self> {
         let resume = self.decoder.resume().clone();
-        self.place.id = resume.id.or(self.place.id);
-        self.place.retry_ms = resume.retry_ms.or(self.place.retry_ms);
-        let last = HeaderValue::try_from(self.place.id.clone()?).ok()?;
+        self.position.id = resume.id.or(self.position.id);
+        self.position.retry_ms = resume.retry_ms.or(self.position.retry_ms);
+        let last = HeaderValue::try_from(self.position.id.clone()?).ok()?;
         if self.resumed >= RESUMED_MAX {
             return None;
         }
-        let wait = self.place.retry_ms.unwrap_or(RETRY_MS).min(RETRY_MS_MAX);
+        let wait = self.position.retry_ms.unwrap_or(RETRY_MS).min(RETRY_MS_MAX);
         tokio::time::sleep(Duration::from_millis(wait)).await;
         self.headers.insert("last-event-id", last);
         self.headers.remove(header::CONTENT_TYPE);
@@ -234,18 +234,17 @@ impl EventReader {
             return None;
         }
         self.body = answer.body;
-        // Half an event may have come before.
+        // Discard any partial event.
         self.decoder = Decoder::new(MESSAGE_BYTES_MAX);
         self.resumed += 1;
         Some(self)
     }
 
-    /// Reads the end of the body, which comes right after the answer: only then the
-    /// connection can be used again.
+    /// Reads the rest of the body, so that the connection can be reused.
     fn drain(mut self) {
         tokio::spawn(async move {
             let ending = async { while let Some(Ok(_)) = self.body.next().await {} };
-            let _ = tokio::time::timeout(END_WITHIN, ending).await;
+            let _ = tokio::time::timeout(DRAIN_TIMEOUT, ending).await;
         });
     }
 }

@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::notification_stream::{self, Messages};
 use super::pending_request::{
-    ACKNOWLEDGED, ASKED, PendingRequest, RequestSubject, Work, WorkKind, events,
+    ACKNOWLEDGED, INPUT_KEY, PendingRequest, RequestSubject, Work, WorkKind, events,
 };
 use super::session::{Session, key, owner};
-use super::{Outgoing, Received, Server, broke_off, modern, outcome};
+use super::{Outgoing, Received, Server, ended_early, modern, outcome};
 use crate::ask::{Ask, Client, Events, META, SERVER_INFO, name_member, once};
 use crate::fault::Fault;
 use crate::message::{self, Message};
@@ -20,15 +20,15 @@ use crate::object::Object;
 use crate::version;
 
 /// Members of params that only the newest revision has.
-const NEWER: [&str; 2] = ["inputResponses", "requestState"];
-/// What a client says that it can do, at most: its session is known by that.
+const MODERN_PARAMS: [&str; 2] = ["inputResponses", "requestState"];
+/// The size limit of a session key, which contains the client's capabilities.
 const KEY_BYTES_MAX: usize = 64 * 1024;
 
 pub(super) async fn answer(server: Arc<Server>, ask: Ask) -> Events {
     let answered = match (ask.method.as_str(), ask.params.text("requestState")) {
-        ("server/discover", _) => return once(introduce(&server, &ask.client).await),
+        ("server/discover", _) => return once(discover(&server, &ask.client).await),
         (method, _) if method.starts_with("tasks/") => Err(Fault::method(method)),
-        (_, Some(word)) => resume_with_input(&server, &ask, &word).await,
+        (_, Some(request_state)) => resume_with_input(&server, &ask, &request_state).await,
         (LISTEN, None) => listen(&server, &ask).await,
         (_, None) => begin(&server, &ask).await,
     };
@@ -38,7 +38,7 @@ pub(super) async fn answer(server: Arc<Server>, ask: Ask) -> Events {
     }
 }
 
-/// The session for a request of this client, begun if need be.
+/// Returns the session for this client's request, opening one if needed.
 async fn session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault> {
     let client = &*server.in_session(client);
     let key = key(client);
@@ -48,43 +48,43 @@ async fn session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault
     if !server.keeps_session(client) {
         return match server.sessions.take(&key) {
             Some(session) => Ok(session),
-            None => begun(server, client).await,
+            None => open_session(server, client).await,
         };
     }
     if let Some(session) = server.sessions.get(&key) {
         return Ok(session);
     }
-    // Whoever comes second waits for the first to begin it.
+    // Concurrent requests wait for the first one to open the session.
     let _beginning = server.beginning.lock().await;
     if let Some(session) = server.sessions.get(&key) {
         return Ok(session);
     }
-    let session = begun(server, client).await?;
+    let session = open_session(server, client).await?;
     server.sessions.put(key, Arc::clone(&session));
     Ok(session)
 }
 
-/// Whether a server that speaks the newest revision has sessions too. One that gives them no
-/// names could not tell whose answer comes to what it asks.
+/// Whether a modern server also supports sessions. It must assign session ids, or it could not
+/// match client responses to its requests.
 pub(super) async fn supports_sessions(server: &Server, client: &Client) -> Result<bool, Fault> {
     let received = initialize(server, client).await?;
     if received.status.is_server_error() {
-        return Err(broke_off());
+        return Err(ended_early());
     }
-    let introduced = outcome(received.messages).await;
-    let (Ok(introduced), Some(name)) = (introduced, received.session) else {
+    let initialize_result = outcome(received.messages).await;
+    let (Ok(initialize_result), Some(name)) = (initialize_result, received.session) else {
         return Ok(false);
     };
-    // It ends at once: this client may not be the one that begins the next.
+    // End the session now, since the next one may be for another client.
     drop(Session::new(
         Arc::clone(&server.wire),
         Some(name),
-        introduced,
+        initialize_result,
     ));
     Ok(true)
 }
 
-/// Asks for a session.
+/// Sends `initialize`.
 async fn initialize(server: &Server, client: &Client) -> Result<Received, Fault> {
     let id = server.id()?;
     let mut params = Object::default();
@@ -92,7 +92,7 @@ async fn initialize(server: &Server, client: &Client) -> Result<Received, Fault>
     params.set("capabilities", &client.capabilities);
     match &client.info {
         Some(info) => params.set("clientInfo", info),
-        None => params.set("clientInfo", &modern::ours()),
+        None => params.set("clientInfo", &modern::default_client_info()),
     }
     let sending = server.wire.send(Outgoing {
         body: Some(message::request(Some(&id), "initialize", &params)),
@@ -102,15 +102,15 @@ async fn initialize(server: &Server, client: &Client) -> Result<Received, Fault>
     sending.await
 }
 
-/// A new session.
-async fn begun(server: &Server, client: &Client) -> Result<Arc<Session>, Fault> {
+/// Opens a new session.
+async fn open_session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault> {
     let received = initialize(server, client).await?;
     let name = received.session;
-    let introduced = match outcome(received.messages).await {
-        Ok(introduced) => introduced,
+    let initialize_result = match outcome(received.messages).await {
+        Ok(initialize_result) => initialize_result,
         Err(fault) => {
-            // Another one may be there by now, which speaks otherwise. But a slow program that
-            // exited on `server/discover` would do so again.
+            // The server may have been replaced, so detect its era again. The exception is a slow
+            // program that exited on `server/discover`, because it would exit again.
             let was_slow = server
                 .is_slow
                 .swap(false, std::sync::atomic::Ordering::SeqCst);
@@ -120,14 +120,18 @@ async fn begun(server: &Server, client: &Client) -> Result<Arc<Session>, Fault> 
             return Err(fault);
         }
     };
-    let session = Arc::new(Session::new(Arc::clone(&server.wire), name, introduced));
+    let session = Arc::new(Session::new(
+        Arc::clone(&server.wire),
+        name,
+        initialize_result,
+    ));
     let ready = message::request(None, "notifications/initialized", &Object::default());
-    tell(server, &session, ready).await?;
+    send_one_way(server, &session, ready).await?;
     Ok(session)
 }
 
-/// Sends what wants no answer.
-pub(super) async fn tell(
+/// Sends a notification or a response.
+pub(super) async fn send_one_way(
     server: &Server,
     session: &Session,
     body: bytes::Bytes,
@@ -141,12 +145,12 @@ pub(super) async fn tell(
     if status.is_success() {
         Ok(())
     } else {
-        Err(broke_off())
+        Err(ended_early())
     }
 }
 
-/// Sends a request in a session, for a client or for ourselves. A client that hears in its calls
-/// gets what the server says beside the answer too.
+/// Sends a request in a session, for a client or for the mesh. With `hears_in_calls`, the result
+/// also includes messages from the standalone stream.
 async fn request(
     server: &Server,
     session: &Arc<Session>,
@@ -161,7 +165,7 @@ async fn request(
         meta.set("progressToken", &id);
         params.set(META, &meta);
     }
-    let mut asking = PendingRequest {
+    let mut pending = PendingRequest {
         about: RequestSubject::of(method, &params),
         wire: Arc::clone(&server.wire),
         session: Arc::clone(session),
@@ -174,33 +178,33 @@ async fn request(
         body: Some(message::request(Some(&id), method, &params)),
         id: Some(id),
         headers,
-        // Only what has a name is work that a server may ask about.
+        // A server asks for input only on requests with a named target.
         caller: client
             .filter(|_| name_member(method).is_some())
-            .map(|it| owner(it).to_owned()),
+            .map(|client| owner(client).to_owned()),
         ends: false,
     };
     let sending = server.wire.send(out);
-    // Whatever the server says that it tells: some tell of changed lists without saying so.
-    let sent = match client.filter(|client| client.hears_in_calls && session.is_named()) {
+    // Ignore declared capabilities: some servers send list changes without declaring them.
+    let sent = match client.filter(|client| client.hears_in_calls && session.has_id()) {
         Some(client) => {
             notification_stream::with(server, session, sending, grace(session, client)).await
         }
         None => sending.await,
     };
     if !sent.as_ref().is_ok_and(|sent| sent.status.is_success()) {
-        // Nobody works on it.
-        asking.id = None;
+        // The request was not accepted, so there is nothing to cancel.
+        pending.id = None;
     }
-    Ok((sent?, asking))
+    Ok((sent?, pending))
 }
 
 async fn begin(server: &Server, ask: &Ask) -> Result<Work, Fault> {
     let mut params = ask.params.clone();
-    for name in NEWER {
+    for name in MODERN_PARAMS {
         params.remove(name);
     }
-    // A session that the server has forgotten is begun anew, once.
+    // If the server lost the session, retry once in a new one.
     for is_last in [false, true] {
         let session = session(server, &ask.client).await?;
         let sent = async {
@@ -215,12 +219,12 @@ async fn begin(server: &Server, ask: &Ask) -> Result<Work, Fault> {
             .await
         };
         match sent.await {
-            Ok((received, asking)) if is_last || !session.is_gone(received.status) => {
+            Ok((received, pending)) if is_last || !session.is_gone(received.status) => {
                 return Ok(Work {
                     session,
-                    messages: server.lists.noting(received.messages),
-                    asked: None,
-                    what: WorkKind::Answer(asking),
+                    messages: server.lists.recording_changes(received.messages),
+                    input_request: None,
+                    what: WorkKind::Answer(pending),
                 });
             }
             Err(fault) if is_last || !fault.is_unsent() => return Err(fault),
@@ -229,99 +233,102 @@ async fn begin(server: &Server, ask: &Ask) -> Result<Work, Fault> {
                 .forget(&key(&server.in_session(&ask.client)), &session),
         }
     }
-    Err(broke_off())
+    Err(ended_early())
 }
 
-/// How long an answer to this client waits for what the server said before it.
+/// Returns how long to delay a response so that earlier log messages arrive first.
 fn grace(session: &Session, client: &Client) -> Duration {
-    if hears_log(session, client) {
-        notification_stream::LOG_WITHIN
+    if forwards_log(session, client) {
+        notification_stream::LOG_GRACE
     } else {
         Duration::ZERO
     }
 }
 
 /// Whether the server has a log that this client wants.
-fn hears_log(session: &Session, client: &Client) -> bool {
+fn forwards_log(session: &Session, client: &Client) -> bool {
     (client.is_legacy || client.log_level.is_some()) && has_log(session)
 }
 
-/// Whether the server tells its clients what it logs.
+/// Whether the server declares the logging capability.
 fn has_log(session: &Session) -> bool {
-    session.introduced.object("capabilities").has("logging")
+    session
+        .initialize_result
+        .object("capabilities")
+        .has("logging")
 }
 
-/// Tells the server from which level on its log is wanted, where that is another one.
+/// Sends `logging/setLevel` if the client's level differs from the session's.
 async fn set_level(server: &Server, session: &Arc<Session>, client: &Client) -> Result<(), Fault> {
-    let Some(wanted) = &client.log_level else {
+    let Some(requested) = &client.log_level else {
         return Ok(());
     };
     if !has_log(session) {
         return Ok(());
     }
     let mut known = session.level.lock().await;
-    if known.as_deref() == Some(wanted.get()) {
+    if known.as_deref() == Some(requested.get()) {
         return Ok(());
     }
     let mut params = Object::default();
-    params.set("level", wanted);
-    // A level that it does not know changes nothing of what was asked.
+    params.set("level", requested);
+    // A rejected level must not fail the client's request.
     let _ = answered(server, session, "logging/setLevel", params).await?;
-    *known = Some(wanted.get().to_owned());
+    *known = Some(requested.get().to_owned());
     Ok(())
 }
 
-/// What the server answers to a request of our own.
+/// Sends an internal request and waits for its response.
 async fn answered(
     server: &Server,
     session: &Arc<Session>,
     method: &str,
     params: Object,
 ) -> Result<Result<Object, Fault>, Fault> {
-    let (received, mut asking) = request(server, session, method, params, None).await?;
+    let (received, mut pending) = request(server, session, method, params, None).await?;
     let answered = outcome(received.messages).await;
-    asking.id = None;
+    pending.id = None;
     Ok(answered)
 }
 
-/// Gives the server what it wanted to know, and lets it go on.
-async fn resume_with_input(server: &Server, ask: &Ask, word: &str) -> Result<Work, Fault> {
-    let gone = || {
+/// Sends the client's input to the server and resumes the suspended call.
+async fn resume_with_input(server: &Server, ask: &Ask, request_state: &str) -> Result<Work, Fault> {
+    let unknown_state = || {
         Fault::params("`requestState` is unknown, expired, or belongs to another caller or request")
     };
     let about = RequestSubject::of(&ask.method, &ask.params);
-    let work = server.sessions.resume(&ask.client, word, &about);
-    let mut work = work.ok_or_else(gone)?;
-    if let WorkKind::Answer(asking) = &mut work.what {
-        asking.token = ask.meta().remove("progressToken");
+    let work = server.sessions.resume(&ask.client, request_state, &about);
+    let mut work = work.ok_or_else(unknown_state)?;
+    if let WorkKind::Answer(pending) = &mut work.what {
+        pending.token = ask.meta().remove("progressToken");
     }
     let responses = ask.params.object("inputResponses");
-    if responses.has(ASKED)
-        && let Some((id, _)) = work.asked.take()
+    if responses.has(INPUT_KEY)
+        && let Some((id, _)) = work.input_request.take()
     {
-        let response = message::response(Some(&id), &Ok(responses.object(ASKED)));
-        tell(server, &work.session, response).await?;
+        let response = message::response(Some(&id), &Ok(responses.object(INPUT_KEY)));
+        send_one_way(server, &work.session, response).await?;
     }
     Ok(work)
 }
 
-/// What the server says of itself, as the newest revision has it.
-async fn introduce(server: &Server, client: &Client) -> Result<Object, Fault> {
+/// Converts the server's `initialize` result to a `server/discover` result.
+async fn discover(server: &Server, client: &Client) -> Result<Object, Fault> {
     let session = session(server, client).await?;
-    let said = &session.introduced;
-    let mut capabilities = said.object("capabilities");
-    // Of these revisions: logging is asked for with each request now, tasks are another thing.
+    let initialized = &session.initialize_result;
+    let mut capabilities = initialized.object("capabilities");
+    // Both are legacy: the log level is now set per request, and tasks were redesigned.
     for name in ["logging", "tasks"] {
         capabilities.remove(name);
     }
     let mut result = Object::of(&json!({ "supportedVersions": version::supported() }));
     result.set("capabilities", &capabilities);
-    if let Some(info) = said.get("serverInfo") {
+    if let Some(info) = initialized.get("serverInfo") {
         let mut meta = Object::default();
         meta.set(SERVER_INFO, info);
         result.set(META, &meta);
     }
-    if let Some(instructions) = said.get("instructions") {
+    if let Some(instructions) = initialized.get("instructions") {
         result.set("instructions", instructions);
     }
     if !server.keeps_session(client) {
@@ -330,11 +337,11 @@ async fn introduce(server: &Server, client: &Client) -> Result<Object, Fault> {
     Ok(result)
 }
 
-/// Opens the stream on which a session is told what changes.
+/// Opens a session's notification stream and subscribes to the requested resources.
 async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
-    let (session, told) = stream_of(server, &ask.client).await?;
-    let mut wanted = ask.params.object("notifications");
-    let uris: Vec<String> = wanted.read("resourceSubscriptions").unwrap_or_default();
+    let (session, notifications) = stream_of(server, &ask.client).await?;
+    let mut requested = ask.params.object("notifications");
+    let uris: Vec<String> = requested.read("resourceSubscriptions").unwrap_or_default();
     let mut watched = Vec::new();
     for uri in uris {
         let mut params = Object::default();
@@ -344,42 +351,44 @@ async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
             watched.push(uri);
         }
     }
-    wanted.remove("resourceSubscriptions");
+    requested.remove("resourceSubscriptions");
     if !watched.is_empty() {
-        wanted.set("resourceSubscriptions", &watched);
+        requested.set("resourceSubscriptions", &watched);
     }
     let mut params = Object::default();
-    params.set("notifications", &wanted);
+    params.set("notifications", &requested);
     let acknowledged = Message::Notification {
         method: ACKNOWLEDGED.to_owned(),
         params,
     };
-    let told = match server.keeps_session(&ask.client) {
-        true => server.lists.noting(told),
-        false => server.lists.joined(told),
+    let notifications = match server.keeps_session(&ask.client) {
+        true => server.lists.recording_changes(notifications),
+        false => server.lists.joined(notifications),
     };
     Ok(Work {
         session,
-        messages: stream::iter([Ok(acknowledged)]).chain(told).boxed(),
-        asked: None,
-        what: WorkKind::Changes(wanted),
+        messages: stream::iter([Ok(acknowledged)])
+            .chain(notifications)
+            .boxed(),
+        input_request: None,
+        what: WorkKind::Changes(requested),
     })
 }
 
 async fn stream_of(server: &Server, client: &Client) -> Result<(Arc<Session>, Messages), Fault> {
-    // A session has one such stream, so that of a request is none to listen in.
+    // A session has only one such stream, so a per-request session cannot be used.
     for is_last in [false, true] {
         let session = match server.keeps_session(client) {
             true => session(server, client).await?,
-            false => begun(server, client).await?,
+            false => open_session(server, client).await?,
         };
-        let opened = match client.hears_in_calls && client.is_legacy && session.is_named() {
+        let opened = match client.hears_in_calls && client.is_legacy && session.has_id() {
             true => notification_stream::updates(server, &session).await,
             false => notification_stream::whole(server, &session).await,
         };
         match opened {
-            Ok((status, told)) if is_last || !session.is_gone(status) => {
-                return Ok((session, told));
+            Ok((status, notifications)) if is_last || !session.is_gone(status) => {
+                return Ok((session, notifications));
             }
             Err(fault) if is_last || !fault.is_unsent() => return Err(fault),
             _ => server
@@ -387,5 +396,5 @@ async fn stream_of(server: &Server, client: &Client) -> Result<(Arc<Session>, Me
                 .forget(&key(&server.in_session(client)), &session),
         }
     }
-    Err(broke_off())
+    Err(ended_early())
 }

@@ -7,7 +7,7 @@ use futures_util::future::ready;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::watch;
 
-use super::broke_off;
+use super::ended_early;
 use crate::fault::Fault;
 use crate::message::Message;
 use crate::object::Object;
@@ -22,44 +22,44 @@ const LISTS: [(&str, &str); 3] = [
     ),
 ];
 
-/// Within so long a change that is said in many sessions is one change.
-const SETTLE: Duration = Duration::from_millis(20);
+/// Changes within this window are merged, since many sessions may report the same one.
+const DEBOUNCE: Duration = Duration::from_millis(20);
 
 type Messages = BoxStream<'static, Result<Message, Fault>>;
 
-/// The member of a filter that is about a notification, where that tells of a list.
+/// Returns the filter flag of a `list_changed` notification.
 pub(super) fn flag(method: &str) -> Option<&'static str> {
-    let list = LISTS.iter().find(|(told, _)| *told == method);
+    let list = LISTS.iter().find(|(name, _)| *name == method);
     list.map(|(_, flag)| *flag)
 }
 
-/// How often a server has said of each list, in whatever session, that it has changed.
+/// Counts the changes of each list, across all sessions.
 #[derive(Clone, Default)]
 pub(super) struct ListChanges(watch::Sender<[u64; LISTS.len()]>);
 
 impl ListChanges {
-    /// Takes note of a message that says so; false for any other.
+    /// Records a `list_changed` notification. Returns false for any other message.
     pub fn note(&self, message: &Message) -> bool {
         let Message::Notification { method, .. } = message else {
             return false;
         };
         self.0.send_if_modified(|counts| {
             let mut lists = counts.iter_mut().zip(LISTS);
-            let list = lists.find(|(_, (told, _))| told == method);
+            let list = lists.find(|(_, (name, _))| name == method);
             list.map(|(count, _)| *count += 1).is_some()
         })
     }
 
     /// Resolves with the next change.
     pub async fn changed(&self) {
-        // It cannot fail: what tells it is held here.
+        // Cannot fail, because `self` holds the sender.
         let _ = self.0.subscribe().changed().await;
     }
 
-    /// What is said in a session, noted on its way.
-    pub fn noting(&self, said: Messages) -> Messages {
+    /// Passes a session's messages through, recording list changes.
+    pub fn recording_changes(&self, messages: Messages) -> Messages {
         let lists = self.clone();
-        let noted = said.inspect(move |message| {
+        let noted = messages.inspect(move |message| {
             if let Ok(message) = message {
                 lists.note(message);
             }
@@ -67,31 +67,33 @@ impl ListChanges {
         noted.boxed()
     }
 
-    /// What is said in a session, with the changes of lists from all of them.
-    pub fn joined(&self, said: Messages) -> Messages {
+    /// Merges a session's messages with the list changes from all sessions.
+    pub fn joined(&self, messages: Messages) -> Messages {
         let mut counts = self.0.subscribe();
         let known = *counts.borrow_and_update();
         let changes = stream::unfold((counts, known), |(mut counts, known)| async move {
             counts.changed().await.ok()?;
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(DEBOUNCE).await;
             let now = *counts.borrow_and_update();
             Some((stream::iter(between(&known, &now)), (counts, now)))
         });
         let lists = self.clone();
-        let rest = said.filter(move |one| ready(!one.as_ref().is_ok_and(|one| lists.note(one))));
-        // The changes never end, so the end of the session has to be said.
-        let rest = rest.chain(stream::iter([Err(broke_off())]));
+        let rest = messages.filter(move |message| {
+            ready(!message.as_ref().is_ok_and(|message| lists.note(message)))
+        });
+        // The change stream is endless, so signal the end of the session explicitly.
+        let rest = rest.chain(stream::iter([Err(ended_early())]));
         stream::select(rest, changes.flatten().map(Ok)).boxed()
     }
 }
 
-/// A notification for each list whose count is another.
+/// Builds a notification for each list whose count changed.
 fn between(known: &[u64], now: &[u64]) -> Vec<Message> {
     let lists = LISTS.iter().zip(known.iter().zip(now));
     let changed = lists.filter(|(_, (known, now))| known != now);
-    let told = changed.map(|((method, _), _)| Message::Notification {
+    let notifications = changed.map(|((method, _), _)| Message::Notification {
         method: (*method).to_owned(),
         params: Object::default(),
     });
-    told.collect()
+    notifications.collect()
 }

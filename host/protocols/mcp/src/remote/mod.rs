@@ -30,23 +30,23 @@ use crate::object::Object;
 
 pub use http_transport::{Http, HttpWire, Sending};
 
-/// How long a server may take to say what it speaks, and to take what wants no answer.
+/// The timeout for era detection and for messages that expect no response.
 pub const PROBE: Duration = Duration::from_secs(10);
-/// How long one that is used no more may take to hear that its sessions have ended.
+/// The timeout for ending sessions on close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Carries messages to one server.
 pub trait Wire: Send + Sync {
-    /// Sends a message and gives what comes for it.
+    /// Sends a message and returns the server's replies.
     fn send(&self, out: Outgoing) -> BoxFuture<'static, Result<Received, Fault>>;
 
-    /// Whether all clients share one session where the server keeps any: then the wire has to
-    /// find out whom it asks, by [`Outgoing::caller`].
+    /// Whether all clients share one session. If so, the transport attributes server requests by
+    /// [`Outgoing::caller`].
     fn is_shared(&self) -> bool {
         false
     }
 
-    /// Ends a server that runs only for who has the wire, and waits for that.
+    /// Stops a server process that this transport owns, and waits for it to exit.
     fn close(&self) -> BoxFuture<'static, ()> {
         Box::pin(async {})
     }
@@ -55,23 +55,23 @@ pub trait Wire: Send + Sync {
 /// A message on its way to a server.
 #[derive(Clone, Debug, Default)]
 pub struct Outgoing {
-    /// The message; none opens the stream of what a session is told.
+    /// The message; `None` opens the session's notification stream.
     pub body: Option<bytes::Bytes>,
-    /// The request whose answer is wanted, if it is one.
+    /// The request id, if a response is expected.
     pub id: Option<Id>,
-    /// What goes beside it over HTTP.
+    /// The HTTP headers.
     pub headers: HeaderMap,
     /// Whether it ends the session that the headers name; then it has no message.
     pub ends: bool,
-    /// Whose request it is, where the server may ask something about it.
+    /// The caller, for requests during which the server may ask for input.
     pub caller: Option<String>,
 }
 
-/// What comes back.
+/// A server's reply.
 pub struct Received {
     /// The status over HTTP; 200 elsewhere.
     pub status: StatusCode,
-    /// The session that begins with it.
+    /// The id of a newly opened session.
     pub session: Option<String>,
     /// Whether they come as a stream of events: over HTTP a server may choose.
     pub streams: bool,
@@ -79,30 +79,30 @@ pub struct Received {
     pub messages: BoxStream<'static, Result<Message, Fault>>,
 }
 
-/// What is known of how a server speaks.
+/// The protocol era of a server.
 #[derive(Clone, Debug)]
 enum Era {
-    /// 2026-07-28; and whether with sessions too, which is found out when a client wants one.
+    /// 2026-07-28. The cell records whether it also supports sessions, probed on first need.
     Modern(Arc<OnceCell<bool>>),
     /// With sessions.
     Legacy,
 }
 
-/// A server elsewhere.
+/// A remote MCP server.
 #[derive(Clone)]
 pub struct Remote(Arc<Server>);
 
 struct Server {
     wire: Arc<dyn Wire>,
-    /// Found out with the first request.
+    /// Detected on the first request.
     era: Mutex<Option<Era>>,
-    /// How often it did not say that within `timeout`.
-    silences: AtomicU64,
-    /// Whether a program's era was assumed since it did not say it in time.
+    /// The number of era probes that timed out.
+    probe_timeouts: AtomicU64,
+    /// Whether a stdio server was assumed to be legacy because its probe timed out.
     is_slow: AtomicBool,
     timeout: Duration,
     sessions: session::Sessions,
-    /// Held while a session begins, so that nobody begins a second one for a client.
+    /// Held while a session opens, to prevent duplicates.
     beginning: Mutex<()>,
     lists: list_changes::ListChanges,
     next: AtomicU64,
@@ -119,7 +119,7 @@ impl Remote {
         Self(Arc::new(Server {
             wire,
             era: Mutex::default(),
-            silences: AtomicU64::new(0),
+            probe_timeouts: AtomicU64::new(0),
             is_slow: AtomicBool::new(false),
             timeout,
             sessions: session::Sessions::default(),
@@ -129,19 +129,18 @@ impl Remote {
         }))
     }
 
-    /// Resolves when a server of an earlier revision says to any client that one of its lists has
-    /// changed. It may say so to the one alone whose call has changed it.
+    /// Resolves when a legacy server reports a list change in any session. It may notify only the
+    /// client that caused the change.
     pub async fn lists_changed(&self) {
         self.0.lists.changed().await;
     }
 
-    /// Ends the sessions there that no request has, and the server if it runs only for us; waits
-    /// for that.
+    /// Ends idle sessions, stops an owned server process, and waits for both.
     pub fn close(&self) -> BoxFuture<'static, ()> {
         let (sessions, server) = (self.0.sessions.close(), self.0.wire.close());
         Box::pin(async move {
-            let told = tokio::time::timeout(CLOSE_TIMEOUT, sessions);
-            let _ = join(told, server).await;
+            let ending = tokio::time::timeout(CLOSE_TIMEOUT, sessions);
+            let _ = join(ending, server).await;
         })
     }
 }
@@ -155,8 +154,7 @@ impl Service for Remote {
             let is_shared = server.wire.is_shared();
             match era {
                 Ok(Era::Modern(sessions)) => {
-                    // So that nothing is lost which one era has and the other has not, such as
-                    // questions in the midst of work.
+                    // Prefer the client's era, so that features such as mid-call requests survive.
                     let wants_session = ask.client.is_legacy && !is_shared;
                     if wants_session && server.has_sessions(&sessions, &ask.client).await {
                         legacy::answer(server, ask).await
@@ -166,7 +164,7 @@ impl Service for Remote {
                 }
                 Ok(Era::Legacy) => {
                     if is_shared {
-                        // It tells whose a question may be; all else is the one session's.
+                        // Keep only what routes input requests; the rest belongs to the shared session.
                         ask.client = Client {
                             capabilities: ask.client.capabilities,
                             session: ask.client.session,
@@ -193,35 +191,34 @@ impl Server {
             .ok_or_else(|| Fault::new(fault::INTERNAL, "cannot generate a request id"))
     }
 
-    /// Which era the server speaks; asked once. Who waits meanwhile asks nothing.
+    /// Detects the server's era once. Concurrent callers share the probe.
     async fn era(&self) -> Result<Era, Fault> {
-        let silences = self.silences.load(Ordering::SeqCst);
+        let probe_timeouts = self.probe_timeouts.load(Ordering::SeqCst);
         let mut known = self.era.lock().await;
         if let Some(era) = &*known {
             return Ok(era.clone());
         }
-        // Who has waited for somebody's question in vain does not wait for one of its own.
-        if self.silences.load(Ordering::SeqCst) != silences {
-            return Err(silent());
+        // The probe that this caller waited for timed out, so do not start another.
+        if self.probe_timeouts.load(Ordering::SeqCst) != probe_timeouts {
+            return Err(timed_out());
         }
         let era = match tokio::time::timeout(self.timeout, modern::detect_era(self)).await {
             Ok(era) => era?,
-            // Over standard streams some say nothing to what they do not know.
+            // Some stdio servers ignore unknown methods.
             Err(_) if self.wire.is_shared() => {
                 self.is_slow.store(true, Ordering::SeqCst);
                 Era::Legacy
             }
             Err(_) => {
-                self.silences.fetch_add(1, Ordering::SeqCst);
-                return Err(silent());
+                self.probe_timeouts.fetch_add(1, Ordering::SeqCst);
+                return Err(timed_out());
             }
         };
         *known = Some(era.clone());
         Ok(era)
     }
 
-    /// Whether a server of the newest revision has sessions too; tried once, since some that have
-    /// them do not say so.
+    /// Whether a modern server also supports sessions. Probed once, since some do not declare it.
     async fn has_sessions(&self, known: &OnceCell<bool>, client: &Client) -> bool {
         let trying = async {
             let tried = tokio::time::timeout(self.timeout, legacy::supports_sessions(self, client));
@@ -231,13 +228,12 @@ impl Server {
         has.is_ok_and(|has| *has)
     }
 
-    /// Whether a client has one session with the server for all that it does. Those of 2026-07-28
-    /// know of none, and have one for each request.
+    /// Whether the client keeps one upstream session. Modern clients get one per request.
     fn keeps_session(&self, client: &Client) -> bool {
         client.is_legacy || self.wire.is_shared()
     }
 
-    /// The client that a session is begun and kept for.
+    /// Returns the client description to open a session with.
     fn in_session<'a>(&self, client: &'a Client) -> Cow<'a, Client> {
         match self.wire.is_shared() {
             true => Cow::Owned(Client::askable()),
@@ -245,15 +241,15 @@ impl Server {
         }
     }
 
-    /// A server that was replaced may speak otherwise.
+    /// Clears the detected era, since the server may have been replaced.
     async fn forget(&self) {
         *self.era.lock().await = None;
     }
 }
 
-/// Sends what nobody waits for. The session that is `held` does not end before.
+/// Sends a message in the background, keeping the session `held` alive until then.
 fn send_detached(wire: &Arc<dyn Wire>, out: Outgoing, held: Option<Arc<session::Session>>) {
-    // Where nothing runs any more, the mesh has ended, and its connections with it.
+    // No runtime means that the process and its connections are shutting down.
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         let sending = wire.send(out);
         runtime.spawn(async move {
@@ -263,7 +259,7 @@ fn send_detached(wire: &Arc<dyn Wire>, out: Outgoing, held: Option<Arc<session::
     }
 }
 
-/// The answer among the messages that come, for who wants no others.
+/// Waits for the response, ignoring other messages.
 async fn outcome(
     mut messages: BoxStream<'static, Result<Message, Fault>>,
 ) -> Result<Object, Fault> {
@@ -272,14 +268,14 @@ async fn outcome(
             return outcome;
         }
     }
-    Err(broke_off())
+    Err(ended_early())
 }
 
-fn silent() -> Fault {
+fn timed_out() -> Fault {
     Fault::new(fault::INTERNAL, "timed out waiting for the server").status(StatusCode::BAD_GATEWAY)
 }
 
-fn broke_off() -> Fault {
+fn ended_early() -> Fault {
     Fault::new(fault::INTERNAL, "the server's response ended unexpectedly")
         .status(StatusCode::BAD_GATEWAY)
 }
@@ -301,7 +297,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_long_for_a_server_that_says_nothing() {
+    async fn concurrent_callers_share_one_probe_timeout() {
         let wire = Arc::new(Silent::default());
         let timeout = Duration::from_millis(1);
         let remote = Remote::with_timeout(Arc::clone(&wire) as Arc<dyn Wire>, timeout);

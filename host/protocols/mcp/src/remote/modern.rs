@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use serde_json::json;
 use tokio::sync::OnceCell;
 
-use super::{Era, Outgoing, Received, Server, broke_off, outcome};
+use super::{Era, Outgoing, Received, Server, ended_early, outcome};
 use crate::ask::{
     Ask, CLIENT_CAPABILITIES, CLIENT_INFO, Event, Events, LOG_LEVEL, META, PROTOCOL_VERSION,
     SUBSCRIPTION_ID, once,
@@ -21,7 +21,7 @@ use crate::version;
 /// Codes by which a server shows that it speaks this revision.
 const MODERN_CODES: [i64; 2] = [fault::HEADER_MISMATCH, fault::MISSING_CAPABILITY];
 
-/// Which era the server speaks, by what it says of itself.
+/// Detects the server's era with `server/discover`.
 pub(super) async fn detect_era(server: &Server) -> Result<Era, Fault> {
     let ask = Ask {
         method: "server/discover".to_owned(),
@@ -29,17 +29,17 @@ pub(super) async fn detect_era(server: &Server) -> Result<Era, Fault> {
     };
     let received = server.wire.send(outgoing(server.id()?, ask)).await?;
     if received.status.is_server_error() {
-        return Err(broke_off());
+        return Err(ended_early());
     }
     Ok(match outcome(received.messages).await {
-        Ok(said) => era(said.read("supportedVersions")),
+        Ok(result) => era(result.read("supportedVersions")),
         Err(fault) if fault.code == fault::UNSUPPORTED_VERSION => {
             let data = fault.data.unwrap_or_default();
             let data: Object = serde_json::from_str(data.get()).unwrap_or_default();
             era(data.read("supported"))
         }
         Err(fault) if MODERN_CODES.contains(&fault.code) => Era::Modern(Arc::default()),
-        // Over HTTP a connection that breaks says nothing; an old program just ends.
+        // A broken HTTP connection proves nothing, but a legacy stdio server may simply exit.
         Err(fault) if fault.status == Some(StatusCode::BAD_GATEWAY) && !server.wire.is_shared() => {
             return Err(fault);
         }
@@ -47,12 +47,12 @@ pub(super) async fn detect_era(server: &Server) -> Result<Era, Fault> {
     })
 }
 
-/// The era of a server that speaks these versions; of one that does not say, this one.
+/// Derives the era from the supported versions. Defaults to modern.
 fn era(versions: Option<Vec<String>>) -> Era {
     let Some(versions) = versions else {
         return Era::Modern(Arc::default());
     };
-    let speaks = |wanted: &&str| versions.iter().any(|version| version == wanted);
+    let speaks = |candidate: &&str| versions.iter().any(|version| version == candidate);
     match (speaks(&version::MODERN), version::LEGACY.iter().any(speaks)) {
         (true, true) => Era::Modern(Arc::new(OnceCell::new_with(Some(true)))),
         (false, true) => Era::Legacy,
@@ -60,7 +60,7 @@ fn era(versions: Option<Vec<String>>) -> Era {
     }
 }
 
-/// The request with what this revision puts in.
+/// Adds this revision's `_meta` fields and headers to a request.
 fn outgoing(id: Id, ask: Ask) -> Outgoing {
     let Ask {
         method,
@@ -73,7 +73,7 @@ fn outgoing(id: Id, ask: Ask) -> Outgoing {
     meta.set(CLIENT_CAPABILITIES, &client.capabilities);
     match &client.info {
         Some(info) => meta.set(CLIENT_INFO, info),
-        None => meta.set(CLIENT_INFO, &ours()),
+        None => meta.set(CLIENT_INFO, &default_client_info()),
     }
     if let Some(level) = &client.log_level {
         meta.set(LOG_LEVEL, level);
@@ -96,8 +96,8 @@ fn outgoing(id: Id, ask: Ask) -> Outgoing {
     }
 }
 
-/// Who we are, where nobody else is told.
-pub(super) fn ours() -> serde_json::Value {
+/// Returns the client info to send when the caller gave none.
+pub(super) fn default_client_info() -> serde_json::Value {
     json!({ "name": "kgents", "version": env!("CARGO_PKG_VERSION") })
 }
 
@@ -106,7 +106,7 @@ async fn send(server: &Server, ask: Ask) -> Result<Received, Fault> {
 }
 
 pub(super) async fn answer(server: Arc<Server>, ask: Ask) -> Events {
-    let is_introduction = ask.method == "server/discover";
+    let is_discovery = ask.method == "server/discover";
     let mut sent = send(&server, ask.clone()).await;
     if sent.as_ref().is_err_and(Fault::is_unsent) && detect_era(&server).await.is_ok() {
         sent = send(&server, ask).await;
@@ -123,8 +123,8 @@ pub(super) async fn answer(server: Arc<Server>, ask: Ask) -> Events {
         async move {
             Some(match message {
                 Ok(Message::Response { outcome, .. }) => {
-                    // Every server of this revision answers that: an older one is there by now.
-                    if is_introduction && outcome.is_err() {
+                    // All modern servers implement discovery, so a legacy one has replaced it.
+                    if is_discovery && outcome.is_err() {
                         server.forget().await;
                     }
                     Event::End(outcome.map(untagged))
@@ -133,7 +133,7 @@ pub(super) async fn answer(server: Arc<Server>, ask: Ask) -> Events {
                     method,
                     params: untagged(params),
                 },
-                // A server of this revision asks in its results.
+                // Modern servers request input through results, not requests.
                 Ok(Message::Request { .. }) => return None,
                 Err(fault) => {
                     server.forget().await;
@@ -142,12 +142,12 @@ pub(super) async fn answer(server: Arc<Server>, ask: Ask) -> Events {
             })
         }
     };
-    // Who asks here is answered in the way that the server chose.
+    // Stream to the client if the server streams.
     let opened = stream::iter(received.streams.then_some(Event::Opened));
     opened.chain(received.messages.filter_map(event)).boxed()
 }
 
-/// Whose subscription it is, is told anew to who has asked here.
+/// Removes the upstream subscription id; the endpoint adds the client's.
 fn untagged(mut object: Object) -> Object {
     let mut meta = object.object(META);
     if meta.remove(SUBSCRIPTION_ID).is_some() {

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::list_changes::ListChanges;
-use super::pending_request::asked;
+use super::pending_request::input_request;
 use super::session::Session;
 use super::{Outgoing, Received, Server, Wire, send_detached};
 use crate::ask::Client;
@@ -23,44 +23,44 @@ use crate::fault::Fault;
 use crate::message::{self, Message};
 use crate::object::Object;
 
-/// How long a call waits for that stream to open; some servers say nothing of it before they
-/// have something to say.
-const OPENS_WITHIN: Duration = Duration::from_millis(200);
-/// How long an answer waits for the log. Many servers write a last line and answer at once: the
-/// two come by different connections, and either may be read first.
-pub(super) const LOG_WITHIN: Duration = Duration::from_millis(10);
-/// Messages that wait for a call whose client reads slowly; then the server waits too.
-const AHEAD: usize = 16;
+/// How long a call waits for the stream to open. Some servers send no headers before the first
+/// event.
+const OPEN_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a response is delayed for log messages. Many servers log just before they respond, and
+/// the two connections can be read in either order.
+pub(super) const LOG_GRACE: Duration = Duration::from_millis(10);
+/// Messages buffered for a slow client before backpressure applies.
+const BUFFER: usize = 16;
 
-/// What tells that a resource has changed.
+/// The notification method for a changed resource.
 const UPDATED: &str = "notifications/resources/updated";
 
 pub(super) type Messages = BoxStream<'static, Result<Message, Fault>>;
 type Sending = BoxFuture<'static, Result<Received, Fault>>;
 type Calls = Mutex<Vec<mpsc::Sender<Message>>>;
 
-/// That stream, and who hears it.
+/// The stream's reader task and its receivers.
 #[derive(Default)]
 pub(super) struct NotificationStream {
-    /// What reads it; ends with it, and with the session.
+    /// The reader task; ends with the stream or the session.
     reading: tokio::sync::Mutex<JoinSet<()>>,
     calls: Arc<Calls>,
-    /// Who is told of changed resources, in place of calls.
+    /// Subscribers that receive resource updates instead of the calls.
     watchers: Arc<Calls>,
 }
 
-/// What is said from now on, for one more of these.
-fn heard(calls: &Calls) -> Messages {
-    let (to, mut from) = mpsc::channel(AHEAD);
+/// Registers a receiver for future messages.
+fn subscribe(calls: &Calls) -> Messages {
+    let (sender, mut receiver) = mpsc::channel(BUFFER);
     let mut calls = calls.lock();
     calls.retain(|call| !call.is_closed());
-    calls.push(to);
-    let heard = stream::poll_fn(move |context| from.poll_recv(context));
-    heard.map(Ok).boxed()
+    calls.push(sender);
+    let subscribe = stream::poll_fn(move |context| receiver.poll_recv(context));
+    subscribe.map(Ok).boxed()
 }
 
-/// That resources have changed, until the stream ends, for a client whose calls hear the rest; with
-/// the status that tells whether the server still knows the session.
+/// Streams only resource updates, for a client whose calls receive the other messages. The status
+/// shows whether the server still knows the session.
 pub(super) async fn updates(
     server: &Server,
     session: &Session,
@@ -73,12 +73,12 @@ pub(super) async fn updates(
         ..Outgoing::default()
     });
     let status = ping.await?.status;
-    let updates = heard(&session.beside.watchers);
+    let updates = subscribe(&session.standalone.watchers);
     open(server, session).await;
     Ok((status, updates))
 }
 
-/// The same of the whole stream, for a client that has it to itself.
+/// Like [`updates`], but streams every message, for a client that has the stream to itself.
 pub(super) async fn whole(
     server: &Server,
     session: &Session,
@@ -90,18 +90,17 @@ pub(super) async fn whole(
     let Received {
         status, messages, ..
     } = received.await?;
-    // A server that tells nothing of its own accord still holds what was asked of it.
-    let told = if status.is_success() {
+    // A server without a notification stream still keeps the subscription open.
+    let notifications = if status.is_success() {
         messages
     } else {
         stream::pending().boxed()
     };
-    Ok((status, told))
+    Ok((status, notifications))
 }
 
-/// The answer to a call, and among its messages what the server says beside it. That may come
-/// before the answer begins, which may wait for the client's. For what comes after it there is
-/// that `grace`.
+/// Merges a call's response with the standalone stream. Stream messages may arrive first, since the
+/// server may wait for client input before responding. `grace` delays the response for late ones.
 pub(super) async fn with(
     server: &Server,
     session: &Session,
@@ -109,15 +108,15 @@ pub(super) async fn with(
     grace: Duration,
 ) -> Result<Received, Fault> {
     open(server, session).await;
-    let mut beside = heard(&session.beside.calls);
+    let mut standalone = subscribe(&session.standalone.calls);
     tokio::select! {
         received = &mut sending => {
             let received = received?;
-            let messages = both(beside, received.messages, grace);
+            let messages = merge(standalone, received.messages, grace);
             Ok(Received { messages, ..received })
         }
-        Some(first) = beside.next() => {
-            let rest = both(beside, later(sending), grace);
+        Some(first) = standalone.next() => {
+            let rest = merge(standalone, flatten_response(sending), grace);
             Ok(Received {
                 status: StatusCode::OK,
                 session: None,
@@ -128,19 +127,19 @@ pub(super) async fn with(
     }
 }
 
-/// Both; first what is said beside the answer, since nobody hears that after it.
-fn both(beside: Messages, answer: Messages, grace: Duration) -> Messages {
+/// Merges both streams. The standalone one has priority, because nothing is read after the response.
+fn merge(standalone: Messages, answer: Messages, grace: Duration) -> Messages {
     let answer = answer.then(move |message| async move {
         if !grace.is_zero() && matches!(message, Ok(Message::Response { .. })) {
             sleep(grace).await;
         }
         message
     });
-    stream::select_with_strategy(beside, answer, |_: &mut ()| PollNext::Left).boxed()
+    stream::select_with_strategy(standalone, answer, |_: &mut ()| PollNext::Left).boxed()
 }
 
 async fn open(server: &Server, session: &Session) {
-    let mut reading = session.beside.reading.lock().await;
+    let mut reading = session.standalone.reading.lock().await;
     while reading.try_join_next().is_some() {}
     if !reading.is_empty() {
         return;
@@ -149,27 +148,30 @@ async fn open(server: &Server, session: &Session) {
         headers: session.headers(),
         ..Outgoing::default()
     });
-    let opened = timeout(OPENS_WITHIN, &mut opening).await;
+    let opened = timeout(OPEN_TIMEOUT, &mut opening).await;
     let messages = match opened {
         Ok(Ok(received)) if received.streams => received.messages,
-        // It has none, and is not asked for it again.
+        // The server has no such stream, so do not ask again.
         Ok(_) => stream::pending().boxed(),
-        Err(_) => later(opening),
+        Err(_) => flatten_response(opening),
     };
     let (wire, headers) = (Arc::clone(&server.wire), session.headers());
     let NotificationStream {
         calls, watchers, ..
-    } = &session.beside;
-    let to = (
-        Arc::clone(calls),
-        Arc::clone(watchers),
+    } = &session.standalone;
+    let (calls, watchers) = (Arc::clone(calls), Arc::clone(watchers));
+    reading.spawn(read(
+        messages,
+        calls,
+        watchers,
         server.lists.clone(),
-    );
-    reading.spawn(read(messages, to, wire, headers));
+        wire,
+        headers,
+    ));
 }
 
-/// The messages of an answer that has not begun.
-fn later(sending: Sending) -> Messages {
+/// Flattens a pending response into its messages.
+fn flatten_response(sending: Sending) -> Messages {
     let messages = |received: Result<Received, Fault>| match received {
         Ok(received) => received.messages,
         Err(fault) => stream::iter([Err(fault)]).boxed(),
@@ -177,28 +179,30 @@ fn later(sending: Sending) -> Messages {
     stream::once(sending).flat_map(messages).boxed()
 }
 
-/// Hands on what concerns who calls, and that a list has changed, until the stream ends.
+/// Dispatches messages to calls and subscribers, and records list changes, until the stream ends.
 async fn read(
-    mut said: Messages,
-    (calls, watchers, lists): (Arc<Calls>, Arc<Calls>, ListChanges),
+    mut messages: Messages,
+    calls: Arc<Calls>,
+    watchers: Arc<Calls>,
+    lists: ListChanges,
     wire: Arc<dyn Wire>,
     headers: HeaderMap,
 ) {
-    while let Some(Ok(message)) = said.next().await {
+    while let Some(Ok(message)) = messages.next().await {
         lists.note(&message);
         let unwatched = match &message {
             Message::Notification { method, .. } if method == UPDATED => {
-                tell(&watchers, message).await
+                deliver(&watchers, message).await
             }
             _ => Some(message),
         };
         if let Some(message) = unwatched.filter(is_for_calls)
-            && let Some(unheard) = tell(&calls, message).await
+            && let Some(undelivered) = deliver(&calls, message).await
         {
-            refuse(&wire, &headers, unheard);
+            refuse(&wire, &headers, undelivered);
         }
     }
-    // So that they listen again.
+    // Closing the channels makes subscribers resubscribe.
     watchers.lock().clear();
 }
 
@@ -212,26 +216,30 @@ fn is_for_calls(message: &Message) -> bool {
     }
 }
 
-/// Tells the latest call: where there are several, they are of one client. Gives back what none
-/// has heard.
-async fn tell(calls: &Calls, message: Message) -> Option<Message> {
+/// Sends a message to the latest open call; all belong to one client. Returns the message if it
+/// was not delivered.
+async fn deliver(calls: &Calls, message: Message) -> Option<Message> {
     let latest = {
         let calls = calls.lock();
         let mut open = calls.iter().filter(|call| !call.is_closed());
         open.next_back().cloned()
     };
     match latest {
-        Some(call) => call.send(message).await.err().map(|unheard| unheard.0),
+        Some(call) => call
+            .send(message)
+            .await
+            .err()
+            .map(|undelivered| undelivered.0),
         None => Some(message),
     }
 }
 
-/// Has the server go on where nobody is there to be asked.
+/// Answers a server request that no client can receive, so that the server continues.
 fn refuse(wire: &Arc<dyn Wire>, headers: &HeaderMap, message: Message) {
     let Message::Request { id, method, params } = message else {
         return;
     };
-    if let Err(outcome) = asked(&Client::default(), false, &method, params) {
+    if let Err(outcome) = input_request(&Client::default(), false, &method, params) {
         let refusal = Outgoing {
             body: Some(message::response(Some(&id), &outcome)),
             headers: headers.clone(),

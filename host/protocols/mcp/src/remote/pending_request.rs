@@ -5,50 +5,50 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 
-use super::legacy::tell;
+use super::legacy::send_one_way;
 use super::list_changes::flag;
-use super::session::{PATIENCE, Session};
-use super::{Outgoing, Server, Wire, broke_off, send_detached};
+use super::session::{INPUT_TIMEOUT, Session};
+use super::{Outgoing, Server, Wire, ended_early, send_detached};
 use crate::ask::{Client, Event, Events, INPUT_REQUIRED, RESULT_TYPE, name_member};
 use crate::fault::{self, Fault};
 use crate::message::{self, Id, Message};
 use crate::object::{Object, Raw};
 
-/// Under which key a client is asked: a server of these revisions asks one thing at a time.
-pub(super) const ASKED: &str = "request";
+/// The key in `inputRequests`. One suffices, since legacy servers send one request at a time.
+pub(super) const INPUT_KEY: &str = "request";
 
-/// A request that the server works on, or the stream of what a session is told.
+/// A request in flight, or a session's notification stream.
 pub(super) struct Work {
     pub session: Arc<Session>,
     pub messages: BoxStream<'static, Result<Message, Fault>>,
-    /// What the server has asked and not been told, and under which id.
-    pub asked: Option<(Id, Object)>,
+    /// The server's unanswered request to the client, and its id.
+    pub input_request: Option<(Id, Object)>,
     pub what: WorkKind,
 }
 
-/// What a client wants of a server.
+/// The kind of reply that a client waits for.
 pub(super) enum WorkKind {
     /// An answer.
     Answer(PendingRequest),
-    /// To be told of this: a filter as `subscriptions/listen` has it.
+    /// Notifications that match this `subscriptions/listen` filter.
     Changes(Object),
 }
 
 /// A request without an answer yet. Dropping it cancels it.
 pub(super) struct PendingRequest {
-    /// What it is about, as whoever gives answers for it has to say again.
+    /// What a retry with input must match.
     pub about: RequestSubject,
     pub wire: Arc<dyn Wire>,
     pub session: Arc<Session>,
     /// None once it is answered.
     pub id: Option<Id>,
-    /// What its client calls its progress; to the server that has the request's id, since
-    /// several clients may share a session.
+    /// The client's progress token. Upstream, the request id replaces it, because clients may share
+    /// a session.
     pub token: Option<Raw>,
 }
 
-/// What a request is about. The server goes on with that, so who gives answers for it may not
-/// have anything else judged and recorded.
+/// A request's method, target and arguments. The server resumes the original request, so a retry
+/// must match it; otherwise a different request would be authorized and audited.
 pub(super) struct RequestSubject {
     method: String,
     name: Option<String>,
@@ -64,8 +64,8 @@ impl RequestSubject {
         }
     }
 
-    /// Whether it is the same, however its arguments are written.
-    fn is(&self, other: &Self) -> bool {
+    /// Compares two subjects, ignoring JSON formatting.
+    fn matches(&self, other: &Self) -> bool {
         let read = |of: &Self| serde_json::to_value(&of.arguments).ok();
         let is_alike = || read(self).is_some_and(|ours| Some(ours) == read(other));
         (&self.method, &self.name) == (&other.method, &other.name)
@@ -75,7 +75,7 @@ impl RequestSubject {
 
 impl Drop for PendingRequest {
     fn drop(&mut self) {
-        // Over standard streams the wire itself does it.
+        // The stdio transport sends cancellations itself.
         let Some(id) = self.id.take().filter(|_| !self.wire.is_shared()) else {
             return;
         };
@@ -86,39 +86,44 @@ impl Drop for PendingRequest {
             headers: self.session.headers(),
             ..Outgoing::default()
         };
-        // Else the server may not know any more what is cancelled.
+        // Keep the session alive until the cancellation is sent.
         send_detached(&self.wire, cancelled, Some(Arc::clone(&self.session)));
     }
 }
 
 impl WorkKind {
-    /// Whether answers to a question about this may come with it.
+    /// Whether a request with this subject may resume the work.
     pub fn is_of(&self, about: &RequestSubject) -> bool {
         match self {
-            Self::Answer(asking) => asking.about.is(about),
+            Self::Answer(pending) => pending.about.matches(about),
             Self::Changes(_) => true,
         }
     }
 
-    /// A notification as its client is to have it; none where it is not for that client.
-    fn told(&self, client: &Client, method: &str, mut params: Object) -> Option<Object> {
+    /// Rewrites a notification for the client. Returns `None` if the client should not get it.
+    fn filter_notification(
+        &self,
+        client: &Client,
+        method: &str,
+        mut params: Object,
+    ) -> Option<Object> {
         let is_wanted = match (self, method) {
-            (Self::Answer(asking), "notifications/progress") => {
-                params.set("progressToken", asking.token.as_ref()?);
+            (Self::Answer(pending), "notifications/progress") => {
+                params.set("progressToken", pending.token.as_ref()?);
                 true
             }
             (Self::Answer(_), "notifications/message") => {
                 client.wants_log(params.text("level").as_deref())
             }
-            // What was subscribed to comes with its subscription since 2026-07-28.
+            // Since 2026-07-28, updates arrive only on the subscription stream.
             (Self::Answer(_), "notifications/resources/updated") => client.is_legacy,
             (Self::Answer(_), _) => client.is_legacy || flag(method).is_none(),
-            (Self::Changes(wanted), _) => match flag(method) {
-                Some(flag) => wanted.read(flag) == Some(true),
+            (Self::Changes(filter), _) => match flag(method) {
+                Some(flag) => filter.read(flag) == Some(true),
                 None if method == "notifications/resources/updated" => {
-                    let watched: Vec<String> = wanted.read("resourceSubscriptions")?;
+                    let watched: Vec<String> = filter.read("resourceSubscriptions")?;
                     let uri = params.text("uri")?;
-                    // It may be a part of what is watched.
+                    // The URI may be a sub-resource of a subscribed one.
                     watched.iter().any(|watched| uri.starts_with(watched))
                 }
                 None => client.is_legacy || method == ACKNOWLEDGED,
@@ -128,23 +133,23 @@ impl WorkKind {
     }
 }
 
-/// What a stream of changes begins with.
+/// The first notification of a subscription stream.
 pub(super) const ACKNOWLEDGED: &str = "notifications/subscriptions/acknowledged";
 
-/// What comes of it, up to its end or to a question.
+/// Streams the work's events until it ends or needs client input.
 pub(super) fn events(server: Arc<Server>, client: Client, work: Work) -> Events {
     let state = Some((server, client, work));
     stream::unfold(state, |state| async move {
         let (server, client, mut work) = state?;
         loop {
-            if work.asked.is_some() {
+            if work.input_request.is_some() {
                 return Some((Event::End(input_required(&server, &client, work)), None));
             }
             match work.messages.next().await {
                 Some(Ok(Message::Response { mut outcome, .. })) => {
-                    if let WorkKind::Answer(asking) = &mut work.what {
-                        asking.id = None;
-                        if asking.about.method == "tools/list" {
+                    if let WorkKind::Answer(pending) = &mut work.what {
+                        pending.id = None;
+                        if pending.about.method == "tools/list" {
                             outcome = outcome.map(callable);
                         }
                         if !server.keeps_session(&client) {
@@ -154,34 +159,36 @@ pub(super) fn events(server: Arc<Server>, client: Client, work: Work) -> Events 
                     return Some((Event::End(outcome.map_err(to_modern_fault)), None));
                 }
                 Some(Ok(Message::Notification { method, params })) => {
-                    if let Some(params) = work.what.told(&client, &method, params) {
-                        let told = Event::Notification { method, params };
-                        return Some((told, Some((server, client, work))));
+                    if let Some(params) = work.what.filter_notification(&client, &method, params) {
+                        let event = Event::Notification { method, params };
+                        return Some((event, Some((server, client, work))));
                     }
                 }
                 Some(Ok(Message::Request { id, method, params })) => {
-                    // Whoever only listens is asked nothing, since 2026-07-28.
+                    // Since 2026-07-28, a subscription stream carries no requests.
                     let can_be_asked = matches!(work.what, WorkKind::Answer(_)) || client.is_legacy;
-                    match asked(&client, can_be_asked, &method, params) {
-                        Ok(request) => work.asked = Some((id, request)),
+                    match input_request(&client, can_be_asked, &method, params) {
+                        Ok(request) => work.input_request = Some((id, request)),
                         Err(outcome) => {
                             let response = message::response(Some(&id), &outcome);
-                            if let Err(fault) = tell(&server, &work.session, response).await {
+                            if let Err(fault) = send_one_way(&server, &work.session, response).await
+                            {
                                 return Some((Event::End(Err(fault)), None));
                             }
                         }
                     }
                 }
                 Some(Err(fault)) => return Some((Event::End(Err(fault)), None)),
-                None => return Some((Event::End(Err(broke_off())), None)),
+                None => return Some((Event::End(Err(ended_early())), None)),
             }
         }
     })
     .boxed()
 }
 
-/// What a client is asked; or the answer, where that can be given without it.
-pub(super) fn asked(
+/// Builds the input request for the client. `Err` holds the response if no client is needed or
+/// the client cannot answer.
+pub(super) fn input_request(
     client: &Client,
     can_be_asked: bool,
     method: &str,
@@ -203,33 +210,36 @@ pub(super) fn asked(
     Ok(request)
 }
 
-/// The result that asks the client. Until it answers, the server waits.
+/// Suspends the work and builds the input-required result.
 fn input_required(server: &Arc<Server>, client: &Client, work: Work) -> Result<Object, Fault> {
-    let request = work.asked.as_ref().map(|(_, request)| request.clone());
-    let crowded = || {
+    let request = work
+        .input_request
+        .as_ref()
+        .map(|(_, request)| request.clone());
+    let too_many = || {
         Fault::new(
             fault::INTERNAL,
             "too many requests are waiting for client input",
         )
     };
-    let word = server.sessions.park(client, work).ok_or_else(crowded)?;
+    let request_state = server.sessions.park(client, work).ok_or_else(too_many)?;
     let mut requests = Object::default();
-    requests.set(ASKED, &request);
+    requests.set(INPUT_KEY, &request);
     let mut result = Object::default();
     result.set(RESULT_TYPE, &INPUT_REQUIRED);
     result.set("inputRequests", &requests);
-    result.set("requestState", &word);
+    result.set("requestState", &request_state);
     let server = Arc::downgrade(server);
     tokio::spawn(async move {
-        tokio::time::sleep(PATIENCE).await;
+        tokio::time::sleep(INPUT_TIMEOUT).await;
         if let Some(server) = server.upgrade() {
-            server.sessions.give_up(&word);
+            server.sessions.give_up(&request_state);
         }
     });
     Ok(result)
 }
 
-/// A list without the tools that run only as tasks of 2025-11-25, which are not spoken here.
+/// Removes tools that run only as 2025-11-25 tasks, which are not supported.
 fn callable(mut listed: Object) -> Object {
     let is_task = |tool: &Raw| {
         let tool: Object = serde_json::from_str(tool.get()).unwrap_or_default();
@@ -242,7 +252,7 @@ fn callable(mut listed: Object) -> Object {
     listed
 }
 
-/// The code that a resource that is not there has now.
+/// Maps a missing resource to its modern error code.
 fn to_modern_fault(mut fault: Fault) -> Fault {
     if fault.code == fault::RESOURCE_NOT_FOUND {
         fault.code = fault::INVALID_PARAMS;

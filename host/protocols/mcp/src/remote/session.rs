@@ -21,54 +21,56 @@ use crate::header_params;
 use crate::legacy::SESSION;
 use crate::object::Object;
 
-/// How long a session is kept that nobody uses.
+/// The idle timeout of a session.
 const IDLE: Duration = Duration::from_secs(3600);
-/// Sessions with one server, at most; the one not used for longest makes room.
+/// The session limit per server; the least recently used one is evicted.
 const SESSIONS_MAX: usize = 1024;
 /// How long work waits for a client's answers.
-pub(super) const PATIENCE: Duration = Duration::from_secs(600);
-/// Requests that wait for answers at the same time, at most,
+pub(super) const INPUT_TIMEOUT: Duration = Duration::from_secs(600);
+/// The maximum number of requests that wait for input.
 const WAITING_MAX: usize = 1024;
-/// and those of one caller, so that nobody takes others the room.
-const OWN_WAITING_MAX: usize = 64;
+/// The same limit per caller, so that one caller cannot starve the others.
+const WAITING_PER_CALLER_MAX: usize = 64;
 
-/// A session with a server, which is told when nobody uses it any more.
+/// An upstream session. Dropping it ends the session on the server.
 pub(super) struct Session {
     wire: Arc<dyn Wire>,
     id: Option<HeaderValue>,
     version: HeaderValue,
-    /// What the server said of itself.
-    pub introduced: Object,
-    /// The level of its log that it was told, to tell it once.
+    /// The server's `initialize` result.
+    pub initialize_result: Object,
+    /// The log level last sent, to avoid repeating it.
     pub level: tokio::sync::Mutex<Option<String>>,
-    /// What the server says beside its answers.
-    pub beside: NotificationStream,
-    begun: Instant,
+    /// The standalone notification stream.
+    pub standalone: NotificationStream,
+    opened_at: Instant,
     has_ended: AtomicBool,
 }
 
 impl Session {
-    pub fn new(wire: Arc<dyn Wire>, id: Option<String>, introduced: Object) -> Self {
-        let version = introduced.text("protocolVersion").unwrap_or_default();
+    pub fn new(wire: Arc<dyn Wire>, id: Option<String>, initialize_result: Object) -> Self {
+        let version = initialize_result
+            .text("protocolVersion")
+            .unwrap_or_default();
         let newest = HeaderValue::from_static(crate::version::LEGACY[0]);
         Self {
             wire,
             id: id.and_then(|id| HeaderValue::try_from(id).ok()),
             version: HeaderValue::try_from(version).unwrap_or(newest),
-            introduced,
+            initialize_result,
             level: tokio::sync::Mutex::default(),
-            beside: NotificationStream::default(),
-            begun: Instant::now(),
+            standalone: NotificationStream::default(),
+            opened_at: Instant::now(),
             has_ended: AtomicBool::new(false),
         }
     }
 
-    /// Whether the server can tell it from others, and so to whom it speaks there.
-    pub const fn is_named(&self) -> bool {
+    /// Whether the server assigned a session id.
+    pub const fn has_id(&self) -> bool {
         self.id.is_some()
     }
 
-    /// What each request in it has over HTTP.
+    /// Returns the HTTP headers for a request in this session.
     pub fn headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
         headers.insert(header_params::VERSION, self.version.clone());
@@ -78,23 +80,23 @@ impl Session {
         headers
     }
 
-    /// Whether an answer shows that the server does not know it any more. The revisions say
-    /// 404, and many servers 400.
+    /// Whether the status means that the server lost the session. The specification says 404, but
+    /// many servers send 400.
     pub fn is_gone(&self, status: StatusCode) -> bool {
-        let says_so = matches!(status, StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST);
-        self.id.is_some() && says_so
+        let is_rejected = matches!(status, StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST);
+        self.id.is_some() && is_rejected
     }
 
-    /// What tells the server that it has ended; nothing where that was told.
+    /// Builds the request that ends the session, at most once.
     fn end(&self) -> Option<Outgoing> {
         // A server on the Python SDK 1.8 or 1.9, which gives the SDK's version as its own, stops
         // serving everybody when one session is ended.
-        let version = self.introduced.object("serverInfo").text("version");
+        let version = self.initialize_result.object("serverInfo").text("version");
         let is_fragile = version
             .is_some_and(|version| version.starts_with("1.8.") || version.starts_with("1.9."));
-        let is_untold =
-            self.is_named() && !is_fragile && !self.has_ended.swap(true, Ordering::Relaxed);
-        is_untold.then(|| Outgoing {
+        let must_notify =
+            self.has_id() && !is_fragile && !self.has_ended.swap(true, Ordering::Relaxed);
+        must_notify.then(|| Outgoing {
             headers: self.headers(),
             ends: true,
             ..Outgoing::default()
@@ -110,24 +112,24 @@ impl Drop for Session {
     }
 }
 
-/// The key of a client: what it can do is agreed on when a session begins.
+/// Builds a client's pool key. It includes the capabilities, which are fixed per session.
 pub(super) fn key(client: &Client) -> String {
     let capabilities = serde_json::to_string(&client.capabilities).unwrap_or_default();
     format!("{} {capabilities}", client.session)
 }
 
-/// Whose client it is.
+/// Returns the caller that the client belongs to.
 pub(super) fn owner(client: &Client) -> &str {
     let owner = client.session.rsplit_once('/');
     owner.map_or("", |(owner, _)| owner)
 }
 
-/// Whether nobody can tell whose client it is. The mesh itself has no session at all.
+/// Whether the caller is unknown. False for the mesh itself, whose session is empty.
 fn is_anonymous(client: &Client) -> bool {
     client.session.starts_with('/')
 }
 
-/// Whether a key is that of the client with this session here, whoever's it is.
+/// Whether a pool key belongs to this downstream session, regardless of the caller.
 fn is_of(key: &str, session: &str) -> bool {
     let client = key.split_once(" {").map_or(key, |(client, _)| client);
     client.rsplit('/').next() == Some(session)
@@ -139,7 +141,7 @@ pub(super) struct Sessions {
     waiting: Mutex<HashMap<String, Waiting>>,
 }
 
-/// Work that waits, and for whom.
+/// A suspended request and its client.
 struct Waiting {
     owner: String,
     client: String,
@@ -154,18 +156,16 @@ impl Sessions {
         Some(Arc::clone(session))
     }
 
-    /// The session in which this client's last request was answered. No other request has it until
-    /// it is given back.
+    /// Checks out the client's pooled session for exclusive use until it is given back.
     pub fn take(&self, key: &str) -> Option<Arc<Session>> {
         let taken = self.open.lock().remove(key);
         taken.map(|(session, _)| session)
     }
 
-    /// Keeps a session for the next request of a client: of several the oldest, in which the
-    /// server may keep something for it.
+    /// Returns a session to the pool. The oldest one wins, since it may hold server-side state.
     pub fn give_back(&self, client: &Client, session: &Arc<Session>) {
         let key = key(client);
-        let is_older = |(known, _): &(Arc<Session>, Instant)| known.begun <= session.begun;
+        let is_older = |(known, _): &(Arc<Session>, Instant)| known.opened_at <= session.opened_at;
         let has_older = self.open.lock().get(&key).is_some_and(is_older);
         if !has_older && !is_anonymous(client) {
             self.put(key, Arc::clone(session));
@@ -184,7 +184,7 @@ impl Sessions {
         open.insert(key, (session, now));
     }
 
-    /// Forgets this one, but not another that somebody has begun in its place.
+    /// Removes this session, unless another has already replaced it.
     pub fn forget(&self, key: &str, session: &Arc<Session>) {
         let mut open = self.open.lock();
         let known = open.get(key);
@@ -193,41 +193,40 @@ impl Sessions {
         }
     }
 
-    /// Forgets all that is kept for a client whose own session here has ended.
+    /// Drops all state of a client whose downstream session has ended.
     pub fn release(&self, session: &str) {
         self.open.lock().retain(|key, _| !is_of(key, session));
         let mut waiting = self.waiting.lock();
         waiting.retain(|_, waiting| !is_of(&waiting.client, session));
     }
 
-    /// Ends all that no request has, or one that waits for a client's answers; resolves when the
-    /// server has been told.
+    /// Ends idle sessions and those of suspended requests. Resolves once the server is notified.
     pub fn close(&self) -> BoxFuture<'static, ()> {
         let open = std::mem::take(&mut *self.open.lock());
         let unused = open.into_values().map(|(session, _)| session);
         let unused = unused.filter(|session| Arc::strong_count(session) == 1);
         let waiting = std::mem::take(&mut *self.waiting.lock());
         let waiting = waiting.into_values().map(|waiting| waiting.work.session);
-        let telling = unused.chain(waiting).filter_map(|session| {
+        let requests = unused.chain(waiting).filter_map(|session| {
             let end = session.end()?;
             Some(session.wire.send(end))
         });
-        let telling: Vec<_> = telling.collect();
+        let requests: Vec<_> = requests.collect();
         Box::pin(async move {
-            join_all(telling).await;
+            join_all(requests).await;
         })
     }
 
-    /// Has work wait; gives the word under which its client finds it again. Nothing where
-    /// too much waits, of this caller or in all.
+    /// Suspends work and returns its `requestState`. Returns `None` if the per-caller or total
+    /// limit is reached.
     pub fn park(&self, client: &Client, work: Work) -> Option<String> {
         let mut random = [0; 16];
         getrandom::fill(&mut random).ok()?;
-        let word = hex::encode(random);
+        let request_state = hex::encode(random);
         let mut waiting = self.waiting.lock();
         let owner = owner(client).to_owned();
-        let own = waiting.values().filter(|other| other.owner == owner);
-        if own.count() >= OWN_WAITING_MAX || waiting.len() >= WAITING_MAX {
+        let of_caller = waiting.values().filter(|other| other.owner == owner);
+        if of_caller.count() >= WAITING_PER_CALLER_MAX || waiting.len() >= WAITING_MAX {
             return None;
         }
         let client = key(client);
@@ -236,25 +235,30 @@ impl Sessions {
             client,
             work,
         };
-        waiting.insert(word.clone(), new);
-        Some(word)
+        waiting.insert(request_state.clone(), new);
+        Some(request_state)
     }
 
-    /// Gives up work that waits, if it still does.
-    pub fn give_up(&self, word: &str) {
-        self.waiting.lock().remove(word);
+    /// Drops suspended work, if it is still waiting.
+    pub fn give_up(&self, request_state: &str) {
+        self.waiting.lock().remove(request_state);
     }
 
-    /// Work that waits for this client under that word, if it is about this.
-    pub fn resume(&self, client: &Client, word: &str, about: &RequestSubject) -> Option<Work> {
+    /// Takes the suspended work with this `requestState`, if the client and subject match.
+    pub fn resume(
+        &self,
+        client: &Client,
+        request_state: &str,
+        about: &RequestSubject,
+    ) -> Option<Work> {
         let mut waiting = self.waiting.lock();
         let is_theirs = waiting
-            .get(word)
+            .get(request_state)
             .is_some_and(|waiting| waiting.client == key(client) && waiting.work.what.is_of(about));
         if !is_theirs {
             return None;
         }
-        waiting.remove(word).map(|waiting| waiting.work)
+        waiting.remove(request_state).map(|waiting| waiting.work)
     }
 }
 
@@ -265,9 +269,9 @@ mod tests {
     use super::*;
     use futures_util::stream::{self, StreamExt};
 
-    struct Nowhere;
+    struct HangingWire;
 
-    impl Wire for Nowhere {
+    impl Wire for HangingWire {
         fn send(&self, _: Outgoing) -> BoxFuture<'static, Result<Received, Fault>> {
             Box::pin(std::future::pending())
         }
@@ -281,11 +285,11 @@ mod tests {
     }
 
     fn session() -> Arc<Session> {
-        Arc::new(Session::new(Arc::new(Nowhere), None, Object::default()))
+        Arc::new(Session::new(Arc::new(HangingWire), None, Object::default()))
     }
 
     #[test]
-    fn of_a_client_that_is_gone_nothing_is_kept() {
+    fn release_drops_only_that_clients_sessions() {
         let sessions = Sessions::default();
         let clients = ["user/ada/1", "user/ada/11", "user/ada/"].map(|name| key(&client(name)));
         for key in &clients {
@@ -299,9 +303,9 @@ mod tests {
     #[test]
     fn the_oldest_session_is_kept_for_the_next_request_and_none_of_an_anonymous_client() {
         let sessions = Sessions::default();
-        let (older, to_modern_fault) = (session(), session());
+        let (older, newer) = (session(), session());
         let ada = client("user/ada/");
-        for given in [&to_modern_fault, &older, &to_modern_fault] {
+        for given in [&newer, &older, &newer] {
             sessions.give_back(&ada, given);
         }
         let kept = sessions.take(&key(&ada)).unwrap();
@@ -313,20 +317,21 @@ mod tests {
     }
 
     #[test]
-    fn one_caller_takes_no_other_the_room_to_wait() {
+    fn suspended_requests_are_limited_per_caller() {
         let sessions = Sessions::default();
         let waits = |name: String| {
             let client = client(&name);
             let work = Work {
                 session: session(),
                 messages: stream::pending().boxed(),
-                asked: None,
+                input_request: None,
                 what: WorkKind::Changes(Object::default()),
             };
             sessions.park(&client, work).is_some()
         };
-        let own = (0..=OWN_WAITING_MAX).filter(|number| waits(format!("user/eve/{number}")));
-        assert_eq!(own.count(), OWN_WAITING_MAX);
+        let of_caller =
+            (0..=WAITING_PER_CALLER_MAX).filter(|number| waits(format!("user/eve/{number}")));
+        assert_eq!(of_caller.count(), WAITING_PER_CALLER_MAX);
         assert!(waits("user/ada/".to_owned()));
     }
 }

@@ -15,18 +15,18 @@ use kgents_mcp::{Body, Endpoint, Fault, Object, Reply, Request, exchange_adapter
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-/// Tells when work that has no end is given up.
-static GIVEN_UP: Notify = Notify::const_new();
+/// Notified when the `forever` tool is cancelled.
+static CANCELLED: Notify = Notify::const_new();
 
-struct GivenUp;
+struct CancelGuard;
 
-impl Drop for GivenUp {
+impl Drop for CancelGuard {
     fn drop(&mut self) {
-        GIVEN_UP.notify_one();
+        CANCELLED.notify_one();
     }
 }
 
-/// A server with a tool that wants to know something first, and one that takes its time.
+/// A server with tools that ask for input, report progress, stream, or never finish.
 struct Tools;
 
 impl Service for Tools {
@@ -41,7 +41,7 @@ impl Service for Tools {
                 let answers = ask.params.object("inputResponses");
                 let content = answers.object("who").object("content");
                 ask::once(Ok(match content.text("name") {
-                    Some(name) => said(&format!("hello {name}")),
+                    Some(name) => text_result(&format!("hello {name}")),
                     None => Object::of(&json!({
                         "resultType": "input_required",
                         "inputRequests": { "who": { "method": "elicitation/create", "params": { "message": "who?" } } },
@@ -57,11 +57,11 @@ impl Service for Tools {
                         &json!({ "progressToken": token, "progress": 0.5, "own": [1.0] }),
                     ),
                 };
-                let done = Event::End(Ok(said("done")));
+                let done = Event::End(Ok(text_result("done")));
                 stream::iter([half, done]).boxed()
             }
             ("tools/call", "stream") => {
-                let done = Event::End(Ok(said("done")));
+                let done = Event::End(Ok(text_result("done")));
                 stream::iter([Event::Opened, done]).boxed()
             }
             ("tools/call", "forever") => {
@@ -69,9 +69,9 @@ impl Service for Tools {
                     method: "notifications/begun".into(),
                     params: Object::default(),
                 };
-                let given_up = GivenUp;
+                let guard = CancelGuard;
                 let working = async move {
-                    let _given_up = given_up;
+                    let _guard = guard;
                     std::future::pending().await
                 };
                 stream::iter([begun]).chain(stream::once(working)).boxed()
@@ -82,18 +82,18 @@ impl Service for Tools {
     }
 }
 
-fn said(text: &str) -> Object {
+fn text_result(text: &str) -> Object {
     Object::of(&json!({ "content": [{ "type": "text", "text": text }], "vendor": { "n": 1.0 } }))
 }
 
-/// A connection to it. An old server does not know what newer clients send.
-struct Line {
+/// An in-memory connection to [`Tools`]. With `is_old`, it rejects modern requests.
+struct Connection {
     endpoint: Arc<Endpoint>,
     is_old: bool,
     sent: Arc<AtomicUsize>,
 }
 
-impl Http for Line {
+impl Http for Connection {
     fn send(
         &self,
         method: Method,
@@ -122,11 +122,11 @@ impl Http for Line {
             let reply = match endpoint.admit(request) {
                 Err(reply) => *reply,
                 Ok(()) => {
-                    let to = Serving {
+                    let serving = Serving {
                         caller: "ada".into(),
                         service: Arc::new(Tools),
                     };
-                    endpoint.answer(request, &body, to).await
+                    endpoint.answer(request, &body, serving).await
                 }
             };
             Ok(Sending {
@@ -143,17 +143,20 @@ impl Http for Line {
 
 fn remote(is_old: bool) -> (Remote, Arc<AtomicUsize>) {
     let sent = Arc::default();
-    let line = Line {
+    let connection = Connection {
         endpoint: Arc::default(),
         is_old,
         sent: Arc::clone(&sent),
     };
-    (Remote::new(Arc::new(HttpWire::new(Arc::new(line)))), sent)
+    (
+        Remote::new(Arc::new(HttpWire::new(Arc::new(connection)))),
+        sent,
+    )
 }
 
-/// A server that an older one replaces, which refuses in the protocol's words.
+/// A server that gets replaced by a legacy one, which rejects modern requests with JSON-RPC errors.
 struct Replaced {
-    line: Line,
+    connection: Connection,
     is_old: Arc<AtomicBool>,
 }
 
@@ -166,7 +169,7 @@ impl Http for Replaced {
     ) -> BoxFuture<'static, Result<Sending, Fault>> {
         let version = headers.get("mcp-protocol-version");
         if !self.is_old.load(Ordering::SeqCst) || version.is_none_or(|v| v != "2026-07-28") {
-            return self.line.send(method, headers, body);
+            return self.connection.send(method, headers, body);
         }
         let refusal = br#"{"jsonrpc":"2.0","id":null,"error":{"code":-32000,"message":"what?"}}"#;
         Box::pin(async move {
@@ -179,10 +182,10 @@ impl Http for Replaced {
     }
 }
 
-/// A server elsewhere, as the exchange leads to it.
-struct Through(Remote);
+/// A remote server behind the exchange's encoding.
+struct ViaExchange(Remote);
 
-impl Service for Through {
+impl Service for ViaExchange {
     fn answer(&self, ask: Ask) -> Events {
         let ask = exchange_adapter::ask(&exchange_adapter::call(ask));
         let carry = |event| exchange_adapter::event(exchange_adapter::piece(event));
@@ -214,8 +217,8 @@ async fn post(
     };
     let caller = "ada".into();
     let body = Bytes::from(body.to_string());
-    let to = Serving { caller, service };
-    endpoint.answer(request, &body, to).await
+    let serving = Serving { caller, service };
+    endpoint.answer(request, &body, serving).await
 }
 
 fn call(name: &str, more: &Value) -> Ask {
@@ -233,17 +236,17 @@ fn call(name: &str, more: &Value) -> Ask {
 }
 
 async fn answer(remote: &Remote, ask: Ask) -> (Vec<Value>, Result<Value, i64>) {
-    let mut told = Vec::new();
+    let mut notifications = Vec::new();
     let mut events = remote.answer(ask);
     loop {
         match events.next().await.unwrap() {
             Event::Opened => {}
             Event::Notification { method, params } => {
-                told.push(json!({ "method": method, "params": params }));
+                notifications.push(json!({ "method": method, "params": params }));
             }
             Event::End(outcome) => {
                 let outcome = outcome.map(|result| serde_json::to_value(result).unwrap());
-                return (told, outcome.map_err(|fault| fault.code));
+                return (notifications, outcome.map_err(|fault| fault.code));
             }
         }
     }
@@ -253,18 +256,21 @@ async fn answer(remote: &Remote, ask: Ask) -> (Vec<Value>, Result<Value, i64>) {
 async fn a_question_reaches_the_client_and_its_answer_the_server() {
     for is_old in [false, true] {
         let (remote, _) = remote(is_old);
-        let (_, asked) = answer(&remote, call("greet", &json!({}))).await;
-        let asked = asked.unwrap();
-        assert_eq!(asked["resultType"], "input_required", "old: {is_old}");
-        let requests = asked["inputRequests"].as_object().unwrap();
+        let (_, input_required) = answer(&remote, call("greet", &json!({}))).await;
+        let input_required = input_required.unwrap();
+        assert_eq!(
+            input_required["resultType"], "input_required",
+            "old: {is_old}"
+        );
+        let requests = input_required["inputRequests"].as_object().unwrap();
         let (key, request) = requests.iter().next().unwrap();
         assert_eq!(request["method"], "elicitation/create");
         assert_eq!(request["params"]["message"], "who?");
-        let again = json!({
-            "requestState": asked["requestState"],
+        let retry = json!({
+            "requestState": input_required["requestState"],
             "inputResponses": { key: { "action": "accept", "content": { "name": "ada" } } },
         });
-        let (_, result) = answer(&remote, call("greet", &again)).await;
+        let (_, result) = answer(&remote, call("greet", &retry)).await;
         let result = result.unwrap();
         assert_eq!(result["content"][0]["text"], "hello ada", "old: {is_old}");
         assert_eq!(
@@ -275,70 +281,71 @@ async fn a_question_reaches_the_client_and_its_answer_the_server() {
     }
 }
 
-/// A server that does not say that it speaks earlier revisions, and may.
-struct Modest {
-    line: Line,
+/// A server that declares only the modern revision, but may also support sessions.
+struct Undeclared {
+    connection: Connection,
     has_sessions: bool,
-    /// How often it was to begin a session.
+    /// The number of `initialize` requests.
     begun: Arc<AtomicUsize>,
 }
 
-impl Http for Modest {
+impl Http for Undeclared {
     fn send(
         &self,
         method: Method,
         headers: HeaderMap,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Sending, Fault>> {
-        let asked: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let mut said = json!({ "jsonrpc": "2.0", "id": asked["id"] });
-        match asked["method"].as_str() {
+        let request: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let mut response = json!({ "jsonrpc": "2.0", "id": request["id"] });
+        match request["method"].as_str() {
             Some("server/discover") => {
-                said["result"] = json!({ "supportedVersions": ["2026-07-28"], "capabilities": {} });
+                response["result"] =
+                    json!({ "supportedVersions": ["2026-07-28"], "capabilities": {} });
             }
             Some("initialize") => {
                 self.begun.fetch_add(1, Ordering::SeqCst);
                 if self.has_sessions {
-                    return self.line.send(method, headers, body);
+                    return self.connection.send(method, headers, body);
                 }
-                said["error"] = json!({ "code": fault::METHOD_NOT_FOUND, "message": "what?" });
+                response["error"] = json!({ "code": fault::METHOD_NOT_FOUND, "message": "what?" });
             }
-            _ => return self.line.send(method, headers, body),
+            _ => return self.connection.send(method, headers, body),
         }
         let answer = Sending {
             status: StatusCode::OK,
             headers: HeaderMap::new(),
-            body: stream::iter([Ok(Bytes::from(said.to_string()))]).boxed(),
+            body: stream::iter([Ok(Bytes::from(response.to_string()))]).boxed(),
         };
         Box::pin(async move { Ok(answer) })
     }
 }
 
 #[tokio::test]
-async fn whether_a_server_has_sessions_is_tried_where_it_does_not_say_so() {
-    // In a session it asks one thing at a time, which has no name.
-    for (has_sessions, name, beginnings) in [(true, "request", 2), (false, "who", 1)] {
+async fn undeclared_session_support_is_probed_once() {
+    // A legacy server sends one request at a time, under the fixed key `request`.
+    for (has_sessions, name, initializations) in [(true, "request", 2), (false, "who", 1)] {
         let begun = Arc::<AtomicUsize>::default();
-        let line = Line {
+        let connection = Connection {
             endpoint: Arc::default(),
             is_old: false,
             sent: Arc::default(),
         };
-        let modest = Modest {
-            line,
+        let server = Undeclared {
+            connection,
             has_sessions,
             begun: Arc::clone(&begun),
         };
-        let remote = Remote::new(Arc::new(HttpWire::new(Arc::new(modest))));
+        let remote = Remote::new(Arc::new(HttpWire::new(Arc::new(server))));
         for _ in 0..2 {
             let mut ask = call("greet", &json!({}));
             ask.client.is_legacy = true;
-            let (_, asked) = answer(&remote, ask).await;
-            let asked = asked.unwrap();
-            let method = &asked["inputRequests"][name]["method"];
+            let (_, input_required) = answer(&remote, ask).await;
+            let input_required = input_required.unwrap();
+            let method = &input_required["inputRequests"][name]["method"];
             assert_eq!(method, "elicitation/create");
         }
-        assert_eq!(begun.load(Ordering::SeqCst), beginnings);
+        assert_eq!(begun.load(Ordering::SeqCst), initializations);
     }
 }
 
@@ -347,16 +354,16 @@ async fn progress_comes_before_the_end() {
     for is_old in [false, true] {
         let (remote, _) = remote(is_old);
         let meta = json!({ "_meta": { "progressToken": "t" } });
-        let (told, result) = answer(&remote, call("work", &meta)).await;
-        assert_eq!(told.len(), 1, "old: {is_old}");
-        assert_eq!(told[0]["params"]["progressToken"], "t");
-        assert_eq!(told[0]["params"]["own"], json!([1.0]));
+        let (notifications, result) = answer(&remote, call("work", &meta)).await;
+        assert_eq!(notifications.len(), 1, "old: {is_old}");
+        assert_eq!(notifications[0]["params"]["progressToken"], "t");
+        assert_eq!(notifications[0]["params"]["own"], json!([1.0]));
         assert_eq!(result.unwrap()["content"][0]["text"], "done");
     }
 }
 
 #[tokio::test]
-async fn whoever_hangs_up_has_the_server_stop() {
+async fn a_disconnect_cancels_the_server_request() {
     for is_old in [false, true] {
         let (remote, _) = remote(is_old);
         let mut events = remote.answer(call("forever", &json!({})));
@@ -366,20 +373,20 @@ async fn whoever_hangs_up_has_the_server_stop() {
         }
         assert!(matches!(begun, Some(Event::Notification { .. })));
         drop(events);
-        GIVEN_UP.notified().await;
+        CANCELLED.notified().await;
     }
 }
 
 #[tokio::test]
-async fn which_era_a_server_speaks_is_found_out_once() {
-    for (is_old, beginning) in [(false, 1), (true, 3)] {
+async fn the_era_is_detected_once() {
+    for (is_old, setup_requests) in [(false, 1), (true, 3)] {
         let (remote, sent) = remote(is_old);
         let meta = json!({ "_meta": { "progressToken": "t" } });
         for calls in 1..4 {
             let _ = answer(&remote, call("work", &meta)).await;
             assert_eq!(
                 sent.load(Ordering::SeqCst),
-                beginning + calls,
+                setup_requests + calls,
                 "old: {is_old}"
             );
         }
@@ -387,36 +394,36 @@ async fn which_era_a_server_speaks_is_found_out_once() {
 }
 
 #[tokio::test]
-async fn a_server_that_speaks_an_older_revision_again_is_understood() {
+async fn the_era_is_detected_again_after_a_downgrade() {
     let is_old = Arc::new(AtomicBool::new(false));
-    let line = Line {
+    let connection = Connection {
         endpoint: Arc::default(),
         is_old: false,
         sent: Arc::default(),
     };
     let replaced = Replaced {
-        line,
+        connection,
         is_old: Arc::clone(&is_old),
     };
     let remote = Remote::new(Arc::new(HttpWire::new(Arc::new(replaced))));
-    let introduce = || Ask {
+    let discover = || Ask {
         method: "server/discover".into(),
         ..Ask::default()
     };
-    assert!(answer(&remote, introduce()).await.1.is_ok());
+    assert!(answer(&remote, discover()).await.1.is_ok());
     is_old.store(true, Ordering::SeqCst);
-    assert!(answer(&remote, introduce()).await.1.is_err());
+    assert!(answer(&remote, discover()).await.1.is_err());
     let meta = json!({ "_meta": { "progressToken": "t" } });
     let (_, result) = answer(&remote, call("work", &meta)).await;
     assert_eq!(result.unwrap()["content"][0]["text"], "done");
 }
 
 #[tokio::test]
-async fn who_listens_is_told_when_the_server_closes() {
+async fn closing_the_endpoint_completes_subscriptions() {
     let endpoint = Endpoint::default();
     endpoint.close();
-    let wanted = json!({ "notifications": {} });
-    let reply = post(&endpoint, "subscriptions/listen", wanted, Arc::new(Tools)).await;
+    let params = json!({ "notifications": {} });
+    let reply = post(&endpoint, "subscriptions/listen", params, Arc::new(Tools)).await;
     let Body::Whole(body) = reply.body else {
         panic!("a stream");
     };
@@ -427,12 +434,18 @@ async fn who_listens_is_told_when_the_server_closes() {
 }
 
 #[tokio::test]
-async fn a_client_is_answered_in_the_way_that_the_server_chose() {
+async fn the_response_streams_only_if_the_server_streams() {
     let endpoint = Endpoint::default();
     for (tool, expected) in [("greet", None), ("stream", Some("done"))] {
         let (remote, _) = remote(false);
         let params = json!({ "name": tool });
-        let reply = post(&endpoint, "tools/call", params, Arc::new(Through(remote))).await;
+        let reply = post(
+            &endpoint,
+            "tools/call",
+            params,
+            Arc::new(ViaExchange(remote)),
+        )
+        .await;
         let streamed = match reply.body {
             Body::Whole(_) => None,
             Body::Stream(pieces) => Some(pieces.collect::<Vec<Bytes>>().await.concat()),
@@ -447,13 +460,12 @@ async fn a_client_is_answered_in_the_way_that_the_server_chose() {
     }
 }
 
-/// A server whose first answer to a tool's call ends within an event. One that gives events
-/// ids says the rest to who has the last whole one.
-struct Cut {
+/// A server whose first tool response breaks off mid-event. With `has_ids`, it can be resumed.
+struct Truncating {
     has_ids: bool,
 }
 
-impl Http for Cut {
+impl Http for Truncating {
     fn send(
         &self,
         method: Method,
@@ -461,7 +473,7 @@ impl Http for Cut {
         _: Bytes,
     ) -> BoxFuture<'static, Result<Sending, Fault>> {
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        let said = match (header("mcp-method"), header("last-event-id")) {
+        let response = match (header("mcp-method"), header("last-event-id")) {
             (Some("server/discover"), _) => {
                 "data: {\"jsonrpc\":\"2.0\",\"id\":1,\"result\":{\"supportedVersions\":[\"2026-07-28\"]}}\n\n"
             }
@@ -478,76 +490,80 @@ impl Http for Cut {
         let answer = Sending {
             status: StatusCode::OK,
             headers: HeaderMap::from_iter([(http::header::CONTENT_TYPE, kind)]),
-            body: stream::iter([Ok(Bytes::from_static(said.as_bytes()))]).boxed(),
+            body: stream::iter([Ok(Bytes::from_static(response.as_bytes()))]).boxed(),
         };
         Box::pin(async move { Ok(answer) })
     }
 }
 
 #[tokio::test]
-async fn an_answer_that_is_cut_within_an_event_comes_whole_or_not_at_all() {
+async fn a_truncated_event_is_resumed_or_fails() {
     for (has_ids, expected) in [
         (true, Ok(json!({ "content": [] }))),
         (false, Err(fault::INTERNAL)),
     ] {
-        let remote = Remote::new(Arc::new(HttpWire::new(Arc::new(Cut { has_ids }))));
-        let (told, result) = answer(&remote, call("work", &json!({}))).await;
-        assert_eq!((told, result), (Vec::new(), expected), "ids: {has_ids}");
+        let remote = Remote::new(Arc::new(HttpWire::new(Arc::new(Truncating { has_ids }))));
+        let (notifications, result) = answer(&remote, call("work", &json!({}))).await;
+        assert_eq!(
+            (notifications, result),
+            (Vec::new(), expected),
+            "ids: {has_ids}"
+        );
     }
 }
 
-/// A server that answers another request than the one it is asked, whole or as a stream.
-struct Astray {
+/// A server that responds with the wrong request id, as JSON or as a stream.
+struct WrongId {
     streams: bool,
 }
 
-impl Http for Astray {
+impl Http for WrongId {
     fn send(
         &self,
         _: Method,
         headers: HeaderMap,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Sending, Fault>> {
-        let asked: Value = serde_json::from_slice(&body).unwrap();
+        let request: Value = serde_json::from_slice(&body).unwrap();
         let is_call = headers["mcp-method"] == "tools/call";
         let id = match is_call {
             true => json!(99),
-            false => asked["id"].clone(),
+            false => request["id"].clone(),
         };
         let result = json!({ "supportedVersions": ["2026-07-28"], "content": [] });
-        let said = json!({ "jsonrpc": "2.0", "id": id, "result": result });
-        let (kind, said) = match self.streams {
-            true => ("text/event-stream", format!("data: {said}\n\n")),
-            false => ("application/json", said.to_string()),
+        let response = json!({ "jsonrpc": "2.0", "id": id, "result": result });
+        let (kind, response) = match self.streams {
+            true => ("text/event-stream", format!("data: {response}\n\n")),
+            false => ("application/json", response.to_string()),
         };
         let kind = HeaderValue::from_static(kind);
         let answer = Sending {
             status: StatusCode::OK,
             headers: HeaderMap::from_iter([(http::header::CONTENT_TYPE, kind)]),
-            body: stream::iter([Ok(Bytes::from(said))]).boxed(),
+            body: stream::iter([Ok(Bytes::from(response))]).boxed(),
         };
         Box::pin(async move { Ok(answer) })
     }
 }
 
 #[tokio::test]
-async fn a_result_of_another_request_is_none_of_this_one() {
+async fn a_result_with_the_wrong_id_is_rejected() {
     for streams in [false, true] {
-        let remote = Remote::new(Arc::new(HttpWire::new(Arc::new(Astray { streams }))));
+        let remote = Remote::new(Arc::new(HttpWire::new(Arc::new(WrongId { streams }))));
         let (_, result) = answer(&remote, call("work", &json!({}))).await;
         assert_eq!(result, Err(fault::INTERNAL), "streams: {streams}");
     }
 }
 
 #[tokio::test]
-async fn a_state_of_something_else_is_refused() {
+async fn a_request_state_of_another_caller_or_call_is_rejected() {
     let (remote, _) = remote(true);
-    let (_, asked) = answer(&remote, call("greet", &json!({}))).await;
-    let state = asked.unwrap()["requestState"].clone();
+    let (_, input_required) = answer(&remote, call("greet", &json!({}))).await;
+    let state = input_required.unwrap()["requestState"].clone();
     let given = json!({ "requestState": state });
     let mut stolen = call("greet", &given);
     stolen.client.session = "mallory".into();
-    // And one's own is of no use to another tool, or with other arguments.
+    // The owner cannot use it for another tool or other arguments either.
     let mut changed = call("greet", &given);
     changed.params.set("arguments", &json!({ "amount": 1 }));
     for wrong in [stolen, call("work", &given), changed] {
@@ -557,7 +573,7 @@ async fn a_state_of_something_else_is_refused() {
 }
 
 #[tokio::test]
-async fn a_method_that_is_not_there_is_told_so() {
+async fn an_unknown_method_returns_method_not_found() {
     for is_old in [false, true] {
         let (remote, _) = remote(is_old);
         let ask = Ask {

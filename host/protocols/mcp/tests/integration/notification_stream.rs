@@ -14,19 +14,19 @@ use kgents_mcp::{Fault, Object};
 use serde_json::{Value, json};
 use tokio::sync::{Notify, mpsc};
 
-/// The id of its question.
-const QUESTION: u64 = 500;
+/// The id of the server's request to the client.
+const SERVER_REQUEST_ID: u64 = 500;
 
-/// A server that says something on that stream before the answer of its tool begins.
+/// A server that sends a message on the standalone stream before its tool responds.
 #[derive(Default)]
 struct Server {
-    /// What it says; nothing where it ends the stream instead.
-    says: Option<Value>,
-    /// When its tool is called.
+    /// The message to send; `None` closes the stream instead.
+    outgoing: Option<Value>,
+    /// Notified when the tool is called.
     called: Arc<Notify>,
-    /// When the tool may answer.
-    told: Arc<Notify>,
-    /// How often the session's own stream was opened.
+    /// Notified when the tool may respond.
+    may_respond: Arc<Notify>,
+    /// How often the standalone stream was opened.
     opened: AtomicUsize,
 }
 
@@ -37,23 +37,23 @@ impl Http for Server {
         _: HeaderMap,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Sending, Fault>> {
-        let (called, told) = (Arc::clone(&self.called), Arc::clone(&self.told));
+        let (called, may_respond) = (Arc::clone(&self.called), Arc::clone(&self.may_respond));
         if method == Method::GET {
             self.opened.fetch_add(1, Ordering::SeqCst);
-            let own = (self.says.clone(), called, told);
-            let said = stream::unfold(own, |(says, called, told)| async move {
+            let state = (self.outgoing.clone(), called, may_respond);
+            let messages = stream::unfold(state, |(outgoing, called, may_respond)| async move {
                 called.notified().await;
-                let Some(message) = &says else {
-                    told.notify_one();
+                let Some(message) = &outgoing else {
+                    may_respond.notify_one();
                     return None;
                 };
-                Some((event(message), (says, called, told)))
+                Some((event(message), (outgoing, called, may_respond)))
             });
-            return Box::pin(async move { Ok(streamed(said.boxed())) });
+            return Box::pin(async move { Ok(streamed(messages.boxed())) });
         }
-        let asked: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let mut answer = json!({ "jsonrpc": "2.0", "id": asked["id"] });
-        match asked["method"].as_str() {
+        let received: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let mut answer = json!({ "jsonrpc": "2.0", "id": received["id"] });
+        match received["method"].as_str() {
             Some("initialize") => {
                 answer["result"] = json!({
                     "protocolVersion": "2025-11-25", "capabilities": { "logging": {} },
@@ -63,8 +63,8 @@ impl Http for Server {
                 answer["result"] = json!({ "content": [] });
                 return Box::pin(async move {
                     called.notify_one();
-                    told.notified().await;
-                    // Its head comes first, so that both streams are read.
+                    may_respond.notified().await;
+                    // Send the head first, so that the client reads both streams.
                     let answer = async move {
                         tokio::task::yield_now().await;
                         event(&answer)
@@ -72,7 +72,7 @@ impl Http for Server {
                     Ok(streamed(stream::once(answer).boxed()))
                 });
             }
-            None if asked["id"] == QUESTION => told.notify_one(),
+            None if received["id"] == SERVER_REQUEST_ID => may_respond.notify_one(),
             _ => answer["error"] = json!({ "code": -32601, "message": "what?" }),
         }
         let session = HeaderValue::from_static("1");
@@ -98,16 +98,16 @@ fn streamed(body: BoxStream<'static, Result<Bytes, Fault>>) -> Sending {
     }
 }
 
-fn remote(says: Option<Value>) -> (Arc<Server>, Remote) {
+fn remote(outgoing: Option<Value>) -> (Arc<Server>, Remote) {
     let server = Arc::new(Server {
-        says,
+        outgoing,
         ..Server::default()
     });
     let http = Arc::clone(&server) as Arc<dyn Http>;
     (server, Remote::new(Arc::new(HttpWire::new(http))))
 }
 
-/// A call of somebody who can do this, and has no stream to the server.
+/// Calls a tool as a legacy client with these capabilities and no standalone stream.
 fn events(remote: &Remote, capabilities: &Value, params: &Value) -> Events {
     remote.answer(Ask {
         method: "tools/call".into(),
@@ -122,7 +122,7 @@ fn events(remote: &Remote, capabilities: &Value, params: &Value) -> Events {
     })
 }
 
-/// What comes of a call of somebody who can be asked.
+/// Returns the result of a call by a client that supports roots.
 async fn call(remote: &Remote, params: Value) -> Value {
     let mut events = events(remote, &json!({ "roots": {} }), &params);
     match events.next().await.unwrap() {
@@ -132,25 +132,26 @@ async fn call(remote: &Remote, params: Value) -> Value {
 }
 
 #[tokio::test]
-async fn what_a_server_asks_beside_its_answer_reaches_who_calls() {
-    let question = json!({ "jsonrpc": "2.0", "id": QUESTION, "method": "roots/list" });
-    let (server, remote) = remote(Some(question));
+async fn standalone_requests_reach_the_caller() {
+    let server_request =
+        json!({ "jsonrpc": "2.0", "id": SERVER_REQUEST_ID, "method": "roots/list" });
+    let (server, remote) = remote(Some(server_request));
     for _ in 0..2 {
-        let asked = call(&remote, json!({ "name": "look" })).await;
-        assert_eq!(asked["inputRequests"]["request"]["method"], "roots/list");
-        let again = json!({
+        let received = call(&remote, json!({ "name": "look" })).await;
+        assert_eq!(received["inputRequests"]["request"]["method"], "roots/list");
+        let retry = json!({
             "name": "look",
-            "requestState": asked["requestState"],
+            "requestState": received["requestState"],
             "inputResponses": { "request": { "roots": [] } },
         });
-        let done = call(&remote, again).await;
+        let done = call(&remote, retry).await;
         assert_eq!(done["content"], json!([]));
     }
     assert_eq!(server.opened.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
-async fn a_stream_that_ends_while_a_call_is_under_way_is_opened_again_for_the_next() {
+async fn a_closed_stream_is_reopened_for_the_next_call() {
     let (server, remote) = remote(None);
     for opened in 1..=2 {
         let done = call(&remote, json!({ "name": "look" })).await;
@@ -160,11 +161,11 @@ async fn a_stream_that_ends_while_a_call_is_under_way_is_opened_again_for_the_ne
 }
 
 #[tokio::test]
-async fn what_a_server_logs_beside_its_answer_reaches_who_can_be_asked_nothing() {
+async fn standalone_logs_reach_a_client_without_capabilities() {
     let log = json!({ "level": "info", "data": "looking" });
-    let said = json!({ "jsonrpc": "2.0", "method": "notifications/message", "params": log });
-    let (server, remote) = remote(Some(said));
-    server.told.notify_one();
+    let messages = json!({ "jsonrpc": "2.0", "method": "notifications/message", "params": log });
+    let (server, remote) = remote(Some(messages));
+    server.may_respond.notify_one();
     let mut events = events(&remote, &json!({}), &json!({ "name": "look" }));
     let Some(Event::Notification { params, .. }) = events.next().await else {
         panic!("nothing was told before the end");
@@ -173,38 +174,38 @@ async fn what_a_server_logs_beside_its_answer_reaches_who_can_be_asked_nothing()
     assert!(matches!(events.next().await, Some(Event::End(Ok(_)))));
 }
 
-/// A server that says in each session what a test has it say there.
+/// A server whose standalone streams the test controls.
 #[derive(Default)]
-struct Talker {
-    /// By session, whose names are their places here.
-    lines: Mutex<Vec<Line>>,
-    /// When the tool is called that never answers.
+struct ScriptedServer {
+    /// One stream per session; the session id is the index.
+    channels: Mutex<Vec<Channel>>,
+    /// Notified when the `wait` tool, which never responds, is called.
     called: Notify,
-    /// When a question of its own was refused.
+    /// Notified when the client rejects a server request.
     refused: Notify,
     /// How many sessions clients have ended.
     ended: AtomicUsize,
 }
 
-type Line = (
+type Channel = (
     mpsc::UnboundedSender<Value>,
     Option<mpsc::UnboundedReceiver<Value>>,
 );
 
-impl Talker {
-    fn say(&self, session: usize, message: Value) {
-        // Of a session that has ended nobody reads the stream.
-        let _ = self.lines.lock().unwrap()[session].0.send(message);
+impl ScriptedServer {
+    fn push(&self, session: usize, message: Value) {
+        // An ended session's stream has no reader.
+        let _ = self.channels.lock().unwrap()[session].0.send(message);
     }
 
-    /// Asks in a session where nobody is to be asked: all that it has said there is read by then.
-    async fn is_heard(&self, session: usize) {
-        self.say(session, question());
+    /// Waits until the client has read the stream, by sending a request that it rejects.
+    async fn flush(&self, session: usize) {
+        self.push(session, server_request());
         self.refused.notified().await;
     }
 }
 
-impl Http for Talker {
+impl Http for ScriptedServer {
     fn send(
         &self,
         method: Method,
@@ -217,50 +218,50 @@ impl Http for Talker {
             self.ended.fetch_add(1, Ordering::SeqCst);
         }
         if method == Method::GET {
-            let mut said = self.lines.lock().unwrap()[session.unwrap()]
+            let mut messages = self.channels.lock().unwrap()[session.unwrap()]
                 .1
                 .take()
                 .unwrap();
-            let said = stream::poll_fn(move |context| said.poll_recv(context));
-            let said = said.map(|message| event(&message)).boxed();
-            return Box::pin(async move { Ok(streamed(said)) });
+            let messages = stream::poll_fn(move |context| messages.poll_recv(context));
+            let messages = messages.map(|message| event(&message)).boxed();
+            return Box::pin(async move { Ok(streamed(messages)) });
         }
-        let asked: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let mut answer = json!({ "jsonrpc": "2.0", "id": asked["id"] });
-        let mut begun = HeaderMap::new();
-        match asked["method"].as_str() {
+        let received: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let mut answer = json!({ "jsonrpc": "2.0", "id": received["id"] });
+        let mut response_headers = HeaderMap::new();
+        match received["method"].as_str() {
             Some("initialize") => {
                 let (to, from) = mpsc::unbounded_channel();
-                let mut lines = self.lines.lock().unwrap();
-                begun.insert("mcp-session-id", HeaderValue::from(lines.len()));
-                lines.push((to, Some(from)));
+                let mut channels = self.channels.lock().unwrap();
+                response_headers.insert("mcp-session-id", HeaderValue::from(channels.len()));
+                channels.push((to, Some(from)));
                 let capabilities = json!({ "logging": {}, "tools": { "listChanged": false } });
                 answer["result"] = json!({
                     "protocolVersion": "2025-11-25", "capabilities": capabilities,
                 });
             }
-            Some("tools/call") if asked["params"]["name"] == "wait" => {
+            Some("tools/call") if received["params"]["name"] == "wait" => {
                 self.called.notify_one();
                 return Box::pin(std::future::pending());
             }
-            Some("tools/call") if asked["params"]["name"] == "tell" => {
+            Some("tools/call") if received["params"]["name"] == "tell" => {
                 answer["result"] = json!({ "content": [] });
-                let told = told().into_iter().chain([answer]);
-                let told: Vec<_> = told.map(|message| event(&message)).collect();
-                return Box::pin(async move { Ok(streamed(stream::iter(told).boxed())) });
+                let notifications = notifications().into_iter().chain([answer]);
+                let notifications: Vec<_> = notifications.map(|message| event(&message)).collect();
+                return Box::pin(async move { Ok(streamed(stream::iter(notifications).boxed())) });
             }
-            Some("tools/call") if asked["params"]["name"] == "log" => {
-                self.say(session.unwrap(), told().remove(0));
+            Some("tools/call") if received["params"]["name"] == "log" => {
+                self.push(session.unwrap(), notifications().remove(0));
                 answer["result"] = json!({ "content": [] });
             }
             Some("tools/call") => answer["result"] = json!({ "content": [], "session": session }),
             Some("resources/subscribe") => answer["result"] = json!({}),
-            None if asked["id"] == QUESTION => self.refused.notify_one(),
+            None if received["id"] == SERVER_REQUEST_ID => self.refused.notify_one(),
             _ => answer["error"] = json!({ "code": -32601, "message": "what?" }),
         }
         let sending = Sending {
             status: StatusCode::OK,
-            headers: begun,
+            headers: response_headers,
             body: stream::iter([Ok(Bytes::from(answer.to_string()))]).boxed(),
         };
         Box::pin(async move { Ok(sending) })
@@ -272,8 +273,8 @@ fn notification(what: &str, params: Value) -> Value {
     json!({ "jsonrpc": "2.0", "method": method, "params": params })
 }
 
-/// What it tells before it answers.
-fn told() -> Vec<Value> {
+/// The notifications that the `tell` tool sends before its response.
+fn notifications() -> Vec<Value> {
     let logs = ["info", "warning", "error"];
     let logs = logs.map(|level| notification("message", json!({ "level": level, "data": "" })));
     let updated = notification("resources/updated", json!({ "uri": "file:///x" }));
@@ -281,22 +282,22 @@ fn told() -> Vec<Value> {
     logs.into_iter().chain([updated, changed]).collect()
 }
 
-fn question() -> Value {
-    json!({ "jsonrpc": "2.0", "id": QUESTION, "method": "roots/list" })
+fn server_request() -> Value {
+    json!({ "jsonrpc": "2.0", "id": SERVER_REQUEST_ID, "method": "roots/list" })
 }
 
-fn talker() -> (Arc<Talker>, Remote) {
-    let server = Arc::new(Talker::default());
+fn scripted_server() -> (Arc<ScriptedServer>, Remote) {
+    let server = Arc::new(ScriptedServer::default());
     let http = Arc::clone(&server) as Arc<dyn Http>;
     (server, Remote::new(Arc::new(HttpWire::new(http))))
 }
 
-/// A call of a client of 2026-07-28 that can be asked and wants the whole log.
+/// Calls a tool as a modern client that supports roots and wants all log levels.
 fn modern(remote: &Remote, user: &str, tool: &str) -> Events {
     logged(remote, user, tool, Some("debug"))
 }
 
-/// Such a call with the log from this level on.
+/// Like [`modern`], with this minimum log level.
 fn logged(remote: &Remote, user: &str, tool: &str, level: Option<&str>) -> Events {
     remote.answer(Ask {
         method: "tools/call".into(),
@@ -312,7 +313,7 @@ fn logged(remote: &Remote, user: &str, tool: &str, level: Option<&str>) -> Event
     })
 }
 
-/// The session in which such a call is answered, of which nothing else comes.
+/// Calls a tool and returns the session that answered. Fails on any notification.
 async fn session_of(remote: &Remote, user: &str) -> Value {
     match modern(remote, user, "look").next().await {
         Some(Event::End(Ok(result))) => result.read("session").unwrap(),
@@ -321,26 +322,26 @@ async fn session_of(remote: &Remote, user: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_question_about_a_call_that_was_given_up_reaches_no_other() {
-    let (server, remote) = talker();
-    let mut given_up = modern(&remote, "user/ada/", "wait");
+async fn requests_for_an_abandoned_call_reach_no_other_call() {
+    let (server, remote) = scripted_server();
+    let mut abandoned = modern(&remote, "user/ada/", "wait");
     tokio::select! {
-        event = given_up.next() => panic!("{event:?}"),
+        event = abandoned.next() => panic!("{event:?}"),
         () = server.called.notified() => {}
     }
     assert_eq!(session_of(&remote, "user/ada/").await, 1, "meanwhile");
-    drop(given_up);
-    server.say(0, question());
+    drop(abandoned);
+    server.push(0, server_request());
     assert_eq!(session_of(&remote, "user/ada/").await, 1, "afterwards");
 }
 
 #[tokio::test]
-async fn what_a_server_says_after_its_answer_reaches_no_other_call() {
-    let (server, remote) = talker();
+async fn late_notifications_reach_no_other_call() {
+    let (server, remote) = scripted_server();
     assert_eq!(session_of(&remote, "user/ada/").await, 0);
     let log = json!({ "level": "error", "data": "a secret" });
-    server.say(0, notification("message", log));
-    server.is_heard(0).await;
+    server.push(0, notification("message", log));
+    server.flush(0).await;
     assert_eq!(session_of(&remote, "user/ada/").await, 0, "it is kept");
     for session in 1..=2 {
         assert_eq!(session_of(&remote, "/").await, session, "of the anonymous");
@@ -348,52 +349,52 @@ async fn what_a_server_says_after_its_answer_reaches_no_other_call() {
 }
 
 #[tokio::test]
-async fn a_call_is_told_what_its_client_wants_of_the_log_and_nothing_that_is_subscribed_to() {
-    let (_, remote) = talker();
-    for (wanted, expected) in [
+async fn a_call_gets_logs_at_its_level_and_no_change_notifications() {
+    let (_, remote) = scripted_server();
+    for (requested, expected) in [
         (None, ""),
         (Some("error"), "error"),
         (Some("notice"), "warning error"),
     ] {
-        let mut events = logged(&remote, "user/ada/", "tell", wanted);
+        let mut events = logged(&remote, "user/ada/", "tell", requested);
         let mut levels = Vec::new();
         while let Some(Event::Notification { method, params }) = events.next().await {
             levels.push(params.text("level").unwrap_or(method));
         }
-        assert_eq!(levels.join(" "), expected, "{wanted:?}");
+        assert_eq!(levels.join(" "), expected, "{requested:?}");
     }
 }
 
 #[tokio::test]
-async fn the_last_line_of_the_log_comes_before_the_answer_that_is_read_first() {
-    let (_, remote) = talker();
+async fn the_last_log_message_precedes_the_response() {
+    let (_, remote) = scripted_server();
     let events = modern(&remote, "user/ada/", "log").count().await;
     assert_eq!(events, 2);
 }
 
 #[tokio::test]
-async fn no_session_is_left_at_a_server_that_is_used_no_more() {
-    let (server, remote) = talker();
+async fn close_ends_all_upstream_sessions() {
+    let (server, remote) = scripted_server();
     for (session, user) in ["user/ada/", "user/bob/"].into_iter().enumerate() {
         assert_eq!(session_of(&remote, user).await, session);
     }
-    // Nor one whose question nobody has answered.
+    // A session with an unanswered input request must end too.
     let mut unanswered = modern(&remote, "user/eve/", "wait");
     let asking = async {
         server.called.notified().await;
-        server.say(2, question());
+        server.push(2, server_request());
     };
-    let (asked, ()) = tokio::join!(unanswered.next(), asking);
-    assert!(matches!(asked, Some(Event::End(Ok(_)))));
+    let (received, ()) = tokio::join!(unanswered.next(), asking);
+    assert!(matches!(received, Some(Event::End(Ok(_)))));
     remote.close().await;
     assert_eq!(server.ended.load(Ordering::SeqCst), 3);
 }
 
 #[tokio::test]
-async fn a_list_has_changed_where_a_server_says_so_to_one_caller_alone() {
-    let (server, remote) = talker();
+async fn a_list_change_sent_to_one_caller_is_detected() {
+    let (server, remote) = scripted_server();
     let changed = || Box::pin(remote.lists_changed());
-    // Of a client that can do nothing and wants no log.
+    // This client has no capabilities and wants no log.
     let call = Ask {
         method: "tools/call".into(),
         params: Object::of(&json!({ "name": "look" })),
@@ -407,8 +408,8 @@ async fn a_list_has_changed_where_a_server_says_so_to_one_caller_alone() {
     assert!(matches!(answered, Some(Event::End(Ok(_)))));
     let mut beside = changed();
     assert!(beside.as_mut().now_or_never().is_none());
-    server.say(0, notification("tools/list_changed", json!({})));
-    server.is_heard(0).await;
+    server.push(0, notification("tools/list_changed", json!({})));
+    server.flush(0).await;
     assert!(beside.now_or_never().is_some(), "beside an answer");
 
     let mut within = changed();
@@ -419,16 +420,16 @@ async fn a_list_has_changed_where_a_server_says_so_to_one_caller_alone() {
 }
 
 #[tokio::test]
-async fn who_listens_hears_once_of_a_list_in_whichever_sessions_that_is_said() {
-    let (server, remote) = talker();
+async fn list_changes_from_all_sessions_are_delivered_once() {
+    let (server, remote) = scripted_server();
     assert_eq!(session_of(&remote, "user/ada/").await, 0);
-    let wanted = json!({ "toolsListChanged": true, "promptsListChanged": true });
-    let mut heard = remote.answer(Ask {
+    let requested = json!({ "toolsListChanged": true, "promptsListChanged": true });
+    let mut subscription = remote.answer(Ask {
         method: "subscriptions/listen".into(),
-        params: Object::of(&json!({ "notifications": wanted })),
+        params: Object::of(&json!({ "notifications": requested })),
         ..Ask::default()
     });
-    let mut next = async || match heard.next().await {
+    let mut next = async || match subscription.next().await {
         Some(Event::Notification { method, .. }) => method,
         other => panic!("{other:?}"),
     };
@@ -436,20 +437,20 @@ async fn who_listens_hears_once_of_a_list_in_whichever_sessions_that_is_said() {
     for (list, sessions) in [("tools", 0..1), ("prompts", 0..2), ("tools", 1..2)] {
         let changed = notification(&format!("{list}/list_changed"), json!({}));
         for session in sessions {
-            server.say(session, notification("resources/list_changed", json!({})));
-            server.say(session, changed.clone());
+            server.push(session, notification("resources/list_changed", json!({})));
+            server.push(session, changed.clone());
         }
         assert_eq!(changed["method"], next().await);
     }
 }
 
 #[tokio::test]
-async fn an_older_client_watches_in_the_session_of_its_calls() {
-    let (server, remote) = talker();
-    let wanted = json!({ "notifications": { "resourceSubscriptions": ["file:///x"] } });
-    let mut heard = remote.answer(Ask {
+async fn a_legacy_client_subscribes_in_the_session_of_its_calls() {
+    let (server, remote) = scripted_server();
+    let requested = json!({ "notifications": { "resourceSubscriptions": ["file:///x"] } });
+    let mut subscription = remote.answer(Ask {
         method: "subscriptions/listen".into(),
-        params: Object::of(&wanted),
+        params: Object::of(&requested),
         client: Client {
             is_legacy: true,
             hears_in_calls: true,
@@ -457,19 +458,19 @@ async fn an_older_client_watches_in_the_session_of_its_calls() {
         },
         ..Ask::default()
     });
-    let mut next = async || match heard.next().await {
+    let mut next = async || match subscription.next().await {
         Some(Event::Notification { method, .. }) => method,
         other => panic!("{other:?}"),
     };
     assert_eq!(next().await, "notifications/subscriptions/acknowledged");
-    // The call still hears the log, on the one stream that the session has.
+    // The call still gets the log, through the session's only stream.
     let mut call = events(&remote, &json!({}), &json!({ "name": "log" }));
     assert!(matches!(
         call.next().await,
         Some(Event::Notification { .. })
     ));
-    assert_eq!(server.lines.lock().unwrap().len(), 1);
-    server.say(
+    assert_eq!(server.channels.lock().unwrap().len(), 1);
+    server.push(
         0,
         notification("resources/updated", json!({ "uri": "file:///x" })),
     );

@@ -11,16 +11,16 @@ use kgents_mcp::{Body, Endpoint, Fault, Object, Reply, Request, fault};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-/// When the token `brief` expires.
+/// Notified to expire the token `brief`.
 static EXPIRES: Notify = Notify::const_new();
 
-/// Resources of whose changes a service has agreed to tell.
-static AGREED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+/// The URIs that a service has acknowledged.
+static ACKNOWLEDGED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Sessions whose clients are gone.
 static RELEASED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// Answers whoever shows this token, after a question, and says by which.
+/// A service bound to a token. It asks for input once, and names the token in its responses.
 struct Token(&'static str);
 
 impl Service for Token {
@@ -28,11 +28,11 @@ impl Service for Token {
         let by = Object::of(&json!({ "by": self.0 }));
         match ask.method.as_str() {
             "server/discover" => ask::once(Ok(Object::of(&json!({ "capabilities": {} })))),
-            "subscriptions/listen" if self.0 == "expired" => ask::once(Err(unknown())),
+            "subscriptions/listen" if self.0 == "expired" => ask::once(Err(unauthenticated())),
             "subscriptions/listen" => {
-                let wanted = ask.params.object("notifications");
-                let agreeing = async move { agree(&wanted) };
-                let told = Event::Notification {
+                let filter = ask.params.object("notifications");
+                let acknowledgement = async move { acknowledge(&filter) };
+                let notifications = Event::Notification {
                     method: "notifications/told".into(),
                     params: by,
                 };
@@ -43,10 +43,11 @@ impl Service for Token {
                         "restarted" => return Event::End(Err(Fault::unsent("it has ended"))),
                         _ => std::future::pending().await,
                     }
-                    Event::End(Err(unknown()))
+                    Event::End(Err(unauthenticated()))
                 };
-                let told = stream::once(agreeing).chain(stream::iter([told]));
-                told.chain(stream::once(end)).boxed()
+                let notifications =
+                    stream::once(acknowledgement).chain(stream::iter([notifications]));
+                notifications.chain(stream::once(end)).boxed()
             }
             _ if ask.params.has("inputResponses") => ask::once(Ok(by)),
             _ => ask::once(Ok(Object::of(&json!({
@@ -61,19 +62,19 @@ impl Service for Token {
     }
 }
 
-/// Agrees to tell of changes of files.
-fn agree(wanted: &Object) -> Event {
-    let mut uris: Vec<String> = wanted.read("resourceSubscriptions").unwrap();
+/// Acknowledges only `file:` subscriptions.
+fn acknowledge(filter: &Object) -> Event {
+    let mut uris: Vec<String> = filter.read("resourceSubscriptions").unwrap();
     uris.retain(|uri| uri.starts_with("file:"));
     let agreed = json!({ "notifications": { "resourceSubscriptions": uris } });
-    AGREED.lock().unwrap().extend(uris);
+    ACKNOWLEDGED.lock().unwrap().extend(uris);
     Event::Notification {
         method: "notifications/subscriptions/acknowledged".into(),
         params: Object::of(&agreed),
     }
 }
 
-fn unknown() -> Fault {
+fn unauthenticated() -> Fault {
     Fault::new(fault::INTERNAL, "who are you?").status(StatusCode::UNAUTHORIZED)
 }
 
@@ -95,12 +96,12 @@ async fn send(
         headers: &headers,
         authority: None,
     };
-    let to = Serving {
+    let serving = Serving {
         caller: "ada".into(),
         service: Arc::new(Token(token)),
     };
     let body = message.unwrap_or_default().to_string();
-    endpoint.answer(request, &Bytes::from(body), to).await
+    endpoint.answer(request, &Bytes::from(body), serving).await
 }
 
 fn events(reply: Reply) -> BoxStream<'static, Bytes> {
@@ -117,14 +118,14 @@ async fn next(events: &mut BoxStream<'static, Bytes>) -> Value {
 }
 
 #[tokio::test]
-async fn what_lasts_in_a_session_goes_on_with_the_token_that_was_shown_last() {
+async fn long_running_work_uses_the_latest_token() {
     let endpoint = Endpoint::default();
     let request = |id: u8, method: &str, params: Value| {
         Some(json!({ "jsonrpc": "2.0", "id": id, "method": method, "params": params }))
     };
     let client = json!({ "protocolVersion": "2025-06-18", "capabilities": { "elicitation": {} } });
-    let begun = send(&endpoint, None, "first", request(0, "initialize", client)).await;
-    let session = Some(&begun.headers["mcp-session-id"]);
+    let initialized = send(&endpoint, None, "first", request(0, "initialize", client)).await;
+    let session = Some(&initialized.headers["mcp-session-id"]);
     let mut changes = events(send(&endpoint, session, "first", None).await);
     assert_eq!(next(&mut changes).await["params"]["by"], "first");
 
@@ -133,33 +134,33 @@ async fn what_lasts_in_a_session_goes_on_with_the_token_that_was_shown_last() {
     let asked = next(&mut answer).await;
     assert_eq!(asked["method"], "elicitation/create");
     let accepted = json!({ "jsonrpc": "2.0", "id": asked["id"], "result": { "action": "accept" } });
-    let taken = send(&endpoint, session, "second", Some(accepted)).await;
-    assert_eq!(taken.status, StatusCode::ACCEPTED);
+    let reply = send(&endpoint, session, "second", Some(accepted)).await;
+    assert_eq!(reply.status, StatusCode::ACCEPTED);
     assert_eq!(next(&mut answer).await["result"]["by"], "second");
 
     let watch = request(2, "resources/subscribe", json!({ "uri": "file:///x" }));
     send(&endpoint, session, "third", watch).await;
     assert_eq!(next(&mut changes).await["params"]["by"], "third");
 
-    // One that expires does not end it where another has been shown since.
+    // The stream survives an expired token if the client has sent a newer one.
     let mut changes = events(send(&endpoint, session, "brief", None).await);
     assert_eq!(next(&mut changes).await["params"]["by"], "brief");
     send(&endpoint, session, "fourth", request(3, "ping", json!({}))).await;
     EXPIRES.notify_one();
     assert_eq!(next(&mut changes).await["params"]["by"], "fourth");
 
-    // By none that counts nobody is told anything: the client is to come again.
+    // Without a valid token the stream ends, and the client must reconnect.
     let mut expired = events(send(&endpoint, session, "expired", None).await);
     assert!(expired.next().await.is_none());
 }
 
 #[tokio::test]
-async fn who_subscribes_is_answered_once_the_service_has_agreed_or_refused() {
+async fn subscribe_waits_for_the_acknowledgement() {
     let endpoint = Endpoint::default();
     let client = json!({ "protocolVersion": "2025-06-18", "capabilities": {} });
-    let opening = json!({ "jsonrpc": "2.0", "id": 0, "method": "initialize", "params": client });
-    let begun = send(&endpoint, None, "first", Some(opening)).await;
-    let session = Some(&begun.headers["mcp-session-id"]);
+    let initialize = json!({ "jsonrpc": "2.0", "id": 0, "method": "initialize", "params": client });
+    let initialized = send(&endpoint, None, "first", Some(initialize)).await;
+    let session = Some(&initialized.headers["mcp-session-id"]);
     let _changes = send(&endpoint, session, "first", None).await;
     for (uri, expected) in [
         ("file:///new", None),
@@ -173,27 +174,27 @@ async fn who_subscribes_is_answered_once_the_service_has_agreed_or_refused() {
         };
         let answer: Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(answer["error"]["code"].as_i64(), expected, "{answer}");
-        let agreed = AGREED.lock().unwrap();
+        let agreed = ACKNOWLEDGED.lock().unwrap();
         assert!(agreed.iter().any(|agreed| agreed == "file:///new"));
     }
 }
 
 #[tokio::test]
-async fn a_service_that_has_ended_its_stream_is_listened_to_again_soon() {
+async fn a_closed_service_stream_is_resubscribed_soon() {
     let endpoint = Endpoint::default();
     let client = json!({ "protocolVersion": "2025-06-18", "capabilities": {} });
-    let opening = json!({ "jsonrpc": "2.0", "id": 0, "method": "initialize", "params": client });
-    let begun = send(&endpoint, None, "restarted", Some(opening)).await;
-    let session = Some(&begun.headers["mcp-session-id"]);
+    let initialize = json!({ "jsonrpc": "2.0", "id": 0, "method": "initialize", "params": client });
+    let initialized = send(&endpoint, None, "restarted", Some(initialize)).await;
+    let session = Some(&initialized.headers["mcp-session-id"]);
     let mut changes = events(send(&endpoint, session, "restarted", None).await);
-    // Sooner than a beat, which would be read here and is no message.
+    // This must arrive before a keep-alive comment, which `next` cannot parse.
     for _ in 0..2 {
         assert_eq!(next(&mut changes).await["params"]["by"], "restarted");
     }
 }
 
 #[tokio::test]
-async fn whether_anybody_is_there_may_be_asked_before_a_session_begins() {
+async fn only_ping_works_before_initialize() {
     let endpoint = Endpoint::default();
     for (method, expected) in [
         ("ping", StatusCode::OK),
@@ -206,40 +207,46 @@ async fn whether_anybody_is_there_may_be_asked_before_a_session_begins() {
 }
 
 #[tokio::test]
-async fn what_answers_is_told_when_a_client_is_gone() {
+async fn ending_a_session_releases_it_in_the_service() {
     let endpoint = Endpoint::default();
-    let opening = json!({ "jsonrpc": "2.0", "id": 0, "method": "initialize", "params": {} });
-    let begun = send(&endpoint, None, "first", Some(opening)).await;
-    let session = begun.headers["mcp-session-id"].to_str().unwrap();
-    let is_released = || RELEASED.lock().unwrap().iter().any(|gone| gone == session);
+    let initialize = json!({ "jsonrpc": "2.0", "id": 0, "method": "initialize", "params": {} });
+    let initialized = send(&endpoint, None, "first", Some(initialize)).await;
+    let session = initialized.headers["mcp-session-id"].to_str().unwrap();
+    let is_released = || {
+        RELEASED
+            .lock()
+            .unwrap()
+            .iter()
+            .any(|released| released == session)
+    };
     assert!(!is_released());
-    let ended = endpoint.sessions.end(&begun.headers, "ada");
+    let ended = endpoint.sessions.end(&initialized.headers, "ada");
     assert_eq!(ended.status, StatusCode::NO_CONTENT);
     assert!(is_released());
 }
 
 #[tokio::test]
-async fn messages_come_in_batches_where_the_revision_has_them() {
+async fn batches_work_only_in_the_revision_that_has_them() {
     let endpoint = Endpoint::default();
     let request = |id: u8, method: &str| json!({ "jsonrpc": "2.0", "id": id, "method": method });
     for (version, has_batches) in [("2025-03-26", true), ("2025-06-18", false)] {
-        let mut opening = request(0, "initialize");
-        opening["params"] = json!({ "protocolVersion": version, "capabilities": {} });
-        let begun = send(&endpoint, None, "first", Some(opening.clone())).await;
-        let session = Some(&begun.headers["mcp-session-id"]);
+        let mut initialize = request(0, "initialize");
+        initialize["params"] = json!({ "protocolVersion": version, "capabilities": {} });
+        let initialized = send(&endpoint, None, "first", Some(initialize.clone())).await;
+        let session = Some(&initialized.headers["mcp-session-id"]);
         let batch = json!([request(1, "ping"), request(2, "tools/call")]);
-        let taken = send(&endpoint, session, "first", Some(batch)).await;
+        let reply = send(&endpoint, session, "first", Some(batch)).await;
         if !has_batches {
-            assert_eq!(taken.status, StatusCode::BAD_REQUEST);
+            assert_eq!(reply.status, StatusCode::BAD_REQUEST);
             continue;
         }
-        let mut answers = events(taken);
+        let mut answers = events(reply);
         assert_eq!(next(&mut answers).await["id"], 1);
         let asked = next(&mut answers).await;
         assert_eq!(asked["method"], "elicitation/create");
         let accepted = json!({ "jsonrpc": "2.0", "id": asked["id"], "result": {} });
-        let taken = send(&endpoint, session, "first", Some(json!([accepted]))).await;
-        assert_eq!(taken.status, StatusCode::ACCEPTED);
+        let reply = send(&endpoint, session, "first", Some(json!([accepted]))).await;
+        assert_eq!(reply.status, StatusCode::ACCEPTED);
         let answer = next(&mut answers).await;
         assert_eq!(
             (&answer["id"], &answer["result"]["by"]),
@@ -247,7 +254,7 @@ async fn messages_come_in_batches_where_the_revision_has_them() {
         );
         assert!(answers.next().await.is_none());
         let many = vec![request(3, "ping"); 65];
-        for wrong in [json!([]), json!([1]), json!([opening]), json!(many)] {
+        for wrong in [json!([]), json!([1]), json!([initialize]), json!(many)] {
             let refused = send(&endpoint, session, "first", Some(wrong)).await;
             assert_eq!(refused.status, StatusCode::BAD_REQUEST);
         }
