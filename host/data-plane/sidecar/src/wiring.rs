@@ -140,7 +140,7 @@ impl Wiring {
         let timeout = Duration::from_millis(settings.timeout_ms);
         let exchange = Exchange::new(Parts {
             identity: side.clone(),
-            catalog: catalog,
+            catalog,
             router,
             interceptor: side.clone(),
             control: Arc::new(Control {
