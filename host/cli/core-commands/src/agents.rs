@@ -1,12 +1,14 @@
 //! `kgents agents`: register, list, show, remove.
 
+mod add;
+
 use std::collections::BTreeMap;
 
 use kgents_exchange::ports::ServerStatus;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{Context, add};
+use super::Context;
 use kgents_cli_args::{AgentsCommand, NameArgs};
 use kgents_cli_base::client::{Error, Mesh};
 use kgents_cli_base::exit::{Exit, Failure};

@@ -1,9 +1,11 @@
 //! `kgents ask` and `kgents call`: send a message and print the answer, whole or streamed.
 
+pub mod tasks;
+
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{Context, message_text, tasks};
+use super::{Context, message_text};
 use kgents_cli_args::{AskArgs, CallArgs};
 use kgents_cli_base::client::{Answer, Error, Head, Message, MessageId, Stream};
 use kgents_cli_base::clock;

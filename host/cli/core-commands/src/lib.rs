@@ -5,7 +5,6 @@
 // `println!` panics on a closed pipe, as with `| head`. `output` does not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod add;
 pub mod agents;
 pub mod allow;
 pub mod ask;
@@ -14,7 +13,7 @@ pub mod federation;
 pub mod language_model;
 pub mod model;
 pub mod route;
-pub mod tasks;
+pub use ask::tasks;
 mod tool_arguments;
 
 use kgents_cli_base::Context;

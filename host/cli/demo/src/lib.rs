@@ -6,7 +6,6 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod agents;
-mod authorization;
 mod clusters;
 mod commands;
 mod folder;
@@ -17,7 +16,6 @@ mod requests;
 mod scenario;
 mod sidecars;
 mod terminate;
-mod trail;
 
 use std::time::Instant;
 

@@ -1,5 +1,8 @@
 //! The demo's steps, in order.
 
+mod authorization;
+mod trail;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -11,7 +14,6 @@ use super::folder::Folder;
 use super::process::MeshProcess;
 use super::reporter::{Outcome, Reporter, ensure, milliseconds};
 use super::requests::{self, Caller, DirectCall, RoutedRequest};
-use super::{authorization, trail};
 use kgents_cli_base::Context;
 use kgents_cli_base::client::{Error, Mesh};
 use kgents_cli_base::clock;

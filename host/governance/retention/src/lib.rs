@@ -3,10 +3,9 @@
 //!
 //! Invariant: nothing expires or is erased while a legal hold is in place.
 //!
-//! Reading order: `retention`, `archive`, `erasure`. The caller authorizes each operation.
+//! Reading order: `retention`, with `erasure`, then `archive`. The caller authorizes each operation.
 
 mod archive;
-mod erasure;
 mod retention;
 
 use std::path::PathBuf;

@@ -1,5 +1,7 @@
 //! Seals, archives and expires segments, and keeps the legal holds that suspend expiry.
 
+mod erasure;
+
 use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -75,7 +77,7 @@ impl Retention {
         principal: &Principal,
         call: &AdminCall,
     ) -> Result<Payload, Failure> {
-        crate::erasure::erase(&self.handles, interaction, principal, body(call)?).await
+        erasure::erase(&self.handles, interaction, principal, body(call)?).await
     }
 
     /// Seals, archives and expires segments periodically. Returns at once if neither retention nor

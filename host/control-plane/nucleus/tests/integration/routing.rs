@@ -875,7 +875,10 @@ fn a_paraphrase_has_alternatives_a_successor_and_a_true_explanation() {
     let actual = serde_json::to_string(&explained.explanation).unwrap();
     let surest = (f64::from(anew.confidence) * 1e4).round() / 1e4;
     assert!(actual.contains(&format!("above {surest}:")), "{actual}");
-    assert!(actual.contains("for the deprecated `meteo`"), "{actual}");
+    assert!(
+        actual.contains("routed to the deprecated `meteo`"),
+        "{actual}"
+    );
 }
 
 #[test]

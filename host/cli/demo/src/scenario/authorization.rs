@@ -1,8 +1,8 @@
 //! Steps that show refusals: by policy, without a token, and for a stopped agent.
 
-use super::reporter::Reporter;
-use super::requests::{self, Caller, DirectCall, ExpectedRefusal, RoutedRequest, refused};
-use super::scenario::Callers;
+use super::Callers;
+use crate::reporter::Reporter;
+use crate::requests::{self, Caller, DirectCall, ExpectedRefusal, RoutedRequest, refused};
 
 /// The shell prompt of the visitor, a user without any extra permissions.
 const VISITOR: &str = "visitor>";

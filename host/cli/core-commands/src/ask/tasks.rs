@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::Context;
-use super::ask::{exit, show};
+use super::{exit, show};
+use crate::Context;
 use kgents_cli_args::{TaskArgs, TaskListArgs, TasksCommand};
 use kgents_cli_base::client::Answer;
 use kgents_cli_base::exit::{Exit, Failure};

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use super::folder::Folder;
-use super::reporter::{Outcome, Reporter, Step, ensure};
-use super::scenario::Callers;
+use super::Callers;
+use crate::folder::Folder;
+use crate::reporter::{Outcome, Reporter, Step, ensure};
 use kgents_cli_base::Context;
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::Failure;

@@ -13,8 +13,8 @@ use kgents_types::resources::{AgentCard, CredentialList, Credentials};
 use kgents_types::{Payload, Registration};
 use serde::Serialize;
 
-use super::agents::{Added, Registered, added_text};
-use super::{Context, allow};
+use super::{Added, Registered, added_text};
+use crate::{Context, allow};
 use kgents_cli_args::{AddArgs, Allow, Source};
 use kgents_cli_base::client::Mesh;
 use kgents_cli_base::exit::{Exit, Failure};

@@ -131,7 +131,7 @@ async fn erase_here(
     subject: &str,
     request: &str,
 ) -> Result<Value, Failure> {
-    if !crate::retention::read_holds(handles)?.is_empty() {
+    if !super::read_holds(handles)?.is_empty() {
         return Err(Failure::new(
             FailureKind::Refused,
             "a legal hold is in place, so the erasure stays pending",
