@@ -12,7 +12,7 @@ pub const DECIDERS: [&str; 4] = ["router", "policy", "pheromone", "health"];
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Good {
-    /// What the case demonstrates.
+    /// A description of the case.
     pub name: String,
     /// Whether the published schema shows it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -27,7 +27,7 @@ pub struct Good {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bad {
-    /// What the case demonstrates.
+    /// A description of the case.
     pub name: String,
     pub method: String,
     /// With its query.

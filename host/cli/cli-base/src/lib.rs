@@ -1,4 +1,4 @@
-//! What all commands share: exit codes, output formatting, and access to a local or remote
+//! Shared command support: exit codes, output formatting, and access to a local or remote
 //! mesh.
 
 // `println!` panics on a closed pipe, as with `| head`. `output` does not.

@@ -42,7 +42,7 @@ pub(crate) struct Sender<'a> {
     pub claim_tokens_max: u64,
 }
 
-/// Who owns the agent that has the same name as a sidecar's identity.
+/// The owner of the agent that has the same name as a sidecar's identity.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Served {
     Own,

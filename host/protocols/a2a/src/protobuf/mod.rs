@@ -46,7 +46,7 @@ pub const DEPTH_MAX: usize = 100;
 pub struct CodecError {
     /// The field, in backticks, or `the message`.
     pub at: String,
-    /// What is wrong with it.
+    /// The cause of the error.
     pub problem: String,
 }
 

@@ -36,7 +36,7 @@ pub(super) enum WorkKind {
 
 /// A request without an answer yet. Dropping it cancels it.
 pub(super) struct PendingRequest {
-    /// What a retry with input must match.
+    /// The key that a retry with input must match.
     pub about: RequestSubject,
     pub wire: Arc<dyn Wire>,
     pub session: Arc<Session>,
