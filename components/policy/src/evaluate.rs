@@ -6,12 +6,12 @@ use cedar_policy::{
     Authorizer, Context, Decision, Entities, Request, Response, RestrictedExpression, Schema,
 };
 
-use crate::call_context;
 use crate::entity::{Party, SchemaMismatch, expressions};
 use crate::index::{Class, Indexes, Keys};
 use crate::query::{DEFAULT_DENY, POLICY_ERROR, Query, Subject, Verdict};
 use crate::schema::{Action, Vocabulary};
 use crate::tool_rule::ToolRule;
+use crate::{call_context, chain};
 
 /// Evaluates the queries of one subject, caching the data that they share.
 pub(crate) struct Evaluator<'a> {
@@ -57,6 +57,7 @@ impl<'a> Evaluator<'a> {
         let mut resource = Party::resource(vocabulary, query);
         let mut context = expressions(&"the context", &query.context)?;
         call_context::declare(query, &mut context)?;
+        let user = chain::declare(vocabulary, query, &mut context);
         let declared = (!self.indexes.rules.is_empty()).then(|| context.clone());
         let mut request = self.request(action, &resource, context, Some(&vocabulary.schema))?;
         // An agent that asks about itself is one entity, not two.
@@ -72,7 +73,10 @@ impl<'a> Evaluator<'a> {
                 .as_ref()
                 .map_err(SchemaMismatch::clone)?
         };
-        let entities = enter(vocabulary, store, &resource)?;
+        let mut entities = enter(vocabulary, store, &resource)?;
+        if let Some(user) = user.filter(|user| user.uid != self.subject.uid) {
+            entities = enter(vocabulary, &entities, &user)?;
+        }
         let keys = self.indexes.exact.keys(&resource.uid, &resource.groups);
         let principal = if reflexive { &keys } else { &self.keys };
         let mut partial = PartialVerdict::default();

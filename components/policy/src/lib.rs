@@ -13,6 +13,7 @@
 //! For policies about tools: `tool_rule`, `expression`, `comparison`, `call_context`.
 
 mod call_context;
+mod chain;
 mod comparison;
 #[cfg(target_family = "wasm")]
 mod component;

@@ -92,6 +92,7 @@ impl Mesh {
             budgets: Vec::new(),
             shares: None,
             claim_tokens_max: 100_000,
+            delegation: Default::default(),
             decisions: kgents_routing::route_cache::Settings::default(),
             // The default settings.
             history: Some(HistorySettings {

@@ -246,6 +246,7 @@ const fn exit_of_kind(kind: FailureKind) -> Exit {
         | K::UnknownAgent
         | K::BudgetExhausted
         | K::RateLimited
+        | K::LoopDetected
         | K::Refused
         | K::Internal => Exit::Failed,
     }

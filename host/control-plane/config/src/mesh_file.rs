@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::approvals::Approvals;
 use crate::audit::Audit;
+use crate::delegation::Delegation;
 use crate::encoder::EncoderFile;
 use crate::federation::Federation;
 use crate::kubernetes::Kubernetes;
@@ -102,6 +103,8 @@ pub struct MeshFile {
     pub audit: Audit,
     /// Calls and tool changes that wait for a person.
     pub approvals: Approvals,
+    /// Requests that pass through several agents: rights, budget and loops.
+    pub delegation: Delegation,
     /// Health probes of agents.
     pub health: Health,
     /// Size limits.
@@ -310,6 +313,7 @@ impl Default for MeshFile {
             anonymous: Anonymous::default(),
             oauth: None,
             approvals: Approvals::default(),
+            delegation: Delegation::default(),
             upstreams: Upstreams::default(),
             notifications: Notifications::default(),
             fallback: None,

@@ -205,6 +205,7 @@ impl Federation {
             event,
             revocation: self.membership_check(member.id),
             activity: None,
+            hop: None,
         };
         let call = call.map_err(|failure| match failure.kind {
             FailureKind::Unsupported => unsupported(&self.settings.cluster),

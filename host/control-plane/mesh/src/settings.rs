@@ -70,6 +70,7 @@ pub(crate) fn nucleus(
             .as_ref()
             .map(Kubernetes::shares_for_ledger),
         claim_tokens_max: config.mesh.limits.claim_tokens,
+        delegation: config.mesh.delegation.settings(),
         encoder: encoder::open(config)?,
         decisions: decisions(config),
         history: history(config),

@@ -151,8 +151,8 @@ impl Sidecars {
                     id: &sidecar,
                     who: &principal,
                     cluster: &exchange.cluster,
-                    agent: match directory.agent(identity::agent_name(&principal)) {
-                        Some(agent) if identity::serves(&principal, agent) => SidecarRelation::Own,
+                    agent: match directory.agent(principal.agent_name()) {
+                        Some(agent) if principal.serves(agent) => SidecarRelation::Own,
                         Some(_) => SidecarRelation::Foreign,
                         None => SidecarRelation::Unregistered,
                     },
@@ -236,13 +236,10 @@ impl Sidecars {
 
     /// Returns the registered agent that this identity belongs to.
     fn served<'a>(&self, principal: &'a Principal) -> Option<&'a str> {
-        let (name, directory) = (
-            identity::agent_name(principal),
-            self.services.registry.directory(),
-        );
+        let (name, directory) = (principal.agent_name(), self.services.registry.directory());
         directory
             .agent(name)
-            .is_some_and(|agent| identity::serves(principal, agent))
+            .is_some_and(|agent| principal.serves(agent))
             .then_some(name)
     }
 
@@ -307,7 +304,7 @@ impl Evidence for Facts<'_> {
 
     fn proves_caller(&mut self, svid: &str, caller_event: Option<&str>, index: u64) -> bool {
         let key = ReceiptKey::new(&self.sidecars.receipt_key.derive(svid));
-        let callee = identity::agent_name(self.sender.who);
+        let callee = self.sender.who.agent_name();
         let Some(receipt) = caller_event.filter(|text| key.verifies(text, callee)) else {
             return caller_event.is_some() && self.without_receipts.contains(svid);
         };

@@ -79,7 +79,11 @@ impl AgentTransport for ToSidecars {
     ) -> BoxFuture<'a, Result<Answer, Failure>> {
         Box::pin(async move {
             let (certificates, to) = self.route(agent)?;
-            let delivery = Delivery::new(&agent.name, operation, context);
+            let delivery = Delivery::new(&agent.name, operation, context).with_chain(
+                &certificates.peers,
+                &to,
+                context,
+            )?;
             call::send_to_agent(
                 &certificates.peers,
                 &to,

@@ -386,8 +386,8 @@ impl Members {
             members.iter().find(|member| member.is_active())?;
             let principal = identity::principal(svid, trust_domain)?;
             let agent = directory
-                .agent(identity::agent_name(&principal))
-                .filter(|agent| identity::serves(&principal, agent))?;
+                .agent(principal.agent_name())
+                .filter(|agent| principal.serves(agent))?;
             let candidates = members.iter().filter_map(|member| {
                 Some(Candidate {
                     is_draining: member.state != State::Running,

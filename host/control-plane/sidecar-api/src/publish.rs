@@ -98,6 +98,10 @@ impl Published {
         for (key, value) in [
             (items::PROCESSES, json(&sidecar_state.processes)),
             (items::BUNDLE, bundle),
+            (
+                items::STOPPED,
+                json(&services.exchange.delegation.calls.stopped()),
+            ),
             (items::REVOKED, json(sidecar_state.revoked)),
         ] {
             self.next.common.insert(key, value);

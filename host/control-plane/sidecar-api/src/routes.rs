@@ -55,7 +55,9 @@ impl Routes for Sidecars {
     ) -> BoxFuture<'a, Response<Body>> {
         Box::pin(async move {
             match (request.uri().path(), peer(request.extensions())) {
-                (call::CALL, Some(peer)) => call::serve(handler, peer, request).await,
+                (call::CALL, Some(peer)) => {
+                    call::serve(handler, &self.certificates.peers, peer, request).await
+                }
                 (_, peer) => respond(self.route(handler, peer, request).await),
             }
         })
@@ -294,7 +296,7 @@ impl Sidecars {
             .directory()
             .agent(&name)
             .is_some_and(|agent| !agent.origin.is_sidecar());
-        if is_taken || identity::agent_name(principal) != name || !kgents_types::is_label(&name) {
+        if is_taken || principal.agent_name() != name || !kgents_types::is_label(&name) {
             let message = format!("the card of `{name}` is not its sidecar's to register");
             return Err(Failure::new(FailureKind::Refused, message));
         }

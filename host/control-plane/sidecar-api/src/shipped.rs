@@ -122,8 +122,7 @@ impl Sender<'_> {
         {
             return Err(INVALID);
         }
-        let is_inbound =
-            self.agent != SidecarRelation::Foreign && target == identity::agent_name(self.who);
+        let is_inbound = self.agent != SidecarRelation::Foreign && target == self.who.agent_name();
         let is_outbound = svid == self.who.svid();
         let owners = match record {
             Record::Intent(_) if !is_inbound && !is_outbound => return Err(OF_OTHERS),
@@ -204,7 +203,14 @@ impl Sender<'_> {
         if spec.agent.svid != who.svid() {
             return Err(OF_OTHERS);
         }
-        let is_invoke = spec.action.kind == "INVOKE" && !is_refusal;
+        // A permit may depend on the chain, which the record does not prove. The next process has
+        // decided with the proof, and recorded the call too.
+        let chain = event.metadata.chain.as_ref();
+        let is_delegated = chain.is_some_and(|chain| chain.on_behalf_of.is_some());
+        if spec.decision.policy == "nucleus" && !spec.processing.sent && chain.is_some() {
+            return Ok(());
+        }
+        let is_invoke = spec.action.kind == "INVOKE" && !is_refusal && !is_delegated;
         let class = spec.processing.data_class.as_deref();
         match evidence.denial(&spec.action.target, is_invoke, class) {
             Some(_) if !is_refusal => return Err(FORBIDDEN),
@@ -226,7 +232,7 @@ impl Sender<'_> {
         if owners.is_empty() {
             return Ok(owners);
         }
-        let (spec, agent) = (&event.spec, identity::agent_name(self.who));
+        let (spec, agent) = (&event.spec, self.who.agent_name());
         let caller_name = identity::principal(&spec.agent.svid, self.who.trust_domain());
         let caller_name = caller_name.as_ref().map(caller).ok_or(CLAIMS)?;
         let is_callers = |owner: &TaskOwner| {

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 /// Actions and groups of actions that no sidecar evaluates.
 const NUCLEUS_ONLY: &str = "manage register remove export import teach overrule observe audit \
-    erase hold explain infer propose approve exchange budget balance allocate settle \
+    stop-request erase hold explain infer propose approve exchange budget balance allocate settle \
     top-consumers signal emit sense mark kubernetes record-event annotate scale";
 
 /// One policy.
@@ -41,6 +41,8 @@ pub(crate) struct Audience<'a> {
     pub has_agent: &'a dyn Fn(&str) -> bool,
     /// The reflexes that the sidecar runs.
     pub reflexes: &'a [&'a str],
+    /// Whether the sidecar decides for the original callers of its inbound calls, who can be anyone.
+    pub checks_origin: bool,
 }
 
 impl Statement {
@@ -101,8 +103,9 @@ impl Statement {
         let (principal, resource) = (&self.principal, &self.resource);
         // A client with an SVID is in no other groups.
         let is_of_peers = |group: &str| group == "everyone" || group.starts_with("namespace.");
-        let is_inbound = principal.matches("Agent", |_| true)
-            && principal.group.as_deref().is_none_or(is_of_peers)
+        let is_of_peer = principal.matches("Agent", |_| true)
+            && principal.group.as_deref().is_none_or(is_of_peers);
+        let is_inbound = (is_of_peer || to.checks_origin)
             && to
                 .served
                 .is_some_and(|served| resource.matches("Agent", |name| name == served));
@@ -251,6 +254,7 @@ mod tests {
             served: Some("own"),
             has_agent: &|name| matches!(name, "own" | "seen"),
             reflexes: &["guard"],
+            checks_origin: false,
         };
         let cases = r#"
             yes principal, action, resource

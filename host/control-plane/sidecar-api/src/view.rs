@@ -7,6 +7,7 @@
 use crate::publish::{AgentEntry, PolicySet, ReflexEntry, Snapshot};
 use crate::statements::Audience;
 use bytes::Bytes;
+use kgents_a2a::card::declarations::enforces_delegation;
 use kgents_authorization::{PolicySources, Scope};
 use kgents_exchange::ports::{Action, Policy as _, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
@@ -140,8 +141,10 @@ impl View {
             let reflexes = reflexes.filter_map(|(name, item)| Some((&**name, item.item.clone()?)));
             self.replace(items::REFLEX, reflexes.collect());
         }
-        if has_new_reflexes || !Arc::ptr_eq(&before.policies, &current.policies) {
-            self.refresh_policies((!has_new_reflexes).then_some(&before));
+        let has_new_audience =
+            has_new_reflexes || self.checks_origin(&before) != self.checks_origin(&current);
+        if has_new_audience || !Arc::ptr_eq(&before.policies, &current.policies) {
+            self.refresh_policies((!has_new_audience).then_some(&before));
         }
         self.refresh_routing((!is_new).then_some(&before));
     }
@@ -191,7 +194,7 @@ impl View {
             let mut answers = answers.into_iter().flatten();
             for (name, entry) in batch {
                 let is_listed = answers.next().is_some_and(|answer| answer.allowed);
-                let is_shown = is_listed || identity::serves(&self.principal, &entry.agent);
+                let is_shown = is_listed || self.principal.serves(&entry.agent);
                 is_new |= self.show(name, is_shown.then(|| entry.item.clone()));
             }
         }
@@ -257,6 +260,7 @@ impl View {
                         && current.agents.get(name).is_some_and(|item| governs(item))
                 },
                 reflexes: &reflexes,
+                checks_origin: self.checks_origin(&current),
             };
             let is_relevant = tenant(set).is_none() || namespaces.contains(&tenant(set));
             let statements = is_relevant.then_some(&set.statements).into_iter().flatten();
@@ -323,8 +327,15 @@ impl View {
     }
 
     fn served_in<'a>(&self, snapshot: &'a Snapshot) -> Option<&'a AgentEntry> {
-        let entry = snapshot.agents.get(identity::agent_name(&self.principal))?;
-        identity::serves(&self.principal, &entry.agent).then_some(entry)
+        let entry = snapshot.agents.get(self.principal.agent_name())?;
+        self.principal.serves(&entry.agent).then_some(entry)
+    }
+
+    /// Whether its sidecars decide for the original callers of calls to their agent.
+    fn checks_origin(&self, snapshot: &Snapshot) -> bool {
+        let (settings, served) = (snapshot.settings.as_ref(), self.served_in(snapshot));
+        settings.is_some_and(|settings| settings.delegation.is_enforced)
+            || served.is_some_and(|entry| enforces_delegation(&entry.agent.card.labels))
     }
 
     fn is_caller(&self, name: Option<&String>) -> bool {

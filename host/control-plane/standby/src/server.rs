@@ -17,6 +17,7 @@ use kgents_audit::Keys;
 use kgents_authorization::PolicyStore;
 use kgents_directory::Directory;
 use kgents_exchange::clock::Clock;
+use kgents_exchange::delegation::{self, Delegation};
 use kgents_exchange::exchange::{self, Exchange, Inference, Limits};
 use kgents_exchange::metrics::Metrics;
 use kgents_exchange::ports::FastRandom;
@@ -65,6 +66,8 @@ pub struct Parts {
     pub clock: Arc<dyn Clock>,
     /// Timeouts and the token limit.
     pub limits: Limits,
+    /// `delegation` in mesh.yaml.
+    pub delegation: delegation::Settings,
     /// The mesh's trust domain.
     pub trust_domain: String,
     /// This cluster's name.
@@ -160,6 +163,7 @@ impl Server {
             random: Arc::new(FastRandom),
             metrics: Metrics::new(metrics),
             limits: parts.limits,
+            delegation: Delegation::of_nucleus(parts.delegation)?,
             cluster: parts.cluster,
             region: parts.region,
             strict: true,

@@ -6,6 +6,7 @@
 //! - redb is one file, pure Rust and crash-safe, with no compaction thread. It is never on the
 //!   request path.
 
+pub mod chains;
 pub mod journal;
 pub mod store;
 pub mod tasks;

@@ -41,10 +41,11 @@ const FEEDBACK: Table = Table("feedback/1");
 /// Key: reflex, NUL, group.
 const REFLEXES: Table = Table("reflexes/1");
 const API_KEYS: Table = Table("api-keys/1");
+const CHAINS: Table = Table("chains/1");
 const META: Table = Table("meta/1");
 /// All tables of the store.
-pub const TABLES: [Table; 9] = [
-    CARDS, TASKS, CALLERS, PUSH, PHEROMONES, FEEDBACK, REFLEXES, API_KEYS, META,
+pub const TABLES: [Table; 10] = [
+    CARDS, TASKS, CALLERS, PUSH, PHEROMONES, FEEDBACK, REFLEXES, API_KEYS, CHAINS, META,
 ];
 
 /// A marker key. Its presence means that the embedding cache holds no text of deleted feedback.
@@ -215,6 +216,17 @@ impl Store {
             .iter()
             .map(|(id, key)| API_KEYS.put(id, key.as_slice()));
         self.commit(written.chain(removed.iter().map(|id| API_KEYS.delete(id))))
+    }
+
+    /// Reads the chains of open tasks, and the stopped requests.
+    pub fn chains(&self) -> Result<Rows, Error> {
+        Ok(self.tables.scan(CHAINS, "")?)
+    }
+
+    /// Writes or deletes such rows in one durable commit.
+    pub fn change_chains(&self, changes: &[(String, Option<Vec<u8>>)]) -> Result<(), Error> {
+        let changes = changes.iter();
+        self.commit(changes.map(|(key, row)| CHAINS.change(key, row.as_deref())))
     }
 
     /// Reads the last ledger checkpoint.

@@ -7,6 +7,7 @@
 //! Policies from Kubernetes form one more set per `namespace`.
 
 mod accounts;
+mod delegation;
 mod loaded_set;
 mod namespace;
 mod query;
@@ -310,11 +311,11 @@ impl kgents_exchange::ports::Policy for PolicyStore {
                 .iter()
                 .filter_map(|(index, _)| requests.get(*index))
                 .collect();
-            let mut evaluated = self.decide(&current, principal, &uncached, false)?;
+            let mut evaluated = self.decide_for_chain(&current, principal, &uncached, false)?;
             if current.has_shadows {
                 // A shadow policy must not change a result, not even by failing.
                 let shadows = self
-                    .decide(&current, principal, &uncached, true)
+                    .decide_for_chain(&current, principal, &uncached, true)
                     .unwrap_or_default();
                 for (real, shadow) in evaluated.iter_mut().zip(shadows).filter(|(real, shadow)| {
                     (real.allowed, &real.policy) != (shadow.allowed, &shadow.policy)

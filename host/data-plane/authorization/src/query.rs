@@ -4,7 +4,7 @@ use super::{Generation, PolicyStore};
 use kgents_directory::Agent;
 use kgents_engine::deciders::policy::{Attribute, Kind, Query, Subject, Value};
 use kgents_exchange::ports::{Action, Item, PolicyRequest, Resource};
-use kgents_exchange::principal::{Principal, PrincipalKind};
+use kgents_exchange::principal::{Chain, Principal, PrincipalKind};
 
 /// The group of every authenticated local principal except reflexes.
 const EVERYONE: &str = "everyone";
@@ -60,6 +60,9 @@ impl PolicyStore {
         {
             context.extend(item_attributes(request.item));
         }
+        if let Some(chain) = principal.chain().filter(|_| sees_chain(request.action)) {
+            context.extend(self.chain_attributes(chain));
+        }
         let action = request.action.name().to_owned();
         Query {
             action,
@@ -70,6 +73,26 @@ impl PolicyStore {
             resource_attributes,
             context,
         }
+    }
+
+    /// Describes a chain, as `wit/policy` specifies.
+    fn chain_attributes(&self, chain: &Chain) -> Vec<Attribute> {
+        let via = chain.via.iter().map(|agent| agent.entity().to_owned());
+        let mut attributes = vec![attribute("via", Value::Texts(via.collect()))];
+        let origin = self.subject(&chain.origin);
+        match origin.kind {
+            Kind::User => {
+                let groups = attribute("groups", Value::Texts(origin.groups));
+                let details = origin.attributes.into_iter().chain([groups]);
+                let detail =
+                    |it: Attribute| attribute(&format!("on_behalf_of.{}", it.name), it.value);
+                attributes.extend(details.map(detail));
+                attributes.push(attribute("on_behalf_of", Value::Text(origin.id)));
+            }
+            Kind::Agent => attributes.push(attribute("on_behalf_of_agent", Value::Text(origin.id))),
+            _ => {}
+        }
+        attributes
     }
 
     pub(super) fn subject(&self, principal: &Principal) -> Subject {
@@ -114,6 +137,15 @@ impl PolicyStore {
             attributes,
         }
     }
+}
+
+/// Whether the action's context has the chain.
+const fn sees_chain(action: Action) -> bool {
+    use Action as A;
+    matches!(
+        action,
+        A::List | A::Route | A::Invoke | A::ReadTask | A::CancelTask | A::Ask | A::Infer
+    )
 }
 
 fn attribute(name: &str, value: Value) -> Attribute {

@@ -24,7 +24,9 @@ pub(crate) fn authority(tenant: &str, principal: &Principal, action: Action) -> 
         A::Route if principal.namespace().is_some_and(|caller| caller != tenant) => {
             Authority::ForbidOnly
         }
-        A::List | A::Route | A::Invoke | A::ReadTask | A::CancelTask => Authority::Full,
+        A::List | A::Route | A::Invoke | A::ReadTask | A::CancelTask | A::ActAlone => {
+            Authority::Full
+        }
         // A `forbid` would otherwise hide the tenant's spending from the operator.
         A::Balance | A::Allocate | A::Settle | A::TopConsumers => match principal.namespace() {
             Some(caller) if caller == tenant => Authority::Full,

@@ -8,6 +8,7 @@
 pub mod activity;
 pub mod affinity;
 pub mod clock;
+pub mod delegation;
 pub mod exchange;
 pub mod lineage;
 pub mod metrics;

@@ -1,8 +1,9 @@
 //! W3C trace context: continues a caller's trace or starts one.
 //! Source: W3C Trace Context, Level 1, section 3.2.
 
+use crate::delegation::{Hop, Token};
 use kgents_a2a::head::{PROPAGATED, PROPAGATED_BYTES_MAX, TRACEPARENT_BYTES_MAX};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 static PROPAGATORS: OnceLock<Propagators> = OnceLock::new();
 
@@ -37,8 +38,8 @@ impl Propagators {
     }
 }
 
-/// The trace position of one interaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The context that one interaction propagates: its trace position, and its chain of callers.
+#[derive(Clone, Debug)]
 pub struct TraceContext {
     /// 32 lower-case hexadecimal digits, not all zero.
     pub trace_id: String,
@@ -48,8 +49,12 @@ pub struct TraceContext {
     pub parent_id: Option<String>,
     /// The caller's sampling flag; true for a new trace.
     pub sampled: bool,
-    /// The caller's `tracestate` and `baggage`, which the agent gets unchanged.
+    /// The caller's `tracestate` and `baggage`, without a chain's token.
     pub propagated: Vec<(String, String)>,
+    /// The token that the next process gets in `baggage`.
+    pub token: Option<Token>,
+    /// The call and its chain; `None` for the mesh's own calls.
+    pub hop: Option<Arc<Hop>>,
     /// The caller's header, if it is passed on in place of our span.
     forwarded: Option<String>,
 }
@@ -58,6 +63,7 @@ impl TraceContext {
     /// Rebuilds the context from its [`Self::traceparent`], in a process that only relays a call.
     pub fn resume(traceparent: &str, propagated: &[(String, String)]) -> Self {
         let mut trace = Self::new(Some(traceparent), [1; 24]).propagating(propagated);
+        trace.token = Token::find(propagated).ok().flatten();
         trace.forward(traceparent);
         trace.span_id = trace.parent_id.take().unwrap_or(trace.span_id);
         trace
@@ -75,6 +81,8 @@ impl TraceContext {
                 parent_id: Some(parent.to_owned()),
                 sampled,
                 propagated: Vec::new(),
+                token: None,
+                hop: None,
                 forwarded: None,
             },
             None => Self {
@@ -83,6 +91,8 @@ impl TraceContext {
                 parent_id: None,
                 sampled: true,
                 propagated: Vec::new(),
+                token: None,
+                hop: None,
                 forwarded: None,
             },
         }
@@ -98,6 +108,7 @@ impl TraceContext {
             is_valid && (name != "tracestate" || self.parent_id.is_some())
         };
         self.propagated = headers.iter().filter(is_passed).cloned().collect();
+        Token::remove(&mut self.propagated);
         self
     }
 
@@ -118,13 +129,34 @@ impl TraceContext {
         })
     }
 
-    /// The headers of a request that leaves the mesh.
+    /// The headers of a request that leaves the mesh. The token goes whatever the propagators are.
     pub fn headers(&self) -> impl Iterator<Item = (&str, String)> {
-        let propagated = self.propagated.iter();
-        [("traceparent", self.traceparent())]
+        let traceparent = Propagators::carry("traceparent").then(|| self.traceparent());
+        let traceparent = traceparent.map(|value| ("traceparent", value));
+        traceparent
             .into_iter()
-            .chain(propagated.map(|(name, value)| (name.as_str(), value.clone())))
-            .filter(|(name, _)| Propagators::carry(name))
+            .chain(self.with_token(Propagators::carry))
+    }
+
+    /// The `tracestate` and `baggage` for the next process of the mesh.
+    pub fn for_peer(&self) -> Vec<(String, String)> {
+        let headers = self.with_token(|_| true);
+        headers.map(|(name, value)| (name.into(), value)).collect()
+    }
+
+    fn with_token(&self, carry: fn(&str) -> bool) -> impl Iterator<Item = (&str, String)> {
+        let carried = move |name: &'static str| {
+            let header = self.propagated.iter().find(|(known, _)| known == name);
+            header.filter(|_| carry(name)).map(|(_, it)| it.as_str())
+        };
+        let baggage = match self.token {
+            Some(token) => Some(token.baggage(carried("baggage"))),
+            None => carried("baggage").map(str::to_owned),
+        };
+        let state = carried("tracestate").map(|value| ("tracestate", value.to_owned()));
+        state
+            .into_iter()
+            .chain(baggage.map(|value| ("baggage", value)))
     }
 }
 

@@ -83,6 +83,9 @@ impl Gateway {
             }
         };
         let targets = self.authorize(interaction, principal, &name, &request)?;
+        if !is_stored {
+            interaction.exchange().clone().admit(interaction, None)?;
+        }
         let mut offers: Vec<_> = targets.into_iter().map(offer).collect();
         // `shared_ids` lets a caller continue a response, but not read or delete it.
         offers.retain(|offer| !is_stored || !offer.owned.is_empty());

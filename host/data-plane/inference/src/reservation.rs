@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, ready};
 use kgents_a2a::reply::RETRY_AFTER_FACT;
+use kgents_budget::Available;
+use kgents_exchange::delegation::Amount;
 use kgents_exchange::exchange::{Interaction, bug};
 use kgents_exchange::ports::Reservation;
 use kgents_exchange::principal::Principal;
@@ -82,7 +84,9 @@ impl Reservations {
         loop {
             let settled = self.settled.notified();
             let now_ms = exchange.clock.now_ms();
-            let (empty, balance) = self.accounts.balance(principal, now_ms).await?;
+            let paying = exchange.payer(principal);
+            let (empty, balance) = self.accounts.balance(paying, now_ms).await?;
+            let balance = under_cap(balance, interaction);
             let account = empty.account.as_str();
             let payer = Payer {
                 account,
@@ -108,6 +112,7 @@ impl Reservations {
             }
             let reservation = dearest(request, &candidates, plan.limit, empty).ok_or_else(bug)?;
             let tokens = reservation.tokens;
+            exchange.reserve_under_cap(interaction, tokens, reservation.cost_micros)?;
             attempts += 1;
             let intent = interaction.intent();
             let reserving = async {
@@ -120,6 +125,7 @@ impl Reservations {
                 // A standby learns of the refusal only while it waits for the record.
                 Err(failure) if failure.kind == FailureKind::BudgetExhausted => {
                     interaction.reserved = None;
+                    interaction.release_cap();
                     if attempts >= RESERVE_ATTEMPTS {
                         return Err(failure);
                     }
@@ -127,6 +133,26 @@ impl Reservations {
                 Err(failure) => return Err(failure),
             }
         }
+    }
+}
+
+/// Lowers a balance to what the request's cap leaves.
+fn under_cap(balance: Balance, interaction: &Interaction) -> Balance {
+    let hop = interaction.trace.hop.as_ref();
+    let Some(left) = hop.and_then(|hop| Some(hop.account.as_ref()?.left())) else {
+        return balance;
+    };
+    let lower = |available: Available, left: Amount| Available {
+        tokens: available.tokens.min(left.tokens),
+        cost_micros: available
+            .cost_micros
+            .into_iter()
+            .chain(left.cost_limit())
+            .min(),
+    };
+    Balance {
+        free: lower(balance.free, left.free),
+        unspent: lower(balance.unspent, left.unspent),
     }
 }
 

@@ -2,6 +2,7 @@
 //! `kgents_a2a::exchange_wire`, which, unlike a protocol's own errors, distinguishes the mesh's
 //! refusals from the agent's.
 
+use crate::chain::SentHop;
 use crate::client::{Endpoint, Peers, read_body};
 use crate::receipt::ReceiptKey;
 use crate::server::{json, read, respond};
@@ -14,6 +15,7 @@ use kgents_a2a::exchange_reader::{ExchangeReader, Step};
 use kgents_a2a::exchange_wire::{ExchangeRequest, LINE_BYTES_MAX};
 use kgents_exchange::activity::{Activity, until_idle};
 use kgents_exchange::affinity::ReplicaId;
+use kgents_exchange::delegation::Token;
 use kgents_exchange::exchange::{InboundCall, Peer};
 use kgents_exchange::ports::{Answer, CallContext};
 use kgents_listener::http_handler::{Body, HttpHandler, respond_in_lines};
@@ -21,6 +23,7 @@ use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
 use kgents_upstream::balancer::{Replicas, choose_only};
 use kgents_upstream::dial::MtlsResponse;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A [`PeerCall`] from a sidecar. The receiver runs it through its exchange.
@@ -80,13 +83,17 @@ pub struct Context {
     pub propagated: Vec<(String, String)>,
     /// `A2A-Extensions`.
     pub extensions: Option<String>,
+    /// The call's chain. Older processes send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hop: Option<SentHop>,
 }
 
 impl Context {
     fn of(call_context: &CallContext<'_>) -> Self {
         Self {
             traceparent: call_context.trace.traceparent(),
-            propagated: call_context.trace.propagated.clone(),
+            propagated: call_context.trace.for_peer(),
+            hop: None,
             extensions: call_context.extensions.map(str::to_owned),
         }
     }
@@ -105,9 +112,50 @@ impl Delivery {
             context: Context::of(call_context),
         }
     }
+
+    /// Adds the chain, so that the sidecar `to` can continue it without the nucleus. Without that, it
+    /// relays its agent's calls.
+    ///
+    /// # Errors
+    /// As [`Peers::prove`].
+    pub fn with_chain(
+        mut self,
+        peers: &Peers,
+        to: &Endpoint,
+        call_context: &CallContext<'_>,
+    ) -> Result<Self, Failure> {
+        let trace = call_context.trace;
+        let hop = trace.hop.as_ref();
+        if let Some(hop) = hop.filter(|hop| trace.token.is_some() && !hop.is_private()) {
+            self.context.hop = Some(peers.prove(hop, &to.id)?);
+        }
+        Ok(self)
+    }
 }
 
 impl PeerCall {
+    /// Adds the chain, for the sidecar or nucleus `to`. Only the nucleus gets the agent's token too.
+    ///
+    /// # Errors
+    /// As [`Peers::prove`].
+    pub fn with_chain(
+        mut self,
+        peers: &Peers,
+        to: &Endpoint,
+        call_context: &CallContext<'_>,
+    ) -> Result<Self, Failure> {
+        let is_relayed = to.id == kgents_svid::nucleus_id(kgents_svid::trust_domain_of(&to.id));
+        if !is_relayed {
+            Token::remove(&mut self.context.propagated);
+        }
+        self.context.hop = match &call_context.trace.hop {
+            Some(hop) if is_relayed && hop.proof.is_empty() => Some(SentHop::unproven(hop)),
+            Some(hop) => Some(peers.prove(hop, &to.id)?),
+            None => None,
+        };
+        Ok(self)
+    }
+
     /// Builds an outbound call from this sidecar's agent.
     pub fn new(target: Target, operation: &Operation, call_context: &CallContext<'_>) -> Self {
         use Operation as O;
@@ -217,6 +265,7 @@ impl PeerCall {
 /// Serves [`CALL`] for the agent `peer`.
 pub async fn serve(
     handler: &HttpHandler,
+    peers: &Peers,
     peer: Peer,
     request: Request<Incoming>,
 ) -> Response<Body> {
@@ -229,7 +278,7 @@ pub async fn serve(
     } else {
         bytes_max
     };
-    let call: PeerCall = match read(handler, request, limit).await {
+    let mut call: PeerCall = match read(handler, request, limit).await {
         Ok(call) => call,
         Err(failure) => return respond(Err(failure)),
     };
@@ -238,8 +287,17 @@ pub async fn serve(
     {
         return respond(Err(kgents_a2a::ingress::too_large(bytes_max)));
     }
+    let hop = call.context.hop.take().map(|sent| {
+        let mut hop = peers.verify(sent, peer.who.svid())?;
+        // The exchange adds the caller itself.
+        hop.callers.pop();
+        if hop.callers.is_empty() {
+            (hop.request, hop.parent) = (String::new(), None);
+        }
+        Ok(Arc::new(hop))
+    });
     let (call, event) = call.decode(false);
-    run(handler, Peer { event, ..peer }, call).await
+    run(handler, Peer { event, hop, ..peer }, call).await
 }
 
 /// Runs a peer's call through the exchange.

@@ -1,9 +1,12 @@
 //! Sends requests to other processes of the mesh, with the current SVID.
 
+use crate::chain::{Prover, SentHop};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kgents_exchange::affinity::{Affinity, ReplicaId};
+use kgents_exchange::clock::{Clock as _, SystemClock};
+use kgents_exchange::delegation::{Hop, Invalid};
 use kgents_exchange::exchange::RevocationCheck;
 use kgents_svid::{Certificate, Credentials, Refusal, Revocations};
 use kgents_types::{Failure, FailureKind};
@@ -69,6 +72,7 @@ pub struct Peers {
 
 struct Pools {
     credentials: Arc<Credentials>,
+    prover: Prover,
     by_id: RwLock<HashMap<String, Arc<MtlsClient>>>,
 }
 
@@ -76,6 +80,7 @@ impl Peers {
     /// Uses these credentials from now on.
     pub fn install(&self, credentials: Arc<Credentials>) {
         self.current.store(Some(Arc::new(Pools {
+            prover: Prover::new(Arc::clone(&credentials)),
             credentials,
             by_id: RwLock::default(),
         })));
@@ -87,6 +92,28 @@ impl Peers {
             .load()
             .as_ref()
             .map(|pools| Arc::clone(&pools.credentials))
+    }
+
+    /// Proves `hop` to the process with the SPIFFE ID `callee`.
+    ///
+    /// # Errors
+    /// `Unavailable` without an SVID that can sign.
+    pub fn prove(&self, hop: &Hop, callee: &str) -> Result<SentHop, Failure> {
+        let pools = self.current.load();
+        let proven = pools.as_ref();
+        let proven = proven.and_then(|it| it.prover.prove(hop, callee, SystemClock.now_ms()));
+        let message = "cannot sign the chain of this call; see the log";
+        proven.ok_or_else(|| Failure::new(FailureKind::Unavailable, message).undelivered())
+    }
+
+    /// Verifies a hop from the process with the SPIFFE ID `sender`. See [`Prover::verify`].
+    ///
+    /// # Errors
+    /// If its proof does not hold.
+    pub fn verify(&self, sent: SentHop, sender: &str) -> Result<Hop, Invalid> {
+        let pools = self.current.load();
+        let prover = &pools.as_ref().ok_or(Invalid::Unproven)?.prover;
+        prover.verify(sent, sender, &self.revoked.load(), SystemClock.now_ms())
     }
 
     /// Refuses these identities from now on, and disconnects from those that are newly revoked.

@@ -1,6 +1,5 @@
-//! Maps SPIFFE IDs to principals, and agents to the one ID that may serve them.
+//! Maps the SPIFFE IDs of certificates to principals.
 
-use kgents_directory::Agent;
 use kgents_exchange::principal::{Principal, PrincipalKind};
 use kgents_types::{Failure, FailureKind};
 
@@ -21,23 +20,6 @@ pub fn principal(id: &str, trust_domain: &str) -> Option<Principal> {
             .in_groups(vec![format!("namespace.{namespace}")]),
         None => principal,
     })
-}
-
-/// The name of the agent that a sidecar with this identity can serve.
-pub fn agent_name(principal: &Principal) -> &str {
-    principal
-        .name()
-        .rsplit_once('.')
-        .map_or(principal.name(), |(name, _)| name)
-}
-
-/// Whether `principal` is the identity of this agent. For an AgentCard resource, that is the
-/// ServiceAccount with the same name and namespace.
-pub fn serves(principal: &Principal, agent: &Agent) -> bool {
-    !agent.is_builtin()
-        && !agent.is_remote()
-        && agent_name(principal) == agent.name
-        && principal.namespace() == agent.origin.namespace()
 }
 
 /// Builds the failure for a revoked credential of `id`.
@@ -62,7 +44,7 @@ mod tests {
     fn only_agents_of_the_trust_domain_are_peers() {
         let pod = principal("spiffe://mesh.local/agents/planner.team", "mesh.local").unwrap();
         assert_eq!(
-            (agent_name(&pod), pod.groups()),
+            (pod.agent_name(), pod.groups()),
             ("planner", &["namespace.team".to_owned()][..])
         );
         assert_eq!(pod.namespace(), Some("team"));

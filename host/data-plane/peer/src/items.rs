@@ -19,6 +19,8 @@ pub const SETTINGS: &str = "settings";
 pub const BUNDLE: &str = "bundle";
 /// The `Revocations`.
 pub const REVOKED: &str = "revoked";
+/// The time of each stop, by request.
+pub const STOPPED: &str = "stopped";
 /// The bytes of the sidecar's `ReceiptKey`.
 pub const RECEIPT_KEY: &str = "receipt-key";
 /// The number of processes that share a rate limit.
@@ -74,6 +76,9 @@ pub struct Settings {
     pub age_ms_max: u64,
     /// The name of the nucleus's encoder, if it has one.
     pub encoder: Option<String>,
+    /// `delegation`.
+    #[serde(default)]
+    pub delegation: kgents_exchange::delegation::Settings,
 }
 
 /// An agent, without its credentials, program or addresses.

@@ -3,12 +3,13 @@
 //! [`messages`] are a sidecar's requests to the nucleus, and [`items`] the state that it
 //! replicates. [`call`] carries a call from one exchange to the next. [`Peers`] is the client of
 //! all three, [`server`] their common server side, and [`identity`] maps IDs to principals.
-//! A [`receipt`] proves who made a call.
+//! A [`receipt`] proves who made a call, and a [`chain`] on whose behalf.
 //!
 //! Invariant: a receiver trusts nothing that a sidecar derived from a request. It decodes the
 //! request again, and takes the caller from the certificate.
 
 pub mod call;
+pub mod chain;
 mod client;
 pub mod identity;
 pub mod items;

@@ -47,11 +47,13 @@ pub async fn follow(
             );
         }
     };
+    let exchange = handlers.load().inbound.exchange.clone();
     tokio::join!(
         syncing,
         watching_the_agent,
         inbound.readiness.keep_reporting(&reported),
         retry_failing_log(wiring, handlers),
+        exchange.maintain_chains(),
     );
 }
 

@@ -5,7 +5,6 @@ use crate::link::FailureLog;
 use anyhow::anyhow;
 use kgents_directory::Freshness;
 use kgents_exchange::ports::Upstream as _;
-use kgents_peer::identity::agent_name;
 use kgents_peer::messages;
 use kgents_types::Payload;
 use kgents_upstream::endpoint;
@@ -27,10 +26,10 @@ pub async fn keep_registered(inbound: &Inbound, upstream: &str) {
                     .is_none_or(|(_, at)| at.elapsed() > REFRESH_EVERY)
         });
         let register = async {
-            if agent_name(who) != who.name() {
+            if who.agent_name() != who.name() {
                 return Err(anyhow!(
                     "its namespace has no AgentCard `{}`, the name of its ServiceAccount",
-                    agent_name(who)
+                    who.agent_name()
                 ));
             }
             let card = fetch(inbound, upstream).await?;

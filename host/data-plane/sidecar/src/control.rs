@@ -1,17 +1,20 @@
 //! The control plane port. Cards come from the replica. The outbound side relays all other
 //! operations to the nucleus, and the inbound side refuses them.
 
+use crate::chains::needs_nucleus;
 use crate::outbound::Outbound;
 use crate::replica::Replica;
 use futures_util::future::{BoxFuture, ready};
 use kgents_a2a::Address;
+use kgents_directory::Agent;
 use kgents_exchange::affinity::Affinity;
 use kgents_exchange::exchange::{
-    ChangeCounts, ControlPlane, Done, Exchange, Interaction, PushRequest,
+    AuditContext, ChangeCounts, ControlPlane, Done, Exchange, Interaction, PushRequest,
 };
-use kgents_exchange::ports::{Answer, CallContext, CallOrigin, PolicyDecision, Route};
+use kgents_exchange::ports::{Answer, CallContext, CallOrigin, PolicyDecision, Route, Upstream};
 use kgents_exchange::principal::Principal;
 use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
+use kgents_upstream::dial::UpstreamClient;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
@@ -19,6 +22,8 @@ pub struct Control {
     pub replica: Arc<Replica>,
     /// `None` on the inbound side.
     pub outbound: Option<Arc<Outbound>>,
+    /// Calls the sidecar's agent.
+    pub client: Arc<UpstreamClient>,
 }
 
 impl Control {
@@ -95,16 +100,22 @@ impl ControlPlane for Control {
     }
 
     /// Only the nucleus has the keys of data subjects.
-    fn performs_all(&self, who: &Principal) -> bool {
+    fn performs_all(&self, exchange: &Exchange, context: &AuditContext, call: &Call) -> bool {
         let outbound = self.outbound.as_ref();
         outbound.is_some_and(|outbound| {
-            who.subject().is_some()
+            (context.who.as_ref()).is_some_and(|who| who.subject().is_some())
+                || needs_nucleus(exchange, context, call, outbound.link.is_up())
                 || self
                     .replica
                     .rules
                     .at_nucleus(None, &outbound.link.who)
                     .is_some()
         })
+    }
+
+    fn served(&self) -> Option<(Arc<dyn Upstream>, Arc<Agent>)> {
+        let agent = self.replica.agents.local.load_full()?;
+        Some((self.client.clone(), agent))
     }
 
     fn relay<'a>(

@@ -9,7 +9,7 @@ use crate::link::Link;
 use crate::readiness::Readiness;
 use crate::replica::Replica;
 use futures_util::future::{BoxFuture, ready};
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderValue, Request, Response, header};
 use hyper::body::Incoming;
 use kgents_a2a::exchange_wire::ExchangeRequest;
@@ -28,9 +28,8 @@ use kgents_listener::http_handler::peers::{Routes, connection};
 use kgents_listener::http_handler::{Body, HttpHandler, respond_in_lines};
 use kgents_listener::tls::Connection;
 use kgents_peer::call::{self, Delivery};
-use kgents_peer::identity::agent_name;
 use kgents_peer::server::{json, read, respond};
-use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead};
+use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead, ResultMetadata};
 use kgents_upstream::Probe as _;
 use kgents_upstream::balancer::choose_only;
 use kgents_upstream::dial::{AgentTransport, UpstreamClient};
@@ -53,7 +52,7 @@ pub struct Inbound {
 
 impl Inbound {
     fn name(&self) -> &str {
-        agent_name(&self.link.who)
+        self.link.who.agent_name()
     }
 
     fn check_name(&self, name: &str) -> Result<(), Failure> {
@@ -166,8 +165,23 @@ impl Inbound {
         };
         let calling = async {
             self.check_name(&agent)?;
-            self.call(&*self.wait_for_local().await?, &operation, &about)
-                .await
+            let local = self.wait_for_local().await?;
+            let open = self.open_delivered(context.hop, &trace);
+            if let Operation::CancelTask(task) = &operation {
+                self.replica.calls.end_task(&agent, &task.task_id);
+            }
+            let answer = self.call(&local, &operation, &about).await?;
+            let Some(open) = open else {
+                return Ok(answer);
+            };
+            let observe = move |event: &Payload| open.observe(&ResultMetadata::of(event));
+            Ok(match answer {
+                Answer::Once(payload) => {
+                    observe(&payload);
+                    Answer::Once(payload)
+                }
+                Answer::Events(events) => Answer::Events(events.inspect_ok(observe).boxed()),
+            })
         };
         let body = match calling.await {
             Ok(Answer::Events(events)) => ReplyBody::Events(EventStream::detached(events)),
@@ -210,13 +224,14 @@ impl Inbound {
         })
     }
 
-    /// Denies a direct call if a reflex that guards the agent can run only in the nucleus.
+    /// Denies a direct call if a rule that guards the agent can run only in the nucleus.
     fn needs_nucleus(&self, caller: &Principal) -> Option<RuleDenial> {
-        let reflex = self
-            .replica
-            .rules
-            .at_nucleus(Some(self.name()), caller)?
-            .into();
+        let reflex = match self.lacks_policies_of(caller) {
+            true => "delegation".into(),
+            false => (self.replica.rules)
+                .at_nucleus(Some(self.name()), caller)?
+                .into(),
+        };
         Some(RuleDenial {
             reflex,
             reason: "it runs only in the nucleus, so the call must go there".to_owned(),
@@ -249,8 +264,9 @@ impl Routes for Inbound {
                         event: None,
                         revocation,
                         activity: None,
+                        hop: None,
                     };
-                    return call::serve(handler, peer, request).await;
+                    return call::serve(handler, &self.link.peers, peer, request).await;
                 }
                 Connection::Mutual { agent, .. } => agent,
                 _ => None,

@@ -18,6 +18,7 @@ mod args;
 mod background;
 mod card;
 mod catalog;
+mod chains;
 mod control;
 mod deciders;
 mod drain;

@@ -38,6 +38,7 @@ impl Outbound {
             return Err(nucleus_unreachable());
         }
         let call = PeerCall::new(target, operation, about);
+        let call = call.with_chain(&self.link.peers, &self.link.nucleus, about)?;
         call::send(
             &self.link.peers,
             &self.link.nucleus,
@@ -157,6 +158,7 @@ impl AgentTransport for Outbound {
                 let call = PeerCall::new(target, operation, about)
                     .with_receipt(key.as_deref(), &agent.name);
                 let (peers, to) = (&self.link.peers, &item.endpoint);
+                let call = call.with_chain(peers, to, about)?;
                 call::send_to_agent(peers, to, call::CALL, &call, operation, about).await
             }),
             None => Box::pin(self.relay(target, operation, about)),

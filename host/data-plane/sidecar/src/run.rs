@@ -331,7 +331,7 @@ async fn connect(
         .with_context(|| format!("`{svid}` is not an agent's identity"))?;
     if let Some(agent) = args.agent_name() {
         ensure!(
-            [who.name(), identity::agent_name(&who)].contains(&agent.as_str()),
+            [who.name(), who.agent_name()].contains(&agent.as_str()),
             "this sidecar's identity is `{}`, not `{agent}`; use a token and a data folder for that agent",
             who.name()
         );

@@ -68,7 +68,7 @@ impl Shipper {
 
     /// The name of the sidecar's agent.
     pub fn agent(&self) -> &str {
-        kgents_peer::identity::agent_name(&self.link.who)
+        self.link.who.agent_name()
     }
 
     pub fn unshipped(&self) -> u64 {

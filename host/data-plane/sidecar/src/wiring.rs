@@ -7,6 +7,7 @@ use crate::journal::Journal;
 use crate::outbound::Outbound;
 use arc_swap::ArcSwap;
 use kgents_exchange::clock::SystemClock;
+use kgents_exchange::delegation::{Delegation, Role};
 use kgents_exchange::exchange::{Exchange, Limits, Parts};
 use kgents_exchange::metrics::Metrics;
 use kgents_exchange::ports::{self, FastRandom, SvidIssuer};
@@ -15,7 +16,6 @@ use kgents_listener::tls::{Connection, Handshake, Tls};
 use kgents_mcp::SessionFiles;
 use kgents_mcp::legacy::Sessions;
 use kgents_peer::Peers;
-use kgents_peer::identity::agent_name;
 use kgents_peer::items::Settings;
 use kgents_peer::server::mutual;
 use kgents_routing::routing::{self, Routing};
@@ -101,7 +101,7 @@ impl Wiring {
         let catalog = self.catalog(&settings, inbound_memory, true);
         let mut inbound = HttpHandler {
             sidecars: Some(self.inbound.clone()),
-            agent: Some(agent_name(who).to_owned()),
+            agent: Some(who.agent_name().to_owned()),
             ..self.handler(&self.inbound, self.inbound.clone(), catalog)?
         };
         [outbound.mcp.sessions, inbound.mcp.sessions] = self.sessions.clone();
@@ -152,7 +152,17 @@ impl Wiring {
             control: Arc::new(Control {
                 replica: Arc::clone(replica),
                 outbound: (!is_inbound).then(|| Arc::clone(&self.outbound)),
+                client: Arc::clone(&self.inbound.client),
             }),
+            delegation: Delegation {
+                settings: settings.delegation,
+                role: if is_inbound {
+                    Role::Inbound
+                } else {
+                    Role::Outbound
+                },
+                calls: Arc::clone(&replica.calls),
+            },
             policy: replica.policies.clone(),
             budget: side.clone(),
             audit: Arc::new(Journal {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::NoServerSessionStorage;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
 
 use crate::error::Error;
@@ -27,7 +27,8 @@ pub struct Credentials {
     /// The trusted CAs, in DER.
     pub bundle: Vec<Vec<u8>>,
     certified: Arc<SingleCertAndKey>,
-    roots: Arc<RootCertStore>,
+    pub(crate) signing_key: Arc<dyn SigningKey>,
+    pub(crate) roots: Arc<RootCertStore>,
     server: Arc<ServerConfig>,
     federated: Arc<Bundles>,
 }
@@ -41,7 +42,9 @@ impl Credentials {
         let certificate = Certificate::parse(chain.first().map_or(&[], Vec::as_slice))?;
         let der = chain.iter().cloned().map(CertificateDer::from).collect();
         let secret = PrivateKeyDer::Pkcs8(key.clone().into());
-        let certified = Arc::new(CertifiedKey::from_der(der, secret, &provider())?.into());
+        let certified = CertifiedKey::from_der(der, secret, &provider())?;
+        let signing_key = Arc::clone(&certified.key);
+        let certified = Arc::new(certified.into());
         let roots = roots(&bundle)?;
         let server = server(&roots, None, &certified)?;
         Ok(Self {
@@ -50,6 +53,7 @@ impl Credentials {
             key,
             bundle,
             certified,
+            signing_key,
             roots,
             server,
             federated: Arc::default(),

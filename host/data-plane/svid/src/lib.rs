@@ -19,6 +19,7 @@ mod error;
 mod federated;
 pub mod files;
 mod revocations;
+mod signature;
 mod verify;
 
 pub use authorities::{Authorities, AuthorityInfo, KeyRequest, Subject};

@@ -51,6 +51,7 @@ impl AgentAuditEvent {
                 caller_event: None,
                 caller_unverified: false,
                 api_key: None,
+                chain: None,
             },
             spec,
         }
@@ -84,6 +85,31 @@ pub struct Metadata {
     /// The id of the API key that the caller sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_key: Option<String>,
+    /// The request that the call is part of. Absent for the call that begins one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chain: Option<Box<Chain>>,
+}
+
+/// The calls that led to a call. An event is named as its caller was told, so by `callerEvent` if
+/// two processes recorded it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Chain {
+    /// The event of the request's first call.
+    pub request: String,
+    /// The event of the call that the caller was serving.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
+    /// The original caller.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_behalf_of: Option<Agent>,
+    /// The SPIFFE IDs of the agents since, ending with the caller.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub via: Vec<String>,
+    /// Why the chain that the caller presented was not accepted: `CHANGED`, `ENDED`, `FOREIGN` or
+    /// `UNPROVEN`. The call then begins a request of its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub invalid: Option<String>,
 }
 
 /// What happened.

@@ -70,8 +70,8 @@ pub use config::{Clock, Config};
 pub use disk::{Disk, DiskFile, FsDisk};
 pub use error::{Damage, Error, Failure};
 pub use event::{
-    Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Inference, Processing, Routing,
-    Shadow, Trace, event_name, timestamp,
+    Action, Agent, AgentAuditEvent, Chain, Decision, DecisionOutcome, Inference, Processing,
+    Routing, Shadow, Trace, event_name, timestamp,
 };
 pub use heads::{last_head, note_at};
 pub use keys::Keys;

@@ -26,7 +26,7 @@ pub struct Call {
     /// The `traceparent` header as received, unverified; the exchange continues
     /// it when it is well formed. Source: W3C Trace Context.
     pub traceparent: Option<String>,
-    /// The `tracestate` and `baggage` headers as received; the agent gets them unchanged.
+    /// The `tracestate` and `baggage` headers as received. The agent gets them, with a new chain.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub propagated: Vec<(String, String)>,
     /// The `A2A-Extensions` header as received: comma-separated URIs of the extensions that the

@@ -55,7 +55,7 @@ const fn in_mesh_domain(mut codes: ErrorCodes) -> ErrorCodes {
 
 impl FailureKind {
     /// Every kind, in the order of the enum.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 29] = [
         Self::Malformed,
         Self::InvalidRequest,
         Self::UnknownMethod,
@@ -79,6 +79,7 @@ impl FailureKind {
         Self::NobodyFound,
         Self::BudgetExhausted,
         Self::RateLimited,
+        Self::LoopDetected,
         Self::Unreachable,
         Self::TimedOut,
         Self::Unavailable,
@@ -118,6 +119,8 @@ impl FailureKind {
             Self::Unavailable => in_mesh_domain(codes(-32057, 503, 503, "UNAVAILABLE", "UNAVAILABLE")),
             Self::Refused => in_mesh_domain(codes(-32058, 200, 422, "INVALID_ARGUMENT", "REFUSED")),
             Self::RateLimited => in_mesh_domain(codes(-32059, 429, 429, "RESOURCE_EXHAUSTED", "RATE_LIMITED")),
+            // Not 508: clients retry a 5xx, which would feed the loop.
+            Self::LoopDetected => in_mesh_domain(codes(-32060, 200, 422, PRECONDITION, "LOOP_DETECTED")),
             Self::Internal => codes(-32603, 200, 500, "INTERNAL", "INTERNAL_ERROR"),
         }
     }

@@ -104,6 +104,8 @@ pub enum FailureKind {
     BudgetExhausted,
     /// Throttled by a rule of the operator: 429.
     RateLimited,
+    /// The request's chain is too deep, or repeats itself too often: 422.
+    LoopDetected,
     /// The agent cannot be reached: 502.
     Unreachable,
     /// The agent did not answer in time: 504.

@@ -1,7 +1,7 @@
 //! The types of the Kubernetes-style resources. Their doc comments are published in the
 //! JSON schemas. This module uses no other module of the crate.
 
-mod budget;
+pub(crate) mod budget;
 mod pheromone;
 mod policy;
 mod routing_examples;

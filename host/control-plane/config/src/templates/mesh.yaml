@@ -69,6 +69,12 @@ cards:
 audit:
   strict: false
 
+# When agents call agents. `enforce: true` requires the original caller's permission too,
+# and `charge: origin` makes that caller's account pay.
+delegation:
+  enforce: false
+  charge: caller
+
 # Health check interval. A response slower than `timeout` marks the agent degraded.
 health:
   every: 10s

@@ -72,6 +72,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
             timeout_ms: millis(mesh.upstreams.timeout.get()),
             age_ms_max: millis(age_max),
             encoder: None,
+            delegation: mesh.delegation.settings(),
         },
     })
 }

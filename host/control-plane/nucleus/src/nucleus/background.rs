@@ -2,6 +2,7 @@
 
 use super::Nucleus;
 use kgents_exchange::exchange::blocking;
+use kgents_store::chains;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ impl Nucleus {
             self.refresh_issuer_keys(),
             self.maintain_api_keys_periodically(),
             self.save_sessions(),
+            self.exchange.maintain_chains(),
         );
     }
 
@@ -93,6 +95,13 @@ impl Nucleus {
     pub(super) async fn checkpoint(&self) {
         if let Err(error) = self.journal.write_checkpoint().await {
             tracing::warn!(code = error.code(), %error, "failed to checkpoint state to the store");
+        }
+        let (store, exchange) = (Arc::clone(&self.store), self.exchange.clone());
+        let saving = tokio::task::spawn_blocking(move || {
+            chains::save(&store, &exchange.delegation.calls, exchange.clock.now_ms())
+        });
+        if let Ok(Err(error)) = saving.await {
+            tracing::warn!(code = error.code(), %error, "failed to store the chains of open tasks");
         }
     }
 }

@@ -39,6 +39,9 @@ pub enum Error {
     /// The MCP sessions in the database cannot be read.
     #[error("cannot read the MCP sessions")]
     Sessions(#[source] std::io::Error),
+    /// There is no key for the tokens of chains.
+    #[error("cannot generate a key")]
+    Random(#[source] std::io::Error),
     /// TLS for calls to agents cannot be set up.
     #[error("cannot set up TLS")]
     Tls(#[source] std::io::Error),
@@ -67,6 +70,7 @@ impl Error {
             Self::Approvals(_) => "approvals",
             Self::ApiKeys(_) => "api-keys",
             Self::Sessions(_) => "mcp-sessions",
+            Self::Random(_) => "random",
             Self::Tls(_) => "tls",
             Self::RouteCache(_) => "decisions",
             Self::Reflexes(_) => "reflexes",

@@ -23,6 +23,7 @@ use kgents_budget::{Budget, Shares};
 use kgents_engine::Deciders;
 use kgents_engine::deciders::policy::Source;
 use kgents_exchange::clock::Clock;
+use kgents_exchange::delegation::{self, Delegation};
 use kgents_exchange::exchange::{Exchange, Limits, Parts};
 use kgents_exchange::metrics::Metrics;
 use kgents_exchange::ports;
@@ -102,6 +103,8 @@ pub struct Settings {
     pub shares: Option<Shares>,
     /// The most tokens that one call of an agent may claim.
     pub claim_tokens_max: u64,
+    /// The rules for requests that pass through several agents.
+    pub delegation: delegation::Settings,
     /// The size of the route cache, and its shared server.
     pub decisions: decisions::Settings,
     /// The query history for replays; `None` disables it.
@@ -305,7 +308,10 @@ impl Nucleus {
             approvals: Arc::new(approvals),
             extensions: Extensions::default(),
         };
+        let delegation = Delegation::of_nucleus(settings.delegation).map_err(Error::Random)?;
+        kgents_store::chains::load(&state.store(), &delegation.calls)?;
         let exchange = Exchange::new(Parts {
+            delegation,
             identity: Arc::clone(&services.identity),
             router: Arc::clone(&services.routing) as Arc<dyn ports::Router>,
             interceptor: Arc::clone(&reflexes) as Arc<dyn ports::Interceptor>,

@@ -69,6 +69,7 @@ fn start(dir: &Path) -> Nucleus {
         }],
         shares: None,
         claim_tokens_max: 100_000,
+        delegation: Default::default(),
         cards: kgents_registry::cards::Settings::default(),
         decisions: kgents_routing::route_cache::Settings::default(),
         history: None,

@@ -9,6 +9,7 @@ use super::interaction::Interaction;
 use super::items::{Checked, needs_approval};
 use super::operation_facts::HOLD_CALL;
 use super::{Done, Exchange, Reply, ReplyBody, blocking};
+use crate::delegation::Hop;
 use crate::lineage::Lineage;
 use crate::ownership::caller;
 use crate::principal::Principal;
@@ -139,6 +140,7 @@ impl Exchange {
             exchange: self.clone(),
             approvals,
             principal: principal.clone(),
+            hop: interaction.trace.hop.clone(),
             lineage: interaction.lineage.clone(),
             id,
         };
@@ -317,6 +319,7 @@ pub(super) struct Held {
     pub exchange: Exchange,
     pub approvals: Arc<Approvals>,
     pub principal: Principal,
+    pub hop: Option<Arc<Hop>>,
     pub lineage: Lineage,
     pub id: String,
 }
@@ -343,14 +346,17 @@ impl Held {
         let Self {
             exchange,
             principal,
+            hop,
             lineage,
             ..
         } = self.clone();
+        let (hop, caller) = hop.and_then(|hop| hop.again()).unzip();
+        let (hop, principal) = (hop.map(Arc::new), caller.unwrap_or(principal));
         Box::pin(async move {
             match super::declared::with_data_class(principal, &call) {
                 Ok(principal) => {
                     exchange
-                        .open_interaction(principal, &call, lineage, &"".into())
+                        .resume(principal, hop, &call, lineage, &"".into())
                         .await
                 }
                 Err(failure) => Reply::plain(Err(failure)),

@@ -42,6 +42,7 @@ impl Exchange {
             exchange: self.clone(),
             approvals,
             principal: principal.clone(),
+            hop: interaction.trace.hop.clone(),
             lineage: interaction.lineage.clone(),
             id: id.to_owned(),
         };

@@ -1,5 +1,6 @@
 //! Collects the facts about one request for its audit event and response headers.
 
+use super::Presented;
 use super::operation_facts::kind;
 use crate::activity::Activity;
 use crate::lineage::Lineage;
@@ -81,6 +82,8 @@ pub struct AuditContext {
     pub left_out: u64,
     /// The reflexes that caused the request; empty if a caller sent it.
     pub lineage: Lineage,
+    /// What the call said about its chain. The resulting hop is in `trace`.
+    pub presented: Presented,
     /// Whether the request is a message. Only a message can start a task or use tokens; reading
     /// a task repeats usage that was already charged.
     pub is_message: bool,
@@ -174,6 +177,7 @@ impl AuditContext {
             reply_headers: Vec::new(),
             left_out: 0,
             lineage: Lineage::default(),
+            presented: Presented::default(),
             is_message: message.is_some(),
             context: message.and_then(|message| message.context_id.clone()),
             notified: message.and_then(|message| message.push.clone()),
@@ -246,7 +250,29 @@ impl AuditContext {
         );
         event.metadata.caller_event.clone_from(&self.caller_event);
         event.metadata.api_key.clone_from(&self.api_key);
+        event.metadata.chain = self.chain(cluster).map(Box::new);
         event
+    }
+
+    /// The event's record of the chain, unless the call began a request without presenting one.
+    fn chain(&self, cluster: &str) -> Option<kgents_audit::Chain> {
+        let hop = self.trace.hop.as_ref()?;
+        let delegated = hop.callers.split_first().filter(|(_, via)| !via.is_empty());
+        if delegated.is_none() && self.presented.invalid.is_none() {
+            return None;
+        }
+        let via = delegated.into_iter().flat_map(|(_, via)| via);
+        Some(kgents_audit::Chain {
+            request: hop.request.clone(),
+            parent: hop.parent.clone().filter(|_| delegated.is_some()),
+            on_behalf_of: delegated.map(|(origin, _)| Agent {
+                name: origin.name().to_owned(),
+                svid: origin.svid().to_owned(),
+                cluster: (origin.home_cluster().map_or(cluster, |home| &home.name)).to_owned(),
+            }),
+            via: via.map(|agent| agent.svid().to_owned()).collect(),
+            invalid: self.presented.invalid.map(|it| it.code().to_owned()),
+        })
     }
 
     /// Builds the response headers. They reveal nothing about an agent hidden from the caller.

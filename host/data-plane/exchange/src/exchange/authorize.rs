@@ -126,8 +126,8 @@ pub fn denied(
     decision: Option<&PolicyDecision>,
 ) -> Failure {
     let message = format!(
-        "`{}` may not {} `{resource_name}`",
-        principal.name(),
+        "{} may not {} `{resource_name}`",
+        denied_caller(principal, decision),
         action.name()
     );
     let failure = Failure::new(FailureKind::Denied, message);
@@ -142,5 +142,14 @@ pub fn denied(
             "add a policy in policies/ that permits it; kgents agents add --allow writes one",
         ),
         _ => failure.hint("add a policy in policies/ that permits it"),
+    }
+}
+
+/// Names the caller that a decision denies, as the subject of a sentence.
+pub(super) fn denied_caller(principal: &Principal, decision: Option<&PolicyDecision>) -> String {
+    let (name, origin) = (principal.name(), principal.origin().name());
+    match decision.is_some_and(|decision| decision.denies_origin) {
+        true => format!("`{origin}`, on whose behalf `{name}` calls,"),
+        false => format!("`{name}`"),
     }
 }

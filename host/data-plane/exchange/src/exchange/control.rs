@@ -3,8 +3,9 @@
 //! other call.
 
 use super::interaction::Interaction;
-use super::{Done, Exchange, Reply};
-use crate::ports::Route;
+use super::{AuditContext, Done, Exchange, Reply};
+use crate::delegation::{OpenCall, Token};
+use crate::ports::{Route, Upstream};
 use crate::principal::Principal;
 use crate::trace::TraceContext;
 use futures_util::future::BoxFuture;
@@ -54,10 +55,24 @@ pub trait ControlPlane: Send + Sync {
     /// The owner of the task whose webhook has this secret, if there is one.
     fn webhook_owner(&self, secret: &str) -> Option<Principal>;
 
-    /// Whether every call of this caller goes to [`Self::perform`]. A sidecar does this if it
-    /// cannot run a reflex that applies.
-    fn performs_all(&self, _principal: &Principal) -> bool {
+    /// Whether this call goes to [`Self::perform`], whatever its operation is. A sidecar does this if
+    /// only the nucleus can decide it.
+    fn performs_all(&self, _exchange: &Exchange, _context: &AuditContext, _call: &Call) -> bool {
         false
+    }
+
+    /// The open call that a token refers to.
+    fn find_call<'a>(
+        &'a self,
+        exchange: &'a Exchange,
+        token: Token,
+    ) -> BoxFuture<'a, Option<Arc<OpenCall>>> {
+        Box::pin(std::future::ready(exchange.delegation.calls.get(token)))
+    }
+
+    /// In a sidecar: its own agent, and the client that reaches it.
+    fn served(&self) -> Option<(Arc<dyn Upstream>, Arc<Agent>)> {
+        None
     }
 
     /// The keys of data subjects.

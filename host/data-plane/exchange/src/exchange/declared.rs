@@ -11,7 +11,7 @@ use kgents_types::{Call, DATA_CLASS_HEADER, Failure, FailureKind, SUBJECT_HEADER
 
 const PURPOSE_HEADER: &str = "x-kgents-purpose";
 
-fn header<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
+pub(super) fn header<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
     call.headers
         .iter()
         .find(|(known, _)| known == name)

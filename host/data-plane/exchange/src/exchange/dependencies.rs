@@ -3,6 +3,7 @@
 use super::EventStream;
 use super::control::ControlPlane;
 use crate::clock::Clock;
+use crate::delegation::{Delegation, Hop, Invalid};
 use crate::metrics::Metrics;
 use crate::ports::{Audit, Budget, Catalog, Identity, Policy, Random, Upstream};
 use crate::ports::{Interceptor, Router};
@@ -35,6 +36,8 @@ pub struct Peer {
     pub revocation: RevocationCheck,
     /// Receives the agent's keep-alives, if they are forwarded before the first event too.
     pub activity: Option<crate::activity::Activity>,
+    /// The chain that it has proven for this call, with the earlier callers only.
+    pub hop: Option<Result<Arc<Hop>, Invalid>>,
 }
 
 /// Checks whether the certificate of an open connection is still accepted.
@@ -115,6 +118,8 @@ pub struct Parts {
     pub metrics: Metrics,
     /// Timeouts and the token limit.
     pub limits: Limits,
+    /// The chains of callers.
+    pub delegation: Delegation,
     /// This cluster's name.
     pub cluster: String,
     /// Its region.

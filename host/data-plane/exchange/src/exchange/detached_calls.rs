@@ -8,6 +8,7 @@ use super::control::PushRequest;
 use super::interaction::Interaction;
 use super::{Exchange, bug, input};
 use crate::affinity::{Affinity, ReplicaId};
+use crate::delegation::CallGuard;
 use crate::ownership::caller;
 use crate::ports::{Answer, CallContext, CallOrigin, PolicyDecision, Upstream};
 use crate::principal::Principal;
@@ -179,6 +180,7 @@ impl Drop for SentMessage<'_> {
             notified: self.interaction.notified.clone(),
             judgement: self.interaction.judgement.clone(),
             traceparent: self.interaction.trace.traceparent(),
+            open_call: self.interaction.open_call.clone(),
             _slot: slot,
         };
         runtime.spawn(detached.wait(pending));
@@ -195,6 +197,8 @@ struct DetachedCall {
     /// The policy decision that allowed the message.
     judgement: Option<PolicyDecision>,
     traceparent: String,
+    /// The agent is still working, so its chain stays valid.
+    open_call: Option<Arc<CallGuard>>,
     _slot: Slot,
 }
 
@@ -219,6 +223,7 @@ impl DetachedCall {
 
     async fn handle_response(self, answer: Payload, replica: Option<ReplicaId>) {
         let facts = ResultMetadata::of(&answer);
+        self.open_call.iter().for_each(|call| call.observe(&facts));
         let Some(task) = &facts.task_id else {
             return;
         };

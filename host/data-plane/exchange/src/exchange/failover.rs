@@ -121,6 +121,9 @@ impl Exchange {
                 ..context
             },
         );
+        if let Some(again) = failed.trace.hop.as_ref().and_then(|hop| hop.again()) {
+            self.join(&mut next, again, failed.presented.clone());
+        }
         next.reauthorization = failed.reauthorization.clone();
         next
     }

@@ -6,6 +6,7 @@ use super::audit_context::AuditContext;
 use super::operation_facts::HOLD_CALL;
 use super::reauthorize::{Reauthorization, Revocation};
 use crate::affinity::ReplicaId;
+use crate::delegation::{Amount, CallGuard, Reserved};
 use crate::metrics::Interaction as Labels;
 use crate::ownership::TaskOwner;
 use crate::ports::{Effects, LogPosition};
@@ -14,6 +15,7 @@ use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_types::result_metadata::UsageMeter;
 use kgents_types::{Failure, FailureKind, McpCall, Payload, ResultMetadata, TaskState};
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::time::SystemTime;
 use tracing::Span;
 
@@ -28,6 +30,10 @@ pub struct Interaction {
     pub reauthorization: Reauthorization,
     /// The replica that answered. Before the call, the one that an MCP `requestState` names.
     pub(super) replica: Option<ReplicaId>,
+    /// Keeps the token that the agent got valid.
+    pub open_call: Option<Arc<CallGuard>>,
+    /// Its reservation under the request's cap.
+    pub(super) under_cap: Option<Reserved>,
     /// Total token usage, once the agent has reported it.
     tokens: Option<u64>,
     /// Adds up the agent's reports.
@@ -61,6 +67,8 @@ impl Interaction {
             audit_context,
             reauthorization: Reauthorization::default(),
             replica: None,
+            open_call: None,
+            under_cap: None,
             tokens: None,
             usage: UsageMeter::default(),
             unreported_tokens: 0,
@@ -109,9 +117,16 @@ impl Interaction {
 
     /// Records the token usage, task and conversation in a response or stream event.
     pub fn note(&mut self, facts: &ResultMetadata) {
+        if let (Some(agent), Some(task)) = (&self.agent, &facts.task_id)
+            && facts.terminal
+            && facts.state.is_some()
+        {
+            self.exchange.delegation.calls.end_task(agent, task);
+        }
         if !self.audit_context.is_message {
             return;
         }
+        self.open_call.iter().for_each(|call| call.observe(facts));
         if facts.state == Some(TaskState::Failed) {
             self.reported_failure = Some("TASK_FAILED");
         }
@@ -271,12 +286,49 @@ impl Interaction {
         }
     }
 
+    /// Frees the reservation under the request's cap, for a call that is not made.
+    pub fn release_cap(&mut self) {
+        if let Some(reserved) = self.under_cap.take() {
+            reserved.settle(Amount::default());
+        }
+    }
+
+    /// Ends the agent's token and settles the request's cap. Returns the tokens to charge.
+    fn end_chain(&mut self) -> u64 {
+        let used = self.tokens.unwrap_or(self.unreported_tokens);
+        let inference = self.processing.inference.as_ref();
+        let cost_micros = inference.and_then(|it| it.cost_micros).unwrap_or(0);
+        if let Some(parent) = self
+            .presented
+            .parent
+            .as_ref()
+            .filter(|_| inference.is_some())
+        {
+            parent.add_model_tokens(used);
+        }
+        // An agent's report includes its model calls, which the request has paid for already.
+        let open_call = self.open_call.take();
+        let tokens = open_call.map_or(used, |open| open.call.beyond_model_tokens(used));
+        if let Some(reserved) = self.under_cap.take() {
+            reserved.settle(Amount {
+                calls: 1,
+                tokens,
+                cost_micros,
+            });
+        }
+        match self.exchange.delegation.settings.charges_origin {
+            true => tokens,
+            false => used,
+        }
+    }
+
     fn close(
         &mut self,
         outcome: DecisionOutcome,
         reason: Option<&str>,
     ) -> Result<LogPosition, Failure> {
         self.open = false;
+        let used = self.end_chain();
         if self.exchange.audit.is_handed_over() {
             self.exchange.metrics.active.dec();
             return Err(super::stopping());
@@ -295,7 +347,7 @@ impl Interaction {
             .outcome(&self.exchange.cluster, outcome, reason);
         self.traced = self.start_step().map(|now| Box::new((event.clone(), now)));
         let effects = Effects {
-            used: self.tokens.unwrap_or(self.unreported_tokens),
+            used,
             task: self.task.take(),
             conversations: std::mem::take(&mut self.conversations),
         };
@@ -372,6 +424,7 @@ fn outcome_of(audit_context: &AuditContext, failure: &Failure) -> DecisionOutcom
         FailureKind::Unauthenticated
         | FailureKind::Denied
         | FailureKind::BudgetExhausted
+        | FailureKind::LoopDetected
         | FailureKind::RateLimited => DecisionOutcome::Denied,
         // A denial, although the caller is told that the agent does not exist.
         FailureKind::UnknownAgent if audit_context.hidden => DecisionOutcome::Denied,

@@ -3,8 +3,9 @@
 //! Every path to a tool ends here, after the server itself is authorized. Requests pass unchanged
 //! unless the server is pinned or a policy in scope reads the call.
 
+use super::Exchange;
+use super::authorize::{denied, denied_caller};
 use super::interaction::Interaction;
-use super::{Exchange, authorize::denied};
 use crate::ports::{Action, Annotations, DependsOn, Item, PolicyRequest};
 use crate::principal::Principal;
 use crate::tools::arguments::{canonical, misspelt_field};
@@ -256,8 +257,8 @@ impl Exchange {
             _ => "",
         };
         failure.message = format!(
-            "`{}` may not {what} `{name}` of `{}`{how}",
-            principal.name(),
+            "{} may not {what} `{name}` of `{}`{how}",
+            denied_caller(principal, decision),
             server.name
         );
         if decision.is_some_and(|decision| &*decision.policy == "policy-error") {

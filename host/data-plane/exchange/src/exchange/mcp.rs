@@ -38,6 +38,9 @@ impl Exchange {
             return Err(Failure::new(FailureKind::Unsupported, message)
                 .hint("its skills are available as tools at /mcp"));
         }
+        if request.acts() {
+            self.admit(interaction, Some(&agent))?;
+        }
         for task in request.tasks() {
             self.check_owner(principal, &agent, &task)?;
         }

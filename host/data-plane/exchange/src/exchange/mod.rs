@@ -13,10 +13,12 @@
 //! A `contextId` is forwarded unchanged. The mesh remembers, per caller, which agent answered
 //! last in it, and routes follow-ups there. Tasks and conversations belong to their callers.
 
+mod admission;
 mod approval;
 mod approval_task;
 mod audit_context;
 mod authorize;
+mod chain;
 mod checked_item;
 mod control;
 mod declared;
@@ -32,11 +34,13 @@ mod list;
 mod mcp;
 mod message;
 mod notice;
+mod open_tasks;
 mod operation_facts;
 mod reauthorize;
 mod refusal;
 mod request_rules;
 mod request_state;
+mod reservation;
 mod shutdown;
 mod stream;
 mod subscription;
@@ -45,6 +49,7 @@ mod unauthenticated_limit;
 
 pub use audit_context::AuditContext;
 pub use authorize::denied;
+pub use chain::Presented;
 pub use control::{ChangeCounts, ControlPlane, Inference, PushRequest};
 pub use dependencies::{InboundCall, Limits, Parts, Peer, Reply, ReplyBody, RevocationCheck};
 pub use events::EventStream;
@@ -57,6 +62,7 @@ pub use request_rules::rule;
 pub use shutdown::{blocking, stopping};
 
 use crate::activity::until_idle;
+use crate::delegation::{Hop, Invalid};
 use crate::lineage::Lineage;
 use crate::ports::Action;
 use crate::principal::Principal;
@@ -169,7 +175,11 @@ impl Exchange {
         match (call, identified) {
             (Ok(call), Ok(principal)) => {
                 let caller_event = peer.as_ref().and_then(|peer| peer.event.clone());
-                let credential = Credential { peer, token };
+                let credential = Credential {
+                    peer,
+                    token,
+                    resumed: None,
+                };
                 let lineage = Lineage::default();
                 self.interact(
                     principal,
@@ -203,20 +213,29 @@ impl Exchange {
         lineage: Lineage,
         base_url: &Address,
     ) -> Reply {
+        self.resume(principal, None, call, lineage, base_url).await
+    }
+
+    /// Like [`Self::open_interaction`], for a call that may have waited with its chain.
+    async fn resume(
+        &self,
+        principal: Principal,
+        resumed: Option<Arc<Hop>>,
+        call: &Call,
+        lineage: Lineage,
+        base_url: &Address,
+    ) -> Reply {
         if let Err(failure) = self.check_api_key(&principal) {
             let now_ms = self.clock.now_ms();
             // Boxed, so that it does not enlarge every call's future.
             return Box::pin(self.refuse_unauthenticated(call, failure, now_ms)).await;
         }
-        self.interact(
-            principal,
-            Credential::default(),
-            call,
-            lineage,
-            None,
-            base_url,
-        )
-        .await
+        let credential = Credential {
+            resumed,
+            ..Credential::default()
+        };
+        self.interact(principal, credential, call, lineage, None, base_url)
+            .await
     }
 
     async fn interact(
@@ -228,6 +247,9 @@ impl Exchange {
         caller_event: Option<String>,
         base_url: &Address,
     ) -> Reply {
+        let (mut hop, presented) = self.find_chain(&principal, &credential, call).await;
+        let constrained = self.constrain(&mut hop, &principal, call);
+        let (caller, principal) = (principal.clone(), self.acting(principal, &hop));
         let input_hash = self.audit.input_hash(input(&call.operation));
         let now_ms = self.clock.now_ms();
         let mut audit_context = AuditContext::open(
@@ -238,6 +260,7 @@ impl Exchange {
             self.random.as_ref(),
         );
         (audit_context.lineage, audit_context.caller_event) = (lineage, caller_event);
+        self.join(&mut audit_context, (hop, caller), presented);
         if let Some(activity) = &mut audit_context.activity
             && let Some(forwarded) = credential
                 .peer
@@ -248,14 +271,20 @@ impl Exchange {
         }
         let span = audit_context.log_span();
         let mut interaction = Interaction::begin(self, audit_context);
-        interaction.reauthorization = Reauthorization::of(self, &principal, call, credential);
-        if let Some(subject) = principal.subject()
-            && let Err(failure) = self.note_subject(&mut interaction, subject, call).await
-        {
+        interaction.reauthorization = Reauthorization::of(self, &interaction, call, credential);
+        let mut ready = constrained;
+        if interaction.presented.invalid == Some(Invalid::Changed) {
+            ready = Err(interaction.refuse("invalid-chain", Invalid::Changed.failure()));
+        }
+        if let Some(subject) = principal.subject() {
+            ready = ready.and(self.note_subject(&mut interaction, subject, call).await);
+        }
+        if let Err(failure) = ready {
             let recorded = interaction.fail(&failure);
             return self.answered(&interaction, recorded, Err(failure)).await;
         }
         if let Operation::Infer(request) = &call.operation
+            && !self.control.performs_all(self, &interaction, call)
             && let Some(inference) = self.control.inference()
         {
             return inference
@@ -360,7 +389,7 @@ impl Exchange {
             agent.card.check_tenant(tenant)?;
         }
         match &call.operation {
-            _ if self.control.performs_all(&principal) => {
+            _ if self.control.performs_all(self, interaction, call) => {
                 self.control
                     .perform(self, interaction, &principal, call, base_url)
                     .await

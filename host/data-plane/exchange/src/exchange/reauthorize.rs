@@ -4,7 +4,8 @@
 //! only after they or the agents have changed. A unary call has nothing to check.
 
 use super::authorize::denied;
-use super::{Exchange, Peer};
+use super::{AuditContext, Exchange, Peer};
+use crate::delegation::Hop;
 use crate::ports::{Action, Item, PolicyDecision, PolicyRequest, Resource};
 use crate::principal::Principal;
 use kgents_directory::{Agent, unknown};
@@ -43,6 +44,8 @@ struct OpenStream {
     /// Whether it is an MCP subscription. A subscription never finishes by itself, so it ends when
     /// its token expires or its server is removed. Any other stream may run to completion.
     is_endless: bool,
+    /// Its hop, if it ends when its request is stopped.
+    stoppable: Option<Arc<Hop>>,
     credential: Credential,
     /// When it began, in milliseconds since the Unix epoch.
     opened_ms: u64,
@@ -56,6 +59,8 @@ struct OpenStream {
 pub(super) struct Credential {
     pub peer: Option<Peer>,
     pub token: Option<String>,
+    /// The chain of a call that has waited for approval, with the earlier callers only.
+    pub resumed: Option<Arc<Hop>>,
 }
 
 /// The permissions that a stream needs.
@@ -106,10 +111,13 @@ impl Reauthorization {
     /// Starts tracking `call`, if it may stream.
     pub(super) fn of(
         exchange: &Exchange,
-        principal: &Principal,
+        context: &AuditContext,
         call: &Call,
         credential: Credential,
     ) -> Self {
+        let Some(principal) = &context.who else {
+            return Self(None);
+        };
         let is_endless = match &call.operation {
             // A server may answer any request with a stream.
             Operation::Mcp(request) => request.listens(),
@@ -121,6 +129,8 @@ impl Reauthorization {
             exchange: exchange.clone(),
             principal: principal.clone(),
             is_endless,
+            stoppable: (context.trace.hop.clone())
+                .filter(|_| matches!(context.kind, "INVOKE" | "INFER")),
             credential,
             opened_ms,
             verified_ms: opened_ms.into(),
@@ -183,6 +193,10 @@ impl OpenStream {
     fn check(&self) -> Result<(), Revocation> {
         let exchange = &self.exchange;
         self.authenticate()?;
+        let is_stopped = |hop: &Arc<Hop>| exchange.delegation.calls.is_stopped(&hop.request);
+        if self.stoppable.as_ref().is_some_and(is_stopped) {
+            return Err(super::admission::stopped().into());
+        }
         let mut grant = self.grant.lock();
         if let Some(grant) = &mut *grant {
             let directory = exchange.catalog.directory();

@@ -38,6 +38,10 @@ impl Exchange {
         {
             return Box::pin(self.subscribe(interaction, principal, call, &agent, task)).await;
         }
+        if action == Action::CancelTask {
+            // The caller's wish ends the chain, even if the agent goes on.
+            self.delegation.calls.end_task(&agent.name, task_id);
+        }
         self.forward(interaction, principal, call, &agent).await
     }
 

@@ -77,6 +77,10 @@ pub enum Action {
     Propose,
     /// Approve or reject another principal's proposal.
     Approve,
+    /// As an agent: make calls that no user has asked for, where delegation is enforced.
+    ActAlone,
+    /// List and stop other callers' requests.
+    StopRequest,
 }
 
 impl Action {
@@ -116,6 +120,8 @@ impl Action {
         Self::Infer,
         Self::Propose,
         Self::Approve,
+        Self::ActAlone,
+        Self::StopRequest,
     ];
 
     /// Its name in policies.
@@ -155,6 +161,8 @@ impl Action {
             Self::Infer => "infer",
             Self::Propose => "propose",
             Self::Approve => "approve",
+            Self::ActAlone => "act-alone",
+            Self::StopRequest => "stop-request",
         }
     }
 }
@@ -252,6 +260,8 @@ pub struct PolicyDecision {
     pub depends_on: DependsOn,
     /// The text of the deciding policy's `@approval`. The call must then wait for a person.
     pub approval: Option<Arc<str>>,
+    /// Whether it is the denial of the original caller, on whose behalf the principal calls.
+    pub denies_origin: bool,
 }
 
 impl PolicyDecision {
@@ -265,6 +275,7 @@ impl PolicyDecision {
             shadow: None,
             depends_on: DependsOn::Agent,
             approval: None,
+            denies_origin: false,
         }
     }
 

@@ -46,6 +46,7 @@ pub fn peer(extensions: &Extensions) -> Option<Peer> {
             event: None,
             revocation: revocation.clone(),
             activity: None,
+            hop: None,
         }),
         _ => None,
     }

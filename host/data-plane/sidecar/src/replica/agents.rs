@@ -96,10 +96,8 @@ impl Agents {
     /// The sidecar's own agent, if it is registered.
     pub fn own(&self) -> Option<Arc<Agent>> {
         let directory = self.directory.load();
-        let agent = directory.agent(identity::agent_name(&self.who));
-        agent
-            .filter(|agent| identity::serves(&self.who, agent))
-            .cloned()
+        let agent = directory.agent(self.who.agent_name());
+        agent.filter(|agent| self.who.serves(agent)).cloned()
     }
 
     /// Maps a nucleus `revision` to the newest local revision that contains no newer card.
@@ -154,7 +152,7 @@ impl Agents {
             }
             self.decisions.fleet_changed(&directory);
         }
-        let own = identity::agent_name(&self.who);
+        let own = self.who.agent_name();
         if [items::AGENT, items::ENDPOINT]
             .iter()
             .any(|prefix| changes.bytes(&format!("{prefix}{own}")).is_some())

@@ -11,6 +11,7 @@ use crate::deciders::Deciders;
 use anyhow::Context as _;
 use arc_swap::ArcSwapOption;
 use kgents_authorization::{PolicySources, PolicyStore, Scope};
+use kgents_exchange::delegation::OpenCalls;
 use kgents_exchange::ports::{Policy, PolicyDecision, PolicyRequest};
 use kgents_exchange::principal::Principal;
 use kgents_peer::items::{self, Settings};
@@ -114,6 +115,8 @@ impl Policy for Policies {
 pub struct Replica {
     pub settings: ArcSwapOption<Settings>,
     pub receipt_key: ArcSwapOption<ReceiptKey>,
+    /// The calls that the agent is serving, and the stopped requests.
+    pub calls: Arc<OpenCalls>,
     pub policies: Arc<Policies>,
     pub agents: Arc<Agents>,
     pub model: Arc<Model>,
@@ -164,6 +167,7 @@ impl Replica {
         Ok(Self {
             settings: ArcSwapOption::empty(),
             receipt_key: ArcSwapOption::empty(),
+            calls: Arc::new(OpenCalls::new()?),
             model: Arc::new(Model::new(deciders.router.clone())),
             rules: Arc::new(Rules::new(principal, &policies, &agents, &metrics)?),
             policies,
@@ -223,6 +227,9 @@ impl Replica {
         }
         if let Some(processes) = changes.json(items::PROCESSES)? {
             self.processes.store(processes, Ordering::Relaxed);
+        }
+        if let Some(stopped) = changes.json(items::STOPPED)? {
+            self.calls.change_stopped(|known| *known = stopped);
         }
         if let Some(key) = changes.bytes(items::RECEIPT_KEY) {
             self.receipt_key

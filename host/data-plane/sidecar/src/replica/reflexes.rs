@@ -9,7 +9,6 @@ use anyhow::Context as _;
 use kgents_engine::reflexes::{Precompiled, ReflexConfig, ReflexEngine};
 use kgents_exchange::clock::SystemClock;
 use kgents_exchange::principal::Principal;
-use kgents_peer::identity::agent_name;
 use kgents_peer::items::{self, ReflexItem};
 use kgents_reflex_host::metrics::ReflexMetrics;
 use kgents_reflex_host::reflexes::{LimitSpec, Owner, Reflexes};
@@ -104,7 +103,7 @@ impl Rules {
     fn replace(&self, name: &str, item: Option<(ReflexItem, Owner)>) {
         let (mut item, owner) = item.unzip();
         let mut host = item.as_ref().and_then(|item| match (&item.to, &item.from) {
-            (Some(to), _) => (to == agent_name(&self.who)).then_some(&self.inbound),
+            (Some(to), _) => (to == self.who.agent_name()).then_some(&self.inbound),
             (None, from) => from
                 .as_ref()
                 .is_none_or(|from| from == self.who.entity())

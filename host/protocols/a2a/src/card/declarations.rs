@@ -1,4 +1,5 @@
-//! Card labels that provide the values of request headers, and are validated like those headers.
+//! Card labels that the mesh acts on. Those that provide the value of a request header are validated
+//! like that header.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +14,8 @@ pub const DATA_CLASS_LABEL: &str = "kgents.io/data-class";
 pub const PURPOSE_LABEL: &str = "kgents.io/purpose";
 /// The label equivalent of `x-kgents-subject`, for an agent that serves one person.
 pub const SUBJECT_LABEL: &str = "kgents.io/subject";
+/// The label that enforces delegation for the calls to an agent, and for its own.
+const DELEGATION_LABEL: &str = "kgents.io/delegation";
 /// The rule of [`is_subject`], for error messages.
 pub const SUBJECT_RULE: &str =
     "must be one ID of 1 to 320 bytes, without commas or surrounding spaces";
@@ -27,7 +30,20 @@ pub fn is_subject(id: &str) -> bool {
         && !id.contains(|character: char| character == ',' || character.is_control())
 }
 
+/// Whether a card with these labels enforces delegation.
+#[must_use]
+pub fn enforces_delegation(labels: &BTreeMap<String, String>) -> bool {
+    labels.contains_key(DELEGATION_LABEL)
+}
+
 pub(super) fn check(labels: &BTreeMap<String, String>) -> Result<(), Failure> {
+    if labels
+        .get(DELEGATION_LABEL)
+        .is_some_and(|it| it != "enforce")
+    {
+        let label = format!("the label `{DELEGATION_LABEL}`");
+        return Err(refused(&label, "must be `enforce`").hint("or remove it"));
+    }
     for name in [DATA_CLASS_LABEL, PURPOSE_LABEL] {
         if let Some(value) = labels.get(name).filter(|value| !is_label(value)) {
             let problem = format!("is not an RFC 1123 label: `{}`", clip(value, 64));
@@ -58,6 +74,8 @@ mod tests {
             (DATA_CLASS_LABEL, "eu-personal", true),
             (DATA_CLASS_LABEL, "EU_Personal", false),
             (PURPOSE_LABEL, "", false),
+            (DELEGATION_LABEL, "enforce", true),
+            (DELEGATION_LABEL, "true", false),
             (SUBJECT_LABEL, "Ada@example.org", true),
             (SUBJECT_LABEL, "ada ", false),
             (SUBJECT_LABEL, "ada,bob", false),

@@ -140,6 +140,7 @@ fn every_failure_is_encoded_in_every_binding() {
         (FailureKind::Unavailable, -32057, 503, 503),
         (FailureKind::Refused, -32058, 200, 422),
         (FailureKind::RateLimited, -32059, 429, 429),
+        (FailureKind::LoopDetected, -32060, 200, 422),
         (FailureKind::TooLarge, -32600, 413, 413),
         (FailureKind::MethodNotAllowed, -32601, 405, 405),
         (FailureKind::MediaType, -32005, 200, 415),

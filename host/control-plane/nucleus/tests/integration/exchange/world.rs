@@ -248,6 +248,8 @@ impl World {
             random: Arc::new(Counter::default()),
             metrics: metrics.clone(),
             limits: setup.limits,
+            delegation: kgents_exchange::delegation::Delegation::of_nucleus(Default::default())
+                .unwrap(),
             cluster: "local".into(),
             region: None,
             strict: setup.strict,

@@ -1,5 +1,9 @@
 //! An authenticated caller: its SPIFFE ID, and the attributes that policies see.
 
+mod chain;
+
+pub use chain::{Chain, OriginCheck};
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
@@ -66,6 +70,8 @@ struct Facts {
     api_key: Option<String>,
     /// The policy cache key, if it differs from the SPIFFE ID.
     policy_key: Option<String>,
+    #[serde(skip)]
+    chain: Option<Arc<Chain>>,
 }
 
 /// The other cluster that a call comes from.
@@ -155,6 +161,7 @@ impl Principal {
             subject: None,
             api_key: None,
             policy_key: None,
+            chain: None,
         })))
     }
 
@@ -173,6 +180,7 @@ impl Principal {
             subject: None,
             api_key: None,
             policy_key: None,
+            chain: None,
         }))
     }
 

@@ -1,0 +1,73 @@
+//! Delegation: the chain of callers that a request has passed, its cap, and its loop limits.
+//!
+//! Each call is a [`Hop`]. The process that hands a call to an agent keeps its hop in [`OpenCalls`],
+//! and gives the agent a [`Token`] that refers to it. The agent's own calls return that token, and
+//! become the next hops. Sidecars and clusters pass hops to each other in their own protocols.
+//!
+//! Design: the token is a reference, not an encrypted chain. It must end with its call, which needs
+//! the table anyway.
+//!
+//! Invariants:
+//! - A token works only for the agent that got it, and only while that call or its task is open.
+//! - A request with a cap has one [`Account`], in the nucleus. So all its calls go there.
+
+mod account;
+mod hop;
+mod limits;
+mod open_call;
+mod open_calls;
+mod token;
+
+pub use account::{Account, Amount, CAP_HEADER, Left, Reserved};
+pub use hop::{Hop, Invalid, UserToken};
+pub use limits::Settings;
+pub use open_call::{CallGuard, CallRecord, Callee, OpenCall};
+pub use open_calls::{Ended, OpenCalls};
+pub use token::{Flags, Token};
+
+use std::sync::Arc;
+
+/// How long a chain is accepted on the signatures of its callers alone. After that, the nucleus
+/// checks that the user's call is still open.
+pub const PROOF_TTL_MS: u64 = 15 * 60 * 1000;
+
+/// What an exchange needs to follow chains.
+#[derive(Clone)]
+pub struct Delegation {
+    /// The operator's settings.
+    pub settings: Settings,
+    /// Where the exchange runs.
+    pub role: Role,
+    /// The calls that this process has handed to agents.
+    pub calls: Arc<OpenCalls>,
+}
+
+/// Where an exchange runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// In the nucleus, or one of its replicas.
+    Nucleus,
+    /// In a sidecar, for the calls of its agent. The next process issues the token.
+    Outbound,
+    /// In a sidecar, for calls to its agent.
+    Inbound,
+}
+
+impl Delegation {
+    /// The delegation of a nucleus, without open calls.
+    ///
+    /// # Errors
+    /// If the system has no randomness.
+    pub fn of_nucleus(settings: Settings) -> std::io::Result<Self> {
+        Ok(Self {
+            settings,
+            role: Role::Nucleus,
+            calls: Arc::new(OpenCalls::new()?),
+        })
+    }
+
+    /// Whether the calls that follow this one need the nucleus's accounts or keys of data subjects.
+    pub fn is_tied_to_nucleus(&self, hop: &Hop) -> bool {
+        self.settings.charges_origin || hop.is_private()
+    }
+}

@@ -1,0 +1,183 @@
+//! A call that an agent is serving, or whose task it is working on.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use kgents_directory::Agent;
+use kgents_types::ResultMetadata;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::{Hop, OpenCalls, Token};
+use crate::principal::Principal;
+
+/// How long the answer that a task is still running is relied on.
+const RECHECK_AFTER_MS: u64 = 1000;
+
+/// The agent that got a call.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Callee {
+    /// Its name in this cluster.
+    pub name: String,
+    /// The Kubernetes namespace of its card.
+    pub namespace: Option<String>,
+    /// Whether it is in another cluster.
+    pub is_remote: bool,
+}
+
+impl Callee {
+    /// The callee that `agent` is.
+    pub fn of(agent: &Agent) -> Self {
+        Self {
+            name: agent.name.clone(),
+            namespace: agent.origin.namespace().map(str::to_owned),
+            is_remote: agent.is_remote(),
+        }
+    }
+
+    /// Whether `principal` is its identity.
+    pub fn is(&self, principal: &Principal) -> bool {
+        !self.is_remote && principal.is_agent(&self.name, self.namespace.as_deref())
+    }
+}
+
+/// An entry of [`OpenCalls`].
+#[derive(Debug)]
+pub struct OpenCall {
+    /// The token that its agent got.
+    pub token: Token,
+    /// The call and its chain.
+    pub hop: Arc<Hop>,
+    /// Its agent.
+    pub callee: Callee,
+    /// When it began, in milliseconds since the Unix epoch.
+    pub opened_ms: u64,
+    state: Mutex<State>,
+    model_tokens: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The unfinished task that the agent has reported.
+    task: Option<String>,
+    /// Whether its task has finished.
+    is_finished: bool,
+    /// Whether the call itself has ended, so that only its task keeps it open.
+    has_returned: bool,
+    checked_ms: u64,
+}
+
+/// An open call as it is stored, or sent to another replica. It has no cap and no user's token.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CallRecord {
+    /// As in [`OpenCall`].
+    pub token: Token,
+    /// As in [`OpenCall`].
+    pub hop: Hop,
+    /// As in [`OpenCall`].
+    pub callee: Callee,
+    /// As in [`OpenCall`].
+    pub opened_ms: u64,
+    /// Its unfinished task.
+    pub task: Option<String>,
+}
+
+impl OpenCall {
+    pub(super) fn new(token: Token, hop: Arc<Hop>, callee: Callee, opened_ms: u64) -> Self {
+        Self {
+            token,
+            hop,
+            callee,
+            opened_ms,
+            state: Mutex::default(),
+            model_tokens: AtomicU64::new(0),
+        }
+    }
+
+    /// Its record.
+    pub fn record(&self) -> CallRecord {
+        CallRecord {
+            token: self.token,
+            hop: Hop::clone(&self.hop),
+            callee: self.callee.clone(),
+            opened_ms: self.opened_ms,
+            task: self.task(),
+        }
+    }
+
+    /// Its unfinished task.
+    pub fn task(&self) -> Option<String> {
+        self.state.lock().task.clone()
+    }
+
+    /// Sets its unfinished task.
+    pub fn set_task(&self, task: Option<String>) {
+        self.state.lock().task = task;
+    }
+
+    /// Whether only its task keeps it open.
+    pub fn has_returned(&self) -> bool {
+        self.state.lock().has_returned
+    }
+
+    /// Returns the task if the agent should be asked for its state now. Nothing else tells the mesh
+    /// that a task has finished while no caller watches it.
+    pub fn task_to_check(&self, now_ms: u64) -> Option<String> {
+        let mut state = self.state.lock();
+        let is_due = state.has_returned && now_ms.abs_diff(state.checked_ms) >= RECHECK_AFTER_MS;
+        is_due.then(|| {
+            state.checked_ms = now_ms;
+            state.task.clone()
+        })?
+    }
+
+    /// Counts tokens that its agent has used through the model gateway.
+    pub fn add_model_tokens(&self, tokens: u64) {
+        self.model_tokens.fetch_add(tokens, Ordering::Relaxed);
+    }
+
+    /// The part of the agent's reported usage that its model calls have not counted already.
+    pub fn beyond_model_tokens(&self, reported: u64) -> u64 {
+        reported.saturating_sub(self.model_tokens.load(Ordering::Relaxed))
+    }
+}
+
+/// Keeps a call open. After it is dropped, only an unfinished task does.
+#[derive(Debug)]
+pub struct CallGuard {
+    pub(super) calls: Arc<OpenCalls>,
+    /// The call.
+    pub call: Arc<OpenCall>,
+}
+
+impl CallGuard {
+    /// Follows the state of the call's task, which is the first one that the agent reports.
+    pub fn observe(&self, facts: &ResultMetadata) {
+        let (Some(task), Some(_)) = (&facts.task_id, facts.state) else {
+            return;
+        };
+        let mut state = self.call.state.lock();
+        if state.is_finished || state.task.as_ref().is_some_and(|own| own != task) {
+            return;
+        }
+        state.is_finished = facts.terminal;
+        match facts.terminal {
+            true => state.task = None,
+            false => drop(state.task.get_or_insert_with(|| task.clone())),
+        }
+    }
+}
+
+impl Drop for CallGuard {
+    fn drop(&mut self) {
+        let task = {
+            let mut state = self.call.state.lock();
+            state.has_returned = true;
+            state.task.clone()
+        };
+        match task {
+            Some(task) => self.calls.keep_for_task(&self.call, &task),
+            None => self.calls.close(self.call.token),
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! An agent that calls on behalf of earlier callers, and the identity that belongs to a card.
+
+use std::sync::Arc;
+
+use kgents_directory::Agent;
+use sha2::{Digest as _, Sha256};
+
+use super::{Facts, Principal, PrincipalKind};
+
+/// The callers of a delegated call, as policies see them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chain {
+    /// The original caller.
+    pub origin: Principal,
+    /// The agents since, in order. The last one makes this call.
+    pub via: Vec<Principal>,
+    /// When the original caller needs permission too.
+    pub check: OriginCheck,
+}
+
+/// When a call needs the original caller's permission too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OriginCheck {
+    /// For every target.
+    Always,
+    /// For agents whose card asks for it.
+    IfLabelled,
+    /// Never in this process. The caller's sidecar lacks other callers' policies.
+    Elsewhere,
+}
+
+impl Principal {
+    /// The same caller, on behalf of `earlier`, whose first is the original caller. It takes over the
+    /// first data class and subject that any of them declared.
+    #[must_use]
+    pub fn acting_for(self, earlier: &[Self], check: OriginCheck) -> Self {
+        let Some((origin, between)) = earlier.split_first() else {
+            return self;
+        };
+        let all = || earlier.iter().chain([&self]);
+        let keys = all().fold(Sha256::new_with_prefix([check as u8]), |digest, one| {
+            digest.chain_update(one.policy_key()).chain_update([0xff])
+        });
+        let chain = Chain {
+            origin: origin.clone(),
+            via: between.iter().chain([&self]).cloned().collect(),
+            check,
+        };
+        Self(Arc::new(Facts {
+            data_class: all().find_map(|one| one.0.data_class.clone()),
+            subject: all().find_map(|one| one.0.subject.clone()),
+            policy_key: Some(format!("{} {}", self.svid(), hex::encode(keys.finalize()))),
+            chain: Some(Arc::new(chain)),
+            ..Facts::clone(&self.0)
+        }))
+    }
+
+    /// The chain, if it calls on behalf of another caller.
+    pub fn chain(&self) -> Option<&Chain> {
+        self.0.chain.as_deref()
+    }
+
+    /// The original caller, which is this one unless it has a chain.
+    pub fn origin(&self) -> &Self {
+        self.chain().map_or(self, |chain| &chain.origin)
+    }
+
+    /// The original caller with this call's chain and data class, for its policy decision. A reflex
+    /// has no rights to pass on. The result's policy key is not valid.
+    pub fn as_origin(&self) -> Option<Self> {
+        let origin = &self.chain()?.origin;
+        (origin.kind() != PrincipalKind::Reflex).then(|| {
+            Self(Arc::new(Facts {
+                data_class: self.0.data_class.clone(),
+                chain: self.0.chain.clone(),
+                ..Facts::clone(&origin.0)
+            }))
+        })
+    }
+
+    /// The data classes that agents in the chain have declared besides [`Self::data_class`].
+    pub fn further_data_classes(&self) -> Vec<&str> {
+        let via = self.chain().into_iter().flat_map(|chain| &chain.via);
+        let mut classes: Vec<&str> = via.filter_map(Self::data_class).collect();
+        classes.retain(|class| Some(*class) != self.data_class());
+        classes.sort_unstable();
+        classes.dedup();
+        classes
+    }
+
+    /// The name of the card that this identity can belong to. A ServiceAccount is `NAME.NAMESPACE`.
+    pub fn agent_name(&self) -> &str {
+        let name = self.name();
+        name.rsplit_once('.').map_or(name, |(name, _)| name)
+    }
+
+    /// Whether it is the identity of the card with this name and Kubernetes namespace.
+    pub fn is_agent(&self, name: &str, namespace: Option<&str>) -> bool {
+        let own_name = namespace.map_or(self.name(), |_| self.agent_name());
+        self.kind() == PrincipalKind::Agent
+            && self.entity() == self.name()
+            && own_name == name
+            && self.namespace() == namespace
+    }
+
+    /// Whether it is the identity of this agent. For an AgentCard resource, that is the
+    /// ServiceAccount with the same name and namespace.
+    pub fn serves(&self, agent: &Agent) -> bool {
+        !agent.is_builtin()
+            && !agent.is_remote()
+            && self.is_agent(&agent.name, agent.origin.namespace())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn principal(path: &str) -> Principal {
+        Principal::parse(&format!("spiffe://{path}"), "home").unwrap()
+    }
+
+    #[test]
+    fn only_the_local_agent_of_that_name_and_namespace_is_a_cards_identity() {
+        assert!(principal("home/agents/a").is_agent("a", None));
+        let pod = principal("home/agents/a.team").in_namespace("team");
+        assert!(pod.is_agent("a", Some("team")));
+        assert!(!pod.is_agent("a", Some("other")) && !pod.is_agent("a", None));
+        for other in ["home/users/a", "away/agents/a", "home/agents/a.team"] {
+            assert!(!principal(other).is_agent("a", None), "{other}");
+        }
+    }
+
+    #[test]
+    fn the_first_declarations_stay_and_later_classes_are_added() {
+        let user = principal("home/users/ada").declaring("eu").about("ada");
+        let agent = principal("home/agents/a").declaring("secret").about("bob");
+        let acting = agent.acting_for(&[user], OriginCheck::Always);
+        assert_eq!(acting.data_class(), Some("eu"));
+        assert_eq!(acting.subject(), Some("ada"));
+        assert_eq!(acting.further_data_classes(), ["secret"]);
+    }
+
+    #[test]
+    fn cached_decisions_differ_by_every_caller_and_its_groups() {
+        let (user, agent) = (principal("home/users/ada"), principal("home/agents/a"));
+        let admin = user.clone().in_groups(vec!["admins".to_owned()]);
+        let chains = [
+            vec![],
+            vec![user.clone()],
+            vec![admin],
+            vec![user, agent.clone()],
+        ];
+        let key = |earlier: Vec<_>| {
+            let acting = agent.clone().acting_for(&earlier, OriginCheck::Always);
+            acting.policy_key().to_owned()
+        };
+        assert_eq!(std::collections::HashSet::from(chains.map(key)).len(), 4);
+    }
+}

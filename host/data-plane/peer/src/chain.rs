@@ -1,0 +1,276 @@
+//! Proves a chain of callers to the next process, without the nucleus.
+//!
+//! Each process signs a statement with its SVID: "I call this identity, after that statement". The
+//! nucleus's statement names the callers itself. So the holder of an identity can continue only a
+//! chain that was sent to it, and cannot add, drop or change a caller.
+//!
+//! Statements name no event, so a signature and its verification are reused for a minute.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use kgents_exchange::delegation::{Hop, Invalid, Token};
+use kgents_exchange::principal::{Principal, is_segment};
+use kgents_svid::{Certificate, Credentials, Revocations, nucleus_id, trust_domain_of};
+use kgents_types::Payload;
+use quick_cache::sync::Cache;
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+
+use crate::identity::principal;
+
+const PURPOSE: &str = "kgents chain v1\n";
+const REUSE_MS: u64 = 60_000;
+/// The largest `delegation.max_depth`, and one statement for a relay.
+const LINKS_MAX: usize = 65;
+/// Room for a user with a thousand groups.
+const LINK_BYTES_MAX: usize = 128 * 1024;
+/// Larger links are not cached.
+const CACHED_BYTES_MAX: usize = 8 * 1024;
+const CACHE_CAPACITY: usize = 2048;
+
+/// What a call says about its place in a request. Only the callers in `proof` are verified.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SentHop {
+    /// As in [`Hop`].
+    pub request: String,
+    /// As in [`Hop`].
+    pub parent: Option<String>,
+    /// As in [`Hop`].
+    pub event: String,
+    /// As in [`Hop`].
+    pub depth: u32,
+    /// As in [`Hop`].
+    pub tickets: Vec<Token>,
+    /// The [`Link`]s, oldest first.
+    proof: Vec<Payload>,
+}
+
+/// A signed [`Statement`]. Binary fields are in base64.
+#[derive(Serialize, Deserialize)]
+struct Link {
+    statement: Payload,
+    signature: String,
+    certificates: Vec<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Statement {
+    /// All callers so far, if the nucleus signs. Otherwise the signer is the caller.
+    callers: Vec<Principal>,
+    /// The class that the signer declared.
+    data_class: Option<String>,
+    /// The SPIFFE ID that is called.
+    callee: String,
+    is_enforced: bool,
+    signed_ms: u64,
+    /// The digest of the previous link.
+    previous: Option<String>,
+}
+
+struct Verified {
+    statement: Statement,
+    signer: Certificate,
+    digest: String,
+}
+
+/// Signs and verifies chains with one SVID and bundle.
+pub struct Prover {
+    credentials: Arc<Credentials>,
+    /// By the digest of what a statement says.
+    signed: Cache<Vec<u8>, (Payload, u64)>,
+    verified: Cache<Bytes, Arc<Verified>>,
+}
+
+impl SentHop {
+    /// A hop without proof: the receiver takes the call for the first of its request.
+    pub fn unproven(hop: &Hop) -> Self {
+        Self {
+            request: hop.request.clone(),
+            parent: hop.parent.clone(),
+            event: hop.event.clone(),
+            depth: hop.depth,
+            tickets: hop.tickets.clone(),
+            proof: Vec::new(),
+        }
+    }
+
+    /// The hop without callers.
+    ///
+    /// # Errors
+    /// If a name or a list is too long.
+    pub fn into_hop(self) -> Result<Hop, Invalid> {
+        let mut names = [&self.request, &self.event].into_iter().chain(&self.parent);
+        let is_bounded = self.tickets.len().max(self.proof.len()) <= LINKS_MAX;
+        if !is_bounded || !names.all(|name| is_segment(name)) {
+            return Err(Invalid::Unproven);
+        }
+        Ok(Hop {
+            request: self.request,
+            parent: self.parent,
+            event: self.event,
+            depth: self.depth,
+            tickets: self.tickets,
+            proof: self.proof,
+            ..Hop::default()
+        })
+    }
+}
+
+impl Prover {
+    pub(crate) fn new(credentials: Arc<Credentials>) -> Self {
+        Self {
+            credentials,
+            signed: Cache::new(CACHE_CAPACITY),
+            verified: Cache::new(CACHE_CAPACITY),
+        }
+    }
+
+    /// Adds this process's statement that it calls `callee`. `None` if its key cannot sign.
+    pub fn prove(&self, hop: &Hop, callee: &str, now_ms: u64) -> Option<SentHop> {
+        let is_nucleus = self.is_nucleus(&self.credentials.certificate.id);
+        let earlier = if is_nucleus { &[][..] } else { &hop.proof };
+        let previous = earlier.last().map(|link| digest_of(link.as_bytes()));
+        let mut said = ring::digest::Context::new(&SHA256);
+        let keys = hop.callers.iter();
+        let keys = keys.flat_map(|it| [it.policy_key(), it.api_key().unwrap_or_default()]);
+        for part in keys.chain([callee, previous.as_deref().unwrap_or_default()]) {
+            said.update(part.as_bytes());
+            said.update(&[0xfe + u8::from(hop.is_enforced)]);
+        }
+        let key = said.finish().as_ref().to_vec();
+        let is_recent = |(_, at_ms): &(Payload, u64)| now_ms.abs_diff(*at_ms) < REUSE_MS;
+        let link = match self.signed.get(&key).filter(is_recent) {
+            Some((link, _)) => link,
+            None => {
+                let link = self.sign(&Statement {
+                    callers: is_nucleus.then(|| hop.callers.clone()).unwrap_or_default(),
+                    data_class: hop.callers.last()?.data_class().map(str::to_owned),
+                    callee: callee.to_owned(),
+                    is_enforced: hop.is_enforced,
+                    signed_ms: now_ms,
+                    previous,
+                })?;
+                self.signed.insert(key, (link.clone(), now_ms));
+                link
+            }
+        };
+        Some(SentHop {
+            proof: earlier.iter().cloned().chain([link]).collect(),
+            ..SentHop::unproven(hop)
+        })
+    }
+
+    fn sign(&self, statement: &Statement) -> Option<Payload> {
+        let statement = Payload::of(statement);
+        let signature = self.credentials.sign(&message(&statement));
+        let signature =
+            signature.inspect_err(|error| tracing::error!(%error, "cannot sign a chain"));
+        let certificates = self.credentials.chain.iter();
+        Some(Payload::of(&Link {
+            statement,
+            signature: STANDARD.encode(signature.ok()?),
+            certificates: certificates.map(|der| STANDARD.encode(der)).collect(),
+        }))
+    }
+
+    /// Returns the hop with all its callers, if `sender` has sent its last statement to this process.
+    ///
+    /// # Errors
+    /// `Unproven` unless every statement is valid, and follows from the one before.
+    pub fn verify(
+        &self,
+        sent: SentHop,
+        sender: &str,
+        revoked: &Revocations,
+        now_ms: u64,
+    ) -> Result<Hop, Invalid> {
+        let mut hop = sent.into_hop()?;
+        let mut last: Option<Arc<Verified>> = None;
+        for link in &hop.proof {
+            let link = self.verified(link).ok_or(Invalid::Unproven)?;
+            let (statement, signer) = (&link.statement, &link.signer);
+            let follows = statement.previous.as_ref() == last.as_ref().map(|last| &last.digest)
+                && last.is_none_or(|last| last.statement.callee == signer.id);
+            // A statement from the future would never grow old.
+            let is_dated = statement.signed_ms <= now_ms.saturating_add(5 * REUSE_MS);
+            if !follows || !is_dated || signer.is_revoked(revoked) {
+                return Err(Invalid::Unproven);
+            }
+            hop.callers.extend(self.callers(&link)?);
+            hop.is_enforced |= statement.is_enforced;
+            hop.proven_ms = hop.proven_ms.into_iter().chain([statement.signed_ms]).min();
+            last = Some(link);
+        }
+        let own = &self.credentials.certificate.id;
+        if last.is_some_and(|last| last.signer.id != sender || last.statement.callee != *own) {
+            return Err(Invalid::Unproven);
+        }
+        let earlier = hop.callers.len().saturating_sub(1);
+        hop.depth = hop.depth.max(u32::try_from(earlier).unwrap_or(u32::MAX));
+        Ok(hop)
+    }
+
+    /// The callers that a link adds.
+    fn callers(&self, link: &Verified) -> Result<Vec<Principal>, Invalid> {
+        let (statement, id) = (&link.statement, &link.signer.id);
+        if self.is_nucleus(id) && statement.previous.is_none() {
+            return Ok(statement.callers.clone());
+        }
+        let home = trust_domain_of(&self.credentials.certificate.id);
+        let agent = principal(id, home).ok_or(Invalid::Unproven)?;
+        match &statement.data_class {
+            Some(class) if !kgents_types::is_label(class) => Err(Invalid::Unproven),
+            class => Ok(vec![
+                class.iter().fold(agent, |it, class| it.declaring(class)),
+            ]),
+        }
+    }
+
+    fn verified(&self, link: &Payload) -> Option<Arc<Verified>> {
+        let bytes = link.as_bytes();
+        if let Some(known) = self.verified.get(bytes) {
+            return Some(known);
+        }
+        let link: Link =
+            serde_json::from_slice(bytes.get(..LINK_BYTES_MAX).unwrap_or(bytes)).ok()?;
+        let statement: Statement = serde_json::from_slice(link.statement.as_bytes()).ok()?;
+        let chain = link.certificates.iter().map(|it| STANDARD.decode(it).ok());
+        let chain: Vec<_> = chain.collect::<Option<_>>()?;
+        let (message, signature) = (
+            message(&link.statement),
+            STANDARD.decode(link.signature).ok()?,
+        );
+        let signer = (self.credentials).verify(&chain, (&message, &signature), statement.signed_ms);
+        let signer = signer.inspect_err(|error| tracing::debug!(%error, "cannot verify a chain"));
+        let verified = Arc::new(Verified {
+            statement,
+            signer: signer.ok()?,
+            digest: digest_of(bytes),
+        });
+        if bytes.len() <= CACHED_BYTES_MAX {
+            let key = Bytes::copy_from_slice(bytes);
+            self.verified.insert(key, Arc::clone(&verified));
+        }
+        Some(verified)
+    }
+
+    fn is_nucleus(&self, id: &str) -> bool {
+        id == nucleus_id(trust_domain_of(&self.credentials.certificate.id))
+    }
+}
+
+fn message(statement: &Payload) -> Vec<u8> {
+    [PURPOSE.as_bytes(), statement.as_bytes()].concat()
+}
+
+fn digest_of(link: &[u8]) -> String {
+    STANDARD.encode(digest(&SHA256, link))
+}
+
+#[cfg(test)]
+mod tests;

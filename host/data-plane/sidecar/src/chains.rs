@@ -1,0 +1,74 @@
+//! The sidecar's part in delegation: it keeps the chains that the nucleus delivers, and knows which
+//! calls only the nucleus can decide.
+
+use kgents_a2a::card::declarations::enforces_delegation;
+use kgents_directory::Agent;
+use kgents_exchange::clock::{Clock as _, SystemClock};
+use kgents_exchange::delegation::{CallGuard, Callee, PROOF_TTL_MS};
+use kgents_exchange::exchange::{AuditContext, Exchange};
+use kgents_exchange::principal::{OriginCheck, Principal};
+use kgents_exchange::trace::TraceContext;
+use kgents_peer::chain::SentHop;
+use kgents_types::{Call, Target};
+use std::sync::Arc;
+
+use crate::inbound::Inbound;
+
+/// A proof must still be valid when it arrives, also by a clock that is a minute ahead.
+const PROOF_MARGIN_MS: u64 = 2 * 60 * 1000;
+
+/// Whether an outbound call must go through the nucleus because of its chain or cap. `is_up` says
+/// whether the nucleus can be reached; if not, the sidecar does what it safely can.
+pub fn needs_nucleus(
+    exchange: &Exchange,
+    context: &AuditContext,
+    call: &Call,
+    is_up: bool,
+) -> bool {
+    let (Some(hop), delegation) = (&context.trace.hop, &exchange.delegation) else {
+        return false;
+    };
+    if hop.account.is_some() {
+        return true;
+    }
+    if context.presented.parent.is_none() {
+        let flags = context.presented.token.map(|token| token.flags());
+        return flags.is_some_and(|it| it.is_from_nucleus && (is_up || it.is_strict));
+    }
+    let age_ms = hop.proven_ms.map(|ms| context.began_ms.saturating_sub(ms));
+    let is_old = age_ms.is_some_and(|age_ms| age_ms > PROOF_TTL_MS - PROOF_MARGIN_MS);
+    // The callee's sidecar has the original caller's policies only if the whole mesh enforces them.
+    let is_unchecked = hop.is_enforced && !delegation.settings.is_enforced;
+    // Only the nucleus knows what the original caller may use, or what the chain makes visible.
+    let is_better_there = match &call.target {
+        Target::Mesh => delegation.settings.is_enforced,
+        Target::Agent(name) => exchange.catalog.directory().agent(name).is_none(),
+    };
+    delegation.settings.charges_origin || is_old || is_unchecked || (is_up && is_better_there)
+}
+
+impl Inbound {
+    /// Opens a call that the nucleus delivers, under the nucleus's own token.
+    pub fn open_delivered(&self, sent: Option<SentHop>, trace: &TraceContext) -> Option<CallGuard> {
+        let (token, own) = (trace.token?, self.replica.agents.own()?);
+        // Without an entry, the agent's calls are relayed, and the nucleus finds their chain.
+        let mut hop = self.link.peers.verify(sent?, &self.link.nucleus.id).ok()?;
+        hop.tickets.push(token);
+        let (hop, now_ms) = (Arc::new(hop), SystemClock.now_ms());
+        Some(
+            self.replica
+                .calls
+                .open(token, hop, Callee::of(&own), now_ms),
+        )
+    }
+
+    /// Whether this call needs the original caller's policies, and the replica lacks them.
+    pub fn lacks_policies_of(&self, caller: &Principal) -> bool {
+        let is_labelled = |own: Arc<Agent>| enforces_delegation(&own.card.labels);
+        caller
+            .chain()
+            .is_some_and(|it| it.check == OriginCheck::Always)
+            && !(self.replica.settings.load().as_ref()).is_some_and(|it| it.delegation.is_enforced)
+            && !self.replica.agents.own().is_some_and(is_labelled)
+    }
+}
