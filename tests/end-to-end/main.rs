@@ -24,6 +24,7 @@ mod compliance;
 mod crash;
 mod damage;
 mod database;
+mod delegation;
 mod deviating_agents;
 mod disk;
 mod federation;

@@ -1,5 +1,5 @@
 //! Shared test support: build paths, the mesh as a process (`mesh`), Spin applications
-//! (`app`), mock agents and servers (`agent`, `scripted`), a raw HTTP client (`http`),
+//! (`app`), mock agents and servers (`agent`, `relay`, `scripted`), a raw HTTP client (`http`),
 //! PostgreSQL (`postgres`) and Python environments (`python`).
 
 #![allow(
@@ -21,6 +21,7 @@ pub mod poll;
 pub mod postgres;
 pub mod process;
 pub mod python;
+pub mod relay;
 pub mod scripted;
 pub mod sidecar;
 
