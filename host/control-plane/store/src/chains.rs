@@ -19,7 +19,7 @@ pub fn load(store: &Store, calls: &Arc<OpenCalls>) -> Result<(), Error> {
     for (key, row) in store.chains()? {
         let loaded = match key.strip_prefix(STOPPED) {
             Some(request) => serde_json::from_slice(&row).map(|at_ms| {
-                calls.change_stopped(|stopped| drop(stopped.insert(request.to_owned(), at_ms)));
+                calls.change_stopped(|stopped| stopped.extend([(request.to_owned(), at_ms)]));
             }),
             None => serde_json::from_slice(&row).map(|it: CallRecord| drop(calls.restore(it))),
         };
@@ -33,7 +33,7 @@ pub fn load(store: &Store, calls: &Arc<OpenCalls>) -> Result<(), Error> {
 
 /// Stops a request, durably. It is stopped in this process even if the write fails. Blocks.
 pub fn stop(store: &Store, calls: &OpenCalls, request: &str, now_ms: u64) -> Result<(), Error> {
-    calls.change_stopped(|stopped| drop(stopped.insert(request.to_owned(), now_ms)));
+    calls.change_stopped(|stopped| stopped.extend([(request.to_owned(), now_ms)]));
     let row = now_ms.to_string().into_bytes();
     store.change_chains(&[(format!("{STOPPED}{request}"), Some(row))])
 }

@@ -116,6 +116,7 @@ impl LoadedSet {
             false => DependsOn::Item,
         });
         PolicyDecision {
+            denies_origin: false,
             depends_on: depends_on.max().unwrap_or_default(),
             approval: rule(known)
                 .and_then(|rule| rule.approval.as_deref())

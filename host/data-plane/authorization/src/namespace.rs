@@ -181,6 +181,7 @@ mod tests {
     #[test]
     fn a_forbid_or_an_error_in_either_set_wins() {
         let decision = |policy: &str| PolicyDecision {
+            denies_origin: false,
             audit_required: false,
             depends_on: Default::default(),
             approval: None,

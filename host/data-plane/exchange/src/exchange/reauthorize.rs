@@ -233,7 +233,7 @@ impl OpenStream {
         if self.principal.api_key().is_some() {
             return self.exchange.check_api_key(&self.principal);
         }
-        let Credential { peer, token } = &self.credential;
+        let Credential { peer, token, .. } = &self.credential;
         if let Some(peer) = peer {
             return peer.revocation.check();
         }
