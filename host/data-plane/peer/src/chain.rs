@@ -104,9 +104,10 @@ impl SentHop {
     /// # Errors
     /// If a name or a list is too long.
     pub fn into_hop(self) -> Result<Hop, Invalid> {
-        let mut names = [&self.request, &self.event].into_iter().chain(&self.parent);
+        let names = [&self.request, &self.event].into_iter();
+        let are_names = names.chain(&self.parent).all(|name| is_segment(name));
         let is_bounded = self.tickets.len().max(self.proof.len()) <= LINKS_MAX;
-        if !is_bounded || !names.all(|name| is_segment(name)) {
+        if !is_bounded || !are_names {
             return Err(Invalid::Unproven);
         }
         Ok(Hop {

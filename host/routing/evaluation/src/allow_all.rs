@@ -12,6 +12,7 @@ pub struct AllowAll(PolicyDecision);
 impl Default for AllowAll {
     fn default() -> Self {
         Self(PolicyDecision {
+            denies_origin: false,
             audit_required: false,
             depends_on: Default::default(),
             approval: None,

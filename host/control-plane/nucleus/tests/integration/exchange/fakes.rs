@@ -98,6 +98,7 @@ impl Policy for FakePolicy {
             let allowed = !forbidden.contains(&rule);
             let policy: Arc<str> = if allowed { "all" } else { "forbidden" }.into();
             PolicyDecision {
+                denies_origin: false,
                 audit_required: false,
                 depends_on: Default::default(),
                 approval: None,
