@@ -131,6 +131,7 @@ fn a_report_is_recomputed_after_the_trail_has_grown_and_a_changed_figure_is_name
     let mut first_version = signed.clone();
     first_version["version"] = json!(1);
     first_version["erasures"] = Value::Null;
+    first_version.as_object_mut().unwrap().remove("spending");
     first_version["proof"]["signature"] = Value::Null;
     verify(&mesh, &first_version).ended(0);
     first_version["proof"]["checkpoints"][0]["expired"] = json!(1);

@@ -1,1 +1,123 @@
-//! Tests.
+//! Chains in reports, alerts, approvals and the policy tools.
+
+use kgents_tests::relay::Relay;
+use kgents_tests::scripted::Scripted;
+use kgents_tests::{Mesh, until};
+use serde_json::{Value, json};
+
+use super::{say, setup};
+use crate::governance::inference::generate;
+use crate::governance::{assert_has, report};
+
+/// A report that covers every event so far.
+fn current_report(mesh: &Mesh) -> Value {
+    let records = mesh.client().get("/v1/audit/events?limit=1").json()["next"]
+        .as_u64()
+        .unwrap();
+    until("the events to be signed", || {
+        Some(report(mesh, &[]))
+            .filter(|it| it["proof"]["checkpoints"][0]["size"].as_u64() >= Some(records))
+    })
+}
+
+/// The spending of an original caller, without its name.
+fn spending_of(report: &Value, name: &str) -> Option<Value> {
+    let callers = report["spending"]["by_original_caller"].as_array()?;
+    let is_named = |one: &&Value| one["caller"].as_str().unwrap().ends_with(name);
+    let mut found = callers.iter().find(is_named)?.clone();
+    found.as_object_mut()?.remove("caller");
+    Some(found)
+}
+
+#[test]
+fn a_report_attributes_a_whole_request_to_its_original_caller() {
+    let provider = Scripted::start(generate);
+    let prices = "{ m: { input: 1000, output: 2000 } }";
+    let yaml = format!(
+        "providers: {{ p: {{ url: '{}/v1', models: [m], prices: {prices} }} }}",
+        provider.url
+    );
+    let mesh = Mesh::with(setup(&yaml, ""));
+    let _agents = ["planner", "writer"].map(|name| Relay::join(&mesh, name));
+    let (ada, eve) = (mesh.client_of("ada"), mesh.client_of("eve"));
+    assert_eq!(
+        say(&ada, "planner", "use 3 call writer use 4 model m"),
+        "200"
+    );
+    assert_eq!(say(&eve, "planner", "alone writer use 5 hello"), "hello");
+
+    let figures = current_report(&mesh);
+    let usage = |requests: u64, calls: u64, agents: u64, models: u64, cost: u64| {
+        Some(json!({
+            "requests": requests, "calls": calls, "agent_tokens": agents, "model_tokens": models, "cost_micros": cost,
+        }))
+    };
+    assert_eq!(spending_of(&figures, "/ada"), usage(1, 3, 7, 20, 30_000));
+    assert_eq!(spending_of(&figures, "/eve"), usage(1, 1, 0, 0, 0));
+    assert_eq!(spending_of(&figures, "/planner"), usage(1, 1, 5, 0, 0));
+    assert_eq!(spending_of(&figures, "/writer"), None);
+    std::fs::write(mesh.scratch().join("report.json"), figures.to_string()).unwrap();
+    mesh.cli(&["compliance", "verify", "report.json"]).ended(0);
+
+    let export = [
+        "audit", "export", "-", "--format", "ocsf", "--caller", "writer",
+    ];
+    let exported = mesh.cli(&export).ended(0).json();
+    assert_eq!(exported["unmapped"]["chain"]["onBehalfOf"]["name"], "ada");
+}
+
+#[test]
+fn a_delegated_call_between_sidecars_is_attributed_once() {
+    let mesh = Mesh::with(setup("", ""));
+    let (planner, _first) = Relay::behind_sidecar(&mesh, "planner");
+    let (_writer, _second) = Relay::behind_sidecar(&mesh, "writer");
+    let eve = mesh.client_of("eve");
+    until("both agents to be reachable", || {
+        (say(&eve, "planner", "call writer hello") == "hello").then_some(())
+    });
+    let received = planner.messages().len();
+    assert_eq!(
+        say(&mesh.client_of("ada"), "planner", "call writer use 4 hello"),
+        "hello"
+    );
+    assert_eq!(planner.messages().len(), received + 1);
+    let operator = mesh.client();
+    until("the events of both sidecars", || {
+        let found = operator.get("/v1/audit/events?caller=planner").json();
+        let is_for_ada = |event: &&Value| event["metadata"]["chain"]["onBehalfOf"]["name"] == "ada";
+        (found["events"]
+            .as_array()?
+            .iter()
+            .filter(is_for_ada)
+            .count()
+            >= 2)
+            .then_some(())
+    });
+    let usage = spending_of(&current_report(&mesh), "/ada").unwrap();
+    assert_eq!(
+        [&usage["requests"], &usage["calls"], &usage["agent_tokens"]],
+        [1, 2, 4]
+    );
+}
+
+#[test]
+fn residency_and_erasure_cover_every_call_of_a_chain() {
+    let mesh = Mesh::with(setup("region: us-west-1", ""));
+    let _agents = ["planner", "writer", "payments"].map(|name| Relay::join(&mesh, name));
+    let ada = mesh.client_of("ada").with("x-kgents-data-class", "eu");
+    let ada = ada.with("x-kgents-subject", "customer-7");
+    assert_eq!(
+        say(&ada, "planner", "call writer call payments hello"),
+        "hello"
+    );
+
+    let residency = current_report(&mesh)["residency"].clone();
+    assert_eq!([&residency["elsewhere"], &residency["undeclared"]], [3, 0]);
+    assert_has(residency["violations"].to_string(), "payments");
+    let search = ["audit", "search", "--subject", "customer-7"];
+    assert_eq!(mesh.json(&search)["matches"], 3);
+    let erased = mesh.json(&["compliance", "erase", "--subject", "customer-7"]);
+    assert_eq!(erased["clusters"][0]["events"], 3);
+    let found = mesh.client().get("/v1/audit/events?subject=customer-7");
+    assert_eq!(found.json()["events"], json!([]));
+}

@@ -255,7 +255,11 @@ pub(crate) fn has_baseline(day: Date, first_day: Date) -> bool {
 
 /// Like `HashMap::entry`, but allocates the key only if it is missing.
 #[expect(clippy::expect_used, reason = "the key is inserted on the line before")]
-fn entry<'a, V>(map: &'a mut HashMap<String, V>, key: &str, new: impl FnOnce() -> V) -> &'a mut V {
+pub(crate) fn entry<'a, V>(
+    map: &'a mut HashMap<String, V>,
+    key: &str,
+    new: impl FnOnce() -> V,
+) -> &'a mut V {
     if !map.contains_key(key) {
         map.insert(key.to_owned(), new());
     }

@@ -1,7 +1,7 @@
 //! Reads the audit trail for auditors: a signed report, proofs, search and export.
 //!
 //! [`Trails`] verifies trails and yields their events. [`Report`] counts those of a [`Period`],
-//! with `anomalies` and `tools`, and [`render`] shows it. [`proof`] signs and checks reports and
+//! with `anomalies`, `spending` and `tools`, and [`render`] shows it. [`proof`] signs and checks reports and
 //! single events. [`Filter`] selects events, and [`export`] writes them for other tools.
 //!
 //! Invariants:
@@ -20,6 +20,7 @@ mod period;
 pub mod proof;
 pub mod render;
 mod report;
+mod spending;
 mod tools;
 mod trails;
 

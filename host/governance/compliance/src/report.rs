@@ -1,5 +1,7 @@
 //! Computes the compliance report for a period.
 
+mod tally;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
@@ -7,18 +9,21 @@ use jiff::civil::Date;
 use kgents_types::{is_label, slug};
 use serde::{Deserialize, Serialize};
 
-use crate::anomalies::{Anomaly, Detector, has_baseline};
-use crate::erasures::{Erasures, Tracker};
+use crate::anomalies::{Anomaly, has_baseline};
+use crate::erasures::Erasures;
 use crate::error::Error;
 use crate::gaps::Missing;
 use crate::period::Period;
-use crate::tools::{ApprovalCounts, ApprovalTracker, ToolCounter, Tools};
+use crate::spending::Spending;
+use crate::tools::{ApprovalCounts, Tools};
 use crate::trails::{Checkpoint, Row, Trails, is_zero};
+use tally::Tally;
 
 /// The version of the report's format and wording. Earlier versions must still be recomputable.
 /// Version 1 has no erasures. Version 2 counts running calls and returned sidecars as gaps, and
-/// its residency figures omit model calls and data classes that are not labels.
-pub(crate) const VERSION: u32 = 3;
+/// its residency figures omit model calls and data classes that are not labels. Version 3 has no
+/// spending.
+pub(crate) const VERSION: u32 = 4;
 /// The most violations to list. All are counted.
 const VIOLATIONS_MAX: usize = 1000;
 
@@ -48,6 +53,8 @@ pub struct Report {
     pub(crate) tools: Option<Tools>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) approvals: Option<ApprovalCounts>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) spending: Option<Spending>,
     pub(crate) residency: Option<Residency>,
     pub(crate) erasures: Option<Erasures>,
     pub(crate) audit: Option<Audit>,
@@ -138,62 +145,12 @@ impl Report {
             ),
             _ => settings.period(),
         }?;
-        let mut counts = Counts {
-            version,
-            ..Counts::default()
-        };
-        let (mut erasures, mut detector, mut first_day) =
-            (Tracker::default(), Detector::default(), Date::MAX);
-        let (mut tools, mut approvals) = (ToolCounter::default(), ApprovalTracker::default());
+        let mut tally = Tally::new(version, settings);
         let missing = trails.scan(|row| {
-            let day = period.day_of(row.time);
-            // A sidecar timestamps its own events.
-            if version < 3 || row.event.metadata.recorded_by.is_none() {
-                first_day = first_day.min(day);
-            }
-            erasures.add(row, period.has(day));
-            approvals.add(row, day);
-            if Detector::reads(row) && day <= period.end {
-                detector.add(row, day, &period);
-            }
-            if period.has(day) {
-                counts.add(row, day, &settings.residency);
-                tools.add(row);
-            }
+            tally.add(row, &period);
             Ok(())
         })?;
-        let unfinished = counts.add_missing(&missing, &period);
-        let has_events = counts.has_events(unfinished);
-        let checkpoints = trails.checkpoints();
-        let warnings = counts.warnings(&period, &checkpoints, (first_day, unfinished));
-        let Counts {
-            mut interactions,
-            days,
-            residency,
-            mut audit,
-            ..
-        } = counts;
-        interactions.by_day = days
-            .into_iter()
-            .map(|(day, count)| (day.to_string(), count))
-            .collect();
-        audit.gaps += unfinished;
-        Ok(Self {
-            version,
-            warnings,
-            interactions: has_events.then_some(interactions),
-            tools: tools.finish(),
-            approvals: approvals.finish(&period),
-            residency: has_events.then_some(residency),
-            erasures: (has_events && version >= 2).then(|| erasures.finish()),
-            audit: has_events.then_some(audit),
-            anomalies: has_events.then(|| detector.finish(&period, first_day)),
-            proof: Proof {
-                checkpoints,
-                signature: None,
-            },
-            settings,
-        })
+        Ok(tally.finish(&period, &missing, trails.checkpoints()))
     }
 }
 

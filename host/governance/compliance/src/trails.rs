@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::Timestamp;
 use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::{
-    AgentAuditEvent, DecisionOutcome, Head, Position, Record, Trail, VerifierKey, consistency,
-    last_head, note_at, verify_disk,
+    AgentAuditEvent, Chain, DecisionOutcome, Head, Position, Record, Trail, VerifierKey,
+    consistency, last_head, note_at, verify_disk,
 };
 use serde::{Deserialize, Serialize};
 
@@ -114,6 +114,34 @@ impl<'a> Row<'a> {
     pub(crate) fn caller(&self) -> &str {
         let (name, svid) = self.event.attributed_caller();
         if svid.is_empty() { name } else { svid }
+    }
+
+    /// The event's chain, unless its caller is unverified.
+    pub(crate) fn chain(&self) -> Option<&Chain> {
+        let metadata = &self.event.metadata;
+        let chain = metadata.chain.as_deref();
+        chain.filter(|_| !metadata.caller_unverified)
+    }
+
+    /// The name and SPIFFE ID of the caller that began its request.
+    pub(crate) fn original_caller(&self) -> (&str, &str) {
+        match self.chain().and_then(|chain| chain.on_behalf_of.as_ref()) {
+            Some(origin) => (&origin.name, &origin.svid),
+            None => self.event.attributed_caller(),
+        }
+    }
+
+    /// Like [`Self::caller`], for the original caller.
+    pub(crate) fn origin(&self) -> &str {
+        let (name, svid) = self.original_caller();
+        if svid.is_empty() { name } else { svid }
+    }
+
+    /// The event of its request's first call.
+    pub(crate) fn request(&self) -> &str {
+        let metadata = &self.event.metadata;
+        let own = metadata.caller_event.as_ref().unwrap_or(&metadata.name);
+        self.chain().map_or(own, |chain| &chain.request).as_str()
     }
 
     /// The code of its denial or failure.

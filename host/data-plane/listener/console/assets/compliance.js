@@ -1,6 +1,7 @@
 // The compliance report of a period.
 import { html } from "./vendor/preact.js";
 import { useApi } from "./api.js";
+import { escapeInvisible } from "./display.js";
 import { Chart, NO_DATA, card, facts, headline, link, loaded, notice, number, submitted, table, utc } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
@@ -33,7 +34,7 @@ function download(report) {
 
 /** @param {Json} report */
 function sections(report) {
-  const { interactions, residency, erasures, audit, anomalies, proof } = report;
+  const { interactions, spending, residency, erasures, audit, anomalies, proof } = report;
   const days = Object.entries(interactions?.by_day ?? {});
   return html`
     ${notice(report.warnings.join("\n"), "warn")}
@@ -48,6 +49,10 @@ function sections(report) {
         html`<p><button onClick=${() => download(report)}>Download for <code>kgents compliance verify</code></button></p>`)}
     </div>
     ${days.length > 1 && card("Interactions a day", html`<${Chart} label="Interactions" seconds=${days.map(([date]) => Date.parse(date) / 1000)} values=${days.map(([, count]) => count)} />`)}
+    ${spending && card("Spending by original caller", table(["Caller", "Requests", "Calls", "Agent tokens", "Model tokens", "Cost"],
+      [...spending.by_original_caller, ...spending.unlisted ? [{ caller: "Other callers", ...spending.unlisted }] : []].map((one) => [
+        escapeInvisible(one.caller), ...[one.requests, one.calls, one.agent_tokens, one.model_tokens].map((count) => number(count)), String(one.cost_micros / 1e6),
+      ]), ""))}
     ${residency?.violations.length > 0 && card("Residency violations",
       table(["Event", "Data class", "Target", "Region"], residency.violations.map((/** @type {Json} */ one) => [one.event, one.data_class, one.target, one.region]), ""))}
     ${card("Anomalies", table(["Date", "Anomaly", "Events"], (anomalies ?? []).map((/** @type {Json} */ one) => [one.date, one.text, one.events.join(" ")]), anomalies ? "None." : NO_DATA))}`;

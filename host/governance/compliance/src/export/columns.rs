@@ -37,7 +37,7 @@ const FLAGS: [(&str, Flag); 3] = [
     ("is_cross_cluster", |row| row.is_cross_cluster()),
     ("sent", |row| row.event.spec.processing.sent),
 ];
-const TEXTS: [(&str, Text); 30] = [
+const TEXTS: [(&str, Text); 34] = [
     ("event", |row| Some(&row.event.metadata.name)),
     ("trail", |row| Some(row.trail)),
     ("caller", |row| Some(row.event.attributed_caller().0)),
@@ -92,7 +92,17 @@ const TEXTS: [(&str, Text); 30] = [
     ("skill", |row| row.event.spec.action.skill.as_deref()),
     ("approval", |row| row.event.spec.action.approval.as_deref()),
     ("diff", |row| row.event.spec.action.diff.as_deref()),
+    ("original_caller", |row| Some(row.original_caller().0)),
+    ("original_svid", |row| Some(row.original_caller().1)),
+    ("request", |row| Some(row.request())),
+    ("parent", |row| row.chain()?.parent.as_deref()),
 ];
+
+/// The last column. New columns go to the end, so that the others keep their positions.
+fn cost_micros(row: &Row<'_>) -> Option<i64> {
+    let inference = row.event.spec.processing.inference.as_ref()?;
+    inference.cost_micros?.try_into().ok()
+}
 
 /// A nullable column: its non-null values, and each row's definition level (0 for null).
 #[derive(Default)]
@@ -126,6 +136,7 @@ pub(super) struct Table<W: Write> {
     numbers: [Column<i64>; NUMBERS.len()],
     flags: [Column<bool>; FLAGS.len()],
     texts: [Column<ByteArray>; TEXTS.len()],
+    costs: Column<i64>,
 }
 
 impl<W: Write + Send> Table<W> {
@@ -140,7 +151,7 @@ impl<W: Write + Send> Table<W> {
                 .map(|(name, _)| format!("optional binary {name} (STRING);"))
                 .concat();
         let schema = Arc::new(parse_message_type(&format!(
-            "message events {{ {fields} }}"
+            "message events {{ {fields} optional int64 cost_micros; }}"
         ))?);
         let properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
@@ -151,7 +162,8 @@ impl<W: Write + Send> Table<W> {
             rows: 0,
             numbers: Default::default(),
             flags: Default::default(),
-            texts: Default::default(),
+            texts: std::array::from_fn(|_| Column::default()),
+            costs: Column::default(),
         })
     }
 
@@ -168,6 +180,7 @@ impl<W: Write + Send> Table<W> {
             .iter_mut()
             .zip(TEXTS)
             .for_each(|(column, (_, get))| column.push(get(row).map(Into::into)));
+        self.costs.push(cost_micros(row));
         self.rows += 1;
         if self.rows == GROUP_ROWS {
             self.flush()
@@ -194,6 +207,7 @@ impl<W: Write + Send> Table<W> {
         self.texts
             .iter_mut()
             .try_for_each(|column| column.flush::<ByteArrayType>(&mut group))?;
+        self.costs.flush::<Int64Type>(&mut group)?;
         self.rows = 0;
         group.close().map(drop)
     }

@@ -54,6 +54,7 @@ pub(super) fn api_activity(row: &Row<'_>) -> Value {
         for (field, value) in spec.action.details().chain(diff) {
             unmapped.insert(field.to_owned(), value.into());
         }
+        unmapped.extend(row.chain().map(|chain| ("chain".to_owned(), json!(chain))));
     }
     event
 }

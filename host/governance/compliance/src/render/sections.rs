@@ -1,6 +1,7 @@
 //! A report's wording, which all formats share.
 
 use crate::report::{Report, Residency};
+use crate::spending::{Spending, Usage};
 use crate::tools::{ApprovalCounts, CallCounts, Tools};
 
 const MISSING: &str = "no data";
@@ -28,6 +29,7 @@ pub(super) fn sections(report: &Report) -> Vec<Section> {
     let proof = sections.pop();
     sections.extend(report.tools.as_ref().map(tools));
     sections.extend(report.approvals.as_ref().map(approvals));
+    sections.extend(report.spending.as_ref().map(spending));
     sections.extend(proof);
     sections
 }
@@ -68,6 +70,29 @@ fn approvals(counts: &ApprovalCounts) -> Section {
             ("Denied".to_owned(), number(counts.denied)),
         ],
         items: Vec::new(),
+    }
+}
+
+fn spending(spending: &Spending) -> Section {
+    let item = |caller: &str, it: &Usage| {
+        let [requests, calls, agent_tokens, model_tokens] =
+            [it.requests, it.calls, it.agent_tokens, it.model_tokens].map(number);
+        let cost = it.cost_micros as f64 / 1e6;
+        let caller = caller.escape_debug();
+        let text = format!(
+            "{caller}: requests {requests}, calls {calls}, agent tokens {agent_tokens}, model tokens {model_tokens}, cost {cost}"
+        );
+        (text, Vec::<String>::new())
+    };
+    let count = spending.by_original_caller.len() as u64;
+    let listed = spending.by_original_caller.iter();
+    let listed = listed.map(|one| item(&one.caller, &one.usage));
+    let unlisted = spending.unlisted.iter();
+    let unlisted = unlisted.map(|usage| item("Other callers", usage));
+    Section {
+        title: "Spending by original caller",
+        figures: vec![("Listed callers".to_owned(), number(count))],
+        items: listed.chain(unlisted).collect(),
     }
 }
 
