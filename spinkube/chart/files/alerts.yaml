@@ -42,6 +42,11 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "The database does not answer, so calls are refused" }
+      - alert: KgentsLoopDetected
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="LoopDetected"}) == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations: { summary: "A request reached a loop limit in the last hour; kgents status names it" }
       - alert: KgentsNoStandby
         expr: max by (mesh_cluster) (kgents_status_alert{alert="NoStandby"}) == 1
         for: 10m

@@ -1,6 +1,6 @@
 //! Chains in reports, alerts, approvals and the policy tools.
 
-use kgents_tests::relay::Relay;
+use kgents_tests::relay::{Relay, outcome};
 use kgents_tests::scripted::Scripted;
 use kgents_tests::{Mesh, until};
 use serde_json::{Value, json};
@@ -120,4 +120,35 @@ fn residency_and_erasure_cover_every_call_of_a_chain() {
     assert_eq!(erased["clusters"][0]["events"], 3);
     let found = mesh.client().get("/v1/audit/events?subject=customer-7");
     assert_eq!(found.json()["events"], json!([]));
+}
+
+#[test]
+fn a_request_in_a_loop_raises_one_anomaly_and_an_alert_that_names_it() {
+    let mesh = Mesh::with(setup("delegation: { max_visits: 2 }", ""));
+    let _agents = ["ping", "pong"].map(|name| Relay::join(&mesh, name));
+    let (ada, operator) = (mesh.client_of("ada"), mesh.client());
+    for count in [1, 2] {
+        let answer = ada.say("/agents/ping", "fan 2 pong");
+        assert_eq!(outcome(&answer), "LOOP_DETECTED");
+        let command = format!(
+            "kgents audit tree {}",
+            answer.header("kgents-event").unwrap()
+        );
+        until("the alert", || {
+            let alerts = operator.get("/v1/status").json()["alerts"].to_string();
+            alerts.contains(&command).then_some(())
+        });
+        let anomalies = current_report(&mesh)["anomalies"].clone();
+        let mut loops = anomalies.as_array().unwrap().clone();
+        loops.retain(|one| one["kind"] == "loop" && one["count"].as_u64() > Some(1));
+        assert_eq!(loops.len(), count, "{anomalies}");
+        assert_has(anomalies.to_string(), &command);
+        let counted = format!("kgents_anomalies_total{{kind=\"loop\"}} {count}\n");
+        until("the metric", || {
+            mesh.metrics().contains(&counted).then_some(())
+        });
+    }
+    let metrics = mesh.metrics();
+    let gauge = metrics.lines().find(|line| line.contains("LoopDetected"));
+    assert_has(gauge.unwrap(), "} 1");
 }

@@ -25,7 +25,7 @@ pub(crate) const NAMED_MAX: usize = 10;
 pub struct Anomaly {
     /// Its day.
     pub date: String,
-    /// `rate`, `first_seen`, `blocked_caller`, `denial_burst` or `excess_claim`.
+    /// `rate`, `first_seen`, `blocked_caller`, `denial_burst`, `excess_claim` or `loop`.
     pub kind: String,
     /// The caller.
     pub caller: String,
@@ -37,6 +37,9 @@ pub struct Anomaly {
     pub text: String,
     /// The names of its first events.
     pub events: Vec<String>,
+    /// For `loop`: the event of the request's first call.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
 }
 
 #[derive(Default)]
@@ -164,6 +167,7 @@ impl Detector {
                         count: tally.count,
                         text,
                         events: tally.events.clone(),
+                        request: None,
                     });
                 };
             for (target, (first, days)) in allowed {

@@ -1,8 +1,9 @@
 //! Reads the audit trail for auditors: a signed report, proofs, search and export.
 //!
 //! [`Trails`] verifies trails and yields their events. [`Report`] counts those of a [`Period`],
-//! with `anomalies`, `spending` and `tools`, and [`render`] shows it. [`proof`] signs and checks reports and
-//! single events. [`Filter`] selects events, and [`export`] writes them for other tools.
+//! with `anomalies`, `loops`, `spending` and `tools`, and [`render`] shows it. [`proof`] signs and
+//! checks reports and single events. [`Filter`] selects events, and [`export`] writes them for other
+//! tools.
 //!
 //! Invariants:
 //! - A figure comes only from records that a verified checkpoint covers.
@@ -16,6 +17,7 @@ pub mod export;
 mod filter;
 mod gaps;
 mod live;
+mod loops;
 mod period;
 pub mod proof;
 pub mod render;

@@ -2,10 +2,11 @@
 
 use std::collections::HashSet;
 
-use jiff::Timestamp;
 use jiff::civil::Date;
+use jiff::{Timestamp, ToSpan as _};
 
 use crate::anomalies::{Anomaly, Detector};
+use crate::loops::Loops;
 use crate::period::Period;
 use crate::trails::Row;
 
@@ -17,6 +18,9 @@ pub struct LiveDetector {
     /// The callers with events since the last call of `take_new`.
     active: HashSet<String>,
     reported: HashSet<(String, String, Option<String>)>,
+    loops: Loops,
+    /// The loops found since the last call of `take_new`.
+    new_loops: Vec<Anomaly>,
 }
 
 impl LiveDetector {
@@ -28,6 +32,8 @@ impl LiveDetector {
             first_day: Date::MAX,
             active: HashSet::new(),
             reported: HashSet::new(),
+            loops: Loops::default(),
+            new_loops: Vec::new(),
         }
     }
 
@@ -37,6 +43,9 @@ impl LiveDetector {
         // A sidecar timestamps its own events.
         if row.event.metadata.recorded_by.is_none() {
             self.first_day = self.first_day.min(day);
+        }
+        if self.period.has(day) {
+            self.new_loops.extend(self.loops.add(row, day).cloned());
         }
         if Detector::reads(row) {
             self.detector.add(row, day, &self.period);
@@ -52,6 +61,9 @@ impl LiveDetector {
             self.period = Period::from_day_of(now);
             self.detector.forget_before(self.period.start);
             self.reported.clear();
+            // A request may go on past midnight.
+            let yesterday = self.period.start.saturating_sub(1.day());
+            self.loops.forget_before(yesterday);
         }
         let mut found = self.detector.of_callers(
             std::mem::take(&mut self.active).iter(),
@@ -62,6 +74,7 @@ impl LiveDetector {
             self.reported
                 .insert((one.kind.clone(), one.caller.clone(), one.target.clone()))
         });
+        found.append(&mut self.new_loops);
         found
     }
 }

@@ -22,7 +22,7 @@ use tally::Tally;
 /// The version of the report's format and wording. Earlier versions must still be recomputable.
 /// Version 1 has no erasures. Version 2 counts running calls and returned sidecars as gaps, and
 /// its residency figures omit model calls and data classes that are not labels. Version 3 has no
-/// spending.
+/// spending and no loops.
 pub(crate) const VERSION: u32 = 4;
 /// The most violations to list. All are counted.
 const VIOLATIONS_MAX: usize = 1000;

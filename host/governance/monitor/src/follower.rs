@@ -54,6 +54,8 @@ pub(crate) struct State {
     pub last_anomaly_ms: Option<u64>,
     /// The time and the description of the latest change to a tool.
     pub tool_change: Option<(u64, String)>,
+    /// When the latest request in a loop was found, and its first event.
+    pub last_loop: Option<(u64, String)>,
     /// When the nucleus last refused a sidecar for lack of a valid join token.
     pub join_refused_ms: Option<u64>,
 }
@@ -85,6 +87,7 @@ impl Follower {
             current_ms: None,
             last_anomaly_ms: None,
             tool_change: None,
+            last_loop: None,
             join_refused_ms: None,
         };
         Self {
@@ -169,6 +172,9 @@ impl Follower {
         };
         if !is_old && !found.is_empty() {
             state.last_anomaly_ms = Some(now_ms);
+            if let Some(request) = found.iter().rev().find_map(|one| one.request.clone()) {
+                state.last_loop = Some((now_ms, request));
+            }
         }
         drop(state);
         drop(bookmark);

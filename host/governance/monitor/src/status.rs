@@ -134,6 +134,17 @@ impl Statuses {
         (now_ms.saturating_sub(at_ms) < HOUR_MS).then_some(text)
     }
 
+    /// The alert about the latest request in a loop, which fires for an hour.
+    fn loop_alert(&self, now_ms: u64) -> Option<(&'static str, bool, String)> {
+        let (at_ms, request) = self.follower.state.lock().last_loop.clone()?;
+        let message = format!("a request reached a loop limit; see `kgents audit tree {request}`");
+        Some((
+            "LoopDetected",
+            now_ms.saturating_sub(at_ms) < HOUR_MS,
+            message,
+        ))
+    }
+
     fn compute(&self, now_ms: u64) -> Status {
         let (handles, budgets) = (&self.handles, self.budgets.views());
 
@@ -342,6 +353,7 @@ impl Statuses {
         let of_database = database::alerts(&self.database.lock(), Instant::now());
         all.into_iter()
             .chain(of_database)
+            .chain(self.loop_alert(status.at_ms))
             .filter(|(_, fires, _)| *fires)
             .map(|(name, _, message)| Alert {
                 name: name.to_owned(),

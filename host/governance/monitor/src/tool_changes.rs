@@ -24,6 +24,7 @@ pub(crate) fn anomaly_of(event: &AgentAuditEvent) -> Option<Anomaly> {
         count: 1,
         text: escape_invisible(&text),
         events: vec![event.metadata.name.clone()],
+        request: None,
     })
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const BUCKETS_PER_OCTAVE: f64 = 4.0;
 
 /// The names of all alerts. Each has a Prometheus rule and a runbook entry.
-pub const ALERTS: [&str; 15] = [
+pub const ALERTS: [&str; 16] = [
     "AgentsFailed",
     "Anomalies",
     "AuditFailing",
@@ -15,6 +15,7 @@ pub const ALERTS: [&str; 15] = [
     "ClusterUnreachable",
     "DatabaseNotDurable",
     "DatabaseUnreachable",
+    "LoopDetected",
     "NoStandby",
     "PoliciesInvalid",
     "ProposalBacklog",

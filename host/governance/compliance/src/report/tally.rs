@@ -6,6 +6,7 @@ use super::{Counts, Proof, Report, Settings};
 use crate::anomalies::Detector;
 use crate::erasures::Tracker;
 use crate::gaps::Missing;
+use crate::loops::Loops;
 use crate::period::Period;
 use crate::spending::SpendingCounter;
 use crate::tools::{ApprovalTracker, ToolCounter};
@@ -21,6 +22,7 @@ pub(super) struct Tally {
     tools: ToolCounter,
     approvals: ApprovalTracker,
     spending: SpendingCounter,
+    loops: Loops,
 }
 
 impl Tally {
@@ -37,6 +39,7 @@ impl Tally {
             tools: ToolCounter::default(),
             approvals: ApprovalTracker::default(),
             spending: SpendingCounter::default(),
+            loops: Loops::default(),
         }
     }
 
@@ -57,6 +60,7 @@ impl Tally {
             self.tools.add(row);
             if version >= 4 {
                 self.spending.add(row);
+                self.loops.add(row, day);
             }
         }
     }
@@ -70,7 +74,9 @@ impl Tally {
         let unfinished = self.counts.add_missing(missing, period);
         let has_events = self.counts.has_events(unfinished);
         let warnings = (self.counts).warnings(period, &checkpoints, (self.first_day, unfinished));
-        let anomalies = self.detector.finish(period, self.first_day);
+        let mut anomalies = self.detector.finish(period, self.first_day);
+        anomalies.extend(self.loops.finish());
+        anomalies.sort();
         let Counts {
             version,
             mut interactions,
