@@ -2,7 +2,7 @@
 
 use kgents_tests::relay::{Relay, outcome};
 use kgents_tests::scripted::Scripted;
-use kgents_tests::{Mesh, until};
+use kgents_tests::{Client, Mesh, until};
 use serde_json::{Value, json};
 
 use super::{say, setup};
@@ -151,4 +151,64 @@ fn a_request_in_a_loop_raises_one_anomaly_and_an_alert_that_names_it() {
     let metrics = mesh.metrics();
     let gauge = metrics.lines().find(|line| line.contains("LoopDetected"));
     assert_has(gauge.unwrap(), "} 1");
+}
+
+#[test]
+fn an_approval_shows_its_chain_and_is_bound_to_the_original_caller() {
+    let policies = r#"
+        @id("held") @approval("money") permit (principal is Agent, action == Action::"invoke", resource == Agent::"payments");
+        permit (principal == User::"ada", action == Action::"approve", resource);"#;
+    let webhook = Scripted::start(|_, reply| reply.json(&json!({})));
+    let yaml = format!("approvals: {{ webhook: '{}' }}", webhook.url);
+    let mesh = Mesh::with(setup(&yaml, policies));
+    let [planner, payments] = ["planner", "payments"].map(|name| Relay::join(&mesh, name));
+    let (ada, eve) = (mesh.client_of("ada"), mesh.client_of("eve"));
+    // Each open task keeps a chain valid.
+    let first = ada.say("/agents/planner", "task");
+    say(&eve, "planner", "task");
+    let [for_ada, for_eve] = [0, 1].map(|index| planner.client(&planner.baggage(index)));
+    let alone = planner.client("");
+    let [task, of_eve, own] = [&for_ada, &for_eve, &alone].map(|it| say(it, "payments", "pay"));
+    assert!(task != of_eve && task != own && of_eve != own);
+    assert_eq!(say(&for_ada, "payments", "pay"), task);
+
+    let [id, id_of_eve] = [&task, &of_eve].map(|task| task.strip_prefix("kgents-").unwrap());
+    let request = first.header("kgents-event").unwrap();
+    let chain = json!({ "onBehalfOf": "user/ada", "via": ["agent/planner"], "request": request });
+    assert_eq!(mesh.json(&["approvals", "show", id])["chain"], chain);
+    assert_has(mesh.cli(&["approvals", "show", id]).stdout, "user/ada");
+    let notice = until("the notification", || {
+        let mut bodies = webhook.received().into_iter().map(|request| request.json());
+        bodies.find(|body| body["approval"]["chain"] == chain)
+    });
+    assert_has(notice["text"].to_string(), "on behalf of `user/ada`");
+
+    let decide = |client: &Client, id: &str, verb: &str| {
+        client.post(&format!("/v1/approvals/{id}/{verb}"), &json!({}))
+    };
+    assert_eq!(decide(&ada, id, "approve").status, 403);
+    let seen = eve.get(&format!("/v1/approvals/{id_of_eve}")).json();
+    assert!(seen["status"] == "pending" && seen["arguments"].is_null());
+    assert_eq!(
+        decide(&eve, id_of_eve, "deny").json()["status"],
+        "cancelled"
+    );
+    mesh.cli(&["approvals", "approve", id]).ended(0);
+
+    let read = |client: &Client| client.rpc("/agents/payments", "GetTask", &json!({ "id": task }));
+    for other in [&for_eve, &alone] {
+        assert_eq!(read(other).refusal().reason, "TASK_NOT_FOUND");
+    }
+    assert!(payments.messages().is_empty());
+    until("the approved message", || {
+        let state = read(&for_ada).json()["result"]["status"]["state"].clone();
+        (state == "TASK_STATE_COMPLETED").then_some(())
+    });
+    assert_eq!(payments.messages().len(), 1);
+    let figures = current_report(&mesh);
+    assert_eq!(
+        figures["approvals"],
+        json!({ "requested": 3, "approved": 1, "denied": 0 })
+    );
+    assert_eq!(spending_of(&figures, "/ada").unwrap()["calls"], 2);
 }

@@ -49,6 +49,9 @@ pub struct Approval {
     pub status: Status,
     /// The caller, such as `user/ada`; empty for a tool change.
     pub caller: String,
+    /// The callers before it, if it calls on behalf of another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chain: Option<Chain>,
     /// The agent or MCP server.
     pub agent: String,
     /// The tool, if the request is for one.
@@ -71,6 +74,19 @@ pub struct Approval {
     pub decided_by: Option<String>,
     /// The reviewer's comment.
     pub comment: Option<String>,
+}
+
+/// The callers that led to a held call.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(rename = "ApprovalChain")]
+pub struct Chain {
+    /// The original caller, such as `user/ada`.
+    pub on_behalf_of: String,
+    /// The agents since, ending with the caller.
+    pub via: Vec<String>,
+    /// The audit event of the first call of the request that asked for the approval.
+    pub request: String,
 }
 
 /// Approvals, newest first.
@@ -116,6 +132,11 @@ impl Approval {
             self.agent,
             self.tool.as_deref().unwrap_or_default()
         )
+    }
+
+    /// The original caller, if that is not `caller`.
+    pub fn on_behalf_of(&self) -> Option<&str> {
+        Some(&self.chain.as_ref()?.on_behalf_of)
     }
 
     /// Whether an identical call has run before. `reason` then says when.

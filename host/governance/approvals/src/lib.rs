@@ -13,7 +13,7 @@ mod files;
 mod pins;
 mod store;
 
-pub use approval::{Approval, ApprovalList, Decision, Kind, Status};
+pub use approval::{Approval, ApprovalList, Chain, Decision, Kind, Status};
 pub use pins::{Pins, ToolChange, definition_digest};
 pub use store::{Approvals, HeldMessage, NewApproval, REQUEST_BYTES_MAX, Ticket};
 

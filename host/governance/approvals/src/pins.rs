@@ -257,6 +257,7 @@ impl Known {
                 key: format!("{server}/{}", digest(definition)),
                 group: format!("tools/{server}"),
                 caller: String::new(),
+                chain: None,
                 agent: agent.to_owned(),
                 tool: Some(change.tool),
                 policy: String::new(),

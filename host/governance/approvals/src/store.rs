@@ -10,7 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::approval::{Approval, Kind, REPEATED, Status};
+use crate::approval::{Approval, Chain, Kind, REPEATED, Status};
 use crate::cannot_store;
 use crate::files::{Files, random};
 
@@ -36,6 +36,8 @@ pub struct NewApproval {
     pub group: String,
     /// As in [`Approval`].
     pub caller: String,
+    /// As in [`Approval`].
+    pub chain: Option<Chain>,
     /// As in [`Approval`].
     pub agent: String,
     /// As in [`Approval`].
@@ -274,6 +276,7 @@ impl Approvals {
                 kind: new.kind,
                 status: Status::Pending,
                 caller: new.caller,
+                chain: new.chain,
                 agent: new.agent,
                 tool: new.tool,
                 policy: new.policy,
@@ -490,6 +493,7 @@ mod tests {
             key: key.to_owned(),
             group: String::new(),
             caller: "user/eve".to_owned(),
+            chain: None,
             agent: "payments".to_owned(),
             tool: Some("refund".to_owned()),
             policy: "large".to_owned(),

@@ -101,8 +101,8 @@ pub(crate) struct ApprovalCounts {
 /// Joins the events of each approval. A wait is recorded when it ends, so it can follow its decision.
 #[derive(Default)]
 pub(crate) struct ApprovalTracker {
-    /// By approval id: the day of its first call, and the caller.
-    requests: HashMap<String, (Date, String)>,
+    /// By approval id: the day of its first call, and the caller with the original caller.
+    requests: HashMap<String, (Date, [String; 2])>,
     decisions: Vec<Decision>,
 }
 
@@ -127,7 +127,7 @@ impl ApprovalTracker {
                 let (first, _) = self
                     .requests
                     .entry(id.clone())
-                    .or_insert_with(|| (day, row.caller().to_owned()));
+                    .or_insert_with(|| (day, [row.caller(), row.origin()].map(str::to_owned)));
                 *first = day.min(*first);
             }
             "APPROVE" if spec.decision.outcome == DecisionOutcome::Allowed => {
@@ -150,9 +150,10 @@ impl ApprovalTracker {
             ..ApprovalCounts::default()
         };
         for decision in self.decisions.iter().filter(|one| period.has(one.day)) {
-            if let Some((_, caller)) = self.requests.get(&decision.approval) {
+            if let Some((_, callers)) = self.requests.get(&decision.approval) {
                 counts.approved += u64::from(decision.is_approved);
-                counts.denied += u64::from(!decision.is_approved && decision.by != *caller);
+                counts.denied +=
+                    u64::from(!decision.is_approved && !callers.contains(&decision.by));
             }
         }
         (counts != ApprovalCounts::default()).then_some(counts)

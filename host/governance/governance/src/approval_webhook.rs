@@ -97,8 +97,11 @@ fn text(approval: &Approval) -> String {
         Some(tool) => format!("`{}` of `{agent}`", plain(tool)),
         None => format!("`{agent}`"),
     };
+    let origin = approval.on_behalf_of().map(plain);
+    let origin = origin.map(|name| format!(" on behalf of `{name}`"));
+    let origin = origin.unwrap_or_default();
     let event = match approval.kind {
-        Kind::Call => format!("`{}` wants to call {target}", plain(caller)),
+        Kind::Call => format!("`{}` wants to call {target}{origin}", plain(caller)),
         Kind::Tool => format!("The tool {target} is new or has changed"),
     };
     let warning = match approval.is_repeated() {

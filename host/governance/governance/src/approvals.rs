@@ -22,8 +22,11 @@ pub(crate) struct ApprovalService {
     pub store: Arc<Approvals>,
 }
 
+/// Whether `principal` makes the call, or it is made on their behalf.
 fn is_own(approval: &Approval, principal: &Principal) -> bool {
-    principal.is_identified() && approval.caller == caller(principal)
+    let name = caller(principal);
+    let is_origin = approval.on_behalf_of() == Some(name.as_str());
+    principal.is_identified() && (approval.caller == name || is_origin)
 }
 
 impl ApprovalService {
@@ -71,7 +74,14 @@ impl ApprovalService {
             .filter(|(approval, decision)| {
                 (decision.allowed && principal.is_identified()) || is_own(approval, principal)
             });
-        Ok(visible.map(|(approval, _)| approval).collect())
+        let redact = |(mut approval, decision): (Approval, PolicyDecision)| {
+            // The agent wrote the arguments, and they may hold what the original caller cannot read.
+            if !decision.allowed && approval.caller != caller(principal) {
+                approval.arguments = None;
+            }
+            approval
+        };
+        Ok(visible.map(redact).collect())
     }
 
     fn list(
@@ -136,10 +146,8 @@ impl ApprovalService {
         }
         let status = match (call.operation, is_own(&approval, principal)) {
             (O::GrantApproval, true) => {
-                return Err(
-                    Failure::new(FailureKind::Denied, "you cannot approve your own call")
-                        .hint("ask another reviewer"),
-                );
+                let message = "you cannot approve your own call, or one made on your behalf";
+                return Err(Failure::new(FailureKind::Denied, message).hint("ask another reviewer"));
             }
             (O::GrantApproval, false) if principal.kind() != PrincipalKind::User => {
                 return Err(Failure::new(FailureKind::Denied, "only a user can approve")

@@ -54,11 +54,15 @@ async fn list(all: bool, context: &Context) -> Result<Exit, Failure> {
     let list: ApprovalList = context.mesh()?.get(path).await?;
     let row = |approval: &Approval| {
         let created = ago(approval.created_ms, clock::now_ms());
+        let caller = match approval.on_behalf_of() {
+            Some(origin) => format!("{} for {origin}", approval.caller),
+            None => approval.caller.clone(),
+        };
         let cells: [&str; 6] = [
             &approval.id,
             approval.status.name(),
             &approval.target(),
-            &approval.caller,
+            &caller,
             &created,
             &approval.reason,
         ];
@@ -104,8 +108,12 @@ pub(super) fn text(approval: &Approval, style: &Style) -> String {
         approval.status.name()
     );
     let mut lines = vec![style.bold(&escape_invisible(&title))];
+    let chain = approval.chain.as_ref();
     let fields = [
         ("caller", Some(approval.caller.clone())),
+        ("for", chain.map(|chain| chain.on_behalf_of.clone())),
+        ("via", chain.map(|chain| chain.via.join(", "))),
+        ("request", chain.map(|chain| chain.request.clone())),
         ("policy", Some(approval.policy.clone())),
         ("reason", Some(approval.reason.clone())),
         (
@@ -126,7 +134,9 @@ pub(super) fn text(approval: &Approval, style: &Style) -> String {
     match &approval.arguments {
         Some(arguments) => lines.push(arguments_text(arguments)),
         None if approval.kind == Kind::Call => {
-            lines.push(style.dim("arguments are kept only while a call is pending"));
+            lines.push(style.dim(
+                "arguments are shown only while a call is pending, to its caller and reviewers",
+            ));
         }
         None => {}
     }

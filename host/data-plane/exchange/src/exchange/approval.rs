@@ -2,13 +2,13 @@
 //!
 //! The wait is an interaction of its own, of the type `HOLD_CALL`. An approved call then runs as a
 //! new interaction, so policies, reflexes and the budget apply as they are by then. It finds its
-//! approval by a digest of the caller, the tool's definition and the arguments, as does a repeated
-//! call. An MCP client waits here, with progress notifications; an A2A client in `approval_task`.
+//! approval by the digest of `approval_binding`, as does a repeated call.
+//! An MCP client waits here, with progress notifications; an A2A client in `approval_task`.
 
 use super::interaction::Interaction;
 use super::items::{Checked, needs_approval};
 use super::operation_facts::HOLD_CALL;
-use super::{Done, Exchange, Reply, ReplyBody, blocking};
+use super::{Done, Exchange, Reply, ReplyBody, approval_binding, blocking};
 use crate::delegation::Hop;
 use crate::lineage::Lineage;
 use crate::ownership::caller;
@@ -17,9 +17,7 @@ use crate::tools::Tool;
 use crate::tools::arguments::canonical;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use kgents_approvals::{
-    Approval, Approvals, Kind, NewApproval, REQUEST_BYTES_MAX, Status, Ticket, definition_digest,
-};
+use kgents_approvals::{Approval, Approvals, Kind, NewApproval, REQUEST_BYTES_MAX, Status, Ticket};
 use kgents_directory::Agent;
 use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL, piece};
 use kgents_mcp::{Event, Object};
@@ -190,14 +188,7 @@ fn describe(
                         .amended(&[("message", without_id), ("configuration", None)]),
                 ),
             };
-            (
-                shown,
-                None,
-                Some(Call {
-                    operation: Operation::SendMessage(message.clone()),
-                    ..call.clone()
-                }),
-            )
+            (shown, None, Some(approval_binding::stored(call, message)))
         }
         _ => return Err(super::bug()),
     };
@@ -214,15 +205,7 @@ fn describe(
             format!("invalid arguments: {why}"),
         )
     })?;
-    let definition = tool.map(|tool| definition_digest(&tool.definition));
-    let bound = json!([
-        caller(principal),
-        agent.name,
-        agent.origin.namespace(),
-        definition,
-        arguments
-    ]);
-    let digest = hex::encode(Sha256::digest(bound.to_string()));
+    let digest = approval_binding::digest(principal, agent, tool, &arguments);
     let decision = interaction.judgement.as_ref().ok_or_else(super::bug)?;
     let cluster = principal
         .home_cluster()
@@ -232,6 +215,7 @@ fn describe(
         key: key(&digest, state.as_ref()),
         group: cluster.unwrap_or_else(|| principal.namespace().unwrap_or_default().to_owned()),
         caller: caller(principal),
+        chain: approval_binding::chain(interaction, principal),
         agent: agent.name.clone(),
         tool: tool.map(|tool| tool.name.clone()),
         policy: decision.policy.to_string(),

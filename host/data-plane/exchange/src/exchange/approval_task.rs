@@ -4,6 +4,7 @@
 //! that is valid then, also after a restart. If the agent starts a task, that one takes over.
 
 use super::approval::{Events, Held, refusal, waiting};
+use super::approval_binding::on_behalf_of;
 use super::interaction::Interaction;
 use super::task::not_found;
 use super::{Done, Exchange, ReplyBody, blocking, bug};
@@ -48,7 +49,9 @@ impl Exchange {
         };
         let approval = held.ticket()?.approval;
         let is_elsewhere = matches!(&call.target, Target::Agent(name) if *name != approval.agent);
-        if approval.caller != caller(principal) || is_elsewhere {
+        let is_own = approval.caller == caller(principal)
+            && approval.on_behalf_of() == on_behalf_of(principal).as_deref();
+        if !is_own || is_elsewhere {
             return Err(not_found(&held.task_id()));
         }
         let agent = self.router.by_name(&approval.agent)?.0;

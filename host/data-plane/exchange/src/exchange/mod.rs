@@ -15,6 +15,7 @@
 
 mod admission;
 mod approval;
+mod approval_binding;
 mod approval_task;
 mod audit_context;
 mod authorize;

@@ -21,7 +21,8 @@ const subject = ({ agent, tool }) => escapeInvisible(tool ? `${agent}/${tool}` :
 /** @param {Json[]} approvals @param {boolean} isAll */
 function list(approvals, isAll) {
   const rows = approvals.map((one) => [
-    html`<a href=${link("approvals", { id: one.id })}>${subject(one)}</a>`, one.kind, badge(one.status), escapeInvisible(one.caller), utc(one.createdMs), escapeInvisible(one.reason),
+    html`<a href=${link("approvals", { id: one.id })}>${subject(one)}</a>`, one.kind, badge(one.status),
+    escapeInvisible(one.chain ? `${one.caller} for ${one.chain.onBehalfOf}` : one.caller), utc(one.createdMs), escapeInvisible(one.reason),
   ]);
   return card(`${isAll ? "All" : "Pending"} approvals: ${rows.length}`,
     table(["Target", "Kind", "Status", "Caller", "UTC", "Reason"], rows, "None is visible to you."),
@@ -33,7 +34,8 @@ function Review({ approval, path, reload }) {
   const action = useAction();
   const decide = submitted(({ verb, comment }) => action.run(() => call(`${path}/${verb}`, { comment }).then(reload)));
   const fields = Object.entries({
-    ID: approval.id, Caller: approval.caller, Policy: approval.policy, Reason: approval.reason, "Created (UTC)": utc(approval.createdMs),
+    ID: approval.id, Caller: approval.caller, "On behalf of": approval.chain?.onBehalfOf, Via: approval.chain?.via.join(", "), Request: approval.chain?.request,
+    Policy: approval.policy, Reason: approval.reason, "Created (UTC)": utc(approval.createdMs),
     "Expires (UTC)": approval.expiresMs && utc(approval.expiresMs), "Decided by": approval.decidedBy, Comment: approval.comment,
   }).filter(([, value]) => value);
   return card(subject(approval),
