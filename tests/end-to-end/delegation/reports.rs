@@ -212,3 +212,98 @@ fn an_approval_shows_its_chain_and_is_bound_to_the_original_caller() {
     );
     assert_eq!(spending_of(&figures, "/ada").unwrap()["calls"], 2);
 }
+
+#[test]
+fn explain_policy_tests_and_replay_decide_a_chain_as_the_exchange_does() {
+    let policies = r#"
+        @id("not-via-writer") forbid (principal, action == Action::"invoke", resource == Agent::"payments")
+        when { context has via && context.via.contains(Agent::"writer") };"#;
+    let mesh = Mesh::with(setup("delegation: { enforce: true }", policies));
+    let _agents = ["planner", "writer", "payments"].map(|name| Relay::join(&mesh, name));
+    let mut tests = "tests:\n".to_owned();
+    for (user, script, chain, policy) in [
+        (
+            "ada",
+            "call payments ok",
+            json!({ "on_behalf_of": "ada" }),
+            None,
+        ),
+        (
+            "eve",
+            "call payments ok",
+            json!({ "on_behalf_of": "eve" }),
+            Some("payments"),
+        ),
+        ("ada", "alone payments ok", json!({}), Some("default-deny")),
+        (
+            "ada",
+            "call writer call planner call payments ok",
+            json!({ "on_behalf_of": "ada", "via": ["planner", "writer"] }),
+            Some("not-via-writer"),
+        ),
+    ] {
+        let answer = say(&mesh.client_of(user), "planner", script);
+        assert_eq!(answer, policy.map_or("ok", |_| "DENIED"), "{script}");
+        let mut question = chain;
+        question["as"] = "agent:planner".into();
+        (question["action"], question["resource"]) = ("invoke".into(), "payments".into());
+        let found = mesh.client().post("/v1/policies/explain", &question).json();
+        assert_eq!(found["allowed"], policy.is_none(), "{found}");
+        assert_eq!(found["policy"], policy.unwrap_or("agents"), "{found}");
+        let expect = policy.map_or("allow", |_| "deny");
+        tests += &format!(
+            "  - {}\n",
+            json!({ "name": format!("{user}: {script}"), "request": question, "expect": expect })
+        );
+    }
+    let explain = |words: &str| {
+        mesh.cli(
+            &format!("policy explain {words}")
+                .split(' ')
+                .collect::<Vec<_>>(),
+        )
+    };
+    let denied = explain("--as planner --on-behalf-of eve invoke payments").ended(4);
+    assert_has(denied.stdout, "/eve, on whose behalf");
+    assert_has(
+        explain("--as planner invoke writer").ended(4).stdout,
+        "may not act-alone",
+    );
+    explain("--as tester stop-request").ended(0);
+    assert_ne!(
+        explain("--as eve --on-behalf-of ada invoke payments").code,
+        0
+    );
+
+    // Returns the original callers whose decisions would change, and how many cannot be told.
+    let replay = |condition: &str| {
+        let active = std::fs::read_to_string(mesh.dir().join("policies/all.cedar")).unwrap();
+        let text = format!(
+            r#"{active} forbid (principal, action == Action::"invoke", resource == Agent::"payments")
+            when {{ context has on_behalf_of && context.on_behalf_of {condition} }};"#
+        );
+        let request =
+            json!({ "sources": [{ "name": "all.cedar", "text": text }], "since_seconds": 3600 });
+        let found = mesh.client().post("/v1/policies/replay", &request).json();
+        let changes = found["changes"].as_array().unwrap().iter();
+        let changes = changes.filter_map(|one| Some(one["on_behalf_of"].as_str()?.to_owned()));
+        (
+            changes.collect::<Vec<_>>(),
+            found["not_reproducible"].as_u64().unwrap(),
+        )
+    };
+    let (unchanged, unknown) = replay(r#"== User::"nobody""#);
+    assert!(unchanged.is_empty(), "{unchanged:?}");
+    let (changed, _) = replay(r#"== User::"ada""#);
+    assert!(
+        changed.len() == 1 && changed[0].ends_with("/ada"),
+        "{changed:?}"
+    );
+    assert_eq!(replay(r#"in Group::"interns""#), (vec![], unknown + 1));
+
+    mesh.write("policies/chains.test.yaml", &tests);
+    assert_has(
+        mesh.cli(&["policy", "test"]).ended(0).stdout,
+        "ada: alone payments ok",
+    );
+}

@@ -58,7 +58,7 @@ pub enum PolicyCommand {
     ///
     /// Calls nothing. Exits with 4 if the request would be denied.
     #[command(
-        after_help = "Examples:\n  kgents policy explain --as eve invoke planner\n  kgents policy explain --as agent:planner infer gpt-4o"
+        after_help = "Examples:\n  kgents policy explain --as eve invoke planner\n  kgents policy explain --as agent:planner infer gpt-4o\n  kgents policy explain --as agent:planner --on-behalf-of eve invoke payments"
     )]
     Explain(Box<ExplainArgs>),
     /// List the recorded decisions that another folder's policies would change
@@ -93,6 +93,19 @@ pub struct ExplainArgs {
     /// A group of the principal; may be repeated
     #[arg(long = "group", value_name = "NAME")]
     pub groups: Vec<String>,
+    /// The original caller, if the principal is an agent that calls for one
+    #[arg(long, value_name = "USER")]
+    pub on_behalf_of: Option<String>,
+    /// A group of the original caller; may be repeated
+    #[arg(
+        long = "on-behalf-of-group",
+        value_name = "NAME",
+        requires = "on_behalf_of"
+    )]
+    pub on_behalf_of_groups: Vec<String>,
+    /// An agent between the original caller and the principal; may be repeated, in order
+    #[arg(long, value_name = "AGENT", requires = "on_behalf_of")]
+    pub via: Vec<String>,
     /// The class of the data in the request
     #[arg(long, value_name = "CLASS")]
     pub data_class: Option<String>,

@@ -26,6 +26,15 @@ pub struct Question {
     /// The principal's groups, such as `oauth.admins`.
     #[serde(default)]
     pub groups: Vec<String>,
+    /// The original caller, if the principal is an agent that calls for one; written like `as`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_behalf_of: Option<String>,
+    /// The original caller's groups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub on_behalf_of_groups: Vec<String>,
+    /// The agents between the original caller and the principal, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub via: Vec<String>,
     /// Labels that the agent is taken to have.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,

@@ -9,7 +9,14 @@ use serde::{Deserialize, Serialize};
 pub struct Explanation {
     /// The SPIFFE ID, or `anonymous`.
     pub principal: String,
-    /// The deciding action: the requested one, or `list` if the agent is hidden from the principal.
+    /// The original caller, if the principal calls on behalf of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_behalf_of: Option<String>,
+    /// Whether the denial is that of the original caller.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub denies_origin: bool,
+    /// The deciding action: the requested one, `list` if the agent is hidden from the principal, or
+    /// `act-alone` if the principal is an agent that lacks it.
     pub action: String,
     /// The resource.
     pub resource: String,
@@ -43,6 +50,7 @@ pub struct Explanation {
 impl Explanation {
     pub(crate) fn set_decision(&mut self, decision: &PolicyDecision) {
         self.allowed = decision.allowed;
+        self.denies_origin = decision.denies_origin;
         self.policy = decision.policy.to_string();
         self.checked = decision.checked.iter().map(ToString::to_string).collect();
         self.audit_required = decision.audit_required;
@@ -83,6 +91,11 @@ impl std::fmt::Display for Explanation {
         let why = self.refusal.as_ref().unwrap_or(&why);
         let item = self.item.as_ref().map(|item| format!(", {item}"));
         let item = item.unwrap_or_default();
+        let principal = match (&self.on_behalf_of, self.denies_origin) {
+            (None, _) => principal.clone(),
+            (Some(origin), true) => format!("{origin}, on whose behalf {principal} calls,"),
+            (Some(origin), false) => format!("{principal}, on behalf of {origin},"),
+        };
         let (verdict, may) = if self.approval.is_some() && self.depends_on.is_none() {
             ("needs approval", "may")
         } else if self.allowed {

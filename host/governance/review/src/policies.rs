@@ -1,5 +1,7 @@
 //! Explains a decision, and runs the tests of policies.
 
+mod delegation;
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -36,6 +38,8 @@ pub struct Context<'a> {
     pub cluster: &'a str,
     /// Supplies the servers' tools. Tests have none, so they do not depend on a server being up.
     pub exchange: Option<&'a Exchange>,
+    /// `delegation.enforce` of mesh.yaml.
+    pub enforces_delegation: bool,
 }
 
 /// The result of one test.
@@ -58,6 +62,7 @@ impl<'a> Context<'a> {
             trust_domain: handles.context.trust_domain(),
             cluster: handles.context.cluster(),
             exchange: None,
+            enforces_delegation: handles.context.exchange.delegation.settings.is_enforced,
         }
     }
 
@@ -69,14 +74,9 @@ impl<'a> Context<'a> {
         let principal = self
             .principal(&question.principal)?
             .in_groups(question.groups.clone());
-        self.explain_for(
-            &question
-                .data_class
-                .as_deref()
-                .into_iter()
-                .fold(principal, Principal::declaring),
-            question,
-        )
+        let class = question.data_class.as_deref();
+        let principal = class.into_iter().fold(principal, Principal::declaring);
+        self.explain_for(&self.with_chain(principal, question)?, question)
     }
 
     /// Like [`Self::explain`], for a principal that is already known.
@@ -97,50 +97,17 @@ impl<'a> Context<'a> {
                 ))
                 .hint(format!("use one of {}", names.join(", ")))
             })?;
-        let (name, amount) = (question.resource.as_str(), question.amount.unwrap_or(1));
+        let name = question.resource.as_str();
         if question.annotations.is_some() && self.exchange.is_some() {
             return Err(invalid("`annotations` is only for tests")
                 .hint("leave it out; a running mesh uses the server's own"));
         }
         let item = item::of(question)?;
         let agent = self.agent(name, question, item.is_some())?;
-        let (mut note, mut asks) = (None, Vec::new());
-        asks.push(match action {
-            A::Ask
-            | A::Teach
-            | A::Overrule
-            | A::Observe
-            | A::Report
-            | A::Audit
-            | A::Erase
-            | A::Hold
-            | A::Explain => PolicyRequest::new(action, Resource::Mesh),
-            A::Screen | A::Limit if name.is_empty() => PolicyRequest::new(action, Resource::Mesh),
-            _ if name.is_empty() => {
-                return Err(invalid(format!("`{}` needs a resource", action.name())));
-            }
-            A::Infer | A::Propose | A::Approve => PolicyRequest::for_target(action, name),
-            A::Balance | A::TopConsumers => PolicyRequest::new(action, Resource::Account(name)),
-            A::Allocate | A::Settle => PolicyRequest {
-                tokens: Some(amount),
-                ..PolicyRequest::new(action, Resource::Account(name))
-            },
-            A::Emit => PolicyRequest::emit(
-                name,
-                None,
-                question.amount.map(|percent| percent as f64 / 100.0),
-            ),
-            A::Sense => PolicyRequest::new(action, Resource::Pheromone(name)),
-            _ => {
-                note = (self.agents)(name)
-                    .is_none()
-                    .then(|| format!("no agent is named `{name}`, so an empty card was assumed"));
-                PolicyRequest {
-                    replicas: (action == A::Scale).then_some(amount.try_into().unwrap_or(u16::MAX)),
-                    ..PolicyRequest::new(action, Resource::Agent(&agent))
-                }
-            }
-        });
+        let ask = request(action, question, &agent)?;
+        let note = (matches!(ask.resource, Resource::Agent(_)) && (self.agents)(name).is_none())
+            .then(|| format!("no agent is named `{name}`, so an empty card was assumed"));
+        let mut asks = vec![ask];
         if matches!(action, A::Route | A::Invoke | A::ReadTask | A::CancelTask) {
             asks.push(PolicyRequest::new(A::List, Resource::Agent(&agent)));
         }
@@ -154,12 +121,8 @@ impl<'a> Context<'a> {
             .or(decided.first())
             .ok_or_else(kgents_exchange::exchange::bug)?;
         let mut explanation = Explanation {
-            principal: if principal.is_identified() {
-                principal.svid()
-            } else {
-                principal.name()
-            }
-            .to_owned(),
+            principal: label(principal),
+            on_behalf_of: principal.chain().map(|chain| label(&chain.origin)),
             action: ask.action.name().to_owned(),
             resource: name.to_owned(),
             note,
@@ -167,8 +130,16 @@ impl<'a> Context<'a> {
             ..Explanation::default()
         };
         explanation.set_decision(decision);
+        // Of the requests to an MCP server, only a tool call sets it to work.
+        let acts = item
+            .as_ref()
+            .is_none_or(|it| matches!(it, Item::Tool { .. }));
         if action == A::Invoke {
             self.explain_call(principal, &agent, item, decision, &mut explanation)?;
+        }
+        if explanation.allowed && acts && matches!(action, A::Invoke | A::Infer) {
+            let target = (action == A::Invoke).then_some(&*agent);
+            self.explain_lone_agent(principal, target, &mut explanation)?;
         }
         Ok(explanation)
     }
@@ -308,5 +279,57 @@ impl<'a> Context<'a> {
             }
         };
         Ok(cases.into_iter().map(run).collect())
+    }
+}
+
+/// The policy request for an action on the question's resource. `agent` has that name.
+fn request<'a>(
+    action: Action,
+    question: &'a Question,
+    agent: &'a Agent,
+) -> Result<PolicyRequest<'a>, Failure> {
+    use Action as A;
+    let (name, amount) = (question.resource.as_str(), question.amount.unwrap_or(1));
+    Ok(match action {
+        A::Ask
+        | A::Teach
+        | A::Overrule
+        | A::Observe
+        | A::Report
+        | A::Audit
+        | A::Erase
+        | A::Hold
+        | A::Explain
+        | A::StopRequest => PolicyRequest::new(action, Resource::Mesh),
+        A::Screen | A::Limit | A::ActAlone if name.is_empty() => {
+            PolicyRequest::new(action, Resource::Mesh)
+        }
+        _ if name.is_empty() => {
+            return Err(invalid(format!("`{}` needs a resource", action.name())));
+        }
+        A::Infer | A::Propose | A::Approve => PolicyRequest::for_target(action, name),
+        A::Balance | A::TopConsumers => PolicyRequest::new(action, Resource::Account(name)),
+        A::Allocate | A::Settle => PolicyRequest {
+            tokens: Some(amount),
+            ..PolicyRequest::new(action, Resource::Account(name))
+        },
+        A::Emit => PolicyRequest::emit(
+            name,
+            None,
+            question.amount.map(|percent| percent as f64 / 100.0),
+        ),
+        A::Sense => PolicyRequest::new(action, Resource::Pheromone(name)),
+        _ => PolicyRequest {
+            replicas: (action == A::Scale).then_some(amount.try_into().unwrap_or(u16::MAX)),
+            ..PolicyRequest::new(action, Resource::Agent(agent))
+        },
+    })
+}
+
+/// A principal's SPIFFE ID, or `anonymous`.
+fn label(principal: &Principal) -> String {
+    match principal.is_identified() {
+        true => principal.svid().to_owned(),
+        false => principal.name().to_owned(),
     }
 }

@@ -42,6 +42,9 @@ pub(crate) struct Replayed {
 #[derive(Serialize)]
 pub(crate) struct Change {
     caller: String,
+    /// The original caller of a delegated call.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on_behalf_of: Option<String>,
     action: String,
     resource: String,
     /// The tool, prompt or resource of an MCP server.
@@ -106,11 +109,13 @@ pub(crate) fn replay(
             Finding::Changed((action, resource), decision) => {
                 replayed.compared += count;
                 replayed.changed += count;
+                let name = |svid: &String| match svid.is_empty() {
+                    true => "anonymous".to_owned(),
+                    false => svid.clone(),
+                };
                 replayed.changes.push(Change {
-                    caller: match request.caller.is_empty() {
-                        true => "anonymous".to_owned(),
-                        false => request.caller,
-                    },
+                    caller: name(&request.caller),
+                    on_behalf_of: request.earlier.first().map(name),
                     action: action.name().to_owned(),
                     resource,
                     item: request.usage.item().as_ref().map(crate::item::describe),

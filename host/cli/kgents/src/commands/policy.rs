@@ -170,6 +170,7 @@ fn test(dir: &Path, context: &Context) -> Result<Exit, Failure> {
         trust_domain,
         cluster,
         exchange: None,
+        enforces_delegation: content.mesh.delegation.enforce,
     };
     let results = mesh.run_tests(dir).map_err(invalid)?;
     if results.is_empty() {
@@ -221,6 +222,9 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> 
         action,
         resource,
         groups,
+        on_behalf_of,
+        on_behalf_of_groups,
+        via,
         data_class,
         amount,
         tool,
@@ -238,6 +242,9 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> 
         action,
         resource: resource.unwrap_or_default(),
         groups,
+        on_behalf_of,
+        on_behalf_of_groups,
+        via,
         data_class,
         amount,
         tool,
@@ -284,7 +291,10 @@ async fn replay(since: Duration, dir: &Path, context: &Context) -> Result<Exit, 
         let cell = |value: &Value, name: &str| match value.get(name).unwrap_or(&Value::Null) {
             Value::String(text) => match value.get("item").and_then(Value::as_str) {
                 Some(item) if name == "resource" => safe(&format!("{text}, {item}")),
-                _ => text.clone(),
+                _ => match value.get("on_behalf_of").and_then(Value::as_str) {
+                    Some(origin) if name == "caller" => safe(&format!("{text} for {origin}")),
+                    _ => text.clone(),
+                },
             },
             Value::Bool(_) if value.get("approval") == Some(&Value::Bool(true)) => {
                 "held for approval".to_owned()

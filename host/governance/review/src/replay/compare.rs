@@ -17,6 +17,7 @@ use super::usage::Usage;
 use crate::Handles;
 use crate::groups;
 use crate::item::ServerCall;
+use crate::policies::Context;
 
 /// Maximum policy evaluations per replay, which take tens of seconds. Any remaining calls count as
 /// not reproducible.
@@ -54,6 +55,7 @@ impl Verdict {
 pub(super) struct Comparison<'a> {
     exchange: &'a Exchange,
     trust_domain: &'a str,
+    context: Context<'a>,
     /// The active policies and the candidate policies.
     stores: [&'a PolicyStore; 2],
     directory: Arc<Directory>,
@@ -87,6 +89,7 @@ impl<'a> Comparison<'a> {
         Self {
             exchange: &handles.context.exchange,
             trust_domain: handles.context.trust_domain(),
+            context: Context::of(handles, other),
             stores,
             directory: handles.registry.directory(),
             accounts: handles
@@ -103,7 +106,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn find(&mut self, request: &Request) -> Option<Finding> {
-        let caller = self.principal(request, Vec::new(), true);
+        let caller = self.principal(request, [&[], &[]], true);
         match self.compare(request, &caller, 1)? {
             Finding::Unchanged => {}
             // The change must not depend on the assumed amount.
@@ -133,12 +136,29 @@ impl<'a> Comparison<'a> {
                     .values()
                     .any(|label| Some(label) == request.data_class.as_ref())
             });
-        if !request.needs.is_complete {
+        // The event has the region of a remote original caller only if it is the caller's too.
+        let home = request.home.as_ref().map(|(name, _)| name);
+        let lacks_region =
+            request.origin_cluster.is_some() && request.origin_cluster.as_ref() != home;
+        if !request.needs.is_complete || lacks_region {
             return None;
         }
-        for groups in self.memberships.clone()? {
+        let memberships = self.memberships.clone()?;
+        // The first membership is the empty one.
+        let count = if request.earlier.is_empty() {
+            1
+        } else {
+            memberships.len()
+        };
+        let of_origin = memberships.iter().take(count);
+        let pairs = of_origin.flat_map(|origin| {
+            memberships
+                .iter()
+                .map(move |own| [own.as_slice(), origin.as_slice()])
+        });
+        for groups in pairs {
             for declares in [true].into_iter().chain(may_be_undeclared.then_some(false)) {
-                let possible = self.principal(request, groups.clone(), declares);
+                let possible = self.principal(request, groups, declares);
                 match self.compare(request, &possible, 1)? {
                     Finding::Changed(..) => return None,
                     Finding::Unchanged if !self.filters_agree(request, &possible)? => return None,
@@ -151,15 +171,43 @@ impl<'a> Comparison<'a> {
         Some(Finding::Unchanged)
     }
 
-    fn principal(&self, request: &Request, groups: Vec<String>, declares: bool) -> Principal {
-        let mut principal = Principal::parse(&request.caller, self.trust_domain)
-            .unwrap_or_else(|_| Principal::anonymous(self.trust_domain))
-            .in_groups(groups);
+    /// The caller with its chain. `groups` are its own, and those of the original caller.
+    fn principal(&self, request: &Request, groups: [&[String]; 2], declares: bool) -> Principal {
+        let parse = |svid: &String| {
+            Principal::parse(svid, self.trust_domain)
+                .unwrap_or_else(|_| Principal::anonymous(self.trust_domain))
+        };
+        let [own, of_origin] = groups.map(<[String]>::to_vec);
+        let mut principal = parse(&request.caller).in_groups(own);
         if let Some((name, region)) = request.home.clone() {
             principal = principal.with_home_cluster(HomeCluster { name, region });
         }
+        let mut earlier: Vec<Principal> = request.earlier.iter().map(parse).collect();
+        if let Some(origin) = earlier.first_mut() {
+            *origin = origin.clone().in_groups(of_origin);
+            if let Some(name) = request.origin_cluster.clone() {
+                let home = request.home.clone().filter(|(home, _)| *home == name);
+                let region = home.and_then(|(_, region)| region);
+                *origin = origin
+                    .clone()
+                    .with_home_cluster(HomeCluster { name, region });
+            }
+        }
         let class = request.data_class.as_deref().filter(|_| declares);
-        class.into_iter().fold(principal, Principal::declaring)
+        let principal = class.into_iter().fold(principal, Principal::declaring);
+        self.context.acting(principal, &earlier)
+    }
+
+    /// The need for `act-alone` and the agent that has it, if delegation is enforced for the call.
+    fn acting_alone<'p>(
+        &self,
+        request: &Request,
+        principal: &'p Principal,
+    ) -> Option<(Need, &'p Principal)> {
+        let target = request.needs.acts_on.as_ref()?;
+        let agent = self.directory.agent(target).map(|agent| &**agent);
+        let lone = self.context.lone_agent(principal, agent)?;
+        Some(((A::ActAlone, target.clone()), lone))
     }
 
     /// Compares the required actions. `None` if they cannot be evaluated.
@@ -170,7 +218,10 @@ impl<'a> Comparison<'a> {
         tokens: u64,
     ) -> Option<Finding> {
         let (directory, mut decided) = (Arc::clone(&self.directory), Vec::new());
-        for need @ (action, name) in &request.needs.required {
+        let alone = self.acting_alone(request, principal);
+        let required = request.needs.required.iter().map(|need| (need, principal));
+        let further = alone.as_ref().map(|(need, agent)| (need, *agent));
+        for (need @ (action, name), principal) in required.chain(further) {
             let asks = [ask(&directory, *action, name, tokens)];
             let [mut old, mut new] = match action {
                 A::Export | A::Import => {

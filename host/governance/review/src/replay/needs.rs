@@ -17,6 +17,8 @@ pub(super) struct Needs {
     /// Actions that only filter the response. They may be evaluated for any resource, and never
     /// deny the call.
     pub filters: Vec<A>,
+    /// The agent that the call sets to work; empty for a model. It may need `act-alone`.
+    pub acts_on: Option<String>,
     /// Whether the event shows every policy request of the call. False for an unknown event type.
     pub is_complete: bool,
 }
@@ -58,6 +60,7 @@ impl Needs {
                     true => self.routed(agent),
                     false => self.require(&[A::Invoke, A::List], target),
                 }
+                self.acts_on = agent.map(str::to_owned);
                 self.built_in(target, spec.action.operation.as_deref())?;
             }
             ("LIST_TASKS", _) if agent.is_none() => self.filters.extend([A::List, A::ReadTask]),
@@ -74,7 +77,10 @@ impl Needs {
             }
             (_, "RemoveAgent") => self.require(&[A::Remove, A::List], agent?),
             (_, "ForgetReflex") => self.require(&[A::Overrule], ""),
-            ("INFER", _) => self.require(&[A::Infer], target.strip_prefix("model:")?),
+            ("INFER", _) => {
+                self.require(&[A::Infer], target.strip_prefix("model:")?);
+                self.acts_on = Some(String::new());
+            }
             ("TEACH", _) => {
                 self.require(&[A::Teach], "");
                 self.filters

@@ -17,6 +17,13 @@ const DISTINCT_MAX: usize = 50_000;
 const UNPAIRED_MAX: usize = 1 << 18;
 /// The methods of events that the mesh records about itself, without evaluating a policy.
 const NOTICES: [&str; 4] = ["Sidecar", "Federation", "Retention", "Proposal"];
+/// The rules of delegation that an event names in place of a policy.
+const RULES: [&str; 4] = [
+    "invalid-chain",
+    "request-stopped",
+    "loop-limit",
+    "request-cap",
+];
 
 /// A request, as far as its event shows it.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -25,6 +32,10 @@ pub(super) struct Request {
     pub caller: String,
     /// The cluster and region of a caller from another cluster.
     pub home: Option<(String, Option<String>)>,
+    /// The SPIFFE IDs of the callers before it, the original caller first.
+    pub earlier: Vec<String>,
+    /// The original caller's cluster, if that is another one.
+    pub origin_cluster: Option<String>,
     pub data_class: Option<String>,
     pub needs: Needs,
     pub usage: Usage,
@@ -34,8 +45,8 @@ pub(super) struct Request {
     pub was_held: bool,
 }
 
-/// Counts requests. A call that both ends recorded counts once, as the end that was denied or else
-/// needed more permissions.
+/// Counts requests. A call that both ends recorded counts once, as the end that was denied, else
+/// knew the chain, else needed more permissions.
 #[derive(Default)]
 struct Tally {
     places: HashMap<Request, usize>,
@@ -87,7 +98,7 @@ impl Tally {
         let is_first = self.calls.pair(event) == Pairing::First;
         let other_end = (!is_first).then(|| self.unpaired.remove(call)).flatten();
         if let Some((other, count, _)) = other_end.and_then(|place| self.requests.get_mut(place)) {
-            let size = |request: &Request| (!request.was_allowed, request.needs.required.len());
+            let size = |it: &Request| (!it.was_allowed, it.earlier.len(), it.needs.required.len());
             if request
                 .as_ref()
                 .is_none_or(|request| size(request) <= size(other))
@@ -135,7 +146,19 @@ fn request(event: &AgentAuditEvent, cluster: &str) -> Option<Request> {
     });
     let usage = Usage::of(spec);
     let was_held = usage != Usage::Exempt && spec.action.approval.is_some();
-    (!reason.starts_with("UNAUTHENTICATED")).then(|| Request {
+    let chain = event.metadata.chain.as_deref();
+    let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
+    // The last agent is the caller.
+    let between = chain.and_then(|chain| Some(chain.via.split_last()?.1));
+    let earlier = origin.map(|origin| &origin.svid).into_iter();
+    let earlier = earlier.chain(between.unwrap_or_default());
+    let is_decided_by_policy =
+        !reason.starts_with("UNAUTHENTICATED") && !RULES.contains(&spec.decision.policy.as_str());
+    is_decided_by_policy.then(|| Request {
+        earlier: earlier.cloned().collect(),
+        origin_cluster: origin
+            .map(|it| it.cluster.clone())
+            .filter(|it| it != cluster),
         caller: spec.agent.svid.clone(),
         needs: Needs::of(spec, home.is_some()),
         home,
@@ -189,6 +212,20 @@ mod tests {
             );
             assert_eq!(found.usage, Usage::Tool("refund".to_owned()));
             assert!(found.needs.is_complete, "{kind}");
+        }
+    }
+
+    #[test]
+    fn a_chain_is_rebuilt_and_a_refusal_by_its_rules_is_left_out() {
+        let origin = json!({ "name": "ada", "svid": "u", "cluster": "other" });
+        let chain = json!({ "request": "0", "onBehalfOf": origin, "via": ["b", "s"] });
+        let mut event = event(json!({ "name": "1", "chain": chain }), "exact");
+        let found = request(&event, "c").unwrap();
+        assert_eq!(found.earlier, ["u", "b"]);
+        assert_eq!(found.origin_cluster.as_deref(), Some("other"));
+        for rule in RULES {
+            event.spec.decision.policy = rule.to_owned();
+            assert!(request(&event, "c").is_none(), "{rule}");
         }
     }
 

@@ -41,7 +41,8 @@ const fn request(operation: O) -> Option<&'static str> {
         O::PlaceHold => "`name`: an RFC 1123 label; `reason`: text",
         O::ExplainPolicy => {
             "As `request` in a policy test: `as` and `action`; optionally `resource`, `groups`, \
-             `labels`, `data_class`, `amount`, `tool`, `prompt`, `uri` and `arguments`"
+             `on_behalf_of`, `on_behalf_of_groups`, `via`, `labels`, `data_class`, `amount`, \
+             `tool`, `prompt`, `uri` and `arguments`"
         }
         O::ReplayPolicies => {
             "`sources`: the policy files to try, each with `name` and `text`; `since_seconds`: \
