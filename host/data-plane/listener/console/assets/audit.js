@@ -35,11 +35,11 @@ export function Audit({ query }) {
 
 /** @param {Json[]} events @param {boolean} withDetails */
 function list(events, withDetails) {
-  const rows = [...events].reverse().map(({ spec }) => [
+  const rows = [...events].reverse().map(({ spec, metadata }) => [
     utc(spec.timestamp), spec.agent.name, spec.action.type, spec.action.target,
     escapeInvisible(spec.action.tool ?? spec.action.prompt ?? spec.action.resource ?? spec.action.skill ?? ""), spec.routing?.method,
     html`${badge(spec.decision.outcome.toLowerCase())} <span class="dim">${spec.decision.reason}</span>`,
-    html`${spec.decision.policy} ${spec.decision.outcome === "DENIED" && html`<a href=${explainLink(spec)}>Explain</a>`}`,
+    html`${spec.decision.policy} ${spec.decision.outcome === "DENIED" && html`<a href=${explainLink(spec, metadata.chain)}>Explain</a>`}`,
     spec.trace?.trace_id && html`<a href=${link("audit", { trace: spec.trace.trace_id })}><code>${spec.trace.trace_id.slice(0, 8)}…</code></a>`,
   ]);
   return card(`Latest events: ${events.length}`,

@@ -156,10 +156,13 @@ impl Admin {
             true => "Your latest such request",
             false => "The latest such request, by another caller",
         };
-        let (cause, command) = cause(event);
+        let (cause, command) = delegation_cause(event).unwrap_or_else(|| {
+            let (text, command) = cause(event);
+            (text, command.to_owned())
+        });
         Ok(Answer {
             lines: vec![format!("{head}: {}.", summary(event)), cause],
-            command: command.to_owned(),
+            command,
             data: json!({ "event": event.metadata.name, "reason": event.spec.decision.reason }),
         })
     }
@@ -188,6 +191,7 @@ fn reveals_nothing(event: &AgentAuditEvent) -> bool {
         FailureKind::Denied,
         FailureKind::BudgetExhausted,
         FailureKind::RateLimited,
+        FailureKind::LoopDetected,
         FailureKind::NobodyFound,
         FailureKind::Unreachable,
         FailureKind::TimedOut,
@@ -214,6 +218,34 @@ fn summary(event: &AgentAuditEvent) -> String {
         detail.unwrap_or_default(),
         plain(spec.decision.reason.as_deref().unwrap_or("ok")),
     )
+}
+
+/// Like [`cause`], if a rule of delegation refused the call, or a policy refused a delegated one.
+fn delegation_cause(event: &AgentAuditEvent) -> Option<(String, String)> {
+    let chain = event.metadata.chain.as_deref();
+    let rule = match event.spec.decision.policy.as_str() {
+        "invalid-chain" => "its chain of callers was changed, had ended or was not its own",
+        "request-stopped" => "its request had been stopped",
+        "loop-limit" => "its request reached a loop limit of `delegation` in mesh.yaml",
+        "request-cap" => "its request had used up its cap",
+        _ => {
+            let origin = plain(&chain?.on_behalf_of.as_ref()?.name);
+            let (text, command) = cause(event);
+            let text = format!(
+                "{text} The call was on behalf of {origin}, who needs permission too where \
+                 delegation is enforced."
+            );
+            let explain = "kgents policy explain --as AGENT --on-behalf-of USER invoke TARGET";
+            return (command == EXPLAIN).then(|| (text, explain.to_owned()));
+        }
+    };
+    let request = chain.map_or(&event.metadata.name, |chain| &chain.request);
+    // A sidecar writes its own events.
+    let request = Some(request.as_str()).filter(|name| kgents_types::is_label(name));
+    Some((
+        format!("No policy refused it: {rule}."),
+        format!("kgents audit tree {}", request.unwrap_or("EVENT")),
+    ))
 }
 
 /// Returns the cause of a denial or failure, and the command that shows more.
