@@ -12,7 +12,6 @@ use kgents_exchange::exchange::{blocking, bug};
 use kgents_exchange::ownership::{TaskOwner, caller};
 use kgents_exchange::ports::{Action, Policy as _, PolicyDecision, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_peer::identity;
 use kgents_peer::messages::{
     Acknowledgement, Batch, LeaseAnswer, LeaseRequest, OwnersRequest, PermitsAnswer,
 };

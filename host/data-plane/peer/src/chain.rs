@@ -149,7 +149,11 @@ impl Prover {
             Some((link, _)) => link,
             None => {
                 let link = self.sign(&Statement {
-                    callers: is_nucleus.then(|| hop.callers.clone()).unwrap_or_default(),
+                    callers: if is_nucleus {
+                        hop.callers.clone()
+                    } else {
+                        Vec::new()
+                    },
                     data_class: hop.callers.last()?.data_class().map(str::to_owned),
                     callee: callee.to_owned(),
                     is_enforced: hop.is_enforced,

@@ -7,7 +7,6 @@ use kgents_classifier::Table;
 use kgents_directory::{Agent, Directory, Embeddings, Status, all_texts};
 use kgents_encoder::{Quantized, Whitening};
 use kgents_exchange::principal::Principal;
-use kgents_peer::identity;
 use kgents_peer::items::{self, AgentItem, EndpointItem};
 use kgents_routing::route_cache::{ENTRIES, QuantizedVector, RouteCache};
 use kgents_types::{Binding, Payload};
