@@ -70,12 +70,12 @@ fn a_label_enforces_delegation_for_one_agent_also_through_a_third() {
     let payments = Relay::start("payments");
     let labels = json!({"kgents.io/delegation": "enforce"});
     let interface =
-        json!({"url": payments.url(), "protocolBinding": "JSONRPC", "protocolVersion": "1.0"});
+        json!({"url": payments.url(), "binding": "JSONRPC", "version": "1.0"});
     let card = json!({
         "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard",
         "metadata": {"name": "payments", "labels": labels},
         "spec": {
-            "name": "payments", "description": "Pays.", "version": "1", "supportedInterfaces": [interface],
+            "name": "payments", "description": "Pays.", "version": "1", "interfaces": [interface],
             "skills": [{"id": "pay", "name": "Pay", "description": "Pays."}],
         },
     });
