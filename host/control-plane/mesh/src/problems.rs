@@ -235,6 +235,7 @@ fn unset_variable(credentials: &Credentials) -> Option<String> {
         Credentials::BearerEnv(name) => Some(reference(name)),
         Credentials::Header(header) => header.env.as_ref().map(reference).or(header.value.clone()),
         Credentials::ClientCredentials(client) => client.secret_env.as_ref().map(reference),
+        Credentials::TokenExchange(exchange) => exchange.secret_env.as_ref().map(reference),
         Credentials::Svid | Credentials::BearerFile(_) => None,
     };
     expand(&text?, |name| {

@@ -109,6 +109,16 @@ struct Claims {
     iat: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     groups: Vec<String>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    act: Option<Box<Actor>>,
+}
+
+/// A caller, and the one before it. Source: RFC 8693 §4.1.
+#[derive(Serialize)]
+struct Actor {
+    sub: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    act: Option<Box<Actor>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -188,6 +198,16 @@ impl Authority {
         groups: Vec<String>,
         now_ms: u64,
     ) -> Result<String, Error> {
+        self.sign(grant, groups, None, now_ms)
+    }
+
+    fn sign(
+        &self,
+        grant: &Grant,
+        groups: Vec<String>,
+        act: Option<Box<Actor>>,
+        now_ms: u64,
+    ) -> Result<String, Error> {
         if grant.ttl.as_secs() == 0 || grant.ttl > TTL_MAX {
             return Err(Error::Ttl);
         }
@@ -201,6 +221,7 @@ impl Authority {
             nbf: None,
             iat: now,
             groups,
+            act,
         };
         let header = Header {
             kid: Some(self.key_id.clone()),
@@ -319,13 +340,23 @@ fn own_key_set(public: &[u8]) -> Payload {
 }
 
 impl SvidIssuer for Authority {
-    fn svid_for(&self, agent: &str, ttl: Duration, now_ms: u64) -> Result<String, String> {
+    fn svid_for(
+        &self,
+        agent: &str,
+        callers: &[String],
+        ttl: Duration,
+        now_ms: u64,
+    ) -> Result<String, String> {
         let grant = Grant {
             path: "/gateways/mesh".to_owned(),
             audience: format!("spiffe://{}/agents/{agent}", self.trust_domain),
             ttl,
         };
-        self.issue(&grant, now_ms)
+        let act = callers
+            .iter()
+            .cloned()
+            .fold(None, |act, sub| Some(Box::new(Actor { sub, act })));
+        self.sign(&grant, Vec::new(), act, now_ms)
             .map_err(|error| error.to_string())
     }
 }

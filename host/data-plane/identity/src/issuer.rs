@@ -171,7 +171,7 @@ impl Issuer {
         }
         let principal = match self.mapping {
             Some(mapping) => mapping(&claims, &self.trust_domain)?,
-            None => self.user_in_groups(&claims)?,
+            None => self.user_in_groups(&claims)?.with_oauth_token(),
         };
         let known = Verified {
             principal: principal.clone(),

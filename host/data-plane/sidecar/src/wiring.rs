@@ -217,7 +217,13 @@ fn client(allow: Allow) -> std::io::Result<UpstreamClient> {
 struct NoIssuer;
 
 impl SvidIssuer for NoIssuer {
-    fn svid_for(&self, _agent: &str, _ttl: Duration, _now_ms: u64) -> Result<String, String> {
+    fn svid_for(
+        &self,
+        _agent: &str,
+        _callers: &[String],
+        _ttl: Duration,
+        _now_ms: u64,
+    ) -> Result<String, String> {
         Err("a sidecar cannot issue a JWT-SVID".to_owned())
     }
 }

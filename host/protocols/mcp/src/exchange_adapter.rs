@@ -15,6 +15,8 @@ const OPENED: &str = "opened";
 pub const REFUSED_TOOL: &str = "refusedTool";
 /// The same for a prompt or resource.
 pub const REFUSED_ITEM: &str = "refusedItem";
+/// The metadata key of a failure that concerns one user's token, and says nothing about the agent.
+pub const USER_TOKEN: &str = "userToken";
 
 /// Builds the result of a tool call that failed.
 pub(crate) fn tool_error(text: &str) -> Object {
@@ -127,6 +129,13 @@ pub fn failure(fault: Fault) -> Failure {
         return Failure {
             is_undelivered: fault.is_undelivered,
             ..Failure::new(FailureKind::Unreachable, fault.message)
+        };
+    }
+    // Only the mesh's own transport sets a status.
+    if fault.status == Some(StatusCode::FORBIDDEN) {
+        return Failure {
+            is_undelivered: fault.is_undelivered,
+            ..Failure::new(FailureKind::Denied, fault.message).fact(USER_TOKEN, "REJECTED")
         };
     }
     let data = fault.data.map(|data| {

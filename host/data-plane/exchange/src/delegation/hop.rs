@@ -35,7 +35,8 @@ pub struct Hop {
     /// The request's cap, if it has one.
     #[serde(skip)]
     pub account: Option<Arc<Account>>,
-    /// The original caller's bearer token. It never leaves the nucleus and its replicas.
+    /// The original caller's token, if it is from the OAuth issuer. It leaves the nucleus and its
+    /// replicas only for token exchange.
     #[serde(skip)]
     pub user_token: Option<UserToken>,
 }

@@ -76,7 +76,7 @@ impl Exchange {
             presented.is_stopped = ended.as_ref().is_some_and(|it| is_stopped(&it.request));
             hop.depth = hop.depth.max(ended.map_or(0, |it| it.depth) + 1);
         }
-        if self.delegation.role == Role::Nucleus && principal.api_key().is_none() {
+        if self.delegation.role == Role::Nucleus && principal.has_oauth_token() {
             let token = credential.token.as_deref();
             hop.user_token = token.map(|token| UserToken(token.into()));
         }

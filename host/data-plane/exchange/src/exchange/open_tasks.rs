@@ -66,7 +66,10 @@ impl Exchange {
     async fn cancel(&self, call: Arc<OpenCall>) -> Option<crate::delegation::Token> {
         let result = self.ask(&call, call.task()?, Operation::CancelTask, CANCEL_TIMEOUT);
         match result.await {
-            Err(failure) if failure.is_undelivered => return None,
+            // Without the user's token, a later attempt would be refused too.
+            Err(failure) if failure.is_undelivered && failure.kind != FailureKind::Denied => {
+                return None;
+            }
             Err(failure) if !is_gone(&failure) => {
                 let (agent, code) = (&call.callee.name, failure.codes().reason);
                 tracing::warn!(agent, code, "cannot cancel a task of a stopped request");

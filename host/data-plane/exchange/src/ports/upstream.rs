@@ -147,11 +147,18 @@ pub trait Upstream: Send + Sync {
 
 /// Issues the JWT-SVID that the mesh presents to an agent whose card asks for one.
 pub trait SvidIssuer: Send + Sync {
-    /// A token with `agent` as its audience, valid for `ttl` from `now_ms`.
+    /// A token with `agent` as its audience, valid for `ttl` from `now_ms`. Its `act` claim names
+    /// the SPIFFE IDs in `callers`, whose first is the original caller.
     ///
     /// # Errors
     /// A sentence that says why no token can be issued.
-    fn svid_for(&self, agent: &str, ttl: Duration, now_ms: u64) -> Result<String, String>;
+    fn svid_for(
+        &self,
+        agent: &str,
+        callers: &[String],
+        ttl: Duration,
+        now_ms: u64,
+    ) -> Result<String, String>;
 }
 
 /// Posts push notifications to callers' webhooks.

@@ -68,6 +68,8 @@ struct Facts {
     data_class: Option<String>,
     subject: Option<String>,
     api_key: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_oauth_token: bool,
     /// The policy cache key, if it differs from the SPIFFE ID.
     policy_key: Option<String>,
     #[serde(skip)]
@@ -160,6 +162,7 @@ impl Principal {
             data_class: None,
             subject: None,
             api_key: None,
+            has_oauth_token: false,
             policy_key: None,
             chain: None,
         })))
@@ -179,6 +182,7 @@ impl Principal {
             data_class: None,
             subject: None,
             api_key: None,
+            has_oauth_token: false,
             policy_key: None,
             chain: None,
         }))
@@ -254,6 +258,20 @@ impl Principal {
             api_key: Some(id.to_owned()),
             ..Arc::unwrap_or_clone(self.0)
         }))
+    }
+
+    /// The same caller, authenticated by a token of the mesh's OAuth issuer.
+    #[must_use]
+    pub fn with_oauth_token(self) -> Self {
+        Self(Arc::new(Facts {
+            has_oauth_token: true,
+            ..Arc::unwrap_or_clone(self.0)
+        }))
+    }
+
+    /// Whether a token of the mesh's OAuth issuer authenticated it. No other may be exchanged.
+    pub fn has_oauth_token(&self) -> bool {
+        self.0.has_oauth_token
     }
 
     /// The id of the API key that authenticated it.

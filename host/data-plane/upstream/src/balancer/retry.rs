@@ -1,6 +1,7 @@
 //! Decides what a failure says about a replica, and whether another replica is tried. Pure.
 
 use super::group::Verdict;
+use kgents_mcp::exchange_adapter::USER_TOKEN;
 use kgents_types::{Failure, FailureKind, Operation};
 
 /// JSON-RPC's "internal error".
@@ -32,6 +33,7 @@ pub fn verdict(failure: &Failure) -> Verdict {
     use FailureKind as Kind;
     let code = failure.agent_error.as_ref().map(|error| error.code);
     match failure.kind {
+        _ if failure.metadata.iter().any(|(name, _)| name == USER_TOKEN) => Verdict::Answered,
         // `Denied` is a peer with the wrong certificate.
         Kind::Unreachable | Kind::Unavailable | Kind::TimedOut | Kind::Denied
             if failure.is_undelivered =>
@@ -130,6 +132,18 @@ mod tests {
         ] {
             let may_retry = Failures::default().add(failure.clone(), is_read, is_home);
             assert_eq!(may_retry, expected, "{failure:?} {is_read} {is_home}");
+        }
+    }
+
+    #[test]
+    fn a_problem_with_one_users_token_does_not_count_against_a_replica() {
+        for kind in [FailureKind::Denied, Unreachable] {
+            let failure = Failure::new(kind, "").undelivered();
+            assert!(matches!(verdict(&failure), Verdict::Undelivered));
+            assert!(matches!(
+                verdict(&failure.fact(USER_TOKEN, "")),
+                Verdict::Answered
+            ));
         }
     }
 

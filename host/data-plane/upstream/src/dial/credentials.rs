@@ -1,15 +1,19 @@
 //! Adds the credentials that the operator configured for an agent to upstream requests. The
 //! caller's credentials are never forwarded.
 
-use super::oauth::TokenCache;
+use super::failures::{exchange_refused, no_user_token};
+use super::oauth::{TokenCache, TokenError};
 use super::pool::{Error, Outgoing, Pool, Reply};
+use super::token_request::TokenRequest;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use kgents_directory::Agent;
-use kgents_exchange::ports::SvidIssuer;
-use kgents_types::resources::{ClientCredentials, Credentials};
+use kgents_exchange::delegation::Hop;
+use kgents_exchange::ports::{CallContext, SvidIssuer};
+use kgents_exchange::principal::Principal;
+use kgents_mcp::exchange_adapter::USER_TOKEN;
+use kgents_types::resources::Credentials;
 use kgents_types::{Failure, FailureKind};
-use parking_lot::Mutex;
-use std::collections::HashMap;
+use quick_cache::sync::Cache;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,14 +21,14 @@ use std::time::Duration;
 const SVID_TTL: Duration = Duration::from_secs(900);
 /// How long a JWT-SVID is reused, since signing one costs more than the rest of a call.
 const SVID_REUSE_MS: u64 = 450_000;
-/// The cache is cleared when it reaches this size.
+/// The capacity of the cache.
 const SVIDS_MAX: usize = 10_000;
 
 /// Reads or issues the credentials that agents require.
 pub(super) struct CredentialProvider {
     authority: Arc<dyn SvidIssuer>,
-    /// Cached tokens by agent, each with its renewal time.
-    svids: Mutex<HashMap<String, (HeaderValue, u64)>>,
+    /// Cached tokens by agent and chain of callers, each with its renewal time.
+    svids: Cache<(String, Vec<String>), (HeaderValue, u64)>,
     tokens: TokenCache,
 }
 
@@ -37,17 +41,77 @@ pub(super) struct Callee<'a> {
     pub credentials: &'a [Credentials],
     /// Its URL, if it is an MCP server.
     pub server: Option<&'a str>,
+    /// Why it is called.
+    pub purpose: Purpose<'a>,
+}
+
+/// Why the mesh sends a request.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose<'a> {
+    /// To learn what an MCP server offers, which needs no user.
+    Listing,
+    /// For a call, with its chain of callers.
+    Call(Option<&'a Hop>),
 }
 
 impl<'a> Callee<'a> {
-    /// An A2A agent.
-    pub fn agent(agent: &'a Agent) -> Self {
+    /// The A2A agent of a call.
+    pub fn agent(agent: &'a Agent, call_context: &'a CallContext<'_>) -> Self {
         Self {
             name: &agent.name,
             credentials: &agent.card.credentials,
             server: None,
+            purpose: Purpose::Call(call_context.trace.hop.as_deref()),
         }
     }
+
+    /// Whether the request carries a token of its user.
+    pub fn is_per_user(self) -> bool {
+        matches!(self.purpose, Purpose::Call(_))
+            && self.credentials.iter().any(Credentials::is_per_user)
+    }
+
+    const fn hop(self) -> Option<&'a Hop> {
+        match self.purpose {
+            Purpose::Listing => None,
+            Purpose::Call(hop) => hop,
+        }
+    }
+
+    /// The request for its OAuth token, if it gets one. Fails if that needs a user and there is none.
+    fn token_request(self) -> Result<Option<TokenRequest<'a>>, Failure> {
+        // A card has at most one credential for `Authorization`.
+        for credentials in self.credentials {
+            let request = match (credentials, self.purpose) {
+                (Credentials::ClientCredentials(client), _) => {
+                    TokenRequest::of_client(client, self.server)
+                }
+                (Credentials::TokenExchange(exchange), Purpose::Call(hop)) => {
+                    let token = hop.and_then(|hop| hop.user_token.as_ref());
+                    let token = token.ok_or_else(|| no_user_token(self.name))?;
+                    TokenRequest::of_exchange(exchange, self.server, Some(&*token.0))
+                }
+                (Credentials::TokenExchange(exchange), Purpose::Listing)
+                    if exchange.list_as_client =>
+                {
+                    TokenRequest::of_exchange(exchange, self.server, None)
+                }
+                _ => continue,
+            };
+            return Ok(Some(request));
+        }
+        Ok(None)
+    }
+}
+
+/// The SPIFFE IDs of a call's callers, the original one first.
+pub(super) fn caller_ids(hop: &Hop) -> Vec<String> {
+    let id = |caller: &Principal| match caller.svid() {
+        // The anonymous user's name is reserved, so this is nobody else's ID.
+        "" => format!("spiffe://{}/users/{}", caller.trust_domain(), caller.name()),
+        svid => svid.to_owned(),
+    };
+    hop.callers.iter().map(id).collect()
 }
 
 impl CredentialProvider {
@@ -55,34 +119,43 @@ impl CredentialProvider {
     pub fn new(authority: Arc<dyn SvidIssuer>, pool: Arc<Pool>) -> Self {
         Self {
             authority,
-            svids: Mutex::new(HashMap::new()),
+            svids: Cache::new(SVIDS_MAX),
             tokens: TokenCache::new(pool),
         }
     }
 
     /// Adds the callee's credential headers. Files are read each time, since secrets are rotated in
-    /// place. Fails with `Unreachable` if a secret is missing or is not a valid header value.
+    /// place. Fails with `Unreachable` if a secret is missing or is not a valid header value,
+    /// and with `Denied` if the callee needs a user's token that the mesh cannot get.
     pub async fn add(
         &self,
         headers: &mut HeaderMap,
         callee: Callee<'_>,
         now_ms: u64,
     ) -> Result<(), Failure> {
-        let name = callee.name;
-        for credentials in callee.credentials {
-            let static_header = match credentials {
-                Credentials::ClientCredentials(client) => {
-                    let client = with_default_resource(client, callee.server);
-                    let token = self.tokens.of(name, &client, now_ms).await;
-                    token.map(|token| (header::AUTHORIZATION, token))
+        let failed = |reason: String| {
+            let message = format!("agent `{}`: {reason}", callee.name);
+            Failure::new(FailureKind::Unreachable, message)
+                .hint("fix `spec.credentials` in the agent's card")
+        };
+        if let Some(request) = callee.token_request()? {
+            let token = self.tokens.of(callee.name, &request, now_ms).await;
+            let token = token.map_err(|error| match error {
+                TokenError::Refused(code) => exchange_refused(callee.name, &code),
+                TokenError::Failed(reason) if callee.is_per_user() => {
+                    failed(reason).fact(USER_TOKEN, "UNAVAILABLE")
                 }
-                credentials => self.static_header(credentials, name, now_ms),
-            };
-            let (header, value) = static_header.map_err(|reason| {
-                let message = format!("agent `{name}`: {reason}");
-                Failure::new(FailureKind::Unreachable, message)
-                    .hint("fix `spec.credentials` in the agent's card")
+                TokenError::Failed(reason) => failed(reason),
             })?;
+            headers.insert(header::AUTHORIZATION, token);
+        }
+        for credentials in callee.credentials {
+            let made = match credentials {
+                Credentials::ClientCredentials(_) | Credentials::TokenExchange(_) => continue,
+                Credentials::Svid => self.svid(callee, now_ms),
+                stored => stored_header(stored),
+            };
+            let (header, value) = made.map_err(failed)?;
             headers.insert(header, value);
         }
         Ok(())
@@ -98,9 +171,7 @@ impl CredentialProvider {
         url: String,
         outgoing: Outgoing,
     ) -> Result<Reply, Error> {
-        let is_oauth =
-            |credentials: &Credentials| matches!(credentials, Credentials::ClientCredentials(_));
-        if !callee.credentials.iter().any(is_oauth) {
+        if !matches!(callee.token_request(), Ok(Some(_))) {
             return pool.follow(url, outgoing).await;
         }
         let mut retry = outgoing.clone();
@@ -109,7 +180,7 @@ impl CredentialProvider {
             return Ok(reply);
         }
         let refused = retry.headers.get(header::AUTHORIZATION);
-        self.forget(callee.name, refused).await;
+        self.forget(callee, refused).await;
         if self.add(&mut retry.headers, callee, now_ms).await.is_err() {
             return Ok(reply);
         }
@@ -117,41 +188,30 @@ impl CredentialProvider {
         pool.follow(url, retry).await
     }
 
-    /// Evicts the agent's cached OAuth token if it is the one that was `refused`.
-    pub async fn forget(&self, agent: &str, refused: Option<&HeaderValue>) {
-        self.tokens.forget(agent, refused).await;
-    }
-
-    fn static_header(
-        &self,
-        credentials: &Credentials,
-        agent: &str,
-        now_ms: u64,
-    ) -> Result<(HeaderName, HeaderValue), String> {
-        match credentials {
-            Credentials::Svid => Ok((header::AUTHORIZATION, self.svid(agent, now_ms)?)),
-            stored => stored_header(stored),
+    /// Evicts the callee's cached OAuth token if it is the one that was `refused`.
+    pub async fn forget(&self, callee: Callee<'_>, refused: Option<&HeaderValue>) {
+        if let Some((request, refused)) = callee.token_request().ok().flatten().zip(refused) {
+            self.tokens.forget(callee.name, &request, refused).await;
         }
     }
 
-    fn svid(&self, agent: &str, now_ms: u64) -> Result<HeaderValue, String> {
-        let cached = self.svids.lock().get(agent).cloned();
-        if let Some((value, renew_ms)) = cached
+    fn svid(&self, callee: Callee<'_>, now_ms: u64) -> Result<(HeaderName, HeaderValue), String> {
+        let callers = callee.hop().map(caller_ids).unwrap_or_default();
+        let key = (callee.name.to_owned(), callers);
+        if let Some((value, renew_ms)) = self.svids.get(&key)
             && now_ms < renew_ms
             // Renew if the clock was set back.
             && renew_ms <= now_ms.saturating_add(SVID_REUSE_MS)
         {
-            return Ok(value);
+            return Ok((header::AUTHORIZATION, value));
         }
-        let token = self.authority.svid_for(agent, SVID_TTL, now_ms)?;
-        let (_, value) = bearer(&token)?;
-        let mut svids = self.svids.lock();
-        if svids.len() >= SVIDS_MAX {
-            svids.clear();
-        }
+        let token = self
+            .authority
+            .svid_for(callee.name, &key.1, SVID_TTL, now_ms)?;
+        let (header, value) = bearer(&token)?;
         let renew_ms = now_ms.saturating_add(SVID_REUSE_MS);
-        svids.insert(agent.to_owned(), (value.clone(), renew_ms));
-        Ok(value)
+        self.svids.insert(key, (value.clone(), renew_ms));
+        Ok((header, value))
     }
 }
 
@@ -172,25 +232,9 @@ pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderVal
             };
             Ok((name, sensitive(&secret)?))
         }
-        Credentials::Svid | Credentials::ClientCredentials(_) => {
+        Credentials::Svid | Credentials::ClientCredentials(_) | Credentials::TokenExchange(_) => {
             Err("its credentials need an issued token".to_owned())
         }
-    }
-}
-
-/// Defaults `resource` to the MCP server's URL, unless `audience` (Auth0) or a `/.default`
-/// scope (Microsoft Entra, which rejects `resource`) identifies the server.
-/// Source: MCP 2026-07-28, "Resource Parameter Implementation".
-fn with_default_resource(client: &ClientCredentials, server: Option<&str>) -> ClientCredentials {
-    let is_entra = client
-        .scope
-        .as_ref()
-        .is_some_and(|scope| scope.contains("/.default"));
-    let server = server.filter(|_| !is_entra && client.audience.is_none());
-    let resource = client.resource.clone();
-    ClientCredentials {
-        resource: resource.or_else(|| server.map(str::to_owned)),
-        ..client.clone()
     }
 }
 
@@ -212,7 +256,7 @@ pub(super) fn bearer(secret: &str) -> Result<(HeaderName, HeaderValue), String> 
     ))
 }
 
-fn sensitive(secret: &str) -> Result<HeaderValue, String> {
+pub(super) fn sensitive(secret: &str) -> Result<HeaderValue, String> {
     let mut value = HeaderValue::try_from(secret).map_err(|_| {
         "its secret contains characters that are invalid in an HTTP header".to_owned()
     })?;

@@ -2,6 +2,7 @@
 
 use super::pool::Error;
 use kgents_directory::Agent;
+use kgents_mcp::exchange_adapter::USER_TOKEN;
 use kgents_types::{Failure, FailureKind};
 
 /// Converts the error of a request to `agent`.
@@ -37,6 +38,31 @@ pub(super) fn no_interface(agent: &Agent) -> Failure {
 pub(super) fn timed_out(agent: &str) -> Failure {
     Failure::new(FailureKind::TimedOut, format!("`{agent}` timed out"))
         .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
+}
+
+pub(super) fn no_user_token(agent: &str) -> Failure {
+    let message = format!("`{agent}` acts for a user, and this request has no user's OAuth token");
+    Failure::new(FailureKind::Denied, message)
+        .hint("begin the request with a token of the mesh's `oauth.issuer`; agents must pass `baggage` on")
+        .fact(USER_TOKEN, "MISSING")
+}
+
+pub(super) fn exchange_refused(agent: &str, code: &str) -> Failure {
+    let message = format!(
+        "the authorization server refused to exchange the user's token for `{agent}` ({code})"
+    );
+    Failure::new(FailureKind::Denied, message)
+        .hint("log in again, or ask for access to it; the mesh's log has the server's reason")
+        .fact(USER_TOKEN, "NOT_EXCHANGED")
+}
+
+pub(super) fn user_rejected(agent: &str) -> Failure {
+    Failure::new(
+        FailureKind::Denied,
+        format!("`{agent}` rejected the user's token"),
+    )
+    .hint("check the user's access to it, and `audience` and `scope` in its card")
+    .fact(USER_TOKEN, "REJECTED")
 }
 
 /// Replaces the first "the agent" in a message with the agent's name, which codecs do not

@@ -1,7 +1,8 @@
 //! Calls agents over gRPC.
 
 use super::backends::Backend;
-use super::failures::{request_failed, timed_out};
+use super::credentials::Callee;
+use super::failures::{request_failed, timed_out, user_rejected};
 use super::http2_conn::Reply;
 use super::{ANSWER_BYTES_MAX, UpstreamClient, record_extensions};
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -13,6 +14,9 @@ use kgents_a2a::upstream::EVENT_BYTES_MAX;
 use kgents_directory::Agent;
 use kgents_exchange::ports::{Answer, CallContext};
 use kgents_types::{Failure, Operation, Payload};
+
+const PERMISSION_DENIED: &str = "7";
+const UNAUTHENTICATED: &str = "16";
 
 impl UpstreamClient {
     pub(super) async fn call_grpc(
@@ -56,10 +60,16 @@ impl UpstreamClient {
                 .await
                 .map_err(|error| request_failed(agent, &error))?;
             record_extensions(call_context, reply.response.headers());
-            if is_unauthenticated(reply.response.headers()) {
+            let callee = Callee::agent(agent, call_context);
+            let is_unauthenticated = has_status(reply.response.headers(), UNAUTHENTICATED);
+            if is_unauthenticated {
                 self.credentials
-                    .forget(&agent.name, authorization.as_ref())
+                    .forget(callee, authorization.as_ref())
                     .await;
+            }
+            let is_denied = has_status(reply.response.headers(), PERMISSION_DENIED);
+            if callee.is_per_user() && (is_unauthenticated || is_denied) {
+                return Err(user_rejected(&agent.name));
             }
             answers.begin(reply.response.status(), reply.response.headers());
             if streams {
@@ -82,11 +92,11 @@ impl UpstreamClient {
     }
 }
 
-/// Whether this is a trailers-only response with the status `UNAUTHENTICATED`.
-fn is_unauthenticated(headers: &HeaderMap) -> bool {
+/// Whether this is a trailers-only response with the status `code`.
+fn has_status(headers: &HeaderMap, code: &str) -> bool {
     headers
         .get(grpc::STATUS)
-        .is_some_and(|status| status == "16")
+        .is_some_and(|status| status == code)
 }
 
 /// Feeds the next frame of the body, or its end, to the decoder.

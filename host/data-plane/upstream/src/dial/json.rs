@@ -2,7 +2,7 @@
 
 use super::backends::Backend;
 use super::credentials::Callee;
-use super::failures::{request_failed, timed_out};
+use super::failures::{request_failed, timed_out, user_rejected};
 use super::pool::{Outgoing, Reply};
 use super::{ANSWER_BYTES_MAX, EXTENSIONS, UpstreamClient, record_extensions, redirect};
 use bytes::{Bytes, BytesMut};
@@ -140,11 +140,17 @@ impl UpstreamClient {
             body: request.body,
             pod,
         };
-        let (callee, now_ms) = (Callee::agent(agent), self.clock.now_ms());
-        self.credentials
+        let (callee, now_ms) = (Callee::agent(agent, call_context), self.clock.now_ms());
+        let reply = self
+            .credentials
             .send(&self.pool, callee, now_ms, request.url, outgoing)
             .await
-            .map_err(|error| request_failed(agent, &error))
+            .map_err(|error| request_failed(agent, &error))?;
+        if callee.is_per_user() && matches!(reply.status.as_u16(), 401 | 403) {
+            reply.discard();
+            return Err(user_rejected(&agent.name));
+        }
+        Ok(reply)
     }
 }
 

@@ -1,6 +1,8 @@
 //! Sends HTTP requests to a remote MCP server, with the credentials configured for it.
 
-use super::credentials::{Callee, CredentialProvider};
+use super::chain_clients::LatestHop;
+use super::credentials::{Callee, CredentialProvider, Purpose};
+use super::failures::user_rejected;
 use super::pool::{Error, Outgoing, Pool};
 use super::redirect;
 use bytes::Bytes;
@@ -11,6 +13,7 @@ use kgents_exchange::clock::Clock;
 use kgents_mcp::remote::{Http, Sending};
 use kgents_mcp::{Fault, fault};
 use kgents_types::resources::Credentials;
+use kgents_types::{Failure, FailureKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -27,6 +30,8 @@ pub(super) struct ServerClient {
     /// The pod to connect to in place of the URL's host.
     pub pod: Option<SocketAddr>,
     pub credentials: Vec<Credentials>,
+    /// The chain of callers that all its requests are for, if it has one.
+    pub chain: Option<LatestHop>,
 }
 
 impl ServerClient {
@@ -39,17 +44,27 @@ impl ServerClient {
             is_undelivered: is_post,
             ..unreachable(why)
         };
+        let hop = self.chain.as_ref().map(LatestHop::get);
         let callee = Callee {
             name: &self.name,
             credentials: &self.credentials,
             server: Some(&self.url),
+            purpose: hop
+                .as_deref()
+                .map_or(Purpose::Listing, |hop| Purpose::Call(Some(hop))),
         };
         let now_ms = self.clock.now_ms();
         let added = self
             .secrets
             .add(&mut outgoing.headers, callee, now_ms)
             .await;
-        added.map_err(|failure| not_sent(&failure))?;
+        added.map_err(|failure| match failure.kind {
+            FailureKind::Denied => Fault {
+                is_undelivered: is_post,
+                ..forbidden(failure)
+            },
+            _ => not_sent(&failure),
+        })?;
         let request = self.secrets.send(&self.pool, callee, now_ms, url, outgoing);
         let reply = request.await.map_err(|error| match error {
             Error::Broken(_) => unreachable(&error),
@@ -57,12 +72,18 @@ impl ServerClient {
         })?;
         let (status, headers) = (reply.status, reply.headers.clone());
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            return Err(unreachable(&match self.credentials.is_empty() {
-                true => {
+            if callee.is_per_user() {
+                return Err(forbidden(user_rejected(&self.name)));
+            }
+            return Err(unreachable(&match self.credentials.as_slice() {
+                [] => {
                     "it requires credentials (--bearer-file, --bearer-env or --header of \
                      `kgents agents add`)"
                 }
-                false => "it rejected the mesh's credentials",
+                all if all.iter().any(Credentials::is_per_user) => {
+                    "it does not list its tools without a user (see `listAsClient` of `tokenExchange`)"
+                }
+                _ => "it rejected the mesh's credentials",
             }));
         }
         if let Some(to) = redirect::target(&reply) {
@@ -99,6 +120,11 @@ impl Http for ServerClient {
         };
         Box::pin(async move { client.send_to(client.url.clone(), outgoing).await })
     }
+}
+
+/// A fault that concerns one user, not the server.
+fn forbidden(failure: Failure) -> Fault {
+    Fault::new(fault::INTERNAL, failure.message).status(StatusCode::FORBIDDEN)
 }
 
 pub(super) fn unreachable(why: &dyn std::fmt::Display) -> Fault {

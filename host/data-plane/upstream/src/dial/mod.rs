@@ -3,6 +3,7 @@
 //! services that the operator configured.
 
 mod backends;
+mod chain_clients;
 mod child;
 mod connect;
 mod credentials;
@@ -17,6 +18,7 @@ mod http2_conn;
 mod internal_http;
 mod json;
 mod launch;
+mod mcp_call;
 mod mcp_http;
 mod mcp_sse;
 mod mtls;
@@ -28,6 +30,7 @@ mod process_group;
 mod redirect;
 mod servers;
 mod service_endpoints;
+mod token_request;
 pub mod variables;
 mod webhook;
 
@@ -233,7 +236,7 @@ impl UpstreamClient {
             let content_type = HeaderValue::from_static(content_type);
             headers.insert(header::CONTENT_TYPE, content_type);
         }
-        let (callee, now_ms) = (Callee::agent(agent), self.clock.now_ms());
+        let (callee, now_ms) = (Callee::agent(agent, call_context), self.clock.now_ms());
         let added = self.credentials.add(&mut headers, callee, now_ms).await;
         added.map_err(Failure::undelivered)?;
         Ok(headers)

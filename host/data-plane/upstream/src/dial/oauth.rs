@@ -1,23 +1,24 @@
-//! Fetches and caches the OAuth tokens with which the mesh calls an agent (client credentials
-//! grant). The egress allowlist also applies to authorization servers. Source: RFC 6749 §4.4.
+//! Fetches and caches the OAuth tokens with which the mesh calls an agent: its own, and one for
+//! each user's token. The egress allowlist also applies to authorization servers, and their
+//! redirects are not followed.
 
-use super::credentials::{bearer, secret};
+use super::credentials::{bearer, secret, sensitive};
 use super::json::read_body;
 use super::pool::{Outgoing, Pool};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use http::{HeaderMap, HeaderValue, Method, header};
-use kgents_types::resources::ClientCredentials;
-use parking_lot::Mutex;
+use super::token_request::TokenRequest;
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use quick_cache::sync::Cache;
 use serde::Deserialize;
-use std::collections::HashMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 /// The assumed lifetime of a token without `expires_in`.
 const DEFAULT_LIFETIME_MS: u64 = 300_000;
 /// Largest answer that is read.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// The cache is cleared when it reaches this size.
+/// How long a failed exchange is remembered, so that concurrent calls share one attempt.
+const FAILURE_MS: u64 = 1000;
+/// The capacity of the cache.
 const TOKENS_MAX: usize = 10_000;
 const FORM: HeaderValue = HeaderValue::from_static("application/x-www-form-urlencoded");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -25,16 +26,29 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// Fetches tokens, and reuses each for three quarters of its lifetime.
 pub(super) struct TokenCache {
     pool: Arc<Pool>,
-    /// By agent. The inner lock coalesces concurrent fetches for one agent (singleflight).
-    cached: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Option<Token>>>>>,
+    /// By [`TokenRequest::key`]. The lock coalesces concurrent fetches (singleflight).
+    cached: Cache<[u8; 32], Arc<tokio::sync::Mutex<Option<Fetched>>>>,
 }
 
-struct Token {
-    /// The configuration that it was requested with.
-    client: ClientCredentials,
-    value: HeaderValue,
-    /// When to fetch a new one.
+struct Fetched {
+    result: Result<HeaderValue, TokenError>,
+    /// When to fetch again.
     renew_ms: u64,
+}
+
+/// Why there is no token. It contains no secret.
+#[derive(Clone)]
+pub(super) enum TokenError {
+    /// The authorization server refused to exchange a user's token, with this error code.
+    Refused(String),
+    /// Any other problem, as a sentence.
+    Failed(String),
+}
+
+impl From<String> for TokenError {
+    fn from(reason: String) -> Self {
+        Self::Failed(reason)
+    }
 }
 
 /// The fields of a token response that the mesh uses.
@@ -51,80 +65,81 @@ impl TokenCache {
     pub fn new(pool: Arc<Pool>) -> Self {
         Self {
             pool,
-            cached: Mutex::default(),
+            cached: Cache::new(TOKENS_MAX),
         }
     }
 
-    /// Returns the `Authorization` header for an agent. The error message contains no secret.
+    /// Returns the `Authorization` header for an agent.
     pub async fn of(
         &self,
         agent: &str,
-        client: &ClientCredentials,
+        request: &TokenRequest<'_>,
         now_ms: u64,
-    ) -> Result<HeaderValue, String> {
-        let slot = {
-            let mut cached = self.cached.lock();
-            if cached.len() >= TOKENS_MAX {
-                cached.clear();
-            }
-            Arc::clone(cached.entry(agent.to_owned()).or_default())
-        };
+    ) -> Result<HeaderValue, TokenError> {
+        let empty = || Ok::<_, Infallible>(Arc::default());
+        let Ok(slot) = self.cached.get_or_insert_with(&request.key(agent), empty);
         let mut cached = slot.lock().await;
-        if let Some(token) = &*cached
-            && token.client == *client
-            && now_ms < token.renew_ms
+        if let Some(fetched) = &*cached
+            && now_ms < fetched.renew_ms
         {
-            return Ok(token.value.clone());
+            return fetched.result.clone();
         }
-        let (value, lifetime_ms) = self.fetch(client).await?;
-        *cached = Some(Token {
-            client: client.clone(),
-            value: value.clone(),
-            renew_ms: now_ms.saturating_add(lifetime_ms / 4 * 3),
+        let (result, reuse_ms) = match self.fetch(request).await {
+            Ok((value, lifetime_ms)) => (Ok(value), lifetime_ms / 4 * 3),
+            Err(error) if request.subject.is_some() => (Err(error), FAILURE_MS),
+            Err(error) => return Err(error),
+        };
+        *cached = Some(Fetched {
+            result: result.clone(),
+            renew_ms: now_ms.saturating_add(reuse_ms),
         });
-        Ok(value)
+        result
     }
 
-    /// Evicts an agent's token, unless it has already been replaced since it was `refused`.
-    pub async fn forget(&self, agent: &str, refused: Option<&HeaderValue>) {
-        let slot = self.cached.lock().get(agent).cloned();
-        let Some(slot) = slot else {
+    /// Evicts a token, unless it has already been replaced since it was `refused`.
+    pub async fn forget(&self, agent: &str, request: &TokenRequest<'_>, refused: &HeaderValue) {
+        let Some(slot) = self.cached.get(&request.key(agent)) else {
             return;
         };
         let mut cached = slot.lock().await;
-        if cached.as_ref().map(|token| &token.value) == refused {
-            *cached = None;
-        }
+        cached.take_if(|fetched| fetched.result.as_ref().is_ok_and(|value| value == refused));
     }
 
     /// Fetches a token, and returns it with its lifetime in milliseconds.
-    async fn fetch(&self, client: &ClientCredentials) -> Result<(HeaderValue, u64), String> {
+    async fn fetch(&self, request: &TokenRequest<'_>) -> Result<(HeaderValue, u64), TokenError> {
+        let secret = secret(request.secret_file, request.secret_env)?;
+        let (form, basic) = request.encode(&secret);
+        let mut headers =
+            HeaderMap::from_iter([(header::ACCEPT, JSON), (header::CONTENT_TYPE, FORM)]);
+        if let Some(basic) = basic {
+            headers.insert(header::AUTHORIZATION, sensitive(&basic)?);
+        }
         let outgoing = Outgoing {
             method: Method::POST,
-            headers: HeaderMap::from_iter([
-                (header::ACCEPT, JSON),
-                (header::CONTENT_TYPE, FORM),
-                (header::AUTHORIZATION, basic(client)?),
-            ]),
-            body: form(client).into(),
+            headers,
+            body: form.into(),
             pod: None,
         };
         let failed = |why: &dyn std::fmt::Display| {
             // The URL and the details go to the log only, not to callers.
             tracing::error!(
-                url = client.token_url, %why,
+                url = request.url, %why,
                 "failed to get a token from the authorization server"
             );
-            "cannot get a token from its authorization server".to_owned()
+            TokenError::Failed("cannot get a token from its authorization server".to_owned())
         };
-        let result = self.pool.send(client.token_url.clone(), outgoing).await;
+        let result = self.pool.send(request.url.to_owned(), outgoing).await;
         let reply = result.map_err(|error| failed(&error))?;
         let status = reply.status;
         let body = read_body(reply, ANSWER_BYTES_MAX).await;
         let body = body.map_err(|problem| failed(&problem))?;
         if !status.is_success() {
-            let excerpt: String = String::from_utf8_lossy(&body).chars().take(256).collect();
-            return Err(failed(&format!("{status}: {excerpt}")));
+            let why = format!("{status}: {}", excerpt(&body, request.subject, &secret));
+            if request.subject.is_none() || !is_refusal(status) {
+                return Err(failed(&why));
+            }
+            tracing::warn!(url = request.url, %why, "the authorization server refused a token exchange");
+            return Err(TokenError::Refused(error_code(&body, status)));
         }
         let response: TokenResponse =
             serde_json::from_slice(&body).map_err(|error| failed(&error))?;
@@ -151,29 +166,30 @@ impl TokenCache {
     }
 }
 
-/// Builds the client's HTTP Basic credentials. Source: RFC 6749 §2.3.1.
-fn basic(client: &ClientCredentials) -> Result<HeaderValue, String> {
-    let secret = secret(client.secret_file.as_deref(), client.secret_env.as_deref())?;
-    let encoded =
-        |text: &str| -> String { form_urlencoded::byte_serialize(text.as_bytes()).collect() };
-    let pair = format!("{}:{}", encoded(&client.client_id), encoded(&secret));
-    let value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(pair)));
-    let mut value = value.map_err(|error| error.to_string())?;
-    value.set_sensitive(true);
-    Ok(value)
+/// RFC 6749 §5.2 says 400, but servers also reject a user's token with 401 or 403.
+fn is_refusal(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 400 | 401 | 403)
 }
 
-fn form(client: &ClientCredentials) -> String {
-    let mut form = form_urlencoded::Serializer::new(String::new());
-    form.append_pair("grant_type", "client_credentials");
-    for (name, value) in [
-        ("scope", &client.scope),
-        ("resource", &client.resource),
-        ("audience", &client.audience),
-    ] {
-        if let Some(value) = value.as_ref().filter(|value| !value.is_empty()) {
-            form.append_pair(name, value);
-        }
+/// The start of an error response, without the secrets that a server may echo.
+fn excerpt(body: &[u8], subject: Option<&str>, secret: &str) -> String {
+    let mut text = String::from_utf8_lossy(body).into_owned();
+    let encoded: String = form_urlencoded::byte_serialize(secret.as_bytes()).collect();
+    for hidden in subject.into_iter().chain([secret, encoded.as_str()]) {
+        text = text.replace(hidden, "***");
     }
-    form.finish()
+    text.chars().take(256).collect()
+}
+
+/// The `error` field of a response, such as `invalid_grant`, or else its status.
+fn error_code(body: &[u8], status: StatusCode) -> String {
+    let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let is_word = |code: &&str| {
+        (1..=64).contains(&code.len())
+            && code
+                .bytes()
+                .all(|byte| byte.is_ascii_lowercase() || byte == b'_')
+    };
+    let code = body.get("error").and_then(serde_json::Value::as_str);
+    code.filter(is_word).unwrap_or(status.as_str()).to_owned()
 }

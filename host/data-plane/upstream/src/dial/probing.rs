@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderValue, header};
 use kgents_a2a::grpc;
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
+use kgents_mcp::{Ask, Event, Service as _};
 use kgents_types::Binding;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ impl Probe for UpstreamClient {
             let backends = self.backends(agent, None);
             if let Some(backend) = backends.first().filter(|_| agent.card.program.is_some()) {
                 let (timeout, started) = (self.timeouts.probe, Instant::now());
-                let ping = self.servers.is_responsive(agent, *backend);
+                let ping = self.is_responsive(agent, *backend);
                 return match tokio::time::timeout(timeout, ping).await {
                     Err(_) => Outcome::TimedOut(millis(timeout)),
                     Ok(false) => Outcome::Unreachable,
@@ -55,6 +56,20 @@ impl Probe for UpstreamClient {
 }
 
 impl UpstreamClient {
+    /// Whether the server responds to `ping`. An error response counts too.
+    async fn is_responsive(&self, agent: &Agent, backend: Backend<'_>) -> bool {
+        let mut events = self.servers.of(agent, backend).answer(Ask {
+            method: "ping".to_owned(),
+            ..Ask::default()
+        });
+        while let Some(event) = events.next().await {
+            if let Event::End(outcome) = event {
+                return outcome.map_or_else(|fault| !fault.is_unreachable(), |_| true);
+            }
+        }
+        false
+    }
+
     /// Whether one replica passes a probe.
     pub(super) fn responds(&self, backend: Backend<'_>) -> BoxFuture<'static, bool> {
         let probing = self.probe_backend(backend);

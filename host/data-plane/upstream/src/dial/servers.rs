@@ -1,11 +1,10 @@
 //! Clients for the registered MCP servers. The egress allowlist and configured credentials
 //! apply as they do for agents. `kgents_mcp` implements the protocol.
 
-use super::UpstreamClient;
 use super::backends::Backend;
+use super::chain_clients::{CLIENT_UNUSED, ChainClients, LatestHop};
 use super::child::StdioTransport;
 use super::credentials::CredentialProvider;
-use super::failures::timed_out;
 use super::launch::LastOutput;
 use super::mcp_http::ServerClient;
 use super::mcp_sse::HttpTransport;
@@ -14,17 +13,14 @@ use futures_util::future::join_all;
 use futures_util::stream::StreamExt;
 use kgents_directory::Agent;
 use kgents_exchange::clock::Clock;
-use kgents_exchange::ownership::session;
-use kgents_exchange::ports::{Answer, CallContext, ServerStatus};
+use kgents_exchange::delegation::Hop;
+use kgents_exchange::ports::ServerStatus;
 use kgents_mcp::catalog::Offer;
 use kgents_mcp::modern::LISTEN;
 use kgents_mcp::remote::Remote;
-use kgents_mcp::trace;
-use kgents_mcp::{
-    Ask, Event, Fault, Object, Service as _, SessionFiles, exchange_adapter, message_to_tool_call,
-};
+use kgents_mcp::{Ask, Event, Fault, Object, Service as _, SessionFiles, exchange_adapter};
 use kgents_types::resources::{Credentials, Program};
-use kgents_types::{Failure, FailureKind, Operation, Payload};
+use kgents_types::{Failure, Payload};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
@@ -38,8 +34,6 @@ use tokio::time::Instant;
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// How long such a call waits for the refresh.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
-/// The client of a replica is dropped after this long without a call, when its sessions have expired.
-const REPLICA_UNUSED: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// The clients of MCP servers, by agent name, created on first use.
 pub(super) struct Servers {
@@ -73,6 +67,8 @@ struct ReplicaClient {
     url: String,
     pod: Option<SocketAddr>,
     remote: Remote,
+    /// Used in place of `remote` for calls whose credentials name their callers.
+    chains: ChainClients,
     used: Instant,
 }
 
@@ -104,6 +100,11 @@ impl Servers {
     /// Returns the client for one replica of `agent`. All are replaced when the server's address or
     /// credentials change.
     pub fn of(&self, agent: &Agent, backend: Backend<'_>) -> Remote {
+        self.of_chain(agent, backend, None)
+    }
+
+    /// Like [`Self::of`]. With `hop`, the client serves only that chain of callers.
+    pub fn of_chain(&self, agent: &Agent, backend: Backend<'_>, hop: Option<&Hop>) -> Remote {
         let target = target_of(agent);
         let new = || ServerState {
             target: target.clone(),
@@ -121,25 +122,36 @@ impl Servers {
             *server = new();
         }
         let (url, pod, used) = (&backend.interface.url, backend.pod, Instant::now());
-        let mut replicas = server.replicas.iter_mut();
-        if let Some(replica) = replicas.find(|replica| replica.pod == pod && replica.url == *url) {
-            replica.used = used;
-            return replica.remote.clone();
-        }
-        server
-            .replicas
-            .retain(|replica| replica.used.elapsed() < REPLICA_UNUSED);
         let target = ServerTarget {
             url: url.clone(),
             ..target
         };
-        let remote = self.connect(target, pod, &server.started, &server.output);
-        server.replicas.push(ReplicaClient {
+        let client_of = |replica: &mut ReplicaClient| {
+            replica.used = used;
+            let Some(hop) = hop else {
+                return replica.remote.clone();
+            };
+            let connect = |key: &str, latest: LatestHop| {
+                self.over_http(target.clone(), pod, Some((key, latest)))
+            };
+            replica.chains.of(hop, connect)
+        };
+        let mut replicas = server.replicas.iter_mut();
+        if let Some(replica) = replicas.find(|replica| replica.pod == pod && replica.url == *url) {
+            return client_of(replica);
+        }
+        server
+            .replicas
+            .retain(|replica| replica.used.elapsed() < CLIENT_UNUSED);
+        let mut replica = ReplicaClient {
             url: url.clone(),
             pod,
-            remote: remote.clone(),
+            remote: self.connect(target.clone(), pod, &server.started, &server.output),
+            chains: ChainClients::default(),
             used,
-        });
+        };
+        let remote = client_of(&mut replica);
+        server.replicas.push(replica);
         remote
     }
 
@@ -210,7 +222,7 @@ impl Servers {
 
     /// Returns the cached offer, refreshed first if it lacks the called tool. The tool may be new or
     /// renamed, and its schema says which headers to send.
-    async fn offer_for(&self, agent: &Agent, remote: &Remote, ask: &Ask) -> Option<Payload> {
+    pub async fn offer_for(&self, agent: &Agent, remote: &Remote, ask: &Ask) -> Option<Payload> {
         if let Some(last_refresh) = self.lacks_tool(agent, ask) {
             let mut last = last_refresh.lock().await;
             let is_due = last.is_none_or(|last| last.elapsed() >= REFRESH_INTERVAL_MIN);
@@ -292,20 +304,6 @@ impl Servers {
         Ok(offer.map_err(|fault| failed(url, fault))?.card(url))
     }
 
-    /// Whether the server responds to `ping`. An error response counts too.
-    pub async fn is_responsive(&self, agent: &Agent, backend: Backend<'_>) -> bool {
-        let mut events = self.of(agent, backend).answer(Ask {
-            method: "ping".to_owned(),
-            ..Ask::default()
-        });
-        while let Some(event) = events.next().await {
-            if let Event::End(outcome) = event {
-                return outcome.map_or_else(|fault| !fault.is_unreachable(), |_| true);
-            }
-        }
-        false
-    }
-
     /// Drops the servers that are no longer registered.
     pub fn keep(&self, is_known: impl Fn(&str) -> bool) {
         self.known.lock().retain(|name, _| is_known(name));
@@ -313,16 +311,25 @@ impl Servers {
 
     /// Closes the sessions of a disconnected client.
     pub fn release(&self, session: &str) {
+        let mut remotes = Vec::new();
         for replica in self.known.lock().values().flat_map(|known| &known.replicas) {
-            replica.remote.release(session, &[]);
+            remotes.push(replica.remote.clone());
+            remotes.extend(replica.chains.of_session(session));
+        }
+        for remote in remotes {
+            remote.release(session, &[]);
         }
     }
 
     /// Stops the servers that are child processes, and waits for them to exit.
     pub async fn close(&self) {
         let known = std::mem::take(&mut *self.known.lock());
-        let replicas = known.values().flat_map(|known| &known.replicas);
-        join_all(replicas.map(|replica| replica.remote.close())).await;
+        let mut closing = Vec::new();
+        for replica in known.values().flat_map(|known| &known.replicas) {
+            closing.push(replica.remote.close());
+            closing.extend(replica.chains.all().map(Remote::close));
+        }
+        join_all(closing).await;
     }
 
     fn connect(
@@ -337,10 +344,24 @@ impl Servers {
                 StdioTransport::new(target.name, program, started.clone(), Arc::clone(output));
             return Remote::new(Arc::new(wire));
         }
+        self.over_http(target, pod, None)
+    }
+
+    /// `chain` has the key and the callers of the only chain that the client serves.
+    fn over_http(
+        &self,
+        target: ServerTarget,
+        pod: Option<SocketAddr>,
+        chain: Option<(&str, LatestHop)>,
+    ) -> Remote {
         // The pods behind a Service share its URL.
         let ip = pod.map(|pod| pod.ip().to_string());
         let scope = format!("{} {} {}", target.name, target.url, ip.unwrap_or_default());
-        let files = self.files.as_ref().map(|files| files.scoped(&scope));
+        let mut files = self.files.as_ref().map(|files| files.scoped(&scope));
+        let (key, chain) = chain.unzip();
+        if let Some(key) = key {
+            files = files.map(|files| files.scoped(key));
+        }
         let wire = HttpTransport::new(ServerClient {
             pool: Arc::clone(&self.pool),
             secrets: Arc::clone(&self.secrets),
@@ -349,83 +370,9 @@ impl Servers {
             url: target.url,
             pod,
             credentials: target.credentials,
+            chain,
         });
         Remote::saving(Arc::new(wire), files)
-    }
-}
-
-impl UpstreamClient {
-    /// Calls an MCP server. An A2A message becomes a tool call.
-    pub(super) async fn call_mcp(
-        &self,
-        agent: &Agent,
-        backend: Backend<'_>,
-        operation: &Operation,
-        call_context: &CallContext<'_>,
-    ) -> Result<Answer, Failure> {
-        let remote = self.servers.of(agent, backend);
-        let mut ask = match operation {
-            Operation::Mcp(call) => exchange_adapter::ask(call),
-            Operation::SendMessage(message) | Operation::StreamMessage(message) => {
-                let tool_call = async {
-                    let offer = match self.servers.offer(agent) {
-                        Some(offer) => offer,
-                        None => self
-                            .servers
-                            .read(agent, &remote)
-                            .await
-                            .map_err(Failure::undelivered)?,
-                    };
-                    let session = call_context
-                        .who
-                        .map(|principal| session(principal, ""))
-                        .unwrap_or_default();
-                    let context = message_to_tool_call::Context {
-                        server: &agent.name,
-                        session,
-                        is_routed: call_context.is_routed,
-                        meta: trace::inject(Object::default(), call_context.trace.headers()),
-                    };
-                    message_to_tool_call::answer(&remote, &offer, message, context).await
-                };
-                let result = tokio::time::timeout_at(call_context.deadline, tool_call).await;
-                return result
-                    .map_err(|_| timed_out(&agent.name))?
-                    .map(Answer::Once);
-            }
-            other => {
-                let message = format!(
-                    "`{}` does not support `{}`: its tools return results directly",
-                    agent.name,
-                    other.name()
-                );
-                return Err(Failure::new(FailureKind::Unsupported, message));
-            }
-        };
-        if let Some(offer) = self.servers.offer_for(agent, &remote, &ask).await {
-            if ask.client.is_legacy {
-                // Clients of earlier revisions do not know of such headers.
-                ask.mirrored = Offer::mirrored(&offer, &ask);
-            } else {
-                // Checked here, since a stdio server never sees the headers.
-                Offer::check(&offer, &ask).map_err(exchange_adapter::failure)?;
-            }
-        }
-        let mut meta = trace::inject(ask.meta(), call_context.trace.headers());
-        if self.names_caller {
-            // Always, so that a caller cannot supply its own.
-            meta.set("kgents.io/caller", &self.caller(call_context));
-        }
-        ask.params.set("_meta", &meta);
-        let mut events = remote.answer(ask);
-        if let Some(activity) = call_context.activity.cloned() {
-            events = kgents_mcp::remote::reporting_keep_alives(
-                events,
-                Arc::new(move || activity.record()),
-            );
-        }
-        let events = events.map(exchange_adapter::piece).boxed();
-        Ok(Answer::Events(events))
     }
 }
 

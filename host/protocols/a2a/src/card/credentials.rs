@@ -5,14 +5,34 @@ use crate::card::fields::{ONE_LINE, check_text, refused};
 use crate::card::interface::check_url;
 use http::HeaderName;
 use kgents_types::json::clip;
-use kgents_types::resources::Credentials;
+use kgents_types::resources::{Credentials, ExchangeGrant, TokenExchange};
 use kgents_types::{Binding, Failure};
 
 /// The length limit of a header value in a card. It equals the limit of a token.
 const VALUE_CHARS_MAX: usize = 32 * 1024;
 
+/// The parameters of a token exchange that the mesh sets.
+const OWN_PARAMETERS: [&str; 11] = [
+    "grant_type",
+    "client_id",
+    "client_secret",
+    "subject_token",
+    "subject_token_type",
+    "requested_token_type",
+    "assertion",
+    "requested_token_use",
+    "scope",
+    "resource",
+    "audience",
+];
+
 /// Checks `spec.credentials` of a resource.
-pub(crate) fn check_all(all: &[Credentials]) -> Result<(), Failure> {
+pub(crate) fn check_all(all: &[Credentials], is_program: bool) -> Result<(), Failure> {
+    if is_program && all.iter().any(Credentials::is_per_user) {
+        let problem = "cannot be used with a program, which all users share";
+        return Err(refused("`spec.credentials.tokenExchange`", problem)
+            .hint("run the server over HTTP, and give its URL"));
+    }
     let mut headers = std::collections::BTreeSet::new();
     for credentials in all {
         check(credentials)?;
@@ -60,23 +80,75 @@ fn check(credentials: &Credentials) -> Result<(), Failure> {
                 )),
             }
         }
-        Credentials::ClientCredentials(client) => {
-            let path_of = |name: &str| path_of(&format!("clientCredentials.{name}"));
-            check_url(&client.token_url, Binding::JsonRpc)
-                .map_err(|problem| refused(&path_of("tokenUrl"), &problem))?;
-            if client.client_id.is_empty() {
-                return Err(refused(&path_of("clientId"), "is empty"));
-            }
-            match (&client.secret_file, &client.secret_env) {
-                (Some(file), None) => check_file(&path_of("secretFile"), file),
-                (None, Some(env)) => check_env(&path_of("secretEnv"), env),
-                _ => Err(refused(
-                    "`spec.credentials.clientCredentials`",
-                    "needs either `secretFile` or `secretEnv`",
-                )),
-            }
+        Credentials::ClientCredentials(client) => check_client(&OAuthClient {
+            key: "clientCredentials",
+            token_url: &client.token_url,
+            id: &client.client_id,
+            secret_file: client.secret_file.as_deref(),
+            secret_env: client.secret_env.as_deref(),
+        }),
+        Credentials::TokenExchange(exchange) => check_exchange(exchange),
+    }
+}
+
+/// The fields that both kinds of OAuth credentials have.
+struct OAuthClient<'a> {
+    /// Its key in `spec.credentials`.
+    key: &'a str,
+    token_url: &'a str,
+    id: &'a str,
+    secret_file: Option<&'a str>,
+    secret_env: Option<&'a str>,
+}
+
+fn check_client(client: &OAuthClient<'_>) -> Result<(), Failure> {
+    let path_of = |name: &str| format!("`spec.credentials.{}.{name}`", client.key);
+    check_url(client.token_url, Binding::JsonRpc)
+        .map_err(|problem| refused(&path_of("tokenUrl"), &problem))?;
+    if client.id.is_empty() {
+        return Err(refused(&path_of("clientId"), "is empty"));
+    }
+    match (client.secret_file, client.secret_env) {
+        (Some(file), None) => check_file(&path_of("secretFile"), file),
+        (None, Some(env)) => check_env(&path_of("secretEnv"), env),
+        _ => Err(refused(
+            &format!("`spec.credentials.{}`", client.key),
+            "needs either `secretFile` or `secretEnv`",
+        )),
+    }
+}
+
+fn check_exchange(exchange: &TokenExchange) -> Result<(), Failure> {
+    let path_of = |name: &str| format!("`spec.credentials.tokenExchange.{name}`");
+    check_client(&OAuthClient {
+        key: "tokenExchange",
+        token_url: &exchange.token_url,
+        id: &exchange.client_id,
+        secret_file: exchange.secret_file.as_deref(),
+        secret_env: exchange.secret_env.as_deref(),
+    })?;
+    let is_own = |name: &&str| exchange.parameters.contains_key(*name);
+    if let Some(name) = OWN_PARAMETERS.into_iter().find(is_own) {
+        let problem = format!("cannot have `{name}`, which the mesh sets");
+        return Err(refused(&path_of("parameters"), &problem));
+    }
+    if exchange.grant == ExchangeGrant::TokenExchange {
+        return Ok(());
+    }
+    for (name, value) in [
+        ("audience", &exchange.audience),
+        ("subjectTokenType", &exchange.subject_token_type),
+        ("requestedTokenType", &exchange.requested_token_type),
+    ] {
+        if value.is_some() {
+            return Err(refused(&path_of(name), "does not apply to `onBehalfOf`"));
         }
     }
+    if exchange.scope.is_none() && exchange.resource.is_none() {
+        return Err(refused(&path_of("scope"), "is needed for `onBehalfOf`")
+            .hint("name the agent's API, such as `api://files/.default`"));
+    }
+    Ok(())
 }
 
 /// Whether a header may carry a credential. Framing headers and those that the mesh sets may not.

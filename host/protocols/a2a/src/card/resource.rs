@@ -163,5 +163,7 @@ fn check(resource: &AgentCard) -> Result<(), Failure> {
         LINES,
     )?;
     let all = spec.credentials.as_ref();
-    all.map_or(Ok(()), |all| credentials::check_all(all.as_slice()))
+    all.map_or(Ok(()), |all| {
+        credentials::check_all(all.as_slice(), spec.program.is_some())
+    })
 }

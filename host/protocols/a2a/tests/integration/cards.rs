@@ -649,6 +649,39 @@ fn an_invalid_resource_is_refused_by_field() {
 }
 
 #[test]
+fn a_token_exchange_that_cannot_work_is_refused() {
+    let with = |name: &str, value: serde_json::Value| {
+        let mut exchange =
+            json!({"tokenUrl": "https://a.example/", "clientId": "c", "secretEnv": "S"});
+        exchange[name] = value;
+        let mut resource = resource();
+        resource["spec"]["credentials"] = json!({"tokenExchange": exchange});
+        resource
+    };
+    assert!(
+        parse(&with("audience", json!("files")))
+            .unwrap()
+            .credentials[0]
+            .is_per_user()
+    );
+    let mut program = with("audience", json!("files"));
+    program["spec"]["interfaces"] = json!([]);
+    program["spec"]["program"] = json!({"command": ["files"]});
+    for (resource, expected) in [
+        (program, "cannot be used with a program"),
+        (with("secretFile", json!("s")), "needs either"),
+        (with("grant", json!("onBehalfOf")), "scope` is needed"),
+        (
+            with("parameters", json!({"subject_token": "t"})),
+            "cannot have `subject_token`",
+        ),
+    ] {
+        let (message, _) = parse(&resource).unwrap_err();
+        assert!(message.contains(expected), "{expected}: {message}");
+    }
+}
+
+#[test]
 fn the_resource_has_a_schema_that_names_its_keys() {
     let schema = serde_json::to_value(schemars::schema_for!(AgentCard)).unwrap();
     assert_eq!(schema["additionalProperties"], json!(false));

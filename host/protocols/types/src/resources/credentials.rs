@@ -1,5 +1,7 @@
 //! The credentials that the mesh sends to an agent, as an AgentCard resource configures them.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +21,17 @@ pub enum Credentials {
     /// A bearer token that the mesh obtains from an authorization server with the OAuth client
     /// credentials grant.
     ClientCredentials(ClientCredentials),
+    /// A bearer token for the user who began the request, which the mesh obtains from an
+    /// authorization server in exchange for that user's own token.
+    TokenExchange(Box<TokenExchange>),
+}
+
+impl Credentials {
+    /// Whether it is a token of the calling user.
+    #[must_use]
+    pub const fn is_per_user(&self) -> bool {
+        matches!(self, Self::TokenExchange(_))
+    }
 }
 
 /// One credential, or several that go in different headers.
@@ -103,4 +116,72 @@ pub struct ClientCredentials {
     /// The `audience` parameter, which Auth0 uses to identify the API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audience: Option<String>,
+}
+
+/// An OAuth client that exchanges users' tokens; set either `secretFile` or `secretEnv`.
+/// Source: RFC 8693.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct TokenExchange {
+    /// The authorization server's `token_endpoint`. It receives the users' tokens.
+    pub token_url: String,
+    /// The mesh's client id.
+    pub client_id: String,
+    /// The file that contains the client secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_file: Option<String>,
+    /// The environment variable that contains the client secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_env: Option<String>,
+    /// How the client secret is sent; default `basic`.
+    #[serde(default)]
+    pub client_auth: ClientAuth,
+    /// The grant to use; default `tokenExchange`.
+    #[serde(default)]
+    pub grant: ExchangeGrant,
+    /// Space-separated scopes to request; if omitted, the server's default applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<String>,
+    /// The `resource` parameter. Without an `audience`, it defaults to the URL of an MCP server.
+    /// Set it to an empty string to omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resource: Option<String>,
+    /// The `audience` parameter: the agent's name at the authorization server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audience: Option<String>,
+    /// The type of the users' tokens; default `urn:ietf:params:oauth:token-type:access_token`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject_token_type: Option<String>,
+    /// The type of token to request; if omitted, the server's default applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_token_type: Option<String>,
+    /// Further parameters of the exchange, such as Dex's `connector_id`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub parameters: BTreeMap<String, String>,
+    /// Whether to list an MCP server's tools with this client's own token, from the client
+    /// credentials grant. By default they are listed without a token.
+    #[serde(default)]
+    pub list_as_client: bool,
+}
+
+/// How an OAuth client sends its secret. Source: RFC 6749 §2.3.1.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum ClientAuth {
+    /// In the `Authorization` header.
+    #[default]
+    Basic,
+    /// In the request's body.
+    Post,
+}
+
+/// The grant with which a user's token is exchanged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum ExchangeGrant {
+    /// RFC 8693.
+    #[default]
+    TokenExchange,
+    /// Microsoft Entra's on-behalf-of flow.
+    OnBehalfOf,
 }

@@ -11,5 +11,8 @@ mod program;
 pub use agent_card::{
     AgentCard, ApiVersion, Capability, Kind, Metadata, Spec, SpecInterface, SpecSkill,
 };
-pub use credentials::{ClientCredentials, CredentialList, Credentials, HeaderCredential};
+pub use credentials::{
+    ClientAuth, ClientCredentials, CredentialList, Credentials, ExchangeGrant, HeaderCredential,
+    TokenExchange,
+};
 pub use program::{EnvValue, Program};

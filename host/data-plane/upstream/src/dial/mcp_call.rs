@@ -1,0 +1,207 @@
+//! Calls MCP servers, with the client that has the callers' credentials.
+
+use super::UpstreamClient;
+use super::backends::Backend;
+use super::credentials::Callee;
+use super::failures::timed_out;
+use futures_util::stream::StreamExt;
+use http::HeaderMap;
+use kgents_directory::Agent;
+use kgents_exchange::ownership::session;
+use kgents_exchange::ports::{Answer, CallContext};
+use kgents_mcp::catalog::Offer;
+use kgents_mcp::exchange_adapter::{self, USER_TOKEN};
+use kgents_mcp::modern::LISTEN;
+use kgents_mcp::remote::Remote;
+use kgents_mcp::{Ask, Object, Service as _, message_to_tool_call, trace};
+use kgents_types::resources::Credentials;
+use kgents_types::{Failure, FailureKind, Message, Operation, Payload};
+use serde_json::{Map, Value};
+use std::sync::Arc;
+
+const LISTING_METHODS: [&str; 6] = [
+    "server/discover",
+    "ping",
+    "tools/list",
+    "prompts/list",
+    "resources/list",
+    "resources/templates/list",
+];
+
+impl UpstreamClient {
+    /// Calls an MCP server. An A2A message becomes a tool call.
+    pub(super) async fn call_mcp(
+        &self,
+        agent: &Agent,
+        backend: Backend<'_>,
+        operation: &Operation,
+        call_context: &CallContext<'_>,
+    ) -> Result<Answer, Failure> {
+        let mut ask = match operation {
+            Operation::Mcp(call) => exchange_adapter::ask(call),
+            Operation::SendMessage(message) | Operation::StreamMessage(message) => {
+                let tool_call = self.call_tool(agent, backend, message, call_context);
+                let result = tokio::time::timeout_at(call_context.deadline, tool_call).await;
+                return result
+                    .map_err(|_| timed_out(&agent.name))?
+                    .map(Answer::Once);
+            }
+            other => {
+                let message = format!(
+                    "`{}` does not support `{}`: its tools return results directly",
+                    agent.name,
+                    other.name()
+                );
+                return Err(Failure::new(FailureKind::Unsupported, message));
+            }
+        };
+        let listing = self.servers.of(agent, backend);
+        let remote = if ask.client.has_ended && names_callers(agent) {
+            // The session may have served several chains.
+            self.servers.release(&ask.client.session);
+            None
+        } else {
+            let client = self.chain_client(agent, backend, is_listing(&ask), call_context);
+            let client = tokio::time::timeout_at(call_context.deadline, client).await;
+            client.map_err(|_| {
+                timed_out(&agent.name)
+                    .fact(USER_TOKEN, "UNAVAILABLE")
+                    .undelivered()
+            })??
+        };
+        if let Some(offer) = self.servers.offer_for(agent, &listing, &ask).await {
+            if ask.client.is_legacy {
+                // Clients of earlier revisions do not know of such headers.
+                ask.mirrored = Offer::mirrored(&offer, &ask);
+            } else {
+                // Checked here, since a stdio server never sees the headers.
+                Offer::check(&offer, &ask).map_err(exchange_adapter::failure)?;
+            }
+        }
+        let mut meta = trace::inject(ask.meta(), call_context.trace.headers());
+        if self.names_caller {
+            // Always, so that a caller cannot supply its own.
+            meta.set("kgents.io/caller", &self.caller(call_context));
+        }
+        ask.params.set("_meta", &meta);
+        let mut events = remote.unwrap_or(listing).answer(ask);
+        if let Some(activity) = call_context.activity.cloned() {
+            events = kgents_mcp::remote::reporting_keep_alives(
+                events,
+                Arc::new(move || activity.record()),
+            );
+        }
+        let events = events.map(exchange_adapter::piece).boxed();
+        Ok(Answer::Events(events))
+    }
+
+    async fn call_tool(
+        &self,
+        agent: &Agent,
+        backend: Backend<'_>,
+        message: &Message,
+        call_context: &CallContext<'_>,
+    ) -> Result<Payload, Failure> {
+        let remote = self
+            .chain_client(agent, backend, false, call_context)
+            .await?;
+        let listing = self.servers.of(agent, backend);
+        let offer = match self.servers.offer(agent) {
+            Some(offer) => offer,
+            None => {
+                let reading = self.servers.read(agent, &listing);
+                reading.await.map_err(Failure::undelivered)?
+            }
+        };
+        let session = call_context.who.map(|principal| session(principal, ""));
+        let context = message_to_tool_call::Context {
+            server: &agent.name,
+            session: session.unwrap_or_default(),
+            is_routed: call_context.is_routed,
+            meta: trace::inject(Object::default(), call_context.trace.headers()),
+        };
+        let remote = remote.unwrap_or(listing);
+        message_to_tool_call::answer(&remote, &offer, message, context).await
+    }
+
+    /// Returns the client of the call's chain; `None` if the call uses the server's shared client.
+    /// Fails, before the server gets anything, if there is no token for the call's user.
+    async fn chain_client(
+        &self,
+        agent: &Agent,
+        backend: Backend<'_>,
+        is_listing: bool,
+        call_context: &CallContext<'_>,
+    ) -> Result<Option<Remote>, Failure> {
+        if !names_callers(agent) {
+            return Ok(None);
+        }
+        let hop = call_context.trace.hop.as_deref();
+        let callee = Callee {
+            server: Some(&backend.interface.url),
+            ..Callee::agent(agent, call_context)
+        };
+        if callee.is_per_user() {
+            // An agent connects and lists tools before a user has called it.
+            if is_listing && hop.is_none_or(|hop| hop.user_token.is_none()) {
+                return Ok(None);
+            }
+            let mut headers = HeaderMap::new();
+            let added = self
+                .credentials
+                .add(&mut headers, callee, self.clock.now_ms());
+            added.await.map_err(Failure::undelivered)?;
+        }
+        Ok(hop.map(|hop| self.servers.of_chain(agent, backend, Some(hop))))
+    }
+}
+
+/// Whether a server's credentials differ by caller. A program is sent none.
+fn names_callers(agent: &Agent) -> bool {
+    let differs = |one: &Credentials| one.is_per_user() || *one == Credentials::Svid;
+    agent.card.program.is_none() && agent.card.credentials.iter().any(differs)
+}
+
+/// Whether a request asks only for what the mesh itself lists and watches.
+fn is_listing(ask: &Ask) -> bool {
+    if ask.method != LISTEN {
+        return LISTING_METHODS.contains(&ask.method.as_str());
+    }
+    let is_about_lists = |(name, value): (&String, &Value)| {
+        name.ends_with("ListChanged") || value.as_array().is_some_and(Vec::is_empty)
+    };
+    let wanted: Option<Map<String, Value>> = ask.params.read("notifications");
+    wanted.is_some_and(|wanted| wanted.iter().all(is_about_lists))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_lists_and_their_changes_need_no_user() {
+        for (method, notifications, expected) in [
+            ("tools/list", json!({}), true),
+            ("tools/call", json!({}), false),
+            ("resources/read", json!({}), false),
+            (
+                LISTEN,
+                json!({"toolsListChanged": true, "resourceSubscriptions": []}),
+                true,
+            ),
+            (
+                LISTEN,
+                json!({"resourceSubscriptions": ["file:///a"]}),
+                false,
+            ),
+        ] {
+            let ask = Ask {
+                method: method.to_owned(),
+                params: Object::of(&json!({"notifications": notifications})),
+                ..Ask::default()
+            };
+            assert_eq!(is_listing(&ask), expected, "{method} {notifications}");
+        }
+    }
+}
