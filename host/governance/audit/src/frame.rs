@@ -13,7 +13,8 @@
 //! segment is durable. So a marker at offset `n` proves that the bytes below
 //! `n` had reached the disk, and that damage there is no torn write.
 
-use crate::record::RECORD_BYTES_MAX;
+use crate::error::Error;
+use crate::record::{RECORD_BYTES_MAX, Record};
 
 /// Bytes before the body: length and checksum.
 pub const PREFIX_BYTES: usize = 8;
@@ -108,6 +109,17 @@ pub fn encode_record(payload: &[u8], bytes: &mut Vec<u8>) {
     encode(length_word(payload), payload, bytes);
 }
 
+/// Replaces the content of `bytes` with a record's frame. The JSON is written in place.
+pub(crate) fn encode_in_place(record: &Record, bytes: &mut Vec<u8>) -> Result<(), Error> {
+    bytes.clear();
+    bytes.resize(PREFIX_BYTES, 0);
+    record.encode(bytes)?;
+    let (prefix, payload) = bytes.split_at_mut(PREFIX_BYTES);
+    let word = length_word(payload).to_le_bytes();
+    prefix.copy_from_slice([word, checksum(word, payload).to_le_bytes()].as_flattened());
+    Ok(())
+}
+
 /// Appends a header's frame. The JSON is 1 to [`HEADER_BYTES_MAX`] bytes.
 pub fn encode_header(json: &[u8], bytes: &mut Vec<u8>) {
     encode(length_word(json) | HEADER_FLAG, json, bytes);
@@ -186,6 +198,15 @@ mod tests {
         assert_eq!(decode(&bytes), Decoded::Header(b"{\"a\":1}"));
         assert_eq!(marker_bytes(MARKER).len(), MARKER_BYTES);
         assert_eq!(decode(&marker_bytes(MARKER)), Decoded::Marker(MARKER));
+    }
+
+    #[test]
+    fn a_frame_encoded_in_place_equals_a_copied_one() {
+        let json = br#"{"intent":{"event":"evt-1","timestamp_ms":1,"svid":"s","action":"a","target":"t"}}"#;
+        let (mut in_place, mut copied) = (b"an earlier frame".to_vec(), Vec::new());
+        encode_in_place(&Record::decode(json).unwrap(), &mut in_place).unwrap();
+        encode_record(json, &mut copied);
+        assert_eq!(in_place, copied);
     }
 
     #[test]

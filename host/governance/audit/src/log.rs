@@ -1,5 +1,6 @@
 //! The log's public handle: append, wait for durability, and read.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,6 +21,14 @@ use crate::retention::{self, Segment};
 use crate::segment::{Part, file_name};
 use crate::store::Spans;
 use crate::writer::Writer;
+
+/// The largest buffer that a thread keeps. A usual record has about 1 KB.
+const FRAME_BYTES_KEPT: usize = 16 * 1024;
+
+thread_local! {
+    /// The buffer that a thread encodes its records in, outside the queue's lock.
+    static FRAME: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// A cloneable handle to the log. Dropping the last clone writes and signs the pending records.
 /// [`Log::close`] does the same and reports errors.
@@ -92,14 +101,15 @@ impl Log {
     /// buffer is full: waiting could block an async thread, so the caller must shed the request
     /// or retry.
     pub fn append(&self, record: &Record) -> Result<Position, Error> {
-        let mut payload = Vec::with_capacity(1024);
-        record.encode(&mut payload)?;
-        let mut framed = Vec::with_capacity(payload.len().saturating_add(frame::PREFIX_BYTES));
-        frame::encode_record(&payload, &mut framed);
+        let mut framed = FRAME.take();
+        frame::encode_in_place(record, &mut framed)?;
         let (index, group) = self
             .inner
             .shared
             .append(&framed, RecordSummary::of(record))?;
+        if framed.capacity() <= FRAME_BYTES_KEPT {
+            FRAME.set(framed);
+        }
         Ok(Position { index, group })
     }
 
