@@ -25,6 +25,8 @@
 //!   with `jq`.
 //! - An intent waits up to 2 ms to share the sync of its outcome. A group wakes one waiter,
 //!   which wakes the rest, because a wake from outside the runtime is a system call.
+//! - Under load a group waits for the calls in flight, also for up to 2 ms. The sync is most of
+//!   a group's cost, and the check that the segment is in place about 1 %.
 //! - Records older than a minute without a signed head count as damage. Otherwise deleting the
 //!   heads would make any rewrite verify.
 //! - Signed notes are written here, since the `signed_note` crate would add a second Ed25519.

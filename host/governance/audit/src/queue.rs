@@ -48,7 +48,11 @@ pub(crate) struct Queue {
     pub(crate) writing_bytes: usize,
     pub(crate) writer: State,
     /// Whether a caller is waiting for the pending group.
-    pub(crate) is_awaited: bool,
+    is_awaited: bool,
+    /// Callers that wait for the pending group.
+    waiters: u64,
+    /// The writer lingers until the pending group has this many waiters.
+    pub(crate) waiters_min: u64,
     pub(crate) closing: bool,
     failures: Vec<FailedGroups>,
     /// Groups up to this number may have failed and been forgotten.
@@ -62,7 +66,7 @@ pub(crate) struct Queue {
 pub(crate) enum State {
     /// Working. It checks the queue again before it sleeps.
     Busy,
-    /// Sleeping until a caller waits for the pending group, or the linger time ends.
+    /// Sleeping until the pending group is due, or the linger time ends.
     Lingering,
     /// Sleeping until a record is appended.
     Idle,
@@ -85,6 +89,8 @@ impl Shared {
                 writing_bytes: 0,
                 writer: State::Busy,
                 is_awaited: false,
+                waiters: 0,
+                waiters_min: 0,
                 closing: false,
                 failures: Vec::new(),
                 forgotten: 0,
@@ -140,16 +146,17 @@ impl Shared {
         Ok(at)
     }
 
-    /// Marks a group as awaited, so that the writer commits it without lingering.
+    /// Counts a waiter of a group, and wakes the writer if that makes the group due.
     pub(crate) fn mark_awaited(&self, group: u64) {
         if self.done_groups.load(Ordering::Acquire) >= group {
             return;
         }
         let mut queue = self.lock();
-        if queue.group != group || queue.is_awaited {
+        if queue.group != group {
             return;
         }
         queue.is_awaited = true;
+        queue.waiters = queue.waiters.saturating_add(1);
         let wake = queue.claim_wakeup();
         drop(queue);
         if wake {
@@ -239,7 +246,7 @@ impl Shared {
         self.failing.store(true, Ordering::Release);
         queue.writing_bytes = 0;
         queue.pending.clear();
-        queue.is_awaited = false;
+        queue.take_waiters();
         queue.next = records;
         let last = group.saturating_add(1);
         queue.group = last.saturating_add(1);
@@ -282,11 +289,23 @@ impl Shared {
 }
 
 impl Queue {
+    /// Whether the pending group is to be written without lingering.
+    pub(crate) fn is_due(&self) -> bool {
+        self.is_awaited && self.waiters >= self.waiters_min
+    }
+
+    /// Returns the number of the pending group's waiters, and resets it for the next group.
+    pub(crate) fn take_waiters(&mut self) -> u64 {
+        self.is_awaited = false;
+        self.waiters_min = 0;
+        std::mem::take(&mut self.waiters)
+    }
+
     /// Returns whether the writer must be woken, and if so marks it as busy.
     fn claim_wakeup(&mut self) -> bool {
         let wake = match self.writer {
             State::Busy => false,
-            State::Lingering => self.is_awaited,
+            State::Lingering => self.is_due(),
             State::Idle => !self.pending.is_empty(),
         };
         if wake {

@@ -16,11 +16,10 @@ const IDLE_MS: u64 = 100;
 /// sync with its outcome. Most agents respond within it. It is short because a crash loses the
 /// delayed records.
 const LINGER: Duration = Duration::from_millis(2);
-/// A group of this size implies at least three concurrent calls.
+/// A group of this size implies at least three concurrent calls. A sync costs about the same
+/// processor time for any number of records, so the next group waits for as many callers as were
+/// in flight, for at most [`LINGER`].
 const BUSY_RECORDS: u64 = 5;
-/// The pause after such a group. A sync costs the same processor time for any number of records,
-/// so under load fewer and larger groups are cheaper.
-const COMMIT_DELAY: Duration = Duration::from_micros(500);
 
 /// The writer's thread.
 pub(crate) struct Writer {
@@ -67,11 +66,12 @@ fn run(shared: &Shared, mut store: Store, head_ms: u64) {
     let mut group = Group::default();
     let ended = loop {
         match next_work(shared, &mut group, head_ms) {
-            Work::Write(number) => {
+            Work::Write { number, waiters } => {
                 let is_busy = group.count() >= BUSY_RECORDS;
                 write(shared, &mut store, number, &mut group);
                 if is_busy {
-                    std::thread::sleep(COMMIT_DELAY);
+                    // Not their sum: a caller that waits for its intent is in both counts.
+                    shared.lock().waiters_min = waiters.max(store.open_intents());
                 }
             }
             Work::Sign => {
@@ -92,7 +92,10 @@ fn run(shared: &Shared, mut store: Store, head_ms: u64) {
 }
 
 enum Work {
-    Write(u64),
+    Write {
+        number: u64,
+        waiters: u64,
+    },
     /// Check that the active segment is in place, and sign any unsigned records.
     Sign,
     End,
@@ -104,24 +107,27 @@ fn next_work(shared: &Shared, spare: &mut Group, head_ms: u64) -> Work {
     let mut lingered = false;
     loop {
         let has_pending = !queue.pending.is_empty();
-        if has_pending && (queue.is_awaited || lingered || queue.closing) {
-            queue.is_awaited = false;
+        if has_pending && (queue.is_due() || lingered || queue.closing) {
+            let waiters = queue.take_waiters();
             std::mem::swap(&mut queue.pending, spare);
             queue.writing_bytes = spare.byte_count();
             let number = queue.group;
             queue.group = number.saturating_add(1);
-            return Work::Write(number);
+            return Work::Write { number, waiters };
         }
         if queue.closing {
             return Work::End;
         }
-        if has_pending {
+        if has_pending || queue.waiters_min > 0 {
             queue.writer = State::Lingering;
             let waited = shared.work.wait_timeout(queue, LINGER);
             let (woken, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
             queue = woken;
             queue.writer = State::Busy;
-            lingered = timeout.timed_out();
+            if timeout.timed_out() {
+                lingered = !queue.pending.is_empty();
+                queue.waiters_min = 0;
+            }
             continue;
         }
         queue.writer = State::Idle;
@@ -195,18 +201,52 @@ fn handle_sign_result(shared: &Shared, signed: Result<(), Failure>, store: &Stor
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::RecordSummary;
     use crate::segment::{Part, file_name};
     use crate::simulation::SimDisk;
     use crate::{Config, Disk as _, Keys};
 
-    #[test]
-    fn signing_a_removed_log_marks_it_as_failing() {
-        let disk = SimDisk::new(1);
+    fn open(disk: &SimDisk) -> (Store, Shared) {
         let arc: Arc<dyn crate::Disk> = Arc::new(disk.clone());
         let config = Config::new("eu-1", Arc::new(|| 1_765_463_452_123));
         let keys = Keys::from_secrets([1; 32], &[2; 32]);
-        let (mut store, _) = crate::recovery::recover(&arc, config, &keys).unwrap();
+        let (store, _) = crate::recovery::recover(&arc, config, &keys).unwrap();
         let shared = Shared::new(&store, 1_000);
+        (store, shared)
+    }
+
+    /// Appends an outcome and counts its waiter.
+    fn call(shared: &Shared) {
+        let summary = RecordSummary::Outcome("evt-1".into());
+        let (_, group) = shared.append(b"frame", summary).unwrap();
+        shared.mark_awaited(group);
+    }
+
+    #[test]
+    fn a_group_is_due_once_the_expected_callers_wait() {
+        let (_store, shared) = open(&SimDisk::new(1));
+        shared.lock().waiters_min = 3;
+        for is_due in [false, false, true] {
+            call(&shared);
+            assert_eq!(shared.lock().is_due(), is_due);
+        }
+    }
+
+    #[test]
+    fn a_group_is_written_without_callers_that_do_not_come() {
+        let (_store, shared) = open(&SimDisk::new(1));
+        shared.lock().waiters_min = 3;
+        call(&shared);
+        let work = next_work(&shared, &mut Group::default(), 1_000);
+        assert!(matches!(work, Work::Write { waiters: 1, .. }));
+        call(&shared);
+        assert!(shared.lock().is_due());
+    }
+
+    #[test]
+    fn signing_a_removed_log_marks_it_as_failing() {
+        let disk = SimDisk::new(1);
+        let (mut store, shared) = open(&disk);
         handle_sign_result(&shared, store.sign(), &store);
         assert!(!shared.is_failing());
         disk.remove(&file_name(0, Part::Log)).unwrap();
