@@ -62,6 +62,9 @@ fn main() -> anyhow::Result<()> {
         kgents_sidecar::Deciders::load(&read("router")?.artifact(), &read("policy")?.artifact())?
     };
     kgents_sidecar::run(&args, &data, deciders, |listening| {
+        // The allocator purges freed memory only during later use, so an idle sidecar would keep
+        // the deciders' files.
+        mimalloc::collect(true);
         print!("{}", listening.to_string() + "\n")
     })
 }
