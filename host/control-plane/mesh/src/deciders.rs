@@ -27,6 +27,7 @@ macro_rules! embedded {
                     $name,
                     ".cwasm.sha256"
                 )),
+                path: None,
             }),
         }
     };

@@ -3,6 +3,7 @@
 //! compiled, or, without the `compile` feature, loading fails.
 
 use std::fmt;
+use std::path::Path;
 
 use sha2::{Digest, Sha256};
 use wasmtime::component::{Component, InstancePre, Linker};
@@ -29,6 +30,10 @@ pub struct Precompiled<'a> {
     pub cwasm: &'a [u8],
     /// Text of the [`Stamp`] written with it (`NAME.cwasm.sha256`).
     pub stamp: &'a str,
+    /// The file that `cwasm` was just read from. It is mapped instead of copying `cwasm`, so
+    /// only the code that runs is resident, and processes share it. It must be as trusted as the
+    /// binary, and must not be modified while in use.
+    pub path: Option<&'a Path>,
 }
 
 /// Records the engine and the component that machine code was compiled for. The text format
@@ -180,7 +185,7 @@ fn compile(engine: &Engine, artifact: &Artifact<'_>, reason: Origin) -> Result<C
 }
 
 fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Origin> {
-    let Precompiled { cwasm, stamp } = artifact.precompiled.ok_or(Origin::Absent)?;
+    let Precompiled { cwasm, stamp, path } = artifact.precompiled.ok_or(Origin::Absent)?;
     let stamp = Stamp::parse(stamp).ok_or(Origin::Unstamped)?;
     if stamp.wasm != sha256(artifact.wasm) {
         return Err(Origin::Unstamped);
@@ -192,6 +197,21 @@ fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Or
     }
     if stamp.cwasm != sha256(cwasm) {
         return Err(Origin::Corrupt);
+    }
+    if let Some(path) = path {
+        // SAFETY: as below, and the file holds the checked bytes. It is installed with the binary,
+        // and `precompile` replaces it instead of modifying it.
+        #[expect(unsafe_code, reason = "the only way to map precompiled code")]
+        let mapped = unsafe { Component::deserialize_file(engine.wasmtime(), path) };
+        match mapped {
+            Ok(component) => return Ok(component),
+            // A file system that is mounted `noexec` refuses the mapping.
+            Err(error) => tracing::info!(
+                decider = artifact.name,
+                error = format!("{error:#}"),
+                "cannot map the precompiled code; copying it",
+            ),
+        }
     }
     // SAFETY: `deserialize` trusts its input, which must be unmodified output of
     // `precompile_component`. Our build writes the stamp and embeds it in the same binary as the

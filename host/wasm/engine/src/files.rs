@@ -1,8 +1,8 @@
-//! Reads deciders from the build's output folder, for tests and benchmarks.
+//! Reads deciders from the build's output folder, for `kgents-sidecar`, tests and benchmarks.
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::artifact::{Artifact, Precompiled};
 use crate::deciders::Artifacts;
@@ -13,6 +13,7 @@ pub struct ArtifactFiles {
     name: String,
     wasm: Vec<u8>,
     precompiled: Option<(Vec<u8>, String)>,
+    cwasm_path: PathBuf,
 }
 
 impl ArtifactFiles {
@@ -22,12 +23,14 @@ impl ArtifactFiles {
         let wasm = fs::read(&path).map_err(|error| {
             io::Error::new(error.kind(), format!("`{}`: {error}", path.display()))
         })?;
-        let cwasm = fs::read(path.with_extension("cwasm"));
+        let cwasm_path = path.with_extension("cwasm");
+        let cwasm = fs::read(&cwasm_path);
         let stamp = fs::read_to_string(path.with_extension("cwasm.sha256"));
         Ok(Self {
             name: name.to_owned(),
             wasm,
             precompiled: cwasm.ok().zip(stamp.ok()),
+            cwasm_path,
         })
     }
 
@@ -36,10 +39,11 @@ impl ArtifactFiles {
         Artifact {
             name: &self.name,
             wasm: &self.wasm,
-            precompiled: self
-                .precompiled
-                .as_ref()
-                .map(|(cwasm, stamp)| Precompiled { cwasm, stamp }),
+            precompiled: self.precompiled.as_ref().map(|(cwasm, stamp)| Precompiled {
+                cwasm,
+                stamp,
+                path: Some(&self.cwasm_path),
+            }),
         }
     }
 }

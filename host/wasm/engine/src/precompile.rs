@@ -80,6 +80,10 @@ fn component(engine: &Engine, path: &Path) -> Result<Outcome, Error> {
     })?;
     // Write the stamp last, so that an interrupted build leaves no matching stamp.
     let stamp = Stamp::new(engine, &name, &wasm, &cwasm).to_string();
+    // A running sidecar may have mapped the old file.
+    if cwasm_path.exists() {
+        fs::remove_file(&cwasm_path).map_err(file_error(&cwasm_path))?;
+    }
     fs::write(&cwasm_path, &cwasm).map_err(file_error(&cwasm_path))?;
     fs::write(&stamp_path, stamp).map_err(file_error(&stamp_path))?;
     Ok(Outcome {

@@ -56,11 +56,33 @@ fn origin(wasm: &[u8], cwasm: &[u8], stamp: &str) -> Origin {
     let artifact = Artifact {
         name: "health",
         wasm,
-        precompiled: Some(Precompiled { cwasm, stamp }),
+        precompiled: Some(Precompiled {
+            cwasm,
+            stamp,
+            path: None,
+        }),
     };
     let health = Health::load(&engine(), &artifact).unwrap();
     judge(&health, 0).unwrap();
     health.origin()
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn machine_code_from_a_folder_is_mapped_and_survives_a_rebuild() {
+    let folder = tempfile::tempdir().unwrap();
+    let build = |text: &str| {
+        std::fs::write(folder.path().join("health.wasm"), component("health", text)).unwrap();
+        precompile::directory(&engine(), folder.path()).unwrap();
+    };
+    build(TEXT);
+    let files = kgents_engine::ArtifactFiles::read(folder.path(), "health").unwrap();
+    let health = Health::load(&engine(), &files.artifact()).unwrap();
+    build(&TEXT.replace(r#"(export "memory") 1"#, r#"(export "memory") 2"#));
+    judge(&health, 0).unwrap();
+    let name = folder.path().file_name().unwrap().to_str().unwrap();
+    let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+    assert!(maps.contains(&format!("{name}/health.cwasm (deleted)")));
 }
 
 #[test]
