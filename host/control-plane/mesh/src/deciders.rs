@@ -33,6 +33,9 @@ macro_rules! embedded {
     };
 }
 
+/// A static, so that every use has the same address. The other deciders are small.
+static POLICY: Artifact<'static> = embedded!("policy");
+
 /// Loads the five embedded deciders, or connects to remote ones without sending a request yet. The
 /// decider of the built-in agents, and a router that evaluates trained models, always run locally.
 pub(crate) fn load(remote_url: Option<&str>) -> anyhow::Result<Deciders> {
@@ -59,19 +62,47 @@ pub fn router() -> Result<Router, Error> {
 
 /// Loads the deciders of a sidecar.
 pub fn sidecar() -> anyhow::Result<kgents_sidecar::Deciders> {
-    kgents_sidecar::Deciders::load(&embedded!("router"), &embedded!("policy"))
+    let deciders = kgents_sidecar::Deciders::load(&embedded!("router"), &POLICY);
+    release_pages(&POLICY);
+    deciders
 }
 
 fn built_in() -> Result<Deciders, Error> {
     let artifacts = Artifacts {
         router: embedded!("router"),
-        policy: embedded!("policy"),
+        policy: POLICY,
         pheromone: embedded!("pheromone"),
         health: embedded!("health"),
         agents: embedded!("agents"),
     };
-    Deciders::load(&Engine::new(EngineConfig::default())?, &artifacts)
+    let deciders = Deciders::load(&Engine::new(EngineConfig::default())?, &artifacts);
+    release_pages(&POLICY);
+    deciders
 }
+
+/// Drops an embedded decider from the resident set. Loading has read all of it, and runs a copy.
+#[cfg(target_os = "linux")]
+fn release_pages(artifact: &Artifact<'static>) {
+    use rustix::mm::{Advice, madvise};
+    let page_bytes = rustix::param::page_size();
+    let cwasm = artifact.precompiled.map(|code| code.cwasm);
+    for bytes in cwasm.into_iter().chain([artifact.wasm]) {
+        let first_page = bytes.as_ptr().align_offset(page_bytes);
+        let pages = bytes.get(first_page..).unwrap_or_default();
+        let length = pages.len() - pages.len() % page_bytes;
+        let start = pages.as_ptr().cast_mut().cast();
+        // SAFETY: these are whole pages of `include_bytes!` data, a mapping of the executable that
+        // is never written. A later read faults the same bytes in again.
+        #[expect(unsafe_code, reason = "the only way to release mapped pages")]
+        let released = unsafe { madvise(start, length, Advice::LinuxDontNeed) };
+        if let Err(error) = released {
+            tracing::debug!(%error, "cannot release the pages of an embedded decider");
+        }
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn release_pages(_: &Artifact<'static>) {}
 
 /// Converts policy files to the decider's input.
 pub fn sources(files: &[PolicyFile]) -> Vec<Source> {
@@ -99,7 +130,7 @@ pub fn pheromones() -> Result<Pheromones, Error> {
 
 /// Loads one instance of the policy decider.
 pub fn policy() -> Result<Policy, Error> {
-    Policy::load_decider(&Engine::new(single_instance())?, &embedded!("policy"))
+    Policy::load_decider(&Engine::new(single_instance())?, &POLICY)
 }
 
 fn single_instance() -> EngineConfig {
