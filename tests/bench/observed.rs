@@ -115,6 +115,7 @@ fn tracing(scale: u32) -> Result<Vec<(&'static str, f64)>> {
     Ok(vec![
         ("CPU a call, tracing off, µs", off),
         ("CPU a call, all sampled, µs", on),
+        ("CPU added by tracing, %", (on / off - 1.0) * 100.0),
     ])
 }
 

@@ -1,5 +1,5 @@
-//! CPU time per request of one hop, two sidecars, and nginx as a plain proxy. Also a sidecar's
-//! start time and memory.
+//! CPU time per request of one hop, two sidecars, and nginx as a plain proxy. Also their
+//! start time and idle memory.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::{TcpListener, TcpStream};
@@ -41,21 +41,12 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     )?;
     let (caller, authority, ready) = sidecar(&mesh, &work, &["caller"])?;
     std::thread::sleep(SETTLE);
-    let mut idle = Table::new(
-        "A sidecar that has made no call",
-        &["ready ms", "resident MB", "anonymous MB"],
-    );
-    let memory = process::memory(caller.0.id());
-    let megabytes = |bytes: Option<u64>| {
-        bytes.map_or(Cell::Missing, |bytes| Cell::Number(bytes as f64 / 1e6, 1))
-    };
-    idle.row([
-        Cell::Number(ready.as_secs_f64() * 1e3, 0),
-        megabytes(memory.map(|memory| memory.resident)),
-        megabytes(memory.map(|memory| memory.anonymous)),
-    ]);
-
     let nginx = nginx(&work, &agent.authority)?;
+    let idle = idle(&[
+        ("sidecar", Some(ready), Some(caller.0.id())),
+        ("nucleus", Some(mesh.listening_after), Some(mesh.pid())),
+        ("nginx", None, nginx.as_ref().map(|(nginx, _)| nginx.0.id())),
+    ]);
     let through_sidecars = Target::message(&authority, &format!("/agents/{}", agent::NAME), None);
     let mut cases = vec![
         (
@@ -81,11 +72,34 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         .build()?;
     let mut table = runtime.block_on(compare(&cases, mesh.pid(), settings.quick))?;
     if nginx.is_none() {
-        table.note("nginx is not installed, so its row is missing.");
+        table.note("skipped: nginx: not installed");
     }
     drop((caller, callee));
     mesh.stop()?;
     Ok(vec![table, idle])
+}
+
+/// The memory of processes, each given by its name, start time and id.
+fn idle(processes: &[(&str, Option<Duration>, Option<u32>)]) -> Table {
+    let mut table = Table::new(
+        "Before the first call",
+        &["process", "ready ms", "resident MB", "anonymous MB"],
+    );
+    let megabytes = |bytes: Option<u64>| {
+        bytes.map_or(Cell::Missing, |bytes| Cell::Number(bytes as f64 / 1e6, 1))
+    };
+    for (name, ready, pid) in processes {
+        let memory = pid.and_then(process::memory);
+        table.row([
+            Cell::text(*name),
+            ready.map_or(Cell::Missing, |ready| {
+                Cell::Number(ready.as_secs_f64() * 1e3, 0)
+            }),
+            megabytes(memory.map(|memory| memory.resident)),
+            megabytes(memory.map(|memory| memory.anonymous)),
+        ]);
+    }
+    table
 }
 
 /// Measures the cases in alternating rounds. A case is a name, a target and its process ids.
@@ -128,8 +142,19 @@ pub async fn compare(
     }
     let mut table = Table::new(
         "Proxies at 32 connections",
-        &["path", "req/s", "CPU µs/req", "nucleus CPU µs/req"],
+        &[
+            "path",
+            "req/s",
+            "CPU µs/req",
+            "nucleus CPU µs/req",
+            "CPU / nginx",
+        ],
     );
+    let baseline = cases
+        .iter()
+        .zip(&sums)
+        .find(|((name, ..), _)| *name == "nginx");
+    let baseline = baseline.map(|(_, [requests, _, own, _])| own / requests);
     for ((name, ..), [requests, seconds, own, nucleus]) in cases.iter().zip(sums) {
         let each = |seconds: f64| Cell::Number(seconds * 1e6 / requests, 1);
         table.row([
@@ -137,6 +162,9 @@ pub async fn compare(
             Cell::Number(requests / seconds, 0),
             each(own),
             each(nucleus),
+            baseline.map_or(Cell::Missing, |nginx| {
+                Cell::Number(own / requests / nginx, 1)
+            }),
         ]);
     }
     Ok(table)
