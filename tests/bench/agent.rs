@@ -27,6 +27,10 @@ pub const NAME: &str = "fast";
 pub const MESSAGES: &str = "/messages";
 /// The interface that responds with a new completed task.
 pub const TASKS: &str = "/tasks";
+/// The path of an MCP server with one tool, `lookup`.
+pub const MCP: &str = "/mcp";
+/// The text that the tool returns.
+pub const TOOL_RESULT: &str = "shipped on Monday";
 
 /// The agent's process, killed on drop.
 pub struct Agent {
@@ -133,6 +137,10 @@ async fn answer(
     authority: String,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let tasks = request.uri().path() == TASKS;
+    let is_mcp = request.uri().path() == MCP;
+    if is_mcp && request.method() != Method::POST {
+        return Ok(reply(StatusCode::METHOD_NOT_ALLOWED, String::new()));
+    }
     if request.method() != Method::POST {
         return Ok(reply(StatusCode::OK, card(&authority)));
     }
@@ -140,10 +148,39 @@ async fn answer(
         Ok(body) => body.to_bytes(),
         Err(_) => return Ok(reply(StatusCode::BAD_REQUEST, String::new())),
     };
+    if is_mcp {
+        return Ok(mcp(
+            &serde_json::from_slice::<Value>(&body).unwrap_or_default()
+        ));
+    }
     Ok(match serde_json::from_slice::<Rpc<'_>>(&body) {
         Ok(rpc) if rpc.method == "SendMessage" => reply(StatusCode::OK, result(&rpc, tasks)),
         _ => reply(StatusCode::BAD_REQUEST, String::new()),
     })
+}
+
+/// Responds as a stateless server of MCP 2025-06-18.
+fn mcp(request: &Value) -> Response<Full<Bytes>> {
+    let Some(id) = request.get("id") else {
+        return reply(StatusCode::ACCEPTED, String::new());
+    };
+    let result = match request.get("method").and_then(Value::as_str) {
+        Some("initialize") => json!({
+            "protocolVersion": "2025-06-18",
+            "capabilities": { "tools": {} },
+            "serverInfo": { "name": NAME, "version": "1" },
+        }),
+        Some("ping") => json!({}),
+        Some("tools/list") => json!({ "tools": [{
+            "name": "lookup",
+            "description": "Finds an order by its number",
+            "inputSchema": { "type": "object", "properties": { "query": { "type": "string" } } },
+        }] }),
+        Some("tools/call") => json!({ "content": [{ "type": "text", "text": TOOL_RESULT }] }),
+        _ => return reply(StatusCode::BAD_REQUEST, String::new()),
+    };
+    let response = json!({ "jsonrpc": "2.0", "id": id, "result": result });
+    reply(StatusCode::OK, response.to_string())
 }
 
 fn result(rpc: &Rpc<'_>, tasks: bool) -> String {

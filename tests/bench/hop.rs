@@ -39,8 +39,20 @@ struct Side {
     agent: Option<Duration>,
 }
 
-/// Measures at 1, 32 and 256 connections.
+/// Measures times, then counts. A quick run has no counts, and `--counts` no times.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
+    let mut tables = Vec::new();
+    if !settings.counts {
+        tables = times(settings)?;
+    }
+    if settings.counts || !settings.quick {
+        tables.push(crate::counts::run(settings)?);
+    }
+    Ok(tables)
+}
+
+/// Measures at 1, 32 and 256 connections.
+fn times(settings: &Settings) -> Result<Vec<Table>> {
     let plan = if settings.quick {
         Plan {
             warm_up: Duration::from_millis(200),

@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
+use crate::agent;
 use crate::timing::nanoseconds;
 
 /// The end of a chunked body.
@@ -31,18 +33,59 @@ pub struct Target {
 /// A JSON-RPC request with a text message.
 pub const MESSAGE: &str = r#"{"jsonrpc":"2.0","id":"5d3a","method":"SendMessage","params":{"message":{"messageId":"0b6f6b1e-3c1e-4b0e-8f43-9d8a3f8d2a11","role":"ROLE_USER","parts":[{"text":"how many tokens does the translation team have left?"}]}}}"#;
 const ANSWERED: &str = r#""result":"#;
+const A2A_VERSION: &str = "A2A-Version: 1.0\r\n";
+const MCP_VERSION: &str = "2026-07-28";
+
+fn bearer(token: Option<&str>) -> String {
+    token.map_or_else(String::new, |token| {
+        format!("Authorization: Bearer {token}\r\n")
+    })
+}
 
 impl Target {
     /// Posts [`MESSAGE`] to a path, with an optional bearer token.
     pub fn message(authority: &str, path: &str, token: Option<&str>) -> Self {
-        let authorization = token.map_or_else(String::new, |token| {
-            format!("Authorization: Bearer {token}\r\n")
+        let headers = bearer(token) + A2A_VERSION;
+        Self::post(authority, path, &headers, MESSAGE)
+    }
+
+    /// Posts a question for the mesh to route. The response must be [`agent`]'s.
+    pub fn question(authority: &str, token: &str, text: &str) -> Self {
+        let message =
+            json!({ "messageId": "m-routed", "role": "ROLE_USER", "parts": [{ "text": text }] });
+        let body = json!({ "jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": { "message": message } });
+        let headers = bearer(Some(token)) + A2A_VERSION;
+        Self {
+            answer: r#""messageId":"m-routed""#,
+            ..Self::post(authority, "/", &headers, &body.to_string())
+        }
+    }
+
+    /// Calls a tool of [`agent`] at the mesh's MCP endpoint.
+    pub fn tool_call(authority: &str, token: &str, tool: &str) -> Self {
+        let headers = format!(
+            "{}Accept: application/json, text/event-stream\r\n\
+             MCP-Protocol-Version: {MCP_VERSION}\r\nMcp-Method: tools/call\r\nMcp-Name: {tool}\r\n",
+            bearer(Some(token))
+        );
+        let meta = json!({
+            "io.modelcontextprotocol/protocolVersion": MCP_VERSION,
+            "io.modelcontextprotocol/clientCapabilities": {},
         });
-        let length = MESSAGE.len();
+        let params = json!({ "name": tool, "arguments": { "query": "order 42" }, "_meta": meta });
+        let body = json!({ "jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params });
+        Self {
+            answer: agent::TOOL_RESULT,
+            ..Self::post(authority, "/mcp", &headers, &body.to_string())
+        }
+    }
+
+    /// Each line of `headers` ends with CRLF.
+    fn post(authority: &str, path: &str, headers: &str, body: &str) -> Self {
+        let length = body.len();
         let request = format!(
-            "POST {path} HTTP/1.1\r\nHost: {authority}\r\n{authorization}\
-             Content-Type: application/json\r\nA2A-Version: 1.0\r\n\
-             Content-Length: {length}\r\n\r\n{MESSAGE}"
+            "POST {path} HTTP/1.1\r\nHost: {authority}\r\n{headers}\
+             Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
         );
         Self {
             authority: authority.to_owned(),

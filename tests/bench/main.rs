@@ -1,8 +1,7 @@
 //! Benchmarks. Each measures the mesh against a peer or a baseline in the same run, so that
 //! the ratio holds on any machine. None asserts a time.
 //!
-//! `cargo xtask bench [SUBJECT] [--quick] [--clinc150 DIR] [--output text|json]` builds and
-//! runs them.
+//! `cargo xtask bench` builds and runs them.
 //!
 //! In process: [`deciders`], [`codecs`], [`encoder`], [`search`], [`routing`], [`reflex`],
 //! [`audit`]. Against the binary: [`hop`], [`start`], [`memory`], [`streams`], [`database`],
@@ -13,6 +12,7 @@ mod agentdojo;
 mod audit;
 mod codecs;
 mod compliance;
+mod counts;
 mod database;
 mod deciders;
 mod encoder;
@@ -40,7 +40,7 @@ use anyhow::{Context, Result, bail};
 
 use table::Table;
 
-const USAGE: &str = "usage: bench [SUBJECT] [--quick] [--clinc150 DIR] [--output text|json]";
+const USAGE: &str = "usage: bench [SUBJECT] [--quick] [--counts] [--profiles DIR] [--clinc150 DIR] [--output text|json]";
 
 /// A benchmark.
 struct Subject {
@@ -124,6 +124,10 @@ const SUBJECTS: [Subject; 17] = [
 pub struct Settings {
     /// Trades precision for speed: all benchmarks finish in under a minute.
     pub quick: bool,
+    /// Makes `hop` measure only its counts.
+    pub counts: bool,
+    /// The folder that keeps callgrind's profiles.
+    pub profiles: Option<PathBuf>,
     /// An empty folder under `target`, removed at the end.
     pub work: PathBuf,
     /// The folder of the CLINC150 dataset.
@@ -134,6 +138,8 @@ pub struct Settings {
 struct Arguments {
     subject: Option<String>,
     quick: bool,
+    counts: bool,
+    profiles: Option<PathBuf>,
     json: bool,
     clinc150: Option<PathBuf>,
 }
@@ -162,6 +168,8 @@ fn parse(words: &[String]) -> Result<Arguments> {
     let mut arguments = Arguments {
         subject: None,
         quick: false,
+        counts: false,
+        profiles: None,
         json: false,
         clinc150: None,
     };
@@ -169,6 +177,11 @@ fn parse(words: &[String]) -> Result<Arguments> {
     while let Some(word) = words.next() {
         match word {
             "--quick" => arguments.quick = true,
+            "--counts" => arguments.counts = true,
+            "--profiles" => match words.next() {
+                Some(folder) => arguments.profiles = Some(folder.into()),
+                None => bail!("--profiles needs a folder\n{USAGE}"),
+            },
             "--clinc150" => match words.next() {
                 Some(folder) => arguments.clinc150 = Some(folder.into()),
                 None => bail!("--clinc150 needs a folder\n{USAGE}"),
@@ -216,6 +229,8 @@ fn measure(arguments: &Arguments) -> Result<()> {
         eprintln!("measuring: {}", subject.name);
         let settings = Settings {
             quick: arguments.quick,
+            counts: arguments.counts,
+            profiles: arguments.profiles.clone(),
             work: work.path().join(subject.name),
             clinc150: arguments.clinc150.clone(),
         };

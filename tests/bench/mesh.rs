@@ -49,7 +49,11 @@ impl MeshFolders {
 
     /// A `kgents` command that uses this data folder.
     fn kgents(&self) -> Result<Command> {
-        let mut command = Command::new(binary()?);
+        self.kgents_with(&[])
+    }
+
+    fn kgents_with(&self, launcher: &[String]) -> Result<Command> {
+        let mut command = launch(launcher, &binary()?);
         command
             .current_dir(&self.work)
             .stdin(Stdio::null())
@@ -65,8 +69,13 @@ impl MeshFolders {
 
     /// Starts the mesh and waits until it listens. An error includes its log.
     pub fn up(self) -> Result<Mesh> {
+        self.up_with(&[])
+    }
+
+    /// Like [`Self::up`], with a launcher as in [`launch`].
+    pub fn up_with(self, launcher: &[String]) -> Result<Mesh> {
         let log = self.work.join(LOG);
-        let mut command = self.kgents()?;
+        let mut command = self.kgents_with(launcher)?;
         command
             .arg("up")
             .arg(self.folder())
@@ -133,6 +142,14 @@ impl Mesh {
         Ok(())
     }
 
+    /// Registers an MCP server by its URL and lets everyone use it.
+    pub fn add_mcp(&self, name: &str, url: &str) -> Result<()> {
+        let mut command = self.folders.kgents()?;
+        command.args(["agents", "add", "--mcp", url]);
+        run(command.args(["--name", name, "--allow", "everyone"]))?;
+        Ok(())
+    }
+
     /// Stops the mesh gracefully and returns its folders.
     pub fn stop(self) -> Result<MeshFolders> {
         self.end(Signal::TERM)
@@ -173,6 +190,17 @@ pub fn binary() -> Result<PathBuf> {
         .map(|profile| profile.join(name))
         .filter(|path| path.is_file());
     binary.context("`kgents` is not built beside this program: cargo xtask build")
+}
+
+/// A command for `program`. A `launcher`, unless empty, is a command line that executes it in the
+/// same process.
+pub fn launch(launcher: &[String], program: &Path) -> Command {
+    let Some((first, arguments)) = launcher.split_first() else {
+        return Command::new(program);
+    };
+    let mut command = Command::new(first);
+    command.args(arguments).arg(program);
+    command
 }
 
 /// Runs a command and returns its standard output.

@@ -12,11 +12,12 @@ use kgents_tests::process::Killed;
 
 use crate::agent::{self, Agent};
 use crate::load::{Load, StopCondition, Target};
-use crate::mesh::{Mesh, MeshFolders, binary};
+use crate::mesh::{Mesh, MeshFolders, binary, launch};
 use crate::table::{Cell, Table};
 use crate::{Settings, process};
 
-const CONNECTIONS: usize = 32;
+/// Concurrent connections.
+pub const CONNECTIONS: usize = 32;
 /// Time for the sidecars to sync and to upload their audit records.
 const SETTLE: Duration = Duration::from_millis(500);
 
@@ -38,8 +39,9 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
             "--upstream",
             &format!("http://{}", agent.authority),
         ],
+        &[],
     )?;
-    let (caller, authority, ready) = sidecar(&mesh, &work, &["caller"])?;
+    let (caller, authority, ready) = sidecar(&mesh, &work, &["caller"], &[])?;
     std::thread::sleep(SETTLE);
     let nginx = nginx(&work, &agent.authority)?;
     let idle = idle(&[
@@ -172,9 +174,14 @@ pub async fn compare(
 
 /// Starts a sidecar for the agent named by the first argument. Returns its outbound address and its
 /// start time.
-fn sidecar(mesh: &Mesh, work: &Path, arguments: &[&str]) -> Result<(Killed, String, Duration)> {
+pub fn sidecar(
+    mesh: &Mesh,
+    work: &Path,
+    arguments: &[&str],
+    launcher: &[String],
+) -> Result<(Killed, String, Duration)> {
     let name = arguments.first().context("no agent")?;
-    let mut command = Command::new(binary()?.with_file_name("kgents-sidecar"));
+    let mut command = launch(launcher, &binary()?.with_file_name("kgents-sidecar"));
     command.arg("--agent").args(arguments).args([
         "--listen",
         "127.0.0.1:0",

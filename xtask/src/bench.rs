@@ -20,9 +20,15 @@ pub struct Arguments {
     /// Run only this benchmark; default: all.
     #[arg(value_parser = ["hop", "start", "memory", "deciders", "codecs", "encoder", "search", "routing", "reflex", "audit", "federation", "compliance", "observed", "streams", "database", "spin", "agentdojo"])]
     subject: Option<String>,
-    /// Take rough measurements, about a minute in total.
+    /// Take rough measurements, about a minute in total, without the counts of `hop`.
     #[arg(long)]
     quick: bool,
+    /// For `hop`: only count instructions, allocations and system calls per request.
+    #[arg(long)]
+    counts: bool,
+    /// For `hop`: keep callgrind's profiles in this folder.
+    #[arg(long, value_name = "DIR")]
+    profiles: Option<PathBuf>,
     /// Folder with the CLINC150 data set (train.jsonl, validation.jsonl, test.jsonl),
     /// for `routing`.
     #[arg(long, value_name = "DIR")]
@@ -47,6 +53,11 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
         "--example",
         EXAMPLE,
     ]);
+    // Allocations are counted by the names of the allocator's functions.
+    for package in ["kgents", "kgents-sidecar"] {
+        let symbols = format!("profile.release.package.{package}.strip='none'");
+        programs.args(["--config", &symbols]);
+    }
     step("binary and benchmarks", &mut programs)?;
     let mut measurement = Command::new(workspace.example(EXAMPLE));
     if arguments.subject.as_deref() == Some("reflex") {
@@ -60,6 +71,13 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
     measurement
         .args(&arguments.subject)
         .args(arguments.quick.then_some("--quick"))
+        .args(arguments.counts.then_some("--counts"))
+        .args(
+            arguments
+                .profiles
+                .iter()
+                .flat_map(|folder| ["--profiles".as_ref(), folder.as_os_str()]),
+        )
         .args(["--output", &arguments.output])
         .args(
             arguments
