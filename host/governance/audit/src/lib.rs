@@ -62,6 +62,7 @@ pub mod subjects;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod trail;
 mod unsigned;
 pub mod verify;
@@ -85,4 +86,4 @@ pub use record::{Intent, Outcome, Record};
 pub use recovery::Recovery;
 pub use replay::{Bookmark, Replay, replay};
 pub use trail::{Cursor, Trail};
-pub use verify::{FirstBad, Report, verify, verify_disk};
+pub use verify::{FirstBad, Report, verify, verify_disk, verify_from};

@@ -1,6 +1,8 @@
 //! Reads the log from a position onward, to rebuild derived state at startup or to inspect it
 //! from another process.
 
+mod parallel;
+
 use std::sync::Arc;
 
 use crate::chain::{self, Link};
@@ -110,8 +112,11 @@ impl Replay {
         self
     }
 
-    /// The next record, `None` at the end.
-    fn read(&mut self) -> Result<Option<(Position, Record)>, Error> {
+    /// The next record as `convert` returns it, `None` at the end.
+    fn read<T>(
+        &mut self,
+        convert: impl Fn(&RecordView<'_>) -> Result<T, Damage>,
+    ) -> Result<Option<T>, Error> {
         loop {
             let Some((span, scan)) = &mut self.scan else {
                 let Some(span) = self.spans.pop() else {
@@ -138,16 +143,13 @@ impl Replay {
                     offset,
                     payload,
                 } => {
-                    let record = Record::decode(payload).map_err(|why| {
-                        let view = RecordView {
-                            index,
-                            segment,
-                            offset,
-                            payload,
-                        };
-                        view.damage(format!("cannot decode the record: {why}"))
-                    })?;
-                    return Ok(Some((Position::at(index), record)));
+                    let view = RecordView {
+                        index,
+                        segment,
+                        offset,
+                        payload,
+                    };
+                    return Ok(Some(convert(&view)?));
                 }
                 ScanItem::Bad(bad) => bad,
             };
@@ -186,11 +188,17 @@ impl Replay {
     }
 }
 
+fn decode(view: &RecordView<'_>) -> Result<(Position, Record), Damage> {
+    let record = Record::decode(view.payload)
+        .map_err(|why| view.damage(format!("cannot decode the record: {why}")))?;
+    Ok((Position::at(view.index), record))
+}
+
 impl Iterator for Replay {
     type Item = Result<(Position, Record), Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let next = self.read();
+        let next = self.read(decode);
         if next.is_err() {
             self.scan = None;
             self.spans.clear();

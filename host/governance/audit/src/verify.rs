@@ -9,6 +9,9 @@
 //! - The key stored in the folder does not prove who wrote the log. Pass a trusted key if you have
 //!   one.
 
+pub(crate) mod parallel;
+
+use std::ops::Range;
 use std::path::Path;
 
 use serde::Serialize;
@@ -27,6 +30,8 @@ use crate::retention;
 use crate::scan::{Bad, Scan, ScanItem};
 use crate::segment::{Header, Part, file_name};
 use crate::tail::is_torn;
+
+pub use parallel::verify_from;
 
 /// The result of verifying a log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -92,14 +97,7 @@ pub fn verify(dir: &Path) -> Result<Report, Error> {
 /// # Errors
 /// As [`verify`].
 pub fn verify_disk(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<Report, Error> {
-    let mut verifier = Verifier {
-        disk,
-        integrity: IntegrityCheck::new(Tree::default()),
-        open: OpenIntents::default(),
-        events: 0,
-        head: None,
-        torn_bytes: 0,
-    };
+    let mut verifier = Verifier::new(disk);
     let first_bad = match verifier_key(disk, trusted).and_then(|key| verifier.check_log(&key)) {
         Ok(()) => None,
         Err(Error::Corrupt(damage)) => Some(FirstBad::from(*damage)),
@@ -112,16 +110,7 @@ pub fn verify_disk(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<Rep
         }),
         Err(error) => return Err(error),
     };
-    let size = verifier.integrity.tree().size();
-    Ok(Report {
-        ok: first_bad.is_none(),
-        events: verifier.events,
-        unknown: verifier.open.count(),
-        unsigned: size.saturating_sub(verifier.head.as_ref().map_or(0, |head| head.size)),
-        torn_bytes: verifier.torn_bytes,
-        head: verifier.head,
-        first_bad,
-    })
+    Ok(verifier.report(first_bad))
 }
 
 /// Reads the stored key, and checks it against the trusted one.
@@ -149,6 +138,16 @@ fn verifier_key(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<Verifi
     }
 }
 
+/// The place in `links` of the segment that begins with record `first`.
+fn segment_at(links: &[Link], first: u64) -> Result<usize, Error> {
+    let place = links.iter().position(|link| link.header.first == first);
+    place.or((first == 0).then_some(0)).ok_or_else(wrong_start)
+}
+
+fn wrong_start() -> Error {
+    retention::invalid("the trail does not begin where the retention note says")
+}
+
 struct Verifier<'a> {
     disk: &'a dyn Disk,
     integrity: IntegrityCheck,
@@ -158,10 +157,48 @@ struct Verifier<'a> {
     torn_bytes: u64,
 }
 
-impl Verifier<'_> {
+impl<'a> Verifier<'a> {
+    fn new(disk: &'a dyn Disk) -> Self {
+        Self {
+            disk,
+            integrity: IntegrityCheck::new(Tree::default()),
+            open: OpenIntents::default(),
+            events: 0,
+            head: None,
+            torn_bytes: 0,
+        }
+    }
+
+    fn report(self, first_bad: Option<FirstBad>) -> Report {
+        let size = self.integrity.tree().size();
+        Report {
+            ok: first_bad.is_none(),
+            events: self.events,
+            unknown: self.open.count(),
+            unsigned: size.saturating_sub(self.head.as_ref().map_or(0, |head| head.size)),
+            torn_bytes: self.torn_bytes,
+            head: self.head,
+            first_bad,
+        }
+    }
+
     fn check_log(&mut self, key: &VerifierKey) -> Result<(), Error> {
-        let chain = chain::load(self.disk)?;
-        for link in self.skip_expired(&chain.links, key)? {
+        let links = chain::load(self.disk)?.links;
+        let start = segment_at(&links, retention::first_kept(self.disk, Some(key))?)?;
+        self.check_segments(&links, start..links.len(), key)
+    }
+
+    /// Checks consecutive segments, and the header of the one after them.
+    fn check_segments(
+        &mut self,
+        links: &[Link],
+        range: Range<usize>,
+        key: &VerifierKey,
+    ) -> Result<(), Error> {
+        if let Some([.., previous, link]) = links.get(..=range.start) {
+            self.resume(previous, &link.header, key)?;
+        }
+        for link in links.iter().take(range.end).skip(range.start) {
             self.check_header(link)?;
             // Read heads before records. Otherwise a concurrent writer could sign records that
             // this scan has not seen, and they would look missing.
@@ -178,38 +215,21 @@ impl Verifier<'_> {
                 self.integrity.end_sealed(link.number)?;
             }
         }
+        if let Some(next) = links.get(range.end) {
+            self.check_header(next)?;
+        }
         Ok(())
     }
 
-    /// Returns the unexpired segments. The first one's header summarizes the expired segments, and
-    /// is checked against their last head.
-    fn skip_expired<'a>(
-        &mut self,
-        links: &'a [Link],
-        key: &VerifierKey,
-    ) -> Result<&'a [Link], Error> {
-        let first = retention::first_kept(self.disk, Some(key))?;
-        if first == 0 {
-            return Ok(links);
-        }
-        let (expired, kept) =
-            links.split_at(links.partition_point(|link| link.header.first < first));
-        let invalid =
-            || retention::invalid("the trail does not begin where the retention note says");
-        let header = &kept
-            .first()
-            .filter(|link| link.header.first == first)
-            .ok_or_else(invalid)?
-            .header;
-        let last = heads::read(self.disk, expired.last().ok_or_else(invalid)?.number, key)?
-            .heads
-            .pop()
-            .ok_or_else(invalid)?;
-        self.integrity = IntegrityCheck::new(header.tree().ok_or_else(invalid)?);
-        self.open = OpenIntents::from_header(&header.open).ok_or_else(invalid)?;
+    /// Starts after the segment `previous`. The next header summarizes the segments so far, and is
+    /// checked against their last head.
+    fn resume(&mut self, previous: &Link, header: &Header, key: &VerifierKey) -> Result<(), Error> {
+        let last = heads::read(self.disk, previous.number, key)?.heads.pop();
+        let last = last.ok_or_else(wrong_start)?;
+        self.integrity = IntegrityCheck::new(header.tree().ok_or_else(wrong_start)?);
+        self.open = OpenIntents::from_header(&header.open).ok_or_else(wrong_start)?;
         self.head = Some(last.head.clone());
-        self.integrity.expect(vec![last])?;
-        Ok(kept)
+        Ok(self.integrity.expect(vec![last])?)
     }
 
     /// Checks a segment header against the preceding records.

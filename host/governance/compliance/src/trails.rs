@@ -1,17 +1,18 @@
 //! Verifies trails, and reads their signed records.
 
+mod scan;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::Timestamp;
 use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::{
-    AgentAuditEvent, Chain, DecisionOutcome, Head, Position, Record, Trail, VerifierKey,
-    consistency, last_head, note_at, verify_disk,
+    AgentAuditEvent, Chain, DecisionOutcome, Head, Position, Trail, VerifierKey, consistency,
+    last_head, note_at, verify_from,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::gaps::{Missing, Tracker};
 
 /// The methods of events that the mesh records about itself.
 const NOTICES: [&str; 7] = [
@@ -269,53 +270,6 @@ impl Trails {
             .collect::<Result<_, _>>()
             .map(Self)
     }
-
-    /// Calls `visit` with each event, trail by trail. Returns the missing records.
-    ///
-    /// # Errors
-    /// When a trail cannot be read, or what `visit` returns.
-    pub fn scan(&self, visit: impl FnMut(&Row<'_>) -> Result<(), Error>) -> Result<Missing, Error> {
-        self.scan_records(0..u64::MAX, visit)
-    }
-
-    /// Like [`Self::scan`], but only for the records with these indices.
-    pub(crate) fn scan_records(
-        &self,
-        records: std::ops::Range<u64>,
-        mut visit: impl FnMut(&Row<'_>) -> Result<(), Error>,
-    ) -> Result<Missing, Error> {
-        let mut missing = Missing::default();
-        for (source, checkpoint) in &self.0 {
-            let (trail, mut calls, mut gaps) =
-                (checkpoint.cluster(), Calls::default(), Tracker::default());
-            let first = records.start.max(checkpoint.expired);
-            let count = usize::try_from(checkpoint.size.min(records.end).saturating_sub(first))
-                .unwrap_or(usize::MAX);
-            for item in source.replay(Position::at(first))?.take(count) {
-                let (index, event) = match item? {
-                    (_, Record::Intent(intent)) => {
-                        gaps.intent(intent);
-                        continue;
-                    }
-                    (position, Record::Outcome(outcome)) => (position.index(), outcome.event),
-                };
-                let has_trail =
-                    |cluster: &str| self.0.iter().any(|(_, other)| other.cluster() == cluster);
-                let row =
-                    Row::new(&event, (trail, index), &mut calls, has_trail).ok_or_else(|| {
-                        Error::Damaged {
-                            dir: source.disk().place(),
-                            index,
-                            why: "its timestamp is invalid".to_owned(),
-                        }
-                    })?;
-                gaps.outcome(&event, row.time);
-                visit(&row)?;
-            }
-            gaps.finish(&mut missing);
-        }
-        Ok(missing)
-    }
 }
 
 /// Checks that the trail has a checkpoint of this size and time. If a crash lost the checkpoint,
@@ -340,7 +294,7 @@ fn check_signed_at(source: &Trail, claimed: &Checkpoint, is_signed: bool) -> Res
 }
 
 fn verify(source: &Trail, trusted: Option<&VerifierKey>) -> Result<Checkpoint, Error> {
-    let report = verify_disk(source.disk(), trusted)?;
+    let report = verify_from(source.disk(), trusted, 0)?;
     let damaged = |index, why| Error::Damaged {
         dir: source.disk().place(),
         index,

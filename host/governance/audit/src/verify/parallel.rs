@@ -1,0 +1,51 @@
+//! Verifies runs of segments on all cores. Each run starts from its first header, and the run before
+//! it checks that header.
+
+use super::{Report, Verifier, segment_at, verifier_key, verify_disk};
+use crate::disk::Disk;
+use crate::error::Error;
+use crate::note::VerifierKey;
+use crate::{chain, retention, threads};
+
+/// Like [`verify_disk`], on all cores. It takes the records before `from` as verified, if a segment
+/// begins there. [`Report::events`] then leaves them out.
+///
+/// # Errors
+/// As [`verify_disk`].
+pub fn verify_from(
+    disk: &dyn Disk,
+    trusted: Option<&VerifierKey>,
+    from: u64,
+) -> Result<Report, Error> {
+    // Only a single pass finds the first damage.
+    verify_intact(disk, trusted, from, threads::cores())
+        .map_or_else(|| verify_disk(disk, trusted), Ok)
+}
+
+/// Returns `None` after any damage or error.
+pub(crate) fn verify_intact(
+    disk: &dyn Disk,
+    trusted: Option<&VerifierKey>,
+    from: u64,
+    runs: usize,
+) -> Option<Report> {
+    let key = &verifier_key(disk, trusted).ok()?;
+    let links = &chain::load(disk).ok()?.links;
+    let first = from.max(retention::first_kept(disk, Some(key)).ok()?);
+    let start = segment_at(links, first).ok()?;
+    let length = links.len().saturating_sub(start).div_ceil(runs).max(1);
+    let verify = |start: usize| {
+        let (mut verifier, run) = (Verifier::new(disk), start..start.saturating_add(length));
+        verifier.check_segments(links, run, key).ok()?;
+        Some(verifier.report(None))
+    };
+    let reports: Option<Vec<Report>> = std::thread::scope(|scope| {
+        let starts = (start..links.len()).step_by(length);
+        let running: Vec<_> = starts.map(|at| scope.spawn(move || verify(at))).collect();
+        running.into_iter().map(threads::join).collect()
+    });
+    reports?.into_iter().reduce(|earlier, later| Report {
+        events: earlier.events.saturating_add(later.events),
+        ..later
+    })
+}

@@ -1,0 +1,76 @@
+//! Reads the signed events of verified trails, in order.
+
+use std::ops::Range;
+
+use kgents_audit::calls::Calls;
+use kgents_audit::{Position, Record, Trail};
+
+use super::{Checkpoint, Row, Trails};
+use crate::error::Error;
+use crate::gaps::{Missing, Tracker};
+
+/// What a scan remembers of one trail's earlier records.
+#[derive(Default)]
+pub(crate) struct Scanner {
+    calls: Calls,
+    pub gaps: Tracker,
+}
+
+impl Trails {
+    /// Calls `visit` with each event, trail by trail. Returns the missing records.
+    ///
+    /// # Errors
+    /// When a trail cannot be read, or what `visit` returns.
+    pub fn scan(&self, visit: impl FnMut(&Row<'_>) -> Result<(), Error>) -> Result<Missing, Error> {
+        self.scan_records(0..u64::MAX, visit)
+    }
+
+    /// Like [`Self::scan`], but only for the records with these indices.
+    pub(crate) fn scan_records(
+        &self,
+        records: Range<u64>,
+        mut visit: impl FnMut(&Row<'_>) -> Result<(), Error>,
+    ) -> Result<Missing, Error> {
+        let mut missing = Missing::default();
+        for trail in &self.0 {
+            let mut scanner = Scanner::default();
+            scanner.read(self, trail, records.clone(), &mut visit)?;
+            scanner.gaps.finish(&mut missing);
+        }
+        Ok(missing)
+    }
+}
+
+impl Scanner {
+    /// Calls `visit` with the events among the next `records` of one of the `trails`.
+    pub fn read(
+        &mut self,
+        trails: &Trails,
+        (source, checkpoint): &(Trail, Checkpoint),
+        records: Range<u64>,
+        mut visit: impl FnMut(&Row<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let first = records.start.max(checkpoint.expired);
+        let count = checkpoint.size.min(records.end).saturating_sub(first);
+        let has_trail = |name: &str| trails.0.iter().any(|(_, other)| other.cluster() == name);
+        let (cluster, replay) = (checkpoint.cluster(), source.replay(Position::at(first))?);
+        replay.visit_in_parallel(count, |position, record| {
+            let event = match record {
+                Record::Intent(intent) => {
+                    self.gaps.intent(intent);
+                    return Ok(());
+                }
+                Record::Outcome(outcome) => outcome.event,
+            };
+            let index = position.index();
+            let row = Row::new(&event, (cluster, index), &mut self.calls, has_trail);
+            let row = row.ok_or_else(|| Error::Damaged {
+                dir: source.disk().place(),
+                index,
+                why: "its timestamp is invalid".to_owned(),
+            })?;
+            self.gaps.outcome(&event, row.time);
+            visit(&row)
+        })
+    }
+}
