@@ -24,10 +24,16 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     for total in totals {
         let data = settings.work.join(total.to_string());
         TrailWriter::open(&data, "eu").fill(*total);
-        for words in [
-            "audit verify",
-            "compliance report --start 2025-12-01 --end 2025-12-11",
-            "audit export - --format parquet",
+        let report = "compliance report --start 2025-12-01 --end 2025-12-11";
+        for (name, words) in [
+            ("audit verify", "audit verify"),
+            ("compliance report, first", report),
+            ("compliance report, repeated", report),
+            (
+                "compliance report, another period",
+                "compliance report --start 2025-12-02 --end 2025-12-11",
+            ),
+            ("audit export, Parquet", "audit export - --format parquet"),
         ] {
             let (began, mut peak) = (Instant::now(), 0);
             let mut child = Command::new(binary()?)
@@ -43,8 +49,8 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
             ensure!(child.wait()?.success(), "`kgents {words}` failed");
             table.row([
                 Cell::Number(*total as f64, 0),
-                Cell::text(words),
-                Cell::Number(began.elapsed().as_secs_f64(), 1),
+                Cell::text(name),
+                Cell::Number(began.elapsed().as_secs_f64(), 2),
                 Cell::Number(peak as f64 / 1e6, 0),
             ]);
         }

@@ -33,8 +33,14 @@ pub struct TrailWriter {
 impl TrailWriter {
     /// Opens or creates the trail. Its checkpoints are dated 2026.
     pub fn open(data: &Path, cluster: &str) -> Self {
+        Self::open_with(data, cluster, None)
+    }
+
+    /// Like [`Self::open`], with another size of segments if one is given.
+    pub fn open_with(data: &Path, cluster: &str, segment_bytes: Option<u64>) -> Self {
         let keys = Keys::load_or_create(&data.join("identity")).unwrap();
-        let config = Config::new(cluster, Arc::new(|| START_MS + 40 * DAY_MS));
+        let mut config = Config::new(cluster, Arc::new(|| START_MS + 40 * DAY_MS));
+        config.segment_bytes = segment_bytes.unwrap_or(config.segment_bytes);
         let (log, _) = Log::open(
             Arc::new(FsDisk::open(&data.join("audit")).unwrap()),
             config,
@@ -104,6 +110,12 @@ impl TrailWriter {
         if self.count.is_multiple_of(8192) {
             self.runtime.block_on(self.log.durable(position)).unwrap();
         }
+    }
+
+    /// Expires the first segment, as retention does.
+    pub fn expire_first_segment(&self) {
+        let end = self.log.segments().first().and_then(|segment| segment.end);
+        self.log.expire_before(end.unwrap()).unwrap();
     }
 
     fn erasure(&mut self, at_ms: u64) {

@@ -1,6 +1,7 @@
 //! Reports, proofs, search and export, on generated audit trails and on a running mesh.
 
 mod completeness;
+mod repeated;
 
 use std::fs;
 use std::process::Command;

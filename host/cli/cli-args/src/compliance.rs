@@ -79,6 +79,9 @@ pub struct ReportArgs {
     /// Data of the classes PREFIX and PREFIX-* belongs in the regions PREFIX and PREFIX-*
     #[arg(long, default_value = "eu", value_name = "PREFIX")]
     pub residency: Label,
+    /// Verify every record, also those that an earlier report has verified
+    #[arg(long)]
+    pub verify_all: bool,
     /// A document format, instead of --output
     #[arg(long, value_enum)]
     pub format: Option<ReportFormat>,

@@ -16,9 +16,9 @@ use crate::{snapshots, swap};
 const AUDIT: &str = "audit";
 /// Folders with keys. They are read after the audit trail, so that every event's key is included.
 const KEYS: [&str; 2] = ["identity", "subjects"];
-/// Files that are not backed up: a cache, state that only the running process needs, and approvals,
+/// Files that are not backed up: caches, state that only the running process needs, and approvals,
 /// which a restore would make usable again.
-const LEFT_OUT: [&str; 3] = ["vectors.redb", RUN_FILE, "approvals"];
+const LEFT_OUT: [&str; 4] = ["vectors.redb", "report.cache", RUN_FILE, "approvals"];
 
 /// Writes an archive to `file`, atomically and readable only by its owner.
 ///

@@ -2,6 +2,8 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use serde::{Deserialize, Serialize};
+
 use crate::event::AgentAuditEvent;
 
 /// Maximum unpaired events to remember. A call whose second event arrives later counts twice.
@@ -19,16 +21,17 @@ pub enum Pairing {
 }
 
 /// Deduplicates calls. The nucleus's event represents a call if there is one, else the caller's.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Calls {
     /// Maps (caller, caller's event name) to the name and side of the event seen so far.
+    #[serde(with = "crate::pairs")]
     unpaired: HashMap<(String, String), (String, Side)>,
     order: VecDeque<(String, String)>,
     unpaired_max: Option<usize>,
 }
 
 /// In order of preference.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Side {
     Nucleus,
     Caller,

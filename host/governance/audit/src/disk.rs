@@ -42,6 +42,11 @@ pub trait Disk: Send + Sync + 'static {
     /// Looks a file up by name, or fails with `NotFound`. Never cached, since an open file can be
     /// removed or replaced.
     fn find(&self, name: &str) -> io::Result<FileStat>;
+    /// Returns a text that changes whenever the file is written to or replaced, without reading it.
+    /// `None` if this disk cannot tell.
+    fn stamp(&self, _name: &str) -> io::Result<Option<String>> {
+        Ok(None)
+    }
     /// Renames a file atomically, replacing any file named `to`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Deletes a file.
@@ -155,6 +160,12 @@ impl Disk for FsDisk {
             file: id_of(&found),
             length: found.len(),
         })
+    }
+
+    fn stamp(&self, name: &str) -> io::Result<Option<String>> {
+        let it = fs::metadata(self.dir.join(name))?;
+        let facts = (it.dev(), it.ino(), it.len(), it.ctime(), it.ctime_nsec());
+        Ok(Some(format!("{facts:?}")))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

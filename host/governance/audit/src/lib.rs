@@ -13,6 +13,7 @@
 //! - [`disk`], `store`, `queue` and [`log`]: the write path;
 //! - `recovery`, [`replay`](mod@replay), [`Trail`], [`verify`](mod@verify) and `unsigned`: reading
 //!   and verification;
+//! - [`Sealed`]: caches of what was read from sealed segments;
 //! - [`consistency`] and [`witness`]: cosigning by other clusters;
 //! - [`retention`] and [`subjects`]: expiry and erasure;
 //! - [`simulation`]: a fault-injecting disk for tests.
@@ -48,6 +49,7 @@ pub mod log;
 pub mod merkle;
 pub mod note;
 mod open_intents;
+pub mod pairs;
 mod position;
 mod queue;
 pub mod record;
@@ -55,6 +57,7 @@ mod recovery;
 pub mod replay;
 pub mod retention;
 mod scan;
+mod sealed;
 pub mod segment;
 pub mod simulation;
 mod store;
@@ -85,5 +88,6 @@ pub use position::Position;
 pub use record::{Intent, Outcome, Record};
 pub use recovery::Recovery;
 pub use replay::{Bookmark, Replay, replay};
+pub use sealed::Sealed;
 pub use trail::{Cursor, Trail};
 pub use verify::{FirstBad, Report, verify, verify_disk, verify_from};

@@ -42,7 +42,7 @@ pub struct Anomaly {
     pub request: Option<String>,
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Tally {
     count: u64,
     events: Vec<String>,
@@ -57,18 +57,20 @@ impl Tally {
     }
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Caller {
     name: String,
     /// By target: the day of the first allowed call, and the daily counts that the period needs.
     allowed: HashMap<String, (Date, BTreeMap<Date, Tally>)>,
     denied: BTreeMap<Date, Tally>,
+    #[serde(with = "kgents_audit::pairs")]
     denied_by_minute: BTreeMap<(Date, i64), Tally>,
     /// Reports of more tokens than a call may claim, by day and target.
+    #[serde(with = "kgents_audit::pairs")]
     excess_claims: BTreeMap<(Date, String), Tally>,
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Detector {
     callers: HashMap<String, Caller>,
 }

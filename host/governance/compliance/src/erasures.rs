@@ -22,7 +22,7 @@ pub(crate) struct Erasures {
     pub pending: Vec<String>,
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Tracker {
     requests: Vec<String>,
     receipts: HashSet<String>,

@@ -8,10 +8,11 @@ use std::collections::HashMap;
 
 use jiff::Timestamp;
 use kgents_audit::{AgentAuditEvent, Intent};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The state of one trail after the records so far.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Tracker {
     /// Intents without an outcome, by event.
     open: HashMap<String, Intent>,

@@ -7,7 +7,8 @@
 //!
 //! Invariants:
 //! - A figure comes only from records that a verified checkpoint covers.
-//! - A report is a function of its settings and those records, so it can be recomputed.
+//! - A report is a function of its settings and those records, so it can be recomputed. A [`Cache`]
+//!   changes no figure.
 //! - An unknown figure is absent, and never zero.
 
 mod anomalies;
@@ -32,5 +33,5 @@ pub use filter::Filter;
 pub use gaps::Missing;
 pub use live::LiveDetector;
 pub use period::Period;
-pub use report::{Report, Settings};
+pub use report::{Cache, Report, Settings};
 pub use trails::{Checkpoint, Row, Trails};

@@ -4,12 +4,13 @@ use std::collections::HashMap;
 
 use jiff::civil::Date;
 use kgents_types::{FailureKind, is_label};
+use serde::{Deserialize, Serialize};
 
 use crate::anomalies::{Anomaly, NAMED_MAX, entry};
 use crate::trails::Row;
 
 /// The anomalies, by request.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Loops(HashMap<String, Anomaly>);
 
 impl Loops {

@@ -55,6 +55,8 @@ pub fn verify_report(given: &Value, trails: &Trails) -> Result<Option<String>, E
     #[derive(Deserialize)]
     struct Proof {
         checkpoints: Vec<Checkpoint>,
+        #[serde(default)]
+        verified_earlier: u64,
         signature: Option<String>,
     }
     let Claims {
@@ -75,6 +77,7 @@ pub fn verify_report(given: &Value, trails: &Trails) -> Result<Option<String>, E
         &trails.until(&proof.checkpoints, proof.signature.is_some())?,
         settings,
     )?;
+    report.proof.verified_earlier = proof.verified_earlier;
     let text = report.signed_text();
     report.proof.signature.clone_from(&proof.signature);
     if let Some(difference) = difference(

@@ -1,5 +1,6 @@
 //! Computes the compliance report for a period.
 
+mod cache;
 mod tally;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,8 @@ use crate::tools::{ApprovalCounts, Tools};
 use crate::trails::{Checkpoint, Row, Trails, is_zero};
 use tally::Tally;
 
+pub use cache::Cache;
+
 /// The version of the report's format and wording. Earlier versions must still be recomputable.
 /// Version 1 has no erasures. Version 2 counts running calls and returned sidecars as gaps, and
 /// its residency figures omit model calls and data classes that are not labels. Version 3 has no
@@ -28,7 +31,7 @@ pub(crate) const VERSION: u32 = 4;
 const VIOLATIONS_MAX: usize = 1000;
 
 /// The scope of a report.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// Its first day.
     pub start: String,
@@ -109,11 +112,14 @@ pub(crate) struct Audit {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Proof {
     pub checkpoints: Vec<Checkpoint>,
+    /// The records that an earlier report had verified, and that were not verified again.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub verified_earlier: u64,
     /// A signed note with the digest of the rest of the report.
     pub signature: Option<String>,
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Counts {
     version: u32,
     interactions: Interactions,

@@ -74,7 +74,7 @@ impl Usage {
     }
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct SpendingCounter(HashMap<String, Usage>);
 
 impl SpendingCounter {

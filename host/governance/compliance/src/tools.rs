@@ -46,10 +46,11 @@ pub(crate) struct ToolCalls {
     pub counts: CallCounts,
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct ToolCounter {
     total: CallCounts,
     /// By agent and tool.
+    #[serde(with = "kgents_audit::pairs")]
     by_tool: BTreeMap<(String, String), CallCounts>,
     unlisted: Option<CallCounts>,
 }
@@ -99,13 +100,14 @@ pub(crate) struct ApprovalCounts {
 }
 
 /// Joins the events of each approval. A wait is recorded when it ends, so it can follow its decision.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct ApprovalTracker {
     /// By approval id: the day of its first call, and the caller with the original caller.
     requests: HashMap<String, (Date, [String; 2])>,
     decisions: Vec<Decision>,
 }
 
+#[derive(Serialize, Deserialize)]
 struct Decision {
     approval: String,
     day: Date,

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
+pub(crate) use scan::Scanner;
+
 /// The methods of events that the mesh records about itself.
 const NOTICES: [&str; 7] = [
     "Sidecar",
@@ -182,10 +184,18 @@ impl Trails {
     ///
     /// # Errors
     /// When a trail is missing, unreadable or damaged, or two belong to the same cluster.
-    pub fn open(sources: &[Trail], mut trusted: Option<&VerifierKey>) -> Result<Self, Error> {
+    pub fn open(sources: &[Trail], trusted: Option<&VerifierKey>) -> Result<Self, Error> {
+        Self::open_from(sources, trusted, 0)
+    }
+
+    fn open_from(
+        sources: &[Trail],
+        mut trusted: Option<&VerifierKey>,
+        from: u64,
+    ) -> Result<Self, Error> {
         let mut trails: Vec<(Trail, Checkpoint)> = Vec::new();
         for source in sources {
-            let checkpoint = verify(source, trusted.take())?;
+            let checkpoint = verify(source, trusted.take(), from)?;
             if trails
                 .iter()
                 .any(|(_, known)| known.origin == checkpoint.origin)
@@ -210,8 +220,18 @@ impl Trails {
         trusted: Option<&VerifierKey>,
         compute: impl Fn(&Self) -> Result<T, Error>,
     ) -> Result<T, Error> {
+        Self::with_verified_from(sources, trusted, 0, compute)
+    }
+
+    /// Like [`Self::with_verified`], for one trail whose records before `from` are verified already.
+    pub(crate) fn with_verified_from<T>(
+        sources: &[Trail],
+        trusted: Option<&VerifierKey>,
+        from: u64,
+        compute: impl Fn(&Self) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let (early, verified) = std::thread::scope(|scope| {
-            let verifying = scope.spawn(|| Self::open(sources, trusted));
+            let verifying = scope.spawn(|| Self::open_from(sources, trusted, from));
             let claimed = sources
                 .iter()
                 .map(|source| Some((source.clone(), claim(source)?)));
@@ -293,8 +313,8 @@ fn check_signed_at(source: &Trail, claimed: &Checkpoint, is_signed: bool) -> Res
     }
 }
 
-fn verify(source: &Trail, trusted: Option<&VerifierKey>) -> Result<Checkpoint, Error> {
-    let report = verify_from(source.disk(), trusted, 0)?;
+fn verify(source: &Trail, trusted: Option<&VerifierKey>, from: u64) -> Result<Checkpoint, Error> {
+    let report = verify_from(source.disk(), trusted, from)?;
     let damaged = |index, why| Error::Damaged {
         dir: source.disk().place(),
         index,

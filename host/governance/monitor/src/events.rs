@@ -10,7 +10,7 @@ use kgents_admin_context::unavailable;
 use kgents_audit::calls::Calls;
 use kgents_audit::segment::{Part, parse_name};
 use kgents_audit::{AgentAuditEvent, Position, Record, Trail};
-use kgents_compliance::{Error, Filter, Period, Report, Row, Settings, Trails};
+use kgents_compliance::{Cache, Error, Filter, Period, Row, Settings};
 use kgents_exchange::exchange::blocking;
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, Failure, FailureKind, Payload};
@@ -243,13 +243,16 @@ pub(crate) fn report(handles: &Handles, call: &AdminCall) -> Result<Payload, Fai
     };
     settings.period().map_err(failure)?;
     let state = &handles.context.state;
-    let mut report = Trails::with_verified(&[Trail::from(state.trail())], None, |trails| {
-        Report::compute(trails, settings.clone())
-    })
-    .map_err(failure)?;
-    report
-        .sign(&state.documents().folder("identity"))
-        .map_err(failure)?;
+    let verifies_all = get("verify_all", Some("false"))?.parse::<bool>();
+    let keys = state.documents().folder("identity");
+    let cache = Cache {
+        data_dir: state.data_dir(),
+        keys: &keys,
+        verifies_all: verifies_all.map_err(|_| invalid("`verify_all` must be true or false"))?,
+    };
+    let report = cache.report(&[Trail::from(state.trail())], &settings);
+    let mut report = report.map_err(failure)?;
+    report.sign(&keys).map_err(failure)?;
     Ok(Payload::of(&report))
 }
 

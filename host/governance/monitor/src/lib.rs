@@ -163,7 +163,7 @@ impl Monitor {
         events::read_file(&self.handles, call)
     }
 
-    /// Computes and signs a compliance report. Blocks while it reads the whole trail.
+    /// Computes and signs a compliance report. Blocks while it reads the trail.
     pub fn report(&self, call: &AdminCall) -> Result<Payload, Failure> {
         events::report(&self.handles, call)
     }

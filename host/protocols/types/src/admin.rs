@@ -93,7 +93,7 @@ operations! {
     ReadTrailFile: "GET" "/v1/audit/files/{id}", "AUDIT", ["cluster", "offset"],
         "Read a part of a file of the audit trail";
     GetReport: "GET" "/v1/compliance/report", "AUDIT",
-        ["start", "end", "tz", "residency"],
+        ["start", "end", "tz", "residency", "verify_all"],
         "Compute a signed compliance report";
     EraseSubject: "POST" "/v1/compliance/erasures", "ERASE", [],
         "Erase a data subject on all clusters";

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use kgents_compliance::proof::{Inclusion, verify_report};
-use kgents_compliance::{Report, Settings, Trails, render};
+use kgents_compliance::{Cache, Settings, Trails, render};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -40,12 +40,12 @@ async fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
     let report =
         if context.remote.is_some() && !args.trails.all_clusters && args.trails.trail.is_empty() {
             let query = [
-                ("start", &settings.start),
-                ("end", &settings.end),
-                ("tz", &settings.time_zone),
-                ("residency", &settings.residency),
-            ]
-            .map(|(name, value)| (name, Some(value.as_str())));
+                ("start", Some(settings.start.as_str())),
+                ("end", Some(settings.end.as_str())),
+                ("tz", Some(settings.time_zone.as_str())),
+                ("residency", Some(settings.residency.as_str())),
+                ("verify_all", args.verify_all.then_some("true")),
+            ];
             context
                 .mesh()?
                 .with_long_timeout()
@@ -53,13 +53,15 @@ async fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
                 .await?
         } else {
             let (sources, _copies) = select(Some(&args.trails), context).await?;
-            let compute = |trails: &Trails| Report::compute(trails, settings.clone());
-            let mut report = Trails::with_verified(&sources, None, compute).map_err(failure)?;
             let documents = kgents_cli_base::state::open(&context.data_dir)?.documents();
-            if !report
-                .sign(&documents.folder("identity"))
-                .map_err(failure)?
-            {
+            let keys = documents.folder("identity");
+            let cache = Cache {
+                data_dir: &context.data_dir,
+                keys: &keys,
+                verifies_all: args.verify_all,
+            };
+            let mut report = cache.report(&sources, &settings).map_err(failure)?;
+            if !report.sign(&keys).map_err(failure)? {
                 context.output.note(
                     "the report is not signed, since the data folder does not have the trail's key",
                 );

@@ -24,11 +24,12 @@ pub(super) const ENTERING_MESH: &str = ".export-mesh";
 pub(super) const ENTERING_COPY: &str = ".export-copy";
 
 /// The entries that stay on their machine, besides those that [`is_state`] excludes.
-const CACHES: [&str; 10] = [
+const CACHES: [&str; 11] = [
     RUN_FILE,
     LISTEN_ERROR_FILE,
     LINK_FILE,
     "vectors.redb",
+    "report.cache",
     "history",
     REFLEXES,
     "pods.json",

@@ -187,6 +187,15 @@ impl Disk for Trail {
         })
     }
 
+    fn stamp(&self, name: &str) -> io::Result<Option<String>> {
+        // `xmin` is the transaction that last wrote a row.
+        let sql = "select concat_ws(' ', f.id, f.length, count(c.start), sum(c.xmin::text::bigint)) \
+                   from kgents_files f left join kgents_chunks c on c.file = f.id \
+                   where f.name = $1 group by f.id";
+        let rows = self.pool.read(sql, &[(&name, Type::TEXT)])?;
+        column(rows.first().ok_or(ErrorKind::NotFound)?, 0).map(Some)
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.name(Some(self.id(from)?), to)
     }

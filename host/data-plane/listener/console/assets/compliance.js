@@ -45,7 +45,8 @@ function sections(report) {
         facts([["Processed in the EU", number(residency?.in_region)], ["Elsewhere", number(residency?.elsewhere)], ["Region unknown", number(residency?.unknown_region)],
           ["Erasure requests", number(erasures?.requests)], ["Erasures completed", number(erasures?.completed)]]))}
       ${card("Audit trail", headline(number(audit?.events), "events"),
-        facts([["With a trace", number(audit?.with_trace)], ["Gaps", number(audit?.gaps)], ["Signed checkpoints", number(proof.checkpoints.length)]]),
+        facts([["With a trace", number(audit?.with_trace)], ["Gaps", number(audit?.gaps)], ["Signed checkpoints", number(proof.checkpoints.length)],
+          ["Records verified by an earlier report", number(proof.verified_earlier ?? 0)]]),
         html`<p><button onClick=${() => download(report)}>Download for <code>kgents compliance verify</code></button></p>`)}
     </div>
     ${days.length > 1 && card("Interactions a day", html`<${Chart} label="Interactions" seconds=${days.map(([date]) => Date.parse(date) / 1000)} values=${days.map(([, count]) => count)} />`)}

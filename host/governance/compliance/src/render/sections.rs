@@ -1,6 +1,6 @@
 //! A report's wording, which all formats share.
 
-use crate::report::{Report, Residency};
+use crate::report::{Proof, Report, Residency};
 use crate::spending::{Spending, Usage};
 use crate::tools::{ApprovalCounts, CallCounts, Tools};
 
@@ -205,17 +205,7 @@ fn standard_sections(report: &Report) -> [Section; 5] {
         ),
         section(
             "Proof",
-            vec![figure(
-                "Signed",
-                Some(
-                    if report.proof.signature.is_some() {
-                        "yes"
-                    } else {
-                        "no"
-                    }
-                    .to_owned(),
-                ),
-            )],
+            proof_figures(&report.proof),
             checkpoints
                 .map(|checkpoint| {
                     (
@@ -231,6 +221,22 @@ fn standard_sections(report: &Report) -> [Section; 5] {
                 })
                 .collect(),
         ),
+    ]
+}
+
+fn proof_figures(proof: &Proof) -> Vec<(String, String)> {
+    let signed = if proof.signature.is_some() {
+        "yes"
+    } else {
+        "no"
+    };
+    let relied = match proof.verified_earlier {
+        0 => "no".to_owned(),
+        count => format!("for {} records", number(count)),
+    };
+    vec![
+        ("Signed".to_owned(), signed.to_owned()),
+        ("Relies on earlier verification".to_owned(), relied),
     ]
 }
 

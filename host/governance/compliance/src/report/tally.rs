@@ -1,6 +1,7 @@
 //! Collects the figures of a report, event by event.
 
 use jiff::civil::Date;
+use serde::{Deserialize, Serialize};
 
 use super::{Counts, Proof, Report, Settings};
 use crate::anomalies::Detector;
@@ -13,6 +14,7 @@ use crate::tools::{ApprovalTracker, ToolCounter};
 use crate::trails::{Checkpoint, Row};
 
 /// The figures of the events so far.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Tally {
     pub settings: Settings,
     counts: Counts,
@@ -105,6 +107,7 @@ impl Tally {
             anomalies: has_events.then_some(anomalies),
             proof: Proof {
                 checkpoints,
+                verified_earlier: 0,
                 signature: None,
             },
         }

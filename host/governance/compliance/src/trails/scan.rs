@@ -4,13 +4,14 @@ use std::ops::Range;
 
 use kgents_audit::calls::Calls;
 use kgents_audit::{Position, Record, Trail};
+use serde::{Deserialize, Serialize};
 
 use super::{Checkpoint, Row, Trails};
 use crate::error::Error;
 use crate::gaps::{Missing, Tracker};
 
 /// What a scan remembers of one trail's earlier records.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Scanner {
     calls: Calls,
     pub gaps: Tracker,
