@@ -19,9 +19,8 @@ use crate::vector::Embedding;
 /// activations out of the CPU caches.
 const PASS_ROWS_MAX: usize = 128;
 
-/// Batch sizes, in tokens, that are parallelized: those of a typical query. Smaller ones finish
-/// before another thread wakes up. Larger ones are background work, which should leave the
-/// other CPUs to queries.
+/// Lengths, in tokens, of the single texts that are parallelized: those of a typical query. Shorter
+/// ones finish before another thread wakes up. Longer ones should leave the other CPUs to queries.
 const PARALLEL_ROWS: RangeInclusive<usize> = 6..=64;
 
 /// Maximum token vectors kept per question: about 95 English words, 50 KB.
@@ -100,7 +99,9 @@ impl Encoder {
     /// Blocks for milliseconds and may use a second idle CPU, so do not call it on an async thread.
     #[must_use]
     pub fn encode(&self, text: &str) -> Embedding {
-        let mut vectors = self.encode_all(&[text]);
+        let mut scratch = self.borrow_scratch();
+        let mut vectors = self.pass(&[self.tokens(text)], &mut scratch);
+        self.return_scratch(scratch);
         // One text in, one vector out; an empty result cannot happen.
         vectors
             .pop()
@@ -122,9 +123,13 @@ impl Encoder {
             .with_tokens(tokens)
     }
 
-    /// Embeds `texts` in order. Faster than one at a time, with identical results.
+    /// Embeds `texts` in order, with identical results and less CPU than one at a time. Several
+    /// texts use only the calling thread.
     #[must_use]
     pub fn encode_all(&self, texts: &[&str]) -> Vec<Embedding> {
+        if let [text] = texts {
+            return vec![self.encode(text)];
+        }
         let mut scratch = self.borrow_scratch();
         let mut vectors = Vec::with_capacity(texts.len());
         let mut pass: Vec<Vec<u32>> = Vec::new();
@@ -132,7 +137,7 @@ impl Encoder {
         for text in texts {
             let ids = self.tokens(text);
             if rows + ids.len() > PASS_ROWS_MAX && !pass.is_empty() {
-                vectors.extend(self.pass(&pass, &mut scratch));
+                vectors.extend(self.model.forward(self.kernel, &pass, &mut scratch));
                 pass.clear();
                 rows = 0;
             }
@@ -140,7 +145,7 @@ impl Encoder {
             pass.push(ids);
         }
         if !pass.is_empty() {
-            vectors.extend(self.pass(&pass, &mut scratch));
+            vectors.extend(self.model.forward(self.kernel, &pass, &mut scratch));
         }
         self.return_scratch(scratch);
         vectors

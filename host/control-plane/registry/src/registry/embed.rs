@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 /// The batch size of the local encoder, which takes one core less than a second. Registration
 /// never waits for more texts than this.
 pub(super) const LOCAL_BATCH: usize = 64;
+/// The texts that are embedded locally under one lock. They fill about one forward pass.
+const TEXTS_PER_LOCK: usize = 10;
 /// The timeout of a background request to an endpoint, enough for a full batch on a slow CPU.
 pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -28,7 +30,7 @@ const DOWN: &str = "the encoder is failing";
 pub struct Embedder {
     encoder: Option<Arc<dyn Encode>>,
     store: Arc<Store>,
-    /// Held while one card text is embedded locally, so that registrations use at most one core
+    /// Held while a few card texts are embedded locally, so that registrations use at most one core
     /// and leave the others to queries.
     cpu_lock: Arc<Mutex<()>>,
     state: Arc<State>,
@@ -176,8 +178,8 @@ impl Embedder {
         };
         if encoder.remote().is_none() {
             return texts
-                .iter()
-                .try_for_each(|text| self.compute(encoder, text));
+                .chunks(TEXTS_PER_LOCK)
+                .try_for_each(|texts| self.compute(encoder, texts));
         }
         let vectors = self.record_outcome(encoder.encode_within(texts, limit))?;
         let vectors: Vec<Quantized> = vectors.iter().map(Embedding::quantised).collect();
@@ -216,19 +218,24 @@ impl Embedder {
         }
     }
 
-    /// Embeds and caches one card text locally. Checks the cache again under the lock, because
+    /// Embeds and caches card texts locally. Checks the cache again under the lock, because
     /// the registry and the trainer embed the same texts.
-    fn compute(&self, encoder: &dyn Encode, text: &str) -> Result<(), EncodeError> {
+    fn compute(&self, encoder: &dyn Encode, texts: &[&str]) -> Result<(), EncodeError> {
         let cpu_lock = self.cpu_lock.lock();
-        let cached_vector = self.cached_vector(&digest(self.name().unwrap_or_default(), text));
-        let result = match cached_vector {
-            Some(_) => Ok(()),
-            None => encoder.encode(&[text]).and_then(|vectors| {
-                let vector = vectors.first().ok_or(EncodeError::Answer("no vector"))?;
-                self.cache_vectors(&[text], &[vector.quantised()]);
-                Ok(())
-            }),
-        };
+        let name = self.name().unwrap_or_default();
+        let mut missing = texts.to_vec();
+        missing.retain(|text| self.cached_vector(&digest(name, text)).is_none());
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let result = encoder.encode(&missing).and_then(|vectors| {
+            if vectors.len() != missing.len() {
+                return Err(EncodeError::Answer("the wrong number of vectors"));
+            }
+            let vectors: Vec<Quantized> = vectors.iter().map(Embedding::quantised).collect();
+            self.cache_vectors(&missing, &vectors);
+            Ok(())
+        });
         MutexGuard::unlock_fair(cpu_lock);
         result
     }
