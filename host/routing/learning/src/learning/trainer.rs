@@ -269,9 +269,14 @@ fn run(shared: &Shared) {
         }
     };
     let mut training = Training::new(shared, table);
-    let mut changes_seen = 0;
-    while let Some(changes) = shared.debouncer.wait(changes_seen) {
+    let (mut changes_seen, mut worked) = (0, Duration::ZERO);
+    let is_awaited = || {
+        shared.retrain_requested.load(Ordering::Acquire)
+            > shared.retrain_done.load(Ordering::Acquire)
+    };
+    while let Some(changes) = shared.debouncer.wait(changes_seen, worked, is_awaited) {
         changes_seen = changes;
+        let began = Instant::now();
         let requested = shared.retrain_requested.load(Ordering::Acquire);
         let is_retrain = requested > shared.retrain_done.load(Ordering::Acquire);
         if is_retrain {
@@ -284,6 +289,7 @@ fn run(shared: &Shared) {
         if is_retrain && shared.status.lock().state != State::Learnt {
             shared.trained_model.store(None);
         }
+        worked = began.elapsed();
         shared.retrain_done.store(requested, Ordering::Release);
         shared.changes_seen.store(changes_seen, Ordering::Release);
     }
