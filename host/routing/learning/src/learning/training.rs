@@ -153,7 +153,7 @@ impl<'a> Training<'a> {
 
     /// Drops the model because there are no routes.
     fn drop_model(&mut self) {
-        self.policy.reset();
+        self.forget();
         self.shared.trained_model.store(None);
         self.shared.set_state(State::Waiting, None);
     }
@@ -355,7 +355,7 @@ impl<'a> Training<'a> {
         if self.shared.status.lock().state != State::TooLarge {
             tracing::warn!(code = error.code(), "{error}");
         }
-        self.policy.reset();
+        self.forget();
         self.shared.trained_model.store(None);
         self.shared
             .set_state(State::TooLarge, Some(error.to_string()));
