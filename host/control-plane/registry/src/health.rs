@@ -20,6 +20,8 @@ use tokio::sync::Notify;
 const PROBES_KEPT: usize = 16;
 /// The maximum number of concurrent probes.
 const CONCURRENT_PROBES: usize = 32;
+/// More agents than this are probed in groups, which are spread over the interval.
+const GROUP_SIZE: usize = 256;
 /// An agent that responds more slowly than this is degraded.
 const SLOW_MS: u32 = 5_000;
 /// The number of consecutive failed probes after which an agent is failed.
@@ -36,7 +38,7 @@ pub struct Health {
     every: Duration,
     known: Mutex<HashMap<String, AgentHealth>>,
     listener: OnceLock<Listener>,
-    marked: Notify,
+    changed: Notify,
     changes: AtomicU64,
 }
 
@@ -100,7 +102,7 @@ impl Health {
             every,
             known: Mutex::new(HashMap::new()),
             listener: OnceLock::new(),
-            marked: Notify::new(),
+            changed: Notify::new(),
             changes: AtomicU64::new(0),
         }
     }
@@ -147,9 +149,7 @@ impl Health {
         health.mark = Some(mark);
         let change = self.update_status(agent, health, lineage);
         drop(known);
-        if self.notify(change) {
-            self.marked.notify_one();
-        }
+        self.notify(change);
     }
 
     /// Sets the health of an agent of another cluster, which is not probed from here.
@@ -159,9 +159,7 @@ impl Health {
         health.verdict = Some((status, reason));
         let change = self.update_status(agent, health, Lineage::default());
         drop(known);
-        if self.notify(change) {
-            self.marked.notify_one();
-        }
+        self.notify(change);
     }
 
     /// Removes expired marks.
@@ -187,15 +185,13 @@ impl Health {
             let health = known.entry(agent.name.clone()).or_default();
             let change = self.update_status(agent, health, Lineage::default());
             drop(known);
-            if self.notify(change) {
-                self.marked.notify_one();
-            }
+            self.notify(change);
         }
     }
 
-    /// Resolves when a mark has changed an agent's health.
-    pub async fn marked(&self) {
-        self.marked.notified().await;
+    /// Resolves when an agent's health has changed. Only one task may wait.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
     }
 
     /// Probes an agent's endpoint once, without changing its health.
@@ -204,19 +200,31 @@ impl Health {
         matches!(outcome, Outcome::Answered(_) | Outcome::Status(_))
     }
 
-    /// Probes all agents once. True when the state of any changed.
+    /// Probes all agents once. With many, that takes most of the interval. True when the state of
+    /// any changed.
     pub async fn round(&self) -> bool {
         let directory = self.registry.directory();
         self.known
             .lock()
             .retain(|name, _| directory.agent(name).is_some());
-        let agents: Vec<Arc<Agent>> = directory
+        let names: Vec<String> = directory
             .agents()
             .filter(|agent| !agent.is_builtin() && !agent.is_remote())
-            .cloned()
+            .map(|agent| agent.name.clone())
             .collect();
-        futures_util::stream::iter(agents)
-            .map(|agent| async move {
+        drop(directory);
+        let (began, count) = (tokio::time::Instant::now(), names.len());
+        futures_util::stream::iter(names.into_iter().enumerate())
+            .map(|(index, name)| async move {
+                let due = began + probe_offset(index, count, self.every);
+                if due > tokio::time::Instant::now() {
+                    tokio::time::sleep_until(due).await;
+                }
+                // The agent may have been replaced or removed since the round began.
+                let agent = self.registry.directory().agent(&name).cloned();
+                let Some(agent) = agent.filter(|agent| !agent.is_remote()) else {
+                    return false;
+                };
                 let outcome = self.probe.probe(&agent).await;
                 self.record_probe(&agent, outcome)
             })
@@ -303,6 +311,7 @@ impl Health {
             return false;
         };
         self.changes.fetch_add(1, Ordering::Relaxed);
+        self.changed.notify_one();
         tracing::info!(
             agent = change.agent,
             status = change.status.name(),
@@ -316,6 +325,12 @@ impl Health {
     }
 }
 
+/// Returns when the probe at `index` of `count` is due, counted from the start of its round.
+fn probe_offset(index: usize, count: usize, every: Duration) -> Duration {
+    let groups = count.div_ceil(GROUP_SIZE).max(1);
+    every.mul_f64((index / GROUP_SIZE) as f64 / groups as f64)
+}
+
 impl AgentHealth {
     /// Returns the agent's status and the reason for it.
     fn state(&self, agent: &Agent) -> (Status, String) {
@@ -327,5 +342,18 @@ impl AgentHealth {
             None if agent.is_builtin() => (Status::Healthy, "part of the mesh".to_owned()),
             None => (Status::Unknown, "not probed yet".to_owned()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_agents_are_probed_at_once_and_many_over_the_interval() {
+        let offset = |index, count| probe_offset(index, count, Duration::from_secs(8)).as_secs();
+        assert_eq!(offset(GROUP_SIZE - 1, GROUP_SIZE), 0);
+        let offsets = [0, 1, 2, 3].map(|group| offset(group * GROUP_SIZE, 4 * GROUP_SIZE));
+        assert_eq!(offsets, [0, 2, 4, 6]);
     }
 }

@@ -22,6 +22,7 @@ impl Nucleus {
         // Concurrently, so that an unresponsive agent delays nothing else.
         tokio::join!(
             self.probe(),
+            self.invalidate_routes(),
             self.checkpoint_periodically(),
             self.registry.catch_up(),
             self.cards
@@ -70,13 +71,16 @@ impl Nucleus {
     async fn probe(&self) {
         let mut rounds = interval(self.health.every());
         loop {
-            let changed = tokio::select! {
-                _ = rounds.tick() => self.health.round().await,
-                () = self.health.marked() => true,
-            };
-            if changed {
-                self.decisions.fleet_changed(&self.registry.directory());
-            }
+            rounds.tick().await;
+            self.health.round().await;
+        }
+    }
+
+    /// Passes health changes to the route cache, without waiting for the end of a round of probes.
+    async fn invalidate_routes(&self) {
+        loop {
+            self.health.changed().await;
+            self.decisions.fleet_changed(&self.registry.directory());
         }
     }
 
