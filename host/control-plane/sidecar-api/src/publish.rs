@@ -153,8 +153,11 @@ impl Published {
                 |agent: &&Arc<Agent>| matches!(agent.status(), Status::Failed | Status::Degraded);
             let unhealthy = directory.agents().filter(is_unhealthy);
             let unhealthy = unhealthy.map(|agent| (agent.name.clone(), agent.status()));
-            self.next.unhealthy = Arc::new(unhealthy.collect());
-            self.next.number += 1;
+            let unhealthy: BTreeMap<String, Status> = unhealthy.collect();
+            if *self.next.unhealthy != unhealthy {
+                self.next.unhealthy = Arc::new(unhealthy);
+                self.next.number += 1;
+            }
         }
         let before = self.directory.replace((Arc::clone(&directory), offers));
         if before.is_some_and(|before| Arc::ptr_eq(&before.0, &directory) && before.1 == offers) {
@@ -230,7 +233,9 @@ fn agent_entry(
     known: Option<&Arc<AgentEntry>>,
 ) -> Arc<AgentEntry> {
     let known = known.filter(|known| known.agent.number() == agent.number());
-    if let Some(known) = known.filter(|known| known.is_final) {
+    // The registry publishes a new directory when the agent gets its vectors.
+    let is_waiting = || !agent.card.is_server() && services.registry.is_waiting(&agent.name);
+    if let Some(known) = known.filter(|known| known.is_final || is_waiting()) {
         return Arc::clone(known);
     }
     let vector = |text| {

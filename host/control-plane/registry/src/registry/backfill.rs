@@ -95,6 +95,11 @@ impl Registry {
         self.waiting.len()
     }
 
+    /// Whether this agent waits for vectors.
+    pub fn is_waiting(&self, name: &str) -> bool {
+        self.waiting.queue.lock().agents.contains(name)
+    }
+
     /// The agents with a text that the encoder has refused.
     pub fn refused_by_encoder(&self) -> Vec<String> {
         let directory = self.directory();
