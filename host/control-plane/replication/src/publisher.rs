@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// The most removed keys to remember. A replica that missed an older removal gets a snapshot.
 const TOMBSTONES_MAX: usize = 4096;
@@ -25,8 +25,24 @@ pub struct Update<'a> {
     /// Whether `items` is the full set. The replica must then drop all other keys.
     pub is_snapshot: bool,
     /// Keys with their new values; `None` removes one.
-    #[serde(borrow)]
+    #[serde(borrow, serialize_with = "serialize_items")]
     pub items: Vec<(&'a str, Option<&'a [u8]>)>,
+}
+
+/// Writes each value with one copy. serde writes a slice byte by byte, to the same postcard.
+fn serialize_items<S: Serializer>(
+    items: &[(&str, Option<&[u8]>)],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    struct Value<'a>(&'a [u8]);
+
+    impl Serialize for Value<'_> {
+        fn serialize<T: Serializer>(&self, serializer: T) -> Result<T::Ok, T::Error> {
+            serializer.serialize_bytes(self.0)
+        }
+    }
+
+    serializer.collect_seq(items.iter().map(|&(key, value)| (key, value.map(Value))))
 }
 
 impl Update<'_> {
@@ -173,6 +189,19 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn an_update_is_encoded_like_the_tuple_of_its_fields() {
+        let mut publisher = Publisher::new(1);
+        publisher.set("a", Some(vec![200; 300].into()));
+        let mut update = publisher.since(Cursor::default());
+        update.items.push(("removed", None));
+        let fields = (update.cursor, update.is_snapshot, &update.items);
+        assert_eq!(
+            postcard::to_allocvec(&update).unwrap(),
+            postcard::to_allocvec(&fields).unwrap()
+        );
     }
 
     #[test]
