@@ -99,7 +99,18 @@ impl Publisher {
         if known.and_then(|(_, known)| known.as_ref()) == value.as_ref() {
             return;
         }
-        if let Some((sequence, _)) = known {
+        self.log(key, value);
+    }
+
+    /// Logs a change of an item whose value the caller keeps, so that many publishers can share it.
+    /// The caller fills in the value in a delta, and adds all such items to a snapshot. The change
+    /// is forgotten like a removal, so these items take bounded memory.
+    pub fn touch(&mut self, key: &str) {
+        self.log(key, None);
+    }
+
+    fn log(&mut self, key: &str, value: Option<Bytes>) {
+        if let Some((sequence, _)) = self.items.get(key) {
             self.changes.remove(sequence);
             self.tombstones.remove(sequence);
         }
@@ -202,6 +213,17 @@ mod tests {
             postcard::to_allocvec(&update).unwrap(),
             postcard::to_allocvec(&fields).unwrap()
         );
+    }
+
+    #[test]
+    fn a_touched_key_is_in_each_delta_and_in_no_snapshot() {
+        let mut publisher = Publisher::new(1);
+        for _ in 0..2 {
+            let cursor = publisher.cursor();
+            publisher.touch("a");
+            assert_eq!(publisher.since(cursor).items, [("a", None)]);
+        }
+        assert!(publisher.since(Cursor::default()).items.is_empty());
     }
 
     #[test]

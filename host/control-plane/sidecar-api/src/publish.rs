@@ -52,6 +52,8 @@ pub(crate) struct Snapshot {
 
 pub(crate) struct AgentEntry {
     pub agent: Arc<Agent>,
+    /// The key of `item`.
+    pub key: String,
     pub item: Bytes,
     /// Whether the item can be reused until the card changes.
     is_final: bool,
@@ -250,6 +252,7 @@ fn agent_entry(
     known.unwrap_or_else(|| {
         Arc::new(AgentEntry {
             agent: Arc::clone(agent),
+            key: format!("{}{}", items::AGENT, agent.name),
             item,
             is_final,
         })

@@ -2,7 +2,8 @@
 //! the policies, reflexes, limits and routing data that can apply to its calls.
 //!
 //! An agent's visibility is re-evaluated only when its card changes, or when a `list` policy for this
-//! identity changes in the agent's namespace. Views share the bytes of cards and reflexes.
+//! identity changes in the agent's namespace. Views share the bytes of reflexes. Cards stay in the
+//! snapshot: a view holds only their names and its recent changes.
 
 use crate::publish::{AgentEntry, PolicySet, ReflexEntry, Snapshot};
 use crate::statements::Audience;
@@ -69,6 +70,21 @@ impl View {
     ) -> Result<Vec<u8>, signing::Error> {
         let model;
         let mut update = self.publisher.since(cursor);
+        let card = |name: &str| {
+            let entry = self.snapshot.agents.get(name);
+            entry.filter(|_| self.has_agent(name))
+        };
+        if update.is_snapshot {
+            let cards = self.visible.iter().filter_map(|name| card(name));
+            let cards = cards.map(|entry| (entry.key.as_str(), Some(&*entry.item)));
+            update.items.extend(cards);
+        } else {
+            for (key, value) in &mut update.items {
+                if let Some(name) = key.strip_prefix(items::AGENT) {
+                    *value = card(name).map(|entry| &*entry.item);
+                }
+            }
+        }
         if let Some((_, value @ Some(_))) =
             update.items.iter_mut().find(|item| item.0 == items::MODEL)
         {
@@ -161,9 +177,9 @@ impl View {
         {
             return false;
         }
-        for name in before.agents.keys() {
+        for (name, entry) in before.agents.iter() {
             if !current.agents.contains_key(name) {
-                is_new |= self.show(name, None);
+                is_new |= self.show(before, name, entry, false);
             }
         }
         // By namespace, so that policies that fail to evaluate hide only their own agents.
@@ -195,7 +211,7 @@ impl View {
             for (name, entry) in batch {
                 let is_listed = answers.next().is_some_and(|answer| answer.allowed);
                 let is_shown = is_listed || self.principal.serves(&entry.agent);
-                is_new |= self.show(name, is_shown.then(|| entry.item.clone()));
+                is_new |= self.show(before, name, entry, is_shown);
             }
         }
         is_new
@@ -221,13 +237,24 @@ impl View {
         changed
     }
 
-    /// Sets or removes a card. Returns whether that agent has appeared or disappeared.
-    fn show(&mut self, name: &Arc<str>, item: Option<Bytes>) -> bool {
-        let is_new = match item {
-            Some(_) => self.visible.insert(Arc::clone(name)),
-            None => self.visible.remove(name),
+    /// Shows or hides a card. Returns whether that agent has appeared or disappeared.
+    fn show(
+        &mut self,
+        before: &Snapshot,
+        name: &Arc<str>,
+        entry: &AgentEntry,
+        is_shown: bool,
+    ) -> bool {
+        let is_new = match is_shown {
+            true => self.visible.insert(Arc::clone(name)),
+            false => self.visible.remove(name),
         };
-        self.publisher.set(&format!("{}{name}", items::AGENT), item);
+        let is_replaced = |known: &Arc<AgentEntry>| !std::ptr::eq(&**known, entry);
+        let is_changed = is_new || (is_shown && before.agents.get(name).is_some_and(is_replaced));
+        // No sidecar has a cursor from before the first snapshot.
+        if is_changed && before.number > 0 {
+            self.publisher.touch(&entry.key);
+        }
         is_new
     }
 
