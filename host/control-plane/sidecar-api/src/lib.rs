@@ -20,6 +20,7 @@ pub mod keys;
 mod lock;
 mod members;
 mod model;
+mod pairs;
 mod pod_readiness;
 mod publish;
 mod quota;

@@ -38,6 +38,8 @@ pub(crate) struct Snapshot {
     pub common: BTreeMap<&'static str, Bytes>,
     pub whitening: Option<Bytes>,
     pub agents: Arc<BTreeMap<Arc<str>, Arc<AgentEntry>>>,
+    /// The names of each Kubernetes namespace's agents.
+    pub namespaces: Arc<BTreeMap<String, Vec<Arc<str>>>>,
     pub endpoints: Arc<BTreeMap<String, EndpointItem>>,
     pub unhealthy: Arc<BTreeMap<String, Status>>,
     /// By namespace. The mesh folder's policies have the empty key.
@@ -178,6 +180,14 @@ impl Published {
             ),
         };
         self.next.agents = Arc::new(directory.agents().map(entry).collect());
+        let mut namespaces = BTreeMap::<String, Vec<Arc<str>>>::new();
+        for (name, entry) in self.next.agents.iter() {
+            if let Some(namespace) = entry.agent.origin.namespace() {
+                let names = namespaces.entry(namespace.to_owned()).or_default();
+                names.push(Arc::clone(name));
+            }
+        }
+        self.next.namespaces = Arc::new(namespaces);
         self.next.number += 1;
     }
 

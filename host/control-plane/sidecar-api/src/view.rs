@@ -5,6 +5,7 @@
 //! identity changes in the agent's namespace. Views share the bytes of reflexes. Cards stay in the
 //! snapshot: a view holds only their names and its recent changes.
 
+use crate::pairs::pairs;
 use crate::publish::{AgentEntry, PolicySet, ReflexEntry, Snapshot};
 use crate::statements::Audience;
 use bytes::Bytes;
@@ -177,21 +178,25 @@ impl View {
         {
             return false;
         }
-        for (name, entry) in before.agents.iter() {
-            if !current.agents.contains_key(name) {
-                is_new |= self.show(before, name, entry, false);
-            }
-        }
+        let is_listing_changed = |entry: &AgentEntry| {
+            let governs = |scope: &Option<String>| {
+                scope.is_none() || scope.as_deref() == entry.agent.origin.namespace()
+            };
+            changed.iter().any(governs)
+        };
         // By namespace, so that policies that fail to evaluate hide only their own agents.
         let mut due = BTreeMap::<_, Vec<_>>::new();
-        for (name, entry) in current.agents.iter() {
-            let (namespace, known) = (entry.agent.origin.namespace(), before.agents.get(name));
+        for (name, known, entry) in pairs(&*before.agents, &*current.agents) {
+            let Some(entry) = entry else {
+                is_new |= known.is_some_and(|known| self.show(before, name, known, false));
+                continue;
+            };
             if !known.is_some_and(|known| Arc::ptr_eq(known, entry))
-                || changed.contains(&None)
-                || changed.iter().any(|scope| scope.as_deref() == namespace)
+                || is_listing_changed(entry)
                 || retried.contains(name)
             {
                 is_new |= known.is_some_and(|known| known.agent.origin != entry.agent.origin);
+                let namespace = entry.agent.origin.namespace();
                 due.entry(namespace).or_default().push((name, &**entry));
             }
         }
@@ -261,11 +266,6 @@ impl View {
     /// Updates the policy sets. With `before`, updates only those that differ from that snapshot.
     fn refresh_policies(&mut self, before: Option<&Snapshot>) {
         let current = Arc::clone(&self.snapshot);
-        let agents = self
-            .visible
-            .iter()
-            .filter_map(|name| current.agents.get(name));
-        let namespaces: HashSet<_> = agents.map(|item| item.agent.origin.namespace()).collect();
         let reflexes = current.reflexes.iter().filter(|item| self.runs(item.1));
         let reflexes: Vec<&str> = reflexes.map(|(name, _)| name.as_str()).collect();
         let served = self.served_in(&current);
@@ -289,7 +289,10 @@ impl View {
                 reflexes: &reflexes,
                 checks_origin: self.checks_origin(&current),
             };
-            let is_relevant = tenant(set).is_none() || namespaces.contains(&tenant(set));
+            let is_relevant = tenant(set).is_none_or(|namespace| {
+                let mut names = current.namespaces.get(namespace).into_iter().flatten();
+                names.any(|name| self.has_agent(name))
+            });
             let statements = is_relevant.then_some(&set.statements).into_iter().flatten();
             let applying = statements.filter(|one| one.applies(&audience));
             let subset = PolicySources {
