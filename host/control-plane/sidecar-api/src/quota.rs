@@ -32,12 +32,30 @@ const OPEN_INTENTS_MAX: usize = 16_384;
 const IDENTITIES_MAX: usize = 4096;
 
 /// Quotas by namespace, or by SPIFFE ID outside Kubernetes. Only the operator can create such keys.
-#[derive(Default)]
-pub(crate) struct Quotas(Mutex<HashMap<String, Arc<Quota>>>);
+pub(crate) struct Quotas {
+    by_owner: Mutex<HashMap<String, Arc<Quota>>>,
+    full_syncs: Arc<Semaphore>,
+}
+
+/// The most concurrent full syncs: one for each core. A namespace gets half of them.
+fn full_syncs_max() -> usize {
+    let cores = std::thread::available_parallelism();
+    cores.map_or(1, usize::from).max(2)
+}
+
+impl Default for Quotas {
+    fn default() -> Self {
+        Self {
+            by_owner: Mutex::default(),
+            full_syncs: Arc::new(Semaphore::new(full_syncs_max())),
+        }
+    }
+}
 
 pub(crate) struct Quota {
     began: Instant,
     requests: Arc<Semaphore>,
+    full_syncs: Arc<Semaphore>,
     starts: RateLimiter,
     embeddings: RateLimiter,
     embeddings_by_identity: Mutex<HashMap<String, RateLimiter>>,
@@ -50,7 +68,22 @@ pub(crate) struct Quota {
 impl Quotas {
     pub fn of(&self, principal: &Principal) -> Arc<Quota> {
         let owner = principal.namespace().unwrap_or(principal.svid());
-        Arc::clone(self.0.lock().entry(owner.to_owned()).or_default())
+        Arc::clone(self.by_owner.lock().entry(owner.to_owned()).or_default())
+    }
+
+    /// Waits for a turn if a sync `is_full`: it evaluates or encodes all agents. Take the permits
+    /// last and hold them only while computing, so that no namespace can stall the others.
+    pub async fn enter_sync(
+        &self,
+        quota: &Quota,
+        is_full: bool,
+    ) -> Result<Option<[OwnedSemaphorePermit; 2]>, Failure> {
+        if !is_full {
+            return Ok(None);
+        }
+        let own = Arc::clone(&quota.full_syncs).acquire_owned().await;
+        let shared = Arc::clone(&self.full_syncs).acquire_owned().await;
+        Ok(Some([own.map_err(|_| bug())?, shared.map_err(|_| bug())?]))
     }
 }
 
@@ -60,6 +93,7 @@ impl Default for Quota {
         Self {
             began: Instant::now(),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            full_syncs: Arc::new(Semaphore::new(full_syncs_max() / 2)),
             starts: RateLimiter::new(STARTS.0, SECOND, STARTS.1),
             embeddings: RateLimiter::new(rate * EMBEDDING_SHARES, SECOND, burst * EMBEDDING_SHARES),
             embeddings_by_identity: Mutex::default(),

@@ -260,8 +260,10 @@ impl Sidecars {
             if view.lock().await.is_behind(&snapshot) {
                 let permit = quota.enter().await?;
                 let mut view = Arc::clone(&view).lock_owned().await;
+                let is_full = view.needs_full_refresh(&snapshot);
+                let turn = self.quotas.enter_sync(&quota, is_full).await?;
                 blocking(move || {
-                    let _permit = permit;
+                    let _permits = (permit, turn);
                     view.refresh(snapshot);
                     Ok(())
                 })
@@ -277,7 +279,10 @@ impl Sidecars {
             progress.changed().await.map_err(|_| bug())?;
         }
         let (_permit, view) = (quota.enter().await?, view.lock_owned().await);
+        let is_full = status.cursor.epoch != view.cursor().epoch;
+        let turn = self.quotas.enter_sync(&quota, is_full).await?;
         blocking(move || {
+            let _turn = turn;
             let scope = messages::sync_scope(&status.nonce);
             let body = view
                 .update(status.cursor, &self.signer, scope)

@@ -62,6 +62,11 @@ impl View {
         self.snapshot.number < snapshot.number || self.is_retry_due()
     }
 
+    /// Whether applying this snapshot may evaluate the policies for all agents.
+    pub fn needs_full_refresh(&self, snapshot: &Snapshot) -> bool {
+        self.snapshot.number == 0 || !self.changed_scopes(&self.snapshot, snapshot).is_empty()
+    }
+
     /// The signed update for a sidecar at `cursor`.
     pub fn update(
         &self,
@@ -169,7 +174,7 @@ impl View {
     /// Returns whether an agent has appeared, disappeared or changed its origin.
     fn refresh_agents(&mut self, before: &Snapshot) -> bool {
         let (current, mut is_new) = (Arc::clone(&self.snapshot), false);
-        let changed = self.changed_scopes(before);
+        let changed = self.changed_scopes(before, &current);
         let retried = match self.is_retry_due() {
             true => std::mem::take(&mut self.undecided.0),
             false => HashSet::new(),
@@ -223,8 +228,8 @@ impl View {
     }
 
     /// The tenants whose `list` policies for this identity have changed. `None` is the mesh's own set.
-    fn changed_scopes(&self, before: &Snapshot) -> BTreeSet<Option<String>> {
-        let (old, new) = (&before.policies, &self.snapshot.policies);
+    fn changed_scopes(&self, before: &Snapshot, after: &Snapshot) -> BTreeSet<Option<String>> {
+        let (old, new) = (&before.policies, &after.policies);
         let mut changed = BTreeSet::new();
         for (name, set) in old.iter().chain(new.iter()) {
             let sets = [old.get(name), new.get(name)];
