@@ -5,7 +5,7 @@
 //!
 //! In process: [`deciders`], [`codecs`], [`encoder`], [`search`], [`routing`], [`reflex`],
 //! [`audit`]. Against the binary: [`hop`], [`start`], [`memory`], [`streams`], [`database`],
-//! [`spin`], [`agentdojo`].
+//! [`scale`], [`spin`], [`agentdojo`].
 
 mod agent;
 mod agentdojo;
@@ -25,6 +25,7 @@ mod observed;
 mod process;
 mod reflex;
 mod routing;
+mod scale;
 mod search;
 mod sidecars;
 mod spin;
@@ -40,7 +41,8 @@ use anyhow::{Context, Result, bail};
 
 use table::Table;
 
-const USAGE: &str = "usage: bench [SUBJECT] [--quick] [--counts] [--profiles DIR] [--clinc150 DIR] [--output text|json]";
+const USAGE: &str = "usage: bench [SUBJECT] [--quick] [--counts] [--profiles DIR] [--clinc150 DIR] \
+    [--agents N] [--sidecars N] [--output text|json]";
 
 /// A benchmark.
 struct Subject {
@@ -49,7 +51,7 @@ struct Subject {
 }
 
 /// In the order they run, the most important first.
-const SUBJECTS: [Subject; 17] = [
+const SUBJECTS: [Subject; 18] = [
     Subject {
         name: "hop",
         run: hop::run,
@@ -103,6 +105,10 @@ const SUBJECTS: [Subject; 17] = [
         run: observed::run,
     },
     Subject {
+        name: "scale",
+        run: scale::run,
+    },
+    Subject {
         name: "streams",
         run: streams::run,
     },
@@ -132,6 +138,10 @@ pub struct Settings {
     pub work: PathBuf,
     /// The folder of the CLINC150 dataset.
     pub clinc150: Option<PathBuf>,
+    /// The number of agents in [`scale`].
+    pub agents: Option<usize>,
+    /// The number of simulated sidecars in [`scale`].
+    pub sidecars: Option<usize>,
 }
 
 /// The command line.
@@ -142,6 +152,8 @@ struct Arguments {
     profiles: Option<PathBuf>,
     json: bool,
     clinc150: Option<PathBuf>,
+    agents: Option<usize>,
+    sidecars: Option<usize>,
 }
 
 // The allocator of the `kgents` binary.
@@ -172,6 +184,8 @@ fn parse(words: &[String]) -> Result<Arguments> {
         profiles: None,
         json: false,
         clinc150: None,
+        agents: None,
+        sidecars: None,
     };
     let mut words = words.iter().map(String::as_str);
     while let Some(word) = words.next() {
@@ -186,6 +200,8 @@ fn parse(words: &[String]) -> Result<Arguments> {
                 Some(folder) => arguments.clinc150 = Some(folder.into()),
                 None => bail!("--clinc150 needs a folder\n{USAGE}"),
             },
+            "--agents" => arguments.agents = Some(count(word, words.next())?),
+            "--sidecars" => arguments.sidecars = Some(count(word, words.next())?),
             "--output" => match words.next() {
                 Some("text") => arguments.json = false,
                 Some("json") => arguments.json = true,
@@ -204,6 +220,11 @@ fn parse(words: &[String]) -> Result<Arguments> {
         }
     }
     Ok(arguments)
+}
+
+fn count(flag: &str, value: Option<&str>) -> Result<usize> {
+    let count = value.and_then(|value| value.parse().ok());
+    count.with_context(|| format!("{flag} needs a number\n{USAGE}"))
 }
 
 fn measure(arguments: &Arguments) -> Result<()> {
@@ -233,6 +254,8 @@ fn measure(arguments: &Arguments) -> Result<()> {
             profiles: arguments.profiles.clone(),
             work: work.path().join(subject.name),
             clinc150: arguments.clinc150.clone(),
+            agents: arguments.agents,
+            sidecars: arguments.sidecars,
         };
         std::fs::create_dir(&settings.work)?;
         let tables = (subject.run)(&settings).with_context(|| subject.name.to_owned())?;

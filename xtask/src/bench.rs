@@ -18,7 +18,7 @@ const CEL: &str = "tests/bench/cel/Cargo.toml";
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Run only this benchmark; default: all.
-    #[arg(value_parser = ["hop", "start", "memory", "deciders", "codecs", "encoder", "search", "routing", "reflex", "audit", "federation", "compliance", "observed", "streams", "database", "spin", "agentdojo"])]
+    #[arg(value_parser = ["hop", "start", "memory", "deciders", "codecs", "encoder", "search", "routing", "reflex", "audit", "federation", "compliance", "observed", "scale", "streams", "database", "spin", "agentdojo"])]
     subject: Option<String>,
     /// Take rough measurements, about a minute in total, without the counts of `hop`.
     #[arg(long)]
@@ -33,6 +33,12 @@ pub struct Arguments {
     /// for `routing`.
     #[arg(long, value_name = "DIR")]
     clinc150: Option<PathBuf>,
+    /// Number of agents, for `scale`; default: 10,000.
+    #[arg(long, value_name = "N")]
+    agents: Option<usize>,
+    /// Number of simulated sidecars, for `scale`; default: 200.
+    #[arg(long, value_name = "N")]
+    sidecars: Option<usize>,
     /// Tables, or one JSON document on stdout.
     #[arg(long, value_parser = ["text", "json"], default_value = "text")]
     output: String,
@@ -86,6 +92,14 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
                 .flat_map(|folder| ["--clinc150".as_ref(), folder.as_os_str()]),
         )
         .env("KGENTS_COMPONENTS", &workspace.components);
+    for (flag, count) in [
+        ("--agents", arguments.agents),
+        ("--sidecars", arguments.sidecars),
+    ] {
+        if let Some(count) = count {
+            measurement.arg(flag).arg(count.to_string());
+        }
+    }
     step("bench", &mut measurement)?;
     Ok(ExitCode::SUCCESS)
 }
