@@ -5,6 +5,7 @@
 //! `seeds/`, which has valid inputs, invalid ones and regressions.
 
 mod clusters;
+mod delegation;
 
 use std::collections::HashSet;
 use std::sync::LazyLock;
@@ -42,7 +43,7 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every fuzz target.
-pub const TARGETS: [Target; 22] = [
+pub const TARGETS: [Target; 23] = [
     ("documents", documents),
     ("manifest", manifest),
     ("lock", lock),
@@ -65,6 +66,7 @@ pub const TARGETS: [Target; 22] = [
     ("mcp", mcp),
     ("federation", clusters::federation),
     ("witness", clusters::witness),
+    ("delegation", delegation::headers),
 ];
 
 /// A user's YAML file. Splitting it into documents must be idempotent. Also runs variable

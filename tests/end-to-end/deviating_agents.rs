@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use kgents_tests::relay::without_chain;
 use kgents_tests::scripted::{Received, Reply, Scripted};
 use kgents_tests::{Mesh, Setup, until};
 use serde_json::{Value, json};
@@ -265,7 +266,10 @@ fn tracestate_and_baggage_reach_the_agent() {
     client.say("/agents/tides", "hi");
     let sent = &posts(&agent)[0];
     assert_eq!(
-        [sent.header("tracestate"), sent.header("baggage")],
+        [
+            sent.header("tracestate"),
+            without_chain(sent.header("baggage"))
+        ],
         ["a=1", "b=2"]
     );
 }

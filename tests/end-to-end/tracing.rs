@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, RwLock};
 
+use kgents_tests::relay::without_chain;
 use kgents_tests::scripted::Scripted;
 use kgents_tests::{Agent, Client, Mesh, Sidecar, until};
 use serde_json::{Value, json};
@@ -108,7 +109,10 @@ fn invalid_variables_warn_and_metrics_come_in_the_accepted_format() {
         .unwrap();
     assert_has(seen.header("traceparent"), span);
     assert_eq!(
-        [seen.header("tracestate"), seen.header("baggage")],
+        [
+            seen.header("tracestate"),
+            without_chain(seen.header("baggage"))
+        ],
         ["a=1", ""]
     );
 
@@ -157,7 +161,7 @@ fn without_an_exporter_trace_context_passes_unchanged_on_every_path() {
             .seen()
             .into_iter()
             .rfind(|seen| seen.text().contains(text))?;
-        Some(names.map(|name| seen.header(name).to_owned()))
+        Some(names.map(|name| without_chain(seen.header(name)).to_owned()))
     };
     for (client, text) in [
         (mesh.client(), "by nucleus"),
@@ -214,10 +218,11 @@ fn without_an_exporter_trace_context_passes_unchanged_on_every_path() {
     traced(mesh.client()).say("/agents/files", "read");
     assert_eq!(tool_calls().len(), 3);
     for call in tool_calls() {
-        assert_eq!(names.map(|name| call.header(name)), expected);
+        let headers = names.map(|name| call.header(name));
+        assert_eq!(headers.map(without_chain), expected);
         assert_eq!(
             names.map(|name| call.json()["params"]["_meta"][name].clone()),
-            expected
+            headers
         );
     }
 }

@@ -225,3 +225,11 @@ impl State {
         })
     }
 }
+
+/// A `baggage` header without the member that the mesh puts first.
+pub fn without_chain(baggage: &str) -> &str {
+    match baggage.strip_prefix("kgents.chain=") {
+        Some(rest) => rest.split_once(',').map_or("", |(_, others)| others),
+        None => baggage,
+    }
+}

@@ -80,9 +80,6 @@ fn model_calls_end_at_the_tokens_or_the_money_of_their_request() {
             refused.text()
         );
         let calls = provider.received().len() - before;
-        assert!(
-            (2..=calls_max).contains(&calls),
-            "{cap}: {calls}"
-        );
+        assert!((2..=calls_max).contains(&calls), "{cap}: {calls}");
     }
 }

@@ -69,8 +69,7 @@ fn a_label_enforces_delegation_for_one_agent_also_through_a_third() {
     let [_planner, _helper] = agents(&mesh, ["planner", "helper"]);
     let payments = Relay::start("payments");
     let labels = json!({"kgents.io/delegation": "enforce"});
-    let interface =
-        json!({"url": payments.url(), "binding": "JSONRPC", "version": "1.0"});
+    let interface = json!({"url": payments.url(), "binding": "JSONRPC", "version": "1.0"});
     let card = json!({
         "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard",
         "metadata": {"name": "payments", "labels": labels},
