@@ -92,6 +92,9 @@ async fn serve_until_stopped(
         () = &mut signal, if !was_standby => return Ok(None),
         mesh = Mesh::promote(config, standby) => mesh.map_err(not_started)?,
     };
+    // The allocator purges freed memory only during later use, so an idle mesh would keep what
+    // its start needed.
+    mimalloc::collect(true);
     let mut result = if was_standby {
         Ok(())
     } else {
