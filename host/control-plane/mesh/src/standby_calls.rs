@@ -64,7 +64,6 @@ pub fn server(
             idle: timeouts.answer,
             claim_tokens_max: mesh.limits.claim_tokens,
         },
-        delegation: mesh.delegation.settings(),
         trust_domain: trust_domain.to_owned(),
         cluster: cluster.to_owned(),
         region,

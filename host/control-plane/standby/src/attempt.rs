@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
+use crate::announcer::Announcer;
 use crate::link::Link;
 use crate::messages::{Basis, Note, Record};
 use crate::queue::{Progress, Queue, Queued, Stage, Tracker};
@@ -39,6 +40,8 @@ pub struct Attempt {
     pub tracker: Arc<Tracker>,
     /// The notes that go with the first record.
     notes: Mutex<Vec<Note>>,
+    /// The changes of chains, which go with the next entry.
+    pub announcer: Mutex<Announcer>,
     /// The owners that were looked up, by caller and id. A call needs them again after its intent,
     /// when it can no longer be repeated.
     pub owners: Mutex<HashMap<(String, String), Vec<TaskOwner>>>,
@@ -68,6 +71,7 @@ impl Attempt {
             shared,
             tracker: Arc::new(tracker),
             notes: Mutex::default(),
+            announcer: Mutex::default(),
             owners: Mutex::default(),
             credential: Arc::new(Mutex::new(credential)),
             has_timed_out: AtomicBool::new(false),
@@ -114,7 +118,11 @@ impl Attempt {
         };
         let mut position = None;
         self.tracker.progress.send_modify(|progress| {
-            if !progress.is_dropped() && self.shared.queue.push(queued) {
+            if progress.is_dropped() {
+                return;
+            }
+            let chains = self.announcer.lock().take_changes();
+            if self.shared.queue.push(Some(queued), chains) {
                 position = Some(LogPosition::at(progress.queued as u64));
                 progress.queued += 1;
             }
@@ -139,6 +147,16 @@ impl Attempt {
         Err(failure.hint(
             "this replica cannot reach the mesh's leader; check the database and the replicas' logs",
         ))
+    }
+}
+
+/// Ends the chain of a call that was dropped, or that went on after its caller had left.
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        let chains = self.announcer.get_mut().finish(&self.shared.view.calls);
+        if !chains.is_empty() {
+            self.shared.queue.push(None, chains);
+        }
     }
 }
 

@@ -19,9 +19,13 @@ use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::value::RawValue;
+use tokio::task::JoinSet;
 
+use crate::chains::{CHECK_INTERVAL, Chains};
 use crate::key::{Key, random};
-use crate::messages::{self, Basis, Entry, Note, Question, Record, Request, Routed, Verdict};
+use crate::messages::{
+    self, Basis, ChainChange, Entry, Note, Question, Record, Request, Routed, Verdict,
+};
 use crate::publisher::{Publisher, Sources};
 
 /// How often a waiting standby's view is checked for changes, and how many times.
@@ -35,6 +39,8 @@ pub struct Leader {
     publisher: Mutex<Publisher>,
     /// Held while a batch is appended, since a standby may send one twice.
     appending: Mutex<()>,
+    chains: Arc<Mutex<Chains>>,
+    _background: JoinSet<()>,
 }
 
 /// The write that must be durable before an entry is acknowledged.
@@ -47,16 +53,29 @@ enum Pending {
 type Applied = Result<Pending, Verdict>;
 
 impl Leader {
-    /// Serves the standbys that have `key`.
+    /// Serves the standbys that have `key`. Needs a Tokio runtime.
     ///
     /// # Errors
     /// If the system has no randomness.
     pub fn new(key: Key, sources: Sources) -> std::io::Result<Self> {
+        let epoch = u64::from_le_bytes(random()?);
+        let calls = Arc::clone(&sources.exchange.delegation.calls);
+        let chains = Chains::new(calls, sources.journal.busy_standbys());
+        let chains = Arc::new(Mutex::new(chains));
+        let (mut background, checked) = (JoinSet::new(), Arc::clone(&chains));
+        background.spawn(async move {
+            loop {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                checked.lock().check();
+            }
+        });
         Ok(Self {
             key,
             sources,
-            publisher: Mutex::new(Publisher::new(u64::from_le_bytes(random()?))),
+            publisher: Mutex::new(Publisher::new(epoch)),
             appending: Mutex::default(),
+            chains,
+            _background: background,
         })
     }
 
@@ -88,13 +107,15 @@ impl Leader {
         match request {
             Request::Sync { standby, cursor } => {
                 journal.heard_from(&standby);
+                self.chains.lock().heard_from(&standby);
                 self.sync(cursor).await
             }
             Request::Append {
                 standby,
                 batch,
                 entries,
-            } => encode(&self.append(standby, batch, entries).await),
+                chains,
+            } => encode(&self.append(standby, batch, entries, chains).await),
             Request::Identify { token, at_ms } => {
                 let at_ms = at_ms.unwrap_or(now_ms);
                 encode(&exchange.identity.identify(token.as_deref(), at_ms))
@@ -116,6 +137,7 @@ impl Leader {
                 let mut publisher = leader.publisher.lock();
                 publisher.refresh_decisive(&leader.sources);
                 publisher.refresh_addresses(&leader.sources);
+                publisher.refresh_stopped(&leader.sources);
                 let update = publisher.since(cursor);
                 let is_due = update.cursor != cursor || checks_left == 0;
                 let encoded = is_due.then(|| postcard::to_allocvec(&update));
@@ -161,6 +183,7 @@ impl Leader {
         standby: String,
         batch: u64,
         entries: Vec<Box<RawValue>>,
+        chains: Vec<Box<RawValue>>,
     ) -> Result<Vec<Verdict>, Failure> {
         let leader = Arc::clone(&self);
         let applying = blocking(move || {
@@ -179,7 +202,15 @@ impl Leader {
                 };
                 leader.apply(origin, entry, oldest)
             };
-            Ok(entries.into_iter().enumerate().map(apply).collect())
+            let applied: Vec<Applied> = entries.into_iter().enumerate().map(apply).collect();
+            let changes = chains.iter().filter_map(|change| {
+                serde_json::from_str::<ChainChange>(change.get())
+                    .inspect_err(|error| tracing::error!(%error, "cannot read a standby's chain"))
+                    .ok()
+            });
+            let changes = changes.collect();
+            leader.chains.lock().apply(&standby, batch, changes);
+            Ok(applied)
         });
         let applied: Vec<Applied> = applying.await?;
         let journal = &self.sources.journal;
@@ -249,7 +280,11 @@ impl Leader {
                 });
                 journal.intend_for(origin, intent, reserve)
             }
-            (_, Some(Record::Outcome(event, effects))) => {
+            (_, Some(Record::Outcome(event, mut effects))) => {
+                if self.sources.exchange.delegation.settings.charges_origin {
+                    let (chains, name) = (self.chains.lock(), &event.metadata.name);
+                    effects.used = chains.beyond_model_tokens(&origin.standby, name, effects.used);
+                }
                 journal.conclude_for(origin, *event, effects)
             }
         };

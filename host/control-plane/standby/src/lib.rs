@@ -10,15 +10,19 @@
 //!   valid. So a standby allows nothing that the leader would deny at that moment.
 //! - Until that record is durable, a call has had no effect. So an `attempt` that was stale, or needs
 //!   state that only the leader has, is dropped, and the request is repeated or forwarded.
+//! - Only the leader continues chains. A standby announces each call before its agent gets the token,
+//!   and forwards the calls that present one.
 //! - Adjacent versions run together: `messages` may only gain optional fields.
 //!
 //! Design: replicas do not append to the database themselves. That would need a second
 //! implementation of the trail and the ledger, and they would queue for the same lock there.
 //!
-//! Reading order: `key`, `messages`, `link`; `publisher`, `leader`; `rules`, `transport`, `view`,
-//! `queue`, `attempt`, `ports` and `server`.
+//! Reading order: `key`, `messages`, `link`; `publisher`, `chains`, `leader`; `rules`, `transport`,
+//! `view`, `announcer`, `queue`, `attempt`, `ports` and `server`.
 
+mod announcer;
 mod attempt;
+mod chains;
 mod key;
 mod leader;
 mod link;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use kgents_a2a::Interface;
 use kgents_audit::{AgentAuditEvent, Intent};
 use kgents_directory::Directory;
+use kgents_exchange::delegation::CallRecord;
 use kgents_exchange::ownership::TaskOwner;
 use kgents_exchange::ports::{Effects, Reservation, Route};
 use kgents_exchange::principal::Principal;
@@ -23,15 +24,19 @@ pub const BODY_BYTES_MAX: usize = 64 << 20;
 pub const BATCH_BYTES: usize = BODY_BYTES_MAX / 4;
 
 /// The keys of the view's items, and their prefixes. A change of one in the first group makes calls
-/// stale; the second holds only where agents run, and how they are reached.
+/// stale, and a change in the second does not. A standby that does not know a key forwards all calls.
 pub const AGENT: &str = "decides/agent/";
 pub const POLICIES: &str = "decides/policies/";
 pub const REFLEX: &str = "decides/reflex/";
 pub const LIMITS: &str = "decides/limits";
 pub const REVOKED: &str = "decides/revoked";
+/// Absent while the settings are the defaults and no card enforces delegation.
+pub const DELEGATION: &str = "decides/delegation";
 pub const PODS: &str = "reaches/pods/";
 pub const SIDECARS: &str = "reaches/sidecars/";
 pub const SVID: &str = "reaches/svid";
+/// Absent while no request is stopped.
+pub const STOPPED: &str = "reaches/stopped";
 
 /// A request. The response to `Sync` is an `Update`; the others are a `Result` in JSON.
 #[derive(Serialize, Deserialize)]
@@ -44,6 +49,9 @@ pub enum Request {
         batch: u64,
         /// Each is an [`Entry`]. One that cannot be read fails alone.
         entries: Vec<Box<serde_json::value::RawValue>>,
+        /// Each is a [`ChainChange`]. They apply after the entries, whatever the verdicts are.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        chains: Vec<Box<serde_json::value::RawValue>>,
     },
     /// Answers with the `Principal` of a token, at a time or now.
     Identify {
@@ -89,6 +97,24 @@ pub enum Note {
         context: String,
         agent: Option<String>,
     },
+}
+
+/// A change of the calls that a standby has handed to agents.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum ChainChange {
+    /// A call is in flight. It is repeated when its task changes.
+    Open {
+        call: Box<CallRecord>,
+        user_token: Option<String>,
+    },
+    /// The call of this event has ended, so only its task can keep its chain.
+    Returned(String),
+    TaskEnded {
+        agent: String,
+        task: String,
+    },
+    /// All calls in flight have been announced.
+    Complete,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, ready};
 use kgents_a2a::Address;
 use kgents_directory::{Agent, Directory, QueryEmbedding, unknown};
+use kgents_exchange::delegation::{OpenCall, Token};
 use kgents_exchange::exchange::{
-    ChangeCounts, ControlPlane, Done, Exchange, Inference, Interaction, PushRequest,
+    AuditContext, ChangeCounts, ControlPlane, Done, Exchange, Inference, Interaction, PushRequest,
 };
 use kgents_exchange::ownership::{Owned, TaskOwner};
 use kgents_exchange::ports::{
@@ -238,6 +239,30 @@ impl ControlPlane for Attempt {
     fn webhook_owner(&self, _secret: &str) -> Option<Principal> {
         self.drop_as(Stage::ForLeader);
         None
+    }
+
+    /// Only the leader has the account of a request's cap.
+    fn performs_all(&self, _exchange: &Exchange, context: &AuditContext, _call: &Call) -> bool {
+        let hop = context.trace.hop.as_ref();
+        context.presented.token.is_some() || hop.is_some_and(|hop| hop.account.is_some())
+    }
+
+    /// Drops the attempt at once, so that not even a refusal is decided without the chain.
+    fn find_call<'a>(
+        &'a self,
+        _exchange: &'a Exchange,
+        _token: Token,
+    ) -> BoxFuture<'a, Option<Arc<OpenCall>>> {
+        self.drop_as(Stage::ForLeader);
+        Box::pin(ready(None))
+    }
+
+    fn call_opened(&self, call: &Arc<OpenCall>) {
+        self.announcer.lock().open(Arc::clone(call));
+    }
+
+    fn task_ended(&self, agent: &str, task: &str) {
+        self.announcer.lock().end_task(agent, task);
     }
 
     fn subjects(&self) -> Option<&kgents_audit::subjects::Subjects> {

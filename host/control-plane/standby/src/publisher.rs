@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kgents_a2a::card::declarations::enforces_delegation;
 use kgents_authorization::PolicyStore;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::reflexes::{Manifest, ReflexAction, Trigger};
+use kgents_exchange::delegation::Settings;
 use kgents_exchange::exchange::{Exchange, SUBJECT_LABEL};
 use kgents_exchange::ports::{Policy as _, Upstream as _};
 use kgents_mcp::catalog::Offer;
@@ -100,6 +102,13 @@ impl Publisher {
         }
     }
 
+    /// Updates the stopped requests, whose streams a standby ends.
+    pub fn refresh_stopped(&mut self, sources: &Sources) {
+        let stopped = sources.exchange.delegation.calls.stopped();
+        let item = (!stopped.is_empty()).then(|| json(&stopped));
+        self.items.set(messages::STOPPED, item);
+    }
+
     /// Updates where agents run.
     pub fn refresh_addresses(&mut self, sources: &Sources) {
         let pods = sources.upstream.service_endpoints.all();
@@ -145,6 +154,12 @@ impl Publisher {
         if before.is_some_and(|before| Arc::ptr_eq(&before.0, &directory) && before.1 == offers) {
             return;
         }
+        // A standby of a release without delegation can serve calls only while nothing enforces it.
+        let settings = sources.exchange.delegation.settings;
+        let is_used = settings != Settings::default()
+            || (directory.agents()).any(|agent| enforces_delegation(&agent.card.labels));
+        let item = is_used.then(|| json(&settings));
+        self.items.set(messages::DELEGATION, item);
         self.agents
             .retain(|name, _| directory.agent(name).is_some());
         self.items

@@ -1,17 +1,21 @@
 //! Sends the records of all calls to the leader, one batch at a time.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kgents_exchange::exchange::{bug, stopping};
 use kgents_types::{Failure, FailureKind};
+use parking_lot::Mutex;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::{mpsc, watch};
 
 use crate::link::{Link, RETRY_DELAY};
-use crate::messages::{BATCH_BYTES, Basis, Entry, Note, Record, Request, Verdict};
+use crate::messages::{BATCH_BYTES, Basis, ChainChange, Entry, Note, Record, Request, Verdict};
 
 const BATCH_ENTRIES_MAX: usize = 256;
+/// Room for a user with a thousand groups, and small beside [`BATCH_BYTES`].
+const CHAIN_BYTES_MAX: usize = 1 << 20;
 /// About 2 KB each.
 const QUEUED_MAX: usize = 32_768;
 
@@ -85,23 +89,55 @@ pub struct Queued {
     pub record: Option<Record>,
 }
 
+/// An entry, and the changes of chains that must be in the same batch.
+type Item = (Option<Queued>, Vec<ChainChange>);
+
 /// The entries that wait for the leader.
 pub struct Queue {
-    sender: mpsc::UnboundedSender<Queued>,
+    sender: mpsc::UnboundedSender<Item>,
     length: AtomicUsize,
+    /// The last announcement of each call in flight, by event. It is locked while a change is queued,
+    /// so no call is announced again after its end.
+    announced: Mutex<HashMap<String, ChainChange>>,
 }
 
 impl Queue {
-    pub fn new() -> (Self, mpsc::UnboundedReceiver<Queued>) {
+    pub fn new() -> (Self, mpsc::UnboundedReceiver<Item>) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let length = AtomicUsize::new(0);
-        (Self { sender, length }, receiver)
+        let queue = Self {
+            sender,
+            length: AtomicUsize::new(0),
+            announced: Mutex::default(),
+        };
+        (queue, receiver)
     }
 
     /// Returns false if nothing sends them any more.
-    pub fn push(&self, queued: Queued) -> bool {
+    pub fn push(&self, queued: Option<Queued>, chains: Vec<ChainChange>) -> bool {
+        let mut announced = self.announced.lock();
+        for change in &chains {
+            match change {
+                ChainChange::Open { call, .. } => {
+                    announced.insert(call.hop.event.clone(), change.clone());
+                }
+                ChainChange::Returned(event) => drop(announced.remove(event)),
+                ChainChange::TaskEnded { .. } | ChainChange::Complete => {}
+            }
+        }
+        self.send((queued, chains))
+    }
+
+    /// Announces all calls in flight, to a leader that may not know them.
+    pub fn announce_again(&self) {
+        let announced = self.announced.lock();
+        for change in announced.values().cloned().chain([ChainChange::Complete]) {
+            self.send((None, vec![change]));
+        }
+    }
+
+    fn send(&self, item: Item) -> bool {
         self.length.fetch_add(1, Ordering::Relaxed);
-        self.sender.send(queued).is_ok()
+        self.sender.send(item).is_ok()
     }
 
     /// Whether no further call may begin. Those that have begun can always add their entries.
@@ -112,26 +148,35 @@ impl Queue {
     /// Sends what is queued until the future is dropped.
     pub async fn send_all(
         &self,
-        mut receiver: mpsc::UnboundedReceiver<Queued>,
+        mut receiver: mpsc::UnboundedReceiver<Item>,
         link: &Link,
         standby: &str,
     ) {
         for batch in 1.. {
             let (mut trackers, mut entries, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut chains = Vec::new();
             let mut next = receiver.recv().await;
             if next.is_none() {
                 return;
             }
-            while let Some(queued) = next {
+            while let Some((queued, changes)) = next {
                 self.length.fetch_sub(1, Ordering::Relaxed);
-                let tracker = Arc::clone(&queued.tracker);
-                let entry = queued.encode();
-                bytes += entry.as_ref().map_or(0, |entry| entry.get().len());
-                trackers.push((tracker, entry.map(|entry| entries.push(entry)).err()));
+                for change in changes.iter().filter_map(encode_change) {
+                    bytes += change.get().len();
+                    chains.push(change);
+                }
+                if let Some(queued) = queued {
+                    let tracker = Arc::clone(&queued.tracker);
+                    let entry = queued.encode();
+                    bytes += entry.as_ref().map_or(0, |entry| entry.get().len());
+                    trackers.push((tracker, entry.map(|entry| entries.push(entry)).err()));
+                }
                 let has_room = trackers.len() < BATCH_ENTRIES_MAX && bytes < BATCH_BYTES;
                 next = has_room.then(|| receiver.try_recv().ok()).flatten();
             }
-            let mut verdicts = append(link, standby, batch, entries).await.into_iter();
+            let mut verdicts = append(link, standby, batch, entries, chains)
+                .await
+                .into_iter();
             for (tracker, own) in trackers {
                 let verdict = own.or_else(|| verdicts.next());
                 let verdict = verdict.unwrap_or_else(|| Verdict::Failed(bug()));
@@ -163,19 +208,30 @@ impl Queued {
     }
 }
 
+fn encode_change(change: &ChainChange) -> Option<Box<RawValue>> {
+    let encoded = to_raw_value(change).ok();
+    let encoded = encoded.filter(|it| it.get().len() <= CHAIN_BYTES_MAX);
+    if encoded.is_none() {
+        tracing::error!("a chain or the id of its task is too large to send to the leader");
+    }
+    encoded
+}
+
 async fn append(
     link: &Link,
     standby: &str,
     batch: u64,
     entries: Vec<Box<RawValue>>,
+    chains: Vec<Box<RawValue>>,
 ) -> Vec<Verdict> {
-    if entries.is_empty() {
+    if entries.is_empty() && chains.is_empty() {
         return Vec::new();
     }
     let request = Request::Append {
         standby: standby.to_owned(),
         batch,
         entries,
+        chains,
     };
     loop {
         // A leader that is stopping may have appended only some.

@@ -17,7 +17,7 @@ use kgents_audit::Keys;
 use kgents_authorization::PolicyStore;
 use kgents_directory::Directory;
 use kgents_exchange::clock::Clock;
-use kgents_exchange::delegation::{self, Delegation};
+use kgents_exchange::delegation::{Delegation, Settings};
 use kgents_exchange::exchange::{self, Exchange, Inference, Limits};
 use kgents_exchange::metrics::Metrics;
 use kgents_exchange::ports::FastRandom;
@@ -66,8 +66,6 @@ pub struct Parts {
     pub clock: Arc<dyn Clock>,
     /// Timeouts and the token limit.
     pub limits: Limits,
-    /// `delegation` in mesh.yaml.
-    pub delegation: delegation::Settings,
     /// The mesh's trust domain.
     pub trust_domain: String,
     /// This cluster's name.
@@ -121,6 +119,7 @@ impl Server {
         ));
         reflexes.start()?;
         let (queue, queued) = Queue::new();
+        let delegation = Delegation::of_nucleus(Settings::default())?;
         let shared = Arc::new(Shared {
             link: parts.link,
             view: View {
@@ -128,6 +127,8 @@ impl Server {
                 for_leader: Default::default(),
                 policies: Arc::clone(&parts.policies),
                 rules: Rules::new(reflexes),
+                delegation: Default::default(),
+                calls: Arc::clone(&delegation.calls),
                 transport,
                 cluster: parts.cluster.as_str().into(),
                 synced: watch::Sender::default(),
@@ -163,7 +164,7 @@ impl Server {
             random: Arc::new(FastRandom),
             metrics: Metrics::new(metrics),
             limits: parts.limits,
-            delegation: Delegation::of_nucleus(parts.delegation)?,
+            delegation,
             cluster: parts.cluster,
             region: parts.region,
             strict: true,
@@ -176,7 +177,8 @@ impl Server {
             let Shared {
                 link, view, queue, ..
             } = &*following;
-            tokio::join!(view.follow(link, &id), queue.send_all(queued, link, &id));
+            let syncing = view.follow(link, &id, || queue.announce_again());
+            tokio::join!(syncing, queue.send_all(queued, link, &id));
         });
         Ok(Self {
             shared,
@@ -307,6 +309,7 @@ impl Server {
             (ports.router, ports.interceptor) = (attempt.clone(), attempt.clone());
             (ports.control, ports.budget) = (attempt.clone(), attempt.clone());
             ports.audit = attempt.clone();
+            ports.delegation.settings = *self.shared.view.delegation.read();
         });
         let response = handler.answer_call(request).await;
         (attempt.finish().await, response)

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use kgents_authorization::{PolicySources, PolicyStore, Scope};
 use kgents_directory::{Agent, Directory, KeywordsOnly};
+use kgents_exchange::delegation::{OpenCalls, Settings};
 use kgents_exchange::ports::Upstream as _;
 use kgents_replication::{Cursor, Update};
 use kgents_svid::Credentials;
@@ -20,6 +21,10 @@ use crate::link::{Link, RETRY_DELAY};
 use crate::messages::{self, Request, Svid, WholeAgent};
 use crate::rules::Rules;
 use crate::transport::Transport;
+
+/// After a longer pause between two syncs, the leader may have given this standby up. It is less than
+/// half of the silence that the leader accepts, since either of two pauses can hide that.
+const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// The result of the last sync.
 #[derive(Clone, Copy)]
@@ -38,6 +43,10 @@ pub struct View {
     pub for_leader: RwLock<HashSet<String>>,
     pub policies: Arc<PolicyStore>,
     pub rules: Rules,
+    /// The leader's `delegation` in mesh.yaml.
+    pub delegation: RwLock<Settings>,
+    /// Has the leader's stopped requests.
+    pub calls: Arc<OpenCalls>,
     pub transport: Arc<Transport>,
     pub cluster: Arc<str>,
     /// Set after the changes. A call that reads it first sees at least those, and the leader refuses
@@ -54,8 +63,10 @@ struct Held {
 
 impl View {
     /// Follows the leader until the future is dropped. Each request also shows that this standby runs.
-    pub async fn follow(&self, link: &Link, standby: &str) {
+    /// Calls `rejoined` when the leader is new, or has not been reached for a while.
+    pub async fn follow(&self, link: &Link, standby: &str, rejoined: impl Fn()) {
         let (mut cursor, mut held) = (Cursor::default(), Held::default());
+        let mut answered: Option<(Key, Instant)> = None;
         loop {
             let request = Request::Sync {
                 standby: standby.to_owned(),
@@ -66,6 +77,10 @@ impl View {
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
+            let before = answered.replace((key, Instant::now()));
+            if before.is_none_or(|(leader, at)| leader != key || at.elapsed() > PAUSE_MAX) {
+                rejoined();
+            }
             let applied = tokio::task::block_in_place(|| self.apply(&update, &mut held));
             let applied = applied.inspect_err(|error| {
                 let error = format!("{error:#}");
@@ -133,6 +148,11 @@ impl View {
             sidecars.extend(parse(value)?.map(|it| (agent.to_owned(), Arc::new(it))));
         } else if key == messages::LIMITS {
             *self.rules.limits.write() = parse(value)?.unwrap_or_default();
+        } else if key == messages::DELEGATION {
+            *self.delegation.write() = parse(value)?.unwrap_or_default();
+        } else if key == messages::STOPPED {
+            let stopped = parse(value)?.unwrap_or_default();
+            self.calls.change_stopped(|all| *all = stopped);
         } else if key == messages::REVOKED {
             transport
                 .peers

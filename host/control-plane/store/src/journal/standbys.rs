@@ -149,6 +149,14 @@ impl Journal {
         self.state.lock().standbys.serves(event)
     }
 
+    /// The ids of the standbys that serve calls.
+    pub fn busy_standbys(&self) -> BTreeSet<String> {
+        let state = self.state.lock();
+        let accounts = state.standbys.accounts.iter();
+        let busy = accounts.filter(|(_, account)| !account.open.is_empty());
+        busy.map(|(id, _)| id.clone()).collect()
+    }
+
     /// Like `Audit::intend`, for a standby.
     pub fn intend_for(
         &self,

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 use quick_cache::sync::Cache;
 use ring::hmac;
+use tokio::sync::watch;
 
 use super::{CallGuard, CallRecord, Callee, Flags, Hop, OpenCall, Token};
 
@@ -26,6 +27,8 @@ pub struct OpenCalls {
     repeats: Cache<u64, Arc<AtomicU32>>,
     /// The time of each stop, by request.
     stopped: RwLock<BTreeMap<String, u64>>,
+    /// False while a new leader waits for the open calls of its standbys.
+    is_complete: watch::Sender<bool>,
 }
 
 #[derive(Default)]
@@ -61,6 +64,7 @@ impl OpenCalls {
             ended: Cache::new(CACHE_CAPACITY),
             repeats: Cache::new(CACHE_CAPACITY),
             stopped: RwLock::default(),
+            is_complete: watch::Sender::new(true),
         })
     }
 
@@ -95,6 +99,21 @@ impl OpenCalls {
     /// The open call of a token.
     pub fn get(&self, token: Token) -> Option<Arc<OpenCall>> {
         self.table.lock().calls.get(&token).cloned()
+    }
+
+    /// Like [`Self::get`], but an unknown token waits until the table is complete.
+    pub async fn find(&self, token: Token) -> Option<Arc<OpenCall>> {
+        if self.get(token).is_none() {
+            let mut is_complete = self.is_complete.subscribe();
+            // It cannot fail, since `self` has the sender.
+            let _ = is_complete.wait_for(|is_complete| *is_complete).await;
+        }
+        self.get(token)
+    }
+
+    /// Sets whether the table has the open calls of all replicas.
+    pub fn set_complete(&self, is_complete: bool) {
+        self.is_complete.send_replace(is_complete);
     }
 
     /// All open calls.

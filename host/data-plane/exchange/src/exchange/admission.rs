@@ -126,6 +126,7 @@ impl Exchange {
             is_from_nucleus: delegation.role == Role::Nucleus,
         });
         let guard = (delegation.calls).open(token, hop, Callee::of(agent), interaction.began_ms);
+        self.control.call_opened(&guard.call);
         interaction.trace.token = Some(token);
         interaction.open_call = Some(Arc::new(guard));
     }

@@ -67,8 +67,14 @@ pub trait ControlPlane: Send + Sync {
         exchange: &'a Exchange,
         token: Token,
     ) -> BoxFuture<'a, Option<Arc<OpenCall>>> {
-        Box::pin(std::future::ready(exchange.delegation.calls.get(token)))
+        Box::pin(exchange.delegation.calls.find(token))
     }
+
+    /// Notes a call whose agent will get a token. Its intent is written next.
+    fn call_opened(&self, _call: &Arc<OpenCall>) {}
+
+    /// Notes that a task has finished or was cancelled, which ends its chains.
+    fn task_ended(&self, _agent: &str, _task: &str) {}
 
     /// In a sidecar: its own agent, and the client that reaches it.
     fn served(&self) -> Option<(Arc<dyn Upstream>, Arc<Agent>)> {

@@ -121,7 +121,7 @@ impl Interaction {
             && facts.terminal
             && facts.state.is_some()
         {
-            self.exchange.delegation.calls.end_task(agent, task);
+            self.exchange.end_task(agent, task);
         }
         if !self.audit_context.is_message {
             return;

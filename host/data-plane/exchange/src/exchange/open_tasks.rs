@@ -25,6 +25,12 @@ const ROUND: Duration = Duration::from_millis(500);
 const EXPIRY_ROUNDS: u32 = 20;
 
 impl Exchange {
+    /// Ends the chains that a finished or cancelled task has kept open.
+    pub(super) fn end_task(&self, agent: &str, task: &str) {
+        self.delegation.calls.end_task(agent, task);
+        self.control.task_ended(agent, task);
+    }
+
     /// Whether the agent says that the task which keeps this call open has finished.
     pub(super) async fn has_finished(&self, call: &OpenCall) -> bool {
         let Some(task) = call.task_to_check(self.clock.now_ms()) else {

@@ -40,7 +40,7 @@ impl Exchange {
         }
         if action == Action::CancelTask {
             // The caller's wish ends the chain, even if the agent goes on.
-            self.delegation.calls.end_task(&agent.name, task_id);
+            self.end_task(&agent.name, task_id);
         }
         self.forward(interaction, principal, call, &agent).await
     }

@@ -1,0 +1,81 @@
+//! Collects the changes of chains that one attempt must send to the leader.
+
+use std::sync::Arc;
+
+use kgents_exchange::delegation::{OpenCall, OpenCalls};
+
+use crate::messages::ChainChange;
+
+/// The open call of an attempt, and the leader's knowledge of it.
+#[derive(Default)]
+pub struct Announcer {
+    call: Option<Arc<OpenCall>>,
+    sent: Sent,
+    ended_tasks: Vec<ChainChange>,
+}
+
+/// The last state of the call that was queued for the leader.
+#[derive(Default, PartialEq, Eq)]
+enum Sent {
+    #[default]
+    Nothing,
+    /// It is in flight, with this task.
+    Open(Option<String>),
+    Returned,
+}
+
+impl Announcer {
+    pub fn open(&mut self, call: Arc<OpenCall>) {
+        (self.call, self.sent) = (Some(call), Sent::Nothing);
+    }
+
+    pub fn end_task(&mut self, agent: &str, task: &str) {
+        let (agent, task) = (agent.to_owned(), task.to_owned());
+        self.ended_tasks
+            .push(ChainChange::TaskEnded { agent, task });
+    }
+
+    /// Takes the changes since the last time.
+    pub fn take_changes(&mut self) -> Vec<ChainChange> {
+        self.changes(self.call.as_ref().is_some_and(|call| call.has_returned()))
+    }
+
+    /// Takes the last changes, and removes the call from this standby's `calls`. The leader keeps its
+    /// chain for a task.
+    pub fn finish(&mut self, calls: &OpenCalls) -> Vec<ChainChange> {
+        let changes = self.changes(true);
+        if let Some(call) = self.call.take() {
+            calls.close(call.token);
+            drop(calls.take_changes());
+        }
+        changes
+    }
+
+    fn changes(&mut self, has_returned: bool) -> Vec<ChainChange> {
+        let mut changes = std::mem::take(&mut self.ended_tasks);
+        let is_due = match self.sent {
+            Sent::Nothing => !has_returned,
+            Sent::Open(_) => true,
+            Sent::Returned => false,
+        };
+        let Some(call) = self.call.as_ref().filter(|_| is_due) else {
+            return changes;
+        };
+        let task = call.task();
+        // A new leader may not know the call yet, and it is not announced again after its return.
+        let outlives_call = has_returned && task.is_some();
+        let now = Sent::Open(task);
+        if self.sent != now || outlives_call {
+            changes.push(ChainChange::Open {
+                call: Box::new(call.record()),
+                user_token: call.hop.user_token.as_ref().map(|it| it.0.to_string()),
+            });
+        }
+        self.sent = now;
+        if has_returned {
+            changes.push(ChainChange::Returned(call.hop.event.clone()));
+            self.sent = Sent::Returned;
+        }
+        changes
+    }
+}
