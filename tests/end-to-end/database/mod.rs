@@ -5,7 +5,7 @@ mod faults;
 mod handover;
 mod outages;
 mod protection;
-mod standbys;
+pub mod standbys;
 mod storage;
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};

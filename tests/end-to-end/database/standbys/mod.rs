@@ -137,7 +137,7 @@ fn card(agent: &Agent, name: &str, credentials: &str) -> (String, String) {
 }
 
 /// The number of calls that a replica has served itself.
-fn interactions(replica: &Mesh) -> u64 {
+pub fn interactions(replica: &Mesh) -> u64 {
     let metrics = replica.metrics();
     let series = metrics
         .lines()
