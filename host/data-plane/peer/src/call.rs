@@ -195,6 +195,11 @@ impl PeerCall {
         &mut self.context
     }
 
+    /// The caller's headers that reflexes may read.
+    pub const fn headers(&mut self) -> &mut Vec<(String, String)> {
+        &mut self.headers
+    }
+
     /// Returns the decoded call and the name of the sender's audit event. With `takes_writes`,
     /// registry changes are accepted too.
     pub fn decode(mut self, takes_writes: bool) -> (Result<Call, Failure>, Option<String>) {

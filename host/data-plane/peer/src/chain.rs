@@ -6,6 +6,7 @@
 //!
 //! Statements name no event, so a signature and its verification are reused for a minute.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -45,6 +46,9 @@ pub struct SentHop {
     pub depth: u32,
     /// As in [`Hop`].
     pub tickets: Vec<Token>,
+    /// As in [`Hop`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub cluster_tickets: BTreeMap<String, Token>,
     /// The [`Link`]s, oldest first.
     proof: Vec<Payload>,
 }
@@ -95,6 +99,7 @@ impl SentHop {
             event: hop.event.clone(),
             depth: hop.depth,
             tickets: hop.tickets.clone(),
+            cluster_tickets: hop.cluster_tickets.clone(),
             proof: Vec::new(),
         }
     }
@@ -105,8 +110,10 @@ impl SentHop {
     /// If a name or a list is too long.
     pub fn into_hop(self) -> Result<Hop, Invalid> {
         let names = [&self.request, &self.event].into_iter();
-        let are_names = names.chain(&self.parent).all(|name| is_segment(name));
-        let is_bounded = self.tickets.len().max(self.proof.len()) <= LINKS_MAX;
+        let are_names = names.chain(&self.parent).all(|name| is_segment(name))
+            && self.cluster_tickets.keys().all(|name| is_segment(name));
+        let tickets = self.tickets.len().max(self.cluster_tickets.len());
+        let is_bounded = tickets.max(self.proof.len()) <= LINKS_MAX;
         if !is_bounded || !are_names {
             return Err(Invalid::Unproven);
         }
@@ -116,6 +123,7 @@ impl SentHop {
             event: self.event,
             depth: self.depth,
             tickets: self.tickets,
+            cluster_tickets: self.cluster_tickets,
             proof: self.proof,
             ..Hop::default()
         })

@@ -6,6 +6,7 @@ use kgents_types::json::clip;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
 
 /// The request header in which a caller caps its request, such as `tokens=5000,cost=0.5,calls=20`.
 pub const CAP_HEADER: &str = "x-kgents-cap";
@@ -92,6 +93,8 @@ pub struct Left {
 pub struct Account {
     parent: Option<Arc<Account>>,
     state: Mutex<State>,
+    /// Gets the total usage when the account is dropped.
+    report: Option<oneshot::Sender<Amount>>,
 }
 
 #[derive(Debug)]
@@ -112,6 +115,21 @@ pub struct Reserved {
 impl Account {
     /// An account with this cap. Its calls also count in `parent`.
     pub fn new(cap: Amount, parent: Option<Arc<Self>>) -> Arc<Self> {
+        Self::open(cap, parent, None)
+    }
+
+    /// An account for a share of another cluster's cap. The receiver gets the total usage once no
+    /// call or task can add to it.
+    pub fn reporting(cap: Amount) -> (Arc<Self>, oneshot::Receiver<Amount>) {
+        let (report, used) = oneshot::channel();
+        (Self::open(cap, None, Some(report)), used)
+    }
+
+    fn open(
+        cap: Amount,
+        parent: Option<Arc<Self>>,
+        report: Option<oneshot::Sender<Amount>>,
+    ) -> Arc<Self> {
         let state = State {
             unspent: cap,
             reserved: Amount::default(),
@@ -120,6 +138,7 @@ impl Account {
         Arc::new(Self {
             parent,
             state: Mutex::new(state),
+            report,
         })
     }
 
@@ -182,6 +201,15 @@ impl Account {
         state.used = state.used.zip(used, u64::saturating_add);
         if let Some(parent) = &self.parent {
             parent.settle(reserved, used);
+        }
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        if let Some(report) = self.report.take() {
+            // The receiver is gone only if the process is stopping.
+            let _ = report.send(self.used());
         }
     }
 }
@@ -292,6 +320,16 @@ mod tests {
         );
         let results = [&lower, &lower, &higher, &higher].map(|one| one.reserve(call(0)).is_ok());
         assert_eq!(results, [true, false, true, false]);
+    }
+
+    #[test]
+    fn a_share_is_reported_after_its_last_reservation() {
+        let (share, mut used) = Account::reporting(Amount::UNLIMITED);
+        let reserved = account("tokens=50", Some(&share)).reserve(call(9)).unwrap();
+        drop(share);
+        assert!(used.try_recv().is_err());
+        reserved.settle(call(7));
+        assert_eq!(used.try_recv(), Ok(call(7)));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! One call of a request, with the callers that led to it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kgents_types::{Failure, FailureKind, Payload};
@@ -24,8 +25,14 @@ pub struct Hop {
     /// Whether the card of an agent in the chain asks for enforcement.
     pub is_enforced: bool,
     /// The tokens that nuclei issued for earlier calls. A nucleus recognises a request by them when
-    /// it comes back from sidecars or another cluster.
+    /// it comes back from sidecars.
     pub tickets: Vec<Token>,
+    /// The ticket of each other cluster that has sent the request here, by the cluster's name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cluster_tickets: BTreeMap<String, Token>,
+    /// Why the earlier callers of a call from another cluster were dropped.
+    #[serde(skip)]
+    pub invalid: Option<Invalid>,
     /// The signed statements with which a sidecar proves the callers to the next process.
     #[serde(skip)]
     pub proof: Vec<Payload>,

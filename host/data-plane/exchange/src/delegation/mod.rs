@@ -9,7 +9,8 @@
 //!
 //! Invariants:
 //! - A token works only for the agent that got it, and only while that call or its task is open.
-//! - A request with a cap has one [`Account`], in the nucleus. So all its calls go there.
+//! - A request with a cap has one [`Account`], in the nucleus. So all its calls go there. Another
+//!   cluster gets a share of it.
 
 mod account;
 mod hop;

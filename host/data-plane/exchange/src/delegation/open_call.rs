@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kgents_directory::Agent;
+use kgents_directory::{Agent, CLUSTER_SEPARATOR};
 use kgents_types::ResultMetadata;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,12 @@ impl Callee {
     /// Whether `principal` is its identity.
     pub fn is(&self, principal: &Principal) -> bool {
         !self.is_remote && principal.is_agent(&self.name, self.namespace.as_deref())
+    }
+
+    /// Its cluster, if that is another one.
+    pub fn cluster(&self) -> Option<&str> {
+        let (_, cluster) = self.name.rsplit_once(CLUSTER_SEPARATOR)?;
+        self.is_remote.then_some(cluster)
     }
 }
 

@@ -59,11 +59,14 @@ impl Exchange {
         let forwarded = credential.peer.as_ref().and_then(|peer| peer.hop.clone());
         let forwarded = forwarded.map(|hop| self.recognise(Hop::clone(&*hop?)));
         let mut hop = match forwarded {
-            Some(Ok(hop)) if !hop.callers.is_empty() => {
-                presented.invalid = None;
+            Some(Ok(mut hop)) if !hop.callers.is_empty() => {
+                presented.invalid = hop.invalid.take();
                 return (hop, presented);
             }
-            Some(Ok(first)) => first,
+            Some(Ok(mut first)) => {
+                presented.invalid = first.invalid.take().or(presented.invalid);
+                first
+            }
             Some(Err(invalid)) => {
                 presented.invalid = Some(invalid);
                 Hop::default()
@@ -94,9 +97,26 @@ impl Exchange {
         if !call.callee.is(principal) {
             return Err(Invalid::Foreign);
         }
+        self.unless_ended(call).await
+    }
+
+    /// The open call of a ticket, if it went to an agent of `cluster`.
+    pub async fn call_to_cluster(
+        &self,
+        ticket: Token,
+        cluster: &str,
+    ) -> Result<Arc<OpenCall>, Invalid> {
+        let call = self.delegation.calls.get(ticket).ok_or(Invalid::Ended)?;
+        if call.callee.cluster() != Some(cluster) {
+            return Err(Invalid::Foreign);
+        }
+        self.unless_ended(call).await
+    }
+
+    async fn unless_ended(&self, call: Arc<OpenCall>) -> Result<Arc<OpenCall>, Invalid> {
         let age_ms = self.clock.now_ms().saturating_sub(call.opened_ms);
         if age_ms > self.delegation.settings.age_ms_max || self.has_finished(&call).await {
-            self.delegation.calls.close(token);
+            self.delegation.calls.close(call.token);
             return Err(Invalid::Ended);
         }
         Ok(call)
