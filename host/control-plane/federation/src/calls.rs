@@ -1,12 +1,14 @@
 //! Sends calls to the agents of other clusters, and checks calls from those clusters.
 
+use crate::chains::{NO_CALLER, declare, without_baggage};
 use crate::exports::is_exportable;
 use crate::federation::Federation;
-use crate::messages::{self, ClusterCall};
+use crate::messages::{self, ClusterCall, Settlement};
 use crate::rounds::with_peer_hint;
 use crate::view::Member;
 use futures_util::future::BoxFuture;
 use kgents_directory::{Agent, unknown};
+use kgents_exchange::delegation::{Amount, Token};
 use kgents_exchange::exchange::Peer;
 use kgents_exchange::ports::{Action, Answer, CallContext};
 use kgents_exchange::primary::Primary;
@@ -59,12 +61,14 @@ impl ToClusters {
                 "only callers with an identity of this cluster can call another cluster",
             )
         })?;
-        let mut call = PeerCall::new(target, operation, context);
+        let mut call = PeerCall::new(target, &without_baggage(operation), context);
+        Token::remove(&mut call.context().propagated);
         count_hop(&mut call.context().propagated)?;
-        let message = ClusterCall {
-            caller: caller.svid().to_owned(),
-            call,
-        };
+        if context.origin.is_some() {
+            declare(call.headers(), caller);
+        }
+        let chain = federation.chain_for(member, caller, context.trace)?;
+        let message = ClusterCall::new(caller, chain, call);
         let answer = call::send(
             &federation.peers,
             &member.endpoint,
@@ -72,26 +76,40 @@ impl ToClusters {
             context,
         )
         .await;
-        answer.map_err(|failure| match failure.kind {
-            // The caller can already see the agent here, so a denial reveals nothing.
-            FailureKind::UnknownAgent => Failure::new(
-                FailureKind::Denied,
-                format!(
-                    "`{cluster}` does not let `{}` use that agent",
-                    caller.svid()
-                ),
-            )
-            .hint(format!("permit it in a policy of `{cluster}`")),
-            FailureKind::Denied if !failure.message.contains(&member.endpoint.id) => Failure::new(
-                FailureKind::Denied,
-                format!("`{cluster}` refused: {}", failure.message),
-            )
-            .hint(format!(
-                "see the policies of `{cluster}`, where the caller is `{}`",
-                caller.svid()
-            )),
-            _ => with_peer_hint(member, failure),
-        })
+        let answer = answer.map_err(|failure| explain(member, caller, failure));
+        let is_undelivered = answer.as_ref().is_err_and(|failure| failure.is_undelivered);
+        if let Some(ticket) = context.trace.token.filter(|_| is_undelivered) {
+            let used = Amount::default();
+            federation.settle_share(member, &Settlement { ticket, used });
+        }
+        answer
+    }
+}
+
+/// Rewords a member's failure for the caller.
+fn explain(member: &Member, caller: &Principal, failure: Failure) -> Failure {
+    let (cluster, caller) = (&member.name, caller.svid());
+    match failure.kind {
+        // The caller can already see the agent here, so a denial reveals nothing.
+        FailureKind::UnknownAgent => Failure::new(
+            FailureKind::Denied,
+            format!("`{cluster}` does not let `{caller}` use that agent"),
+        )
+        .hint(format!("permit it in a policy of `{cluster}`")),
+        FailureKind::Denied if !failure.message.contains(&member.endpoint.id) => Failure::new(
+            FailureKind::Denied,
+            format!("`{cluster}` refused: {}", failure.message),
+        )
+        .hint(format!(
+            "see the policies of `{cluster}`, where the caller is `{caller}`"
+        )),
+        FailureKind::Malformed if failure.message.contains(NO_CALLER) => {
+            let message = format!("`{cluster}` cannot apply this request's cap or enforcement");
+            Failure::new(FailureKind::Unsupported, message)
+                .hint(format!("upgrade kgents in `{cluster}`"))
+                .undelivered()
+        }
+        _ => with_peer_hint(member, failure),
     }
 }
 
@@ -171,35 +189,60 @@ impl Federation {
         Ok(is_exportable(agent) && self.permits(Action::Export, &[agent])? == [true])
     }
 
-    /// Checks that a member may make this call, and decodes the caller and the call.
-    pub(crate) fn check_call(
-        &self,
+    /// Checks a member's call, and decodes it with its caller and chain.
+    pub(crate) async fn accept_call(
+        self: &Arc<Self>,
         member: &Member,
         message: ClusterCall,
     ) -> Result<(Peer, Call), Failure> {
-        let refuse = |svid: &str, target: &str, reason| {
-            self.services.exchange.refuse_peer(
-                svid,
-                target,
-                &format!("a call from `{}`", member.name),
-                reason,
-            )
+        let Some(mut chain) = message.chain else {
+            return self.check_call(member, &message.caller.unwrap_or_default(), message.call);
         };
-        let principal = Principal::parse(&message.caller, &self.settings.trust_domain).ok();
+        // Opened first, so that a refusal also returns the share.
+        let share = (chain.cap).map(|cap| self.open_share(member, chain.ticket, cap));
+        let caller = chain.callers.pop().unwrap_or_default();
+        let (mut peer, mut call) = self.check_call(member, &caller.svid, message.call)?;
+        let mut hop = self.continue_chain(member, chain).await?;
+        hop.account = share.or(hop.account.take());
+        caller.keep_class(&hop, &mut call.headers);
+        peer.hop = Some(Ok(Arc::new(hop)));
+        Ok((peer, call))
+    }
+
+    fn refuse_call(&self, member: &Member, svid: &str, target: &str, reason: &str) {
+        let operation = format!("a call from `{}`", member.name);
+        (self.services.exchange).refuse_peer(svid, target, &operation, reason);
+    }
+
+    /// The principal of a caller that a member names, if it is of that member's trust domain.
+    pub(crate) fn visitor(&self, member: &Member, svid: &str) -> Result<Principal, Failure> {
+        let principal = Principal::parse(svid, &self.settings.trust_domain).ok();
         let Some(principal) =
             principal.filter(|principal| principal.trust_domain() == member.trust_domain)
         else {
-            refuse(&member.endpoint.id, "mesh", "WRONG_IDENTITY");
+            self.refuse_call(member, &member.endpoint.id, "mesh", "WRONG_IDENTITY");
             return Err(Failure::new(
                 FailureKind::Denied,
                 "a cluster speaks only for callers of its own trust domain",
             ));
         };
-        let principal = principal.with_home_cluster(HomeCluster {
+        Ok(principal.with_home_cluster(HomeCluster {
             name: member.name.clone(),
             region: member.details.region.clone(),
-        });
-        let (call, event) = message.call.decode(self.is_primary());
+        }))
+    }
+
+    /// Checks that a member may make this call, and decodes the caller and the call.
+    fn check_call(
+        &self,
+        member: &Member,
+        caller: &str,
+        mut call: PeerCall,
+    ) -> Result<(Peer, Call), Failure> {
+        let principal = self.visitor(member, caller)?;
+        // Earlier releases pass on whatever an agent sends.
+        Token::remove(&mut call.context().propagated);
+        let (call, event) = call.decode(self.is_primary());
         let peer = Peer {
             who: principal,
             event,
@@ -241,7 +284,8 @@ impl Federation {
         let directory = self.services.registry.directory();
         let agent = directory.agent(name).filter(|agent| is_exportable(agent));
         if !agent.map_or(Ok(false), |agent| self.exports(agent))? {
-            refuse(
+            self.refuse_call(
+                member,
                 peer.who.svid(),
                 agent.map_or("mesh", |agent| &agent.name),
                 "NOT_EXPORTED",
@@ -280,7 +324,7 @@ fn count_hop(propagated: &mut Vec<(String, String)>) -> Result<(), Failure> {
         let message = format!(
             "the request has crossed between clusters {HOPS_MAX} times, so it is probably in a loop"
         );
-        return Err(Failure::new(FailureKind::Refused, message)
+        return Err(Failure::new(FailureKind::LoopDetected, message)
             .hint("find the agents that call each other, by the trace id in the audit trails"));
     }
     let ours = format!("{HOPS_KEY}{}", hops + 1);

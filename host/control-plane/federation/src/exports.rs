@@ -40,6 +40,7 @@ impl Federation {
                 .collect(),
             log_key: services.log.checkpoint().map(|(_, _, key)| key.to_string()),
             witness_key: self.cosigner()?.verifier(),
+            stopped: derived.stops.own(&exchange.delegation.calls),
         })
         .to_vec();
         let inputs = (

@@ -1,12 +1,14 @@
 //! The federation's settings and shared state, with helpers for policy checks and auditing.
 
 use crate::services::Services;
+use crate::stops::Stops;
 use crate::stored::{Checkpoints, Folder, Secrets, unavailable};
 use crate::view::View;
 use arc_swap::ArcSwap;
 use kgents_audit::DecisionOutcome;
 use kgents_audit::witness::Cosigner;
 use kgents_directory::Agent;
+use kgents_exchange::delegation::{Reserved, Token};
 use kgents_exchange::exchange::Notice;
 use kgents_exchange::ports::{Action, Effects, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
@@ -49,6 +51,9 @@ pub struct Settings {
     pub timing: Timing,
 }
 
+/// The shares of caps that other clusters hold, by cluster and ticket, each with the time it was sent.
+type Shares = Mutex<HashMap<(Id, Token), (Reserved, u64)>>;
+
 /// This cluster's federation service.
 pub struct Federation {
     pub(crate) services: Services,
@@ -65,6 +70,7 @@ pub struct Federation {
     /// The tool list of each imported MCP server, and a counter of changes to them.
     pub(crate) offers: (RwLock<HashMap<String, Payload>>, AtomicU64),
     pub(crate) problems: Mutex<BTreeMap<Topic, String>>,
+    pub(crate) shares: Shares,
     /// The principal of `export` and `import`.
     gateway: Principal,
     /// The last reading of [`Self::now_ms`], and its value.
@@ -94,6 +100,7 @@ pub(crate) struct Derived {
     /// The agents in the directory, each with the health that its cluster reports.
     pub mirrored: BTreeMap<String, (Arc<Candidate>, Id, u8)>,
     pub parsed: u64,
+    pub stops: Stops,
     pub is_leaving: bool,
     pub credentials: Option<Arc<Credentials>>,
     pub viewed: Option<u64>,
@@ -131,6 +138,7 @@ impl Federation {
             derived: Mutex::default(),
             offers: Default::default(),
             problems: Mutex::default(),
+            shares: Shares::default(),
             uptime: Mutex::new((Instant::now(), Duration::ZERO)),
         })
     }

@@ -2,8 +2,9 @@
 //!
 //! `rounds` drives the state machine of `kgents_replication::gossip`, and `view` is a snapshot of its
 //! members. `exports` and `imports` connect it to the registry, and `calls` carries calls both
-//! ways. `membership` joins and leaves, `witnesses` cosigns audit checkpoints, [`operator`] has
-//! the commands, and `routes` is the listener for all of these.
+//! ways, with their `chains`, `shares` of caps and `stops`. `membership` joins and leaves,
+//! `witnesses` cosigns audit checkpoints, [`operator`] has the commands, and `routes` is the
+//! listener for all of these.
 //!
 //! Invariants:
 //! - A cluster may forward calls only for callers of its own trust domain, which is unique.
@@ -11,6 +12,7 @@
 //! - Nothing on the local request path waits for another cluster.
 
 mod calls;
+mod chains;
 mod exports;
 mod federation;
 mod imports;
@@ -20,7 +22,9 @@ pub mod operator;
 mod rounds;
 mod routes;
 mod services;
+mod shares;
 mod status;
+mod stops;
 mod stored;
 mod view;
 mod witnesses;

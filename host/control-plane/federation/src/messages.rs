@@ -1,7 +1,8 @@
-//! The paths of the federation API, and its messages other than gossip and calls.
+//! The paths of the federation API, and its messages other than gossip.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use kgents_exchange::delegation::{Amount, Token};
 use kgents_peer::items::AgentItem;
 use kgents_replication::gossip::{Entry, Head, Id};
 use kgents_types::{Failure, FailureKind};
@@ -11,6 +12,7 @@ pub(crate) const GREET: &str = "/v1/federation/greet";
 pub(crate) const JOIN: &str = "/v1/federation/join";
 pub(crate) const GOSSIP: &str = "/v1/federation/gossip";
 pub(crate) const CALL: &str = "/v1/federation/call";
+pub(crate) const SETTLE: &str = "/v1/federation/settle";
 pub(crate) const ADD_CHECKPOINT: &str = "/v1/federation/add-checkpoint";
 pub(crate) const CHECKPOINT: &str = "/v1/federation/checkpoint";
 pub(crate) const COMMAND: &str = "/v1/federation/command";
@@ -30,6 +32,9 @@ pub(crate) struct Details {
     /// The verifier keys of its audit log and of its cosignatures.
     pub log_key: Option<String>,
     pub witness_key: String,
+    /// The requests that it has stopped most recently.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopped: Vec<String>,
 }
 
 impl Details {
@@ -151,8 +156,45 @@ impl Invitation {
 /// A call from another cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ClusterCall {
-    /// The SPIFFE ID of the original caller.
-    pub caller: String,
+    /// The caller's SPIFFE ID. It is left out if `chain` must not be ignored, because releases that
+    /// know no chains refuse a call without it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller: Option<String>,
+    /// The call's chain. Earlier releases send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) chain: Option<Chain>,
     /// The call.
     pub call: kgents_peer::call::PeerCall,
+}
+
+/// A call's place in its request. The request's data class and subject are in the call's headers.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Chain {
+    pub request: String,
+    pub parent: Option<String>,
+    pub depth: u32,
+    pub is_enforced: bool,
+    /// The sender's callers since the request last left the receiver. The last makes this call.
+    pub callers: Vec<Caller>,
+    /// The sender's ticket for this call. Lists and reads of tasks have none.
+    pub ticket: Option<Token>,
+    /// The ticket with which the receiver last sent the request.
+    pub returned: Option<Token>,
+    /// The receiver's share of the request's cap.
+    pub cap: Option<Amount>,
+}
+
+/// A caller, with the data class that it has declared itself.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Caller {
+    pub svid: String,
+    pub data_class: Option<String>,
+}
+
+/// What a cluster has used of a share.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Settlement {
+    pub ticket: Token,
+    pub used: Amount,
 }

@@ -72,6 +72,13 @@ impl Federation {
             }
         }
         (derived.credentials, derived.viewed) = (Some(credentials), Some(changes));
+        let listed = view
+            .members
+            .values()
+            .map(|one| one.details.stopped.as_slice());
+        let calls = &self.services.exchange.delegation.calls;
+        derived.stops.adopt(listed, calls, self.wall_ms());
+        self.expire_shares();
         let imported = self.import(&mut derived, &view);
         let (saved, saved_ms) = derived.saved;
         if must_save

@@ -30,6 +30,8 @@ use tokio::sync::watch;
 
 /// The size limit of a greeting request.
 const GREET_BYTES_MAX: usize = 1024;
+/// The size limit of a settlement.
+const SETTLE_BYTES_MAX: usize = 1024;
 
 impl Federation {
     /// Opens the stored state, and restores the imported agents. Blocks.
@@ -147,8 +149,14 @@ impl Federation {
                 ExchangeRequest::bytes_max(handler.body_max),
             )
             .await?;
-            let (peer, call) = self.check_call(member, message)?;
+            let (peer, call) = self.accept_call(member, message).await?;
             return Ok(call::run(handler, peer, Ok(call)).await);
+        }
+        // There is one for each call with a cap, so the limit of gossip does not apply.
+        if head.uri.path() == messages::SETTLE {
+            let request = Request::from_parts(head, body);
+            self.settle_share(member, &read(handler, request, SETTLE_BYTES_MAX).await?);
+            return Ok(respond(Ok(Bytes::new())));
         }
         if !self
             .node
