@@ -6,11 +6,14 @@ use super::credentials::{bearer, secret, sensitive};
 use super::json::read_body;
 use super::pool::{Outgoing, Pool};
 use super::token_request::TokenRequest;
+use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use quick_cache::sync::Cache;
 use serde::Deserialize;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
 
 /// The assumed lifetime of a token without `expires_in`.
 const DEFAULT_LIFETIME_MS: u64 = 300_000;
@@ -18,6 +21,14 @@ const DEFAULT_LIFETIME_MS: u64 = 300_000;
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// How long a failed exchange is remembered, so that concurrent calls share one attempt.
 const FAILURE_MS: u64 = 1000;
+/// Other calls wait for a fetch, and one in the background has no deadline of its own.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The error codes that concern the mesh's client, whoever the user is. Source: RFC 6749 §5.2.
+const CLIENT_ERRORS: [&str; 3] = [
+    "invalid_client",
+    "unauthorized_client",
+    "unsupported_grant_type",
+];
 /// The capacity of the cache.
 const TOKENS_MAX: usize = 10_000;
 const FORM: HeaderValue = HeaderValue::from_static("application/x-www-form-urlencoded");
@@ -84,9 +95,13 @@ impl TokenCache {
         {
             return fetched.result.clone();
         }
+        let start = Instant::now();
         let (result, reuse_ms) = match self.fetch(request).await {
             Ok((value, lifetime_ms)) => (Ok(value), lifetime_ms / 4 * 3),
-            Err(error) if request.subject.is_some() => (Err(error), FAILURE_MS),
+            Err(error) if request.subject.is_some() => {
+                // From the end of the attempt, so that it covers all calls that waited for it.
+                (Err(error), FAILURE_MS + start.elapsed().as_millis() as u64)
+            }
             Err(error) => return Err(error),
         };
         *cached = Some(Fetched {
@@ -128,18 +143,18 @@ impl TokenCache {
             );
             TokenError::Failed("cannot get a token from its authorization server".to_owned())
         };
-        let result = self.pool.send(request.url.to_owned(), outgoing).await;
-        let reply = result.map_err(|error| failed(&error))?;
-        let status = reply.status;
-        let body = read_body(reply, ANSWER_BYTES_MAX).await;
-        let body = body.map_err(|problem| failed(&problem))?;
+        let posted = timeout(FETCH_TIMEOUT, self.post(request.url, outgoing)).await;
+        let (status, body) = posted
+            .map_err(|_| failed(&"timed out"))?
+            .map_err(|problem| failed(&problem))?;
         if !status.is_success() {
             let why = format!("{status}: {}", excerpt(&body, request.subject, &secret));
-            if request.subject.is_none() || !is_refusal(status) {
+            let code = error_code(&body, status);
+            if request.subject.is_none() || !is_refusal(status, &code) {
                 return Err(failed(&why));
             }
             tracing::warn!(url = request.url, %why, "the authorization server refused a token exchange");
-            return Err(TokenError::Refused(error_code(&body, status)));
+            return Err(TokenError::Refused(code));
         }
         let response: TokenResponse =
             serde_json::from_slice(&body).map_err(|error| failed(&error))?;
@@ -164,11 +179,19 @@ impl TokenCache {
         let (_, value) = bearer(&response.access_token)?;
         Ok((value, lifetime_ms.unwrap_or(DEFAULT_LIFETIME_MS)))
     }
+
+    async fn post(&self, url: &str, outgoing: Outgoing) -> Result<(StatusCode, Bytes), String> {
+        let result = self.pool.send(url.to_owned(), outgoing).await;
+        let reply = result.map_err(|error| error.to_string())?;
+        let status = reply.status;
+        let body = read_body(reply, ANSWER_BYTES_MAX).await;
+        Ok((status, body.map_err(|problem| problem.to_string())?))
+    }
 }
 
-/// RFC 6749 §5.2 says 400, but servers also reject a user's token with 401 or 403.
-fn is_refusal(status: StatusCode) -> bool {
-    matches!(status.as_u16(), 400 | 401 | 403)
+/// Whether an error concerns the user. RFC 6749 §5.2 says 400, but servers also send 401 or 403.
+fn is_refusal(status: StatusCode, code: &str) -> bool {
+    matches!(status.as_u16(), 400 | 401 | 403) && !CLIENT_ERRORS.contains(&code)
 }
 
 /// The start of an error response, without the secrets that a server may echo.
