@@ -10,7 +10,7 @@ use kgents_directory::Agent;
 use kgents_exchange::ownership::session;
 use kgents_exchange::ports::{Answer, CallContext};
 use kgents_mcp::catalog::Offer;
-use kgents_mcp::exchange_adapter::{self, USER_TOKEN};
+use kgents_mcp::exchange_adapter::{self, REFUSED_ITEM, REFUSED_TOOL, USER_TOKEN};
 use kgents_mcp::modern::LISTEN;
 use kgents_mcp::remote::Remote;
 use kgents_mcp::{Ask, Object, Service as _, message_to_tool_call, trace};
@@ -55,6 +55,8 @@ impl UpstreamClient {
                 return Err(Failure::new(FailureKind::Unsupported, message));
             }
         };
+        let is_tool_call = ask.method == "tools/call";
+        let refused = move |failure: Failure| without_http_error(failure, is_tool_call);
         let listing = self.servers.of(agent, backend);
         let remote = if ask.client.has_ended && names_callers(agent) {
             // The session may have served several chains.
@@ -63,11 +65,12 @@ impl UpstreamClient {
         } else {
             let client = self.chain_client(agent, backend, is_listing(&ask), call_context);
             let client = tokio::time::timeout_at(call_context.deadline, client).await;
-            client.map_err(|_| {
+            let client = client.map_err(|_| {
                 timed_out(&agent.name)
                     .fact(USER_TOKEN, "UNAVAILABLE")
                     .undelivered()
-            })??
+            })?;
+            client.map_err(refused)?
         };
         if let Some(offer) = self.servers.offer_for(agent, &listing, &ask).await {
             if ask.client.is_legacy {
@@ -91,8 +94,8 @@ impl UpstreamClient {
                 Arc::new(move || activity.record()),
             );
         }
-        let events = events.map(exchange_adapter::piece).boxed();
-        Ok(Answer::Events(events))
+        let events = events.map(move |event| exchange_adapter::piece(event).map_err(refused));
+        Ok(Answer::Events(events.boxed()))
     }
 
     async fn call_tool(
@@ -153,6 +156,16 @@ impl UpstreamClient {
             added.await.map_err(Failure::undelivered)?;
         }
         Ok(hop.map(|hop| self.servers.of_chain(agent, backend, Some(hop))))
+    }
+}
+
+/// Has a refusal of one user reported like a policy's. On an HTTP 403, an agent's MCP client may
+/// close the session that it uses for all its users.
+fn without_http_error(failure: Failure, is_tool_call: bool) -> Failure {
+    match failure.kind {
+        FailureKind::Denied if is_tool_call => failure.fact(REFUSED_TOOL, ""),
+        FailureKind::Denied => failure.fact(REFUSED_ITEM, ""),
+        _ => failure,
     }
 }
 
