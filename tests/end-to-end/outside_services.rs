@@ -13,7 +13,7 @@ use p521::ecdsa::{Signature, SigningKey, VerifyingKey};
 use p521::elliptic_curve::rand_core::OsRng;
 use serde_json::{Value, json};
 
-fn es512(key: &SigningKey, claims: &Value) -> String {
+pub fn es512(key: &SigningKey, claims: &Value) -> String {
     let part = |json: &Value| URL_SAFE_NO_PAD.encode(json.to_string());
     let signed = format!(
         "{}.{}",
@@ -24,7 +24,7 @@ fn es512(key: &SigningKey, claims: &Value) -> String {
     format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature.to_bytes()))
 }
 
-fn key_set(key: &SigningKey) -> Value {
+pub fn key_set(key: &SigningKey) -> Value {
     let point = VerifyingKey::from(key).to_encoded_point(false);
     let [x, y] =
         [point.x(), point.y()].map(|coordinate| URL_SAFE_NO_PAD.encode(coordinate.unwrap()));

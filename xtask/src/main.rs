@@ -77,7 +77,7 @@ enum Command {
     Test {
         /// Run only tests whose name contains this; the other steps run too. `cluster` runs
         /// the Kubernetes scenarios instead, `replicas` the long tests with PostgreSQL, and
-        /// `third-party` the tests with llama.cpp, SeaweedFS, the OpenTelemetry Collector
+        /// `third-party` the tests with llama.cpp, SeaweedFS, Keycloak, the OpenTelemetry Collector
         /// and the conformance suites.
         filter: Option<String>,
         /// After `cluster`: run only these scenarios.

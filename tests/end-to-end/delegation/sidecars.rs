@@ -10,7 +10,7 @@ use super::loops::calls;
 use super::{say, setup};
 
 /// Starts agents that can all call each other directly.
-fn pods<const N: usize>(mesh: &Mesh, names: [&str; N]) -> [(Relay, Sidecar); N] {
+pub fn pods<const N: usize>(mesh: &Mesh, names: [&str; N]) -> [(Relay, Sidecar); N] {
     let pods = names.map(|name| Relay::behind_sidecar(mesh, name));
     for (_, sidecar) in &pods {
         for name in names {
