@@ -175,6 +175,14 @@ async function removePlanner() {
   await press("dialog[open] button", "Remove");
 }
 
+async function showTree() {
+  await page.goto(`${mesh}/ui/#/audit?action=INVOKE&target=echo`);
+  await press("td a", "Tree");
+  await shows("First event");
+  await shows("→ echo");
+  await inspect("tree");
+}
+
 async function changePolicy() {
   await page.goto(`${mesh}/ui/#/audit?outcome=denied&target=echo`);
   await press("td a", "Explain");
@@ -243,7 +251,7 @@ async function followAlert() {
 try {
   await page.setViewport({ width: 1280, height: 860 });
   await page.goto(`${mesh}/ui/#token=${tokens.operator}`);
-  for (const step of [addAgents, converse, callTools, lackRights, changePolicy, manageKeys, followAlert]) await step();
+  for (const step of [addAgents, converse, callTools, lackRights, showTree, changePolicy, manageKeys, followAlert]) await step();
   assert.deepEqual(problems, []);
 } catch (error) {
   console.error(page.url(), await text(), problems);

@@ -1,4 +1,4 @@
-//! The arguments of `kgents audit`.
+//! The arguments of `kgents audit` and `kgents requests`.
 
 use std::path::PathBuf;
 
@@ -24,6 +24,12 @@ pub enum AuditCommand {
         after_help = "Examples:\n  kgents audit search --caller planner --outcome denied --start 2025-12-01\n  kgents audit search --tool refund"
     )]
     Search(super::compliance::SearchArgs),
+    /// Show a request as a tree of agent, tool and model calls; needs a running mesh
+    #[command(after_help = "Examples:\n  kgents audit tree evt-2025-12-11-143052-b7d9f0a1c2")]
+    Tree {
+        /// The name of any event of the request
+        event: String,
+    },
     /// Write events as Parquet, JSON Lines or OCSF
     #[command(
         after_help = "Examples:\n  kgents audit export events.parquet\n  kgents audit export - --format ocsf --start 2025-12-01"
@@ -44,6 +50,17 @@ pub enum AuditCommand {
     )]
     Prove {
         /// The event's name
+        event: String,
+    },
+}
+
+/// `kgents requests …`
+#[derive(Debug, Subcommand)]
+pub enum RequestsCommand {
+    /// Refuse all further calls of a request, and cancel its tasks
+    #[command(after_help = "Examples:\n  kgents requests stop evt-2025-12-11-143052-b7d9f0a1c2")]
+    Stop {
+        /// The name of any event of the request
         event: String,
     },
 }

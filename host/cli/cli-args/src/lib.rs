@@ -247,6 +247,12 @@ pub enum Command {
         after_help = "Examples:\n  kgents tasks list\n  kgents tasks watch 7f3a"
     )]
     Tasks(TasksCommand),
+    /// Stop a request that passes through several agents
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents requests stop evt-2025-12-11-143052-b7d9f0a1c2"
+    )]
+    Requests(RequestsCommand),
     /// Read and verify the audit trail (no running mesh needed)
     #[command(
         subcommand,

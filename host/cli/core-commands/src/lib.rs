@@ -12,6 +12,7 @@ pub mod audit;
 pub mod federation;
 pub mod language_model;
 pub mod model;
+pub mod requests;
 pub mod route;
 pub mod state;
 pub use ask::tasks;

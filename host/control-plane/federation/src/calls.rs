@@ -259,7 +259,11 @@ impl Federation {
             (Target::Mesh, O::Admin(admin))
                 if matches!(
                     admin.operation,
-                    A::GetStatus | A::ListTrailFiles | A::ReadTrailFile | A::EraseSubject
+                    A::GetStatus
+                        | A::ListCallRecords
+                        | A::ListTrailFiles
+                        | A::ReadTrailFile
+                        | A::EraseSubject
                 ) =>
             {
                 return Ok((peer, call));

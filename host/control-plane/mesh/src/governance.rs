@@ -151,6 +151,7 @@ async fn open(
         reflexes: Arc::clone(&nucleus.reflexes),
         pheromones: Arc::clone(&nucleus.pheromones),
         subjects: nucleus.subjects.clone(),
+        store: Arc::clone(&nucleus.store),
         warn_of_anomalies: config.mesh.audit.warn_of_anomalies,
     };
     let retention = kgents_retention::Handles {

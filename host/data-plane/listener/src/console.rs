@@ -27,6 +27,7 @@ pub fn file(path: &str) -> Option<(&'static str, &'static [u8])> {
         "schema-form.js",
         "playground.js",
         "audit.js",
+        "request.js",
         "proposals.js",
         "approvals.js",
         "display.js",

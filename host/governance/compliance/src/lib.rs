@@ -3,10 +3,10 @@
 //! [`Trails`] verifies trails and yields their events. [`Report`] counts those of a [`Period`],
 //! with `anomalies`, `loops`, `spending` and `tools`, and [`render`] shows it. [`proof`] signs and
 //! checks reports and single events. [`Filter`] selects events, and [`export`] writes them for other
-//! tools.
+//! tools. [`tree`] arranges the calls of one request.
 //!
 //! Invariants:
-//! - A figure comes only from records that a verified checkpoint covers.
+//! - A report's figure comes only from records that a verified checkpoint covers.
 //! - A report is a function of its settings and those records, so it can be recomputed. A [`Cache`]
 //!   changes no figure.
 //! - An unknown figure is absent, and never zero.
@@ -26,6 +26,7 @@ mod report;
 mod spending;
 mod tools;
 mod trails;
+pub mod tree;
 
 pub use anomalies::Anomaly;
 pub use error::Error;

@@ -126,33 +126,7 @@ impl Governance {
         principal: &Principal,
         call: &AdminCall,
     ) -> Result<Payload, Failure> {
-        let required_action = match call.operation {
-            O::GetStatus => Some(Action::Observe),
-            O::SearchEvents
-            | O::ListTrailFiles
-            | O::ReadTrailFile
-            | O::GetReport
-            | O::ListHolds
-            | O::ReplayPolicies => Some(Action::Audit),
-            O::EraseSubject => Some(Action::Erase),
-            O::PlaceHold | O::ReleaseHold => Some(Action::Hold),
-            O::ListPolicies | O::ExplainPolicy => Some(Action::Explain),
-            // These are authorized for each account, target or key.
-            O::ListBudgets
-            | O::ListProposals
-            | O::GetProposal
-            | O::CreateProposal
-            | O::ApproveProposal
-            | O::RejectProposal
-            | O::ListApprovals
-            | O::GetApproval
-            | O::GrantApproval
-            | O::DenyApproval
-            | O::ListKeys
-            | O::CreateKey
-            | O::RevokeKey => None,
-        };
-        required_action.map_or(Ok(()), |action| {
+        required_action(call.operation).map_or(Ok(()), |action| {
             self.context.authorize(interaction, principal, action)
         })?;
         let cluster = call
@@ -191,6 +165,9 @@ impl Governance {
             )),
             O::ListBudgets => monitor.list_budgets(interaction, principal),
             O::SearchEvents => monitor.search_events(call).await,
+            O::GetRequestTree => monitor.request_tree(interaction, principal, &call.id).await,
+            O::ListCallRecords => monitor.list_call_records(call).await,
+            O::StopRequest => monitor.stop_request(interaction, principal, &call.id).await,
             O::ListTrailFiles => monitor.list_trail_files(),
             O::ReadTrailFile => {
                 let (monitor, call) = (Arc::clone(monitor), call.clone());
@@ -239,5 +216,38 @@ impl Governance {
             work(&part, &call)
         })
         .await
+    }
+}
+
+/// The action on the mesh that an operation needs.
+const fn required_action(operation: O) -> Option<Action> {
+    match operation {
+        O::GetStatus => Some(Action::Observe),
+        O::SearchEvents
+        | O::GetRequestTree
+        | O::ListCallRecords
+        | O::ListTrailFiles
+        | O::ReadTrailFile
+        | O::GetReport
+        | O::ListHolds
+        | O::ReplayPolicies => Some(Action::Audit),
+        O::EraseSubject => Some(Action::Erase),
+        O::PlaceHold | O::ReleaseHold => Some(Action::Hold),
+        O::ListPolicies | O::ExplainPolicy => Some(Action::Explain),
+        // These are authorized for each account, target, request or key.
+        O::ListBudgets
+        | O::StopRequest
+        | O::ListProposals
+        | O::GetProposal
+        | O::CreateProposal
+        | O::ApproveProposal
+        | O::RejectProposal
+        | O::ListApprovals
+        | O::GetApproval
+        | O::GrantApproval
+        | O::DenyApproval
+        | O::ListKeys
+        | O::CreateKey
+        | O::RevokeKey => None,
     }
 }

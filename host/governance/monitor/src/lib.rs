@@ -1,14 +1,15 @@
 //! Collects the status of a running mesh, and serves its audit trail.
 //!
 //! Reading order: `follower` (tails the audit trail), `budgets` (burn rates), `breakdown` (model
-//! calls), `database`, `status`, and `events` (search, files and reports). The caller authorizes each
-//! operation; results are filtered here.
+//! calls), `database`, `status`, `events` (search, files and reports) and `requests` (trees and
+//! stops). The caller authorizes each operation but a stop; results are filtered here.
 
 mod breakdown;
 mod budgets;
 mod database;
 mod events;
 mod follower;
+mod requests;
 mod status;
 mod tool_changes;
 
@@ -27,6 +28,7 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::registry::Registry;
 use kgents_status::{Status, StatusCollector};
 use kgents_store::journal::Journal;
+use kgents_store::store::Store;
 use kgents_types::{AdminCall, Failure, Payload};
 
 pub use breakdown::{Breakdown, BreakdownRow};
@@ -46,6 +48,8 @@ pub struct Handles {
     pub log: Log,
     /// Holds the budget ledger.
     pub journal: Arc<Journal>,
+    /// Keeps the stopped requests.
+    pub store: Arc<Store>,
     /// The agents and their health.
     pub registry: Arc<Registry>,
     /// Read for the `PoliciesInvalid` alert.
@@ -151,6 +155,31 @@ impl Monitor {
         limit: usize,
     ) -> Result<Found, Failure> {
         events::find(&self.handles, &self.follower, filter, owner, 0, limit).await
+    }
+
+    /// Returns the calls of the request that `event` is part of, from all clusters.
+    pub async fn request_tree(
+        &self,
+        interaction: &Interaction,
+        principal: &Principal,
+        event: &str,
+    ) -> Result<Payload, Failure> {
+        requests::tree(&self.handles, interaction, principal, event).await
+    }
+
+    /// Lists this cluster's records of the calls that the query names, for another cluster's tree.
+    pub async fn list_call_records(&self, call: &AdminCall) -> Result<Payload, Failure> {
+        requests::records(&self.handles, call).await
+    }
+
+    /// Authorizes and stops the request that `event` is part of.
+    pub async fn stop_request(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        event: &str,
+    ) -> Result<Payload, Failure> {
+        requests::stop(&self.handles, interaction, principal, event).await
     }
 
     /// Lists the audit trail's files with their lengths.

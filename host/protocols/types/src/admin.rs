@@ -88,6 +88,12 @@ operations! {
     SearchEvents: "GET" "/v1/audit/events", "AUDIT",
         ["start", "end", "tz", "caller", "target", "outcome", "task", "trace", "subject", "action", "tool", "key", "after", "limit"],
         "Find the latest audit events";
+    GetRequestTree: "GET" "/v1/audit/events/{id}/tree", "AUDIT", [],
+        "Get the calls of the request that an event is part of, as a tree";
+    ListCallRecords: "GET" "/v1/audit/calls", "AUDIT", ["events"],
+        "List this cluster's records of some calls, and of those that they caused";
+    StopRequest: "POST" "/v1/requests/{id}/stop", "STOP_REQUEST", [],
+        "Refuse all further calls of the request that an event is part of, and cancel its tasks";
     ListTrailFiles: "GET" "/v1/audit/files", "AUDIT", ["cluster"],
         "List the files of the audit trail";
     ReadTrailFile: "GET" "/v1/audit/files/{id}", "AUDIT", ["cluster", "offset"],

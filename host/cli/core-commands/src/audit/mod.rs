@@ -1,5 +1,5 @@
-//! `kgents audit`: reads and verifies the audit trail in the data folder or its database. Needs no
-//! running mesh.
+//! `kgents audit`: reads and verifies the audit trail in the data folder or its database. Most of its
+//! commands need no running mesh.
 
 mod copy;
 pub mod query;
@@ -54,6 +54,7 @@ pub async fn run(command: AuditCommand, context: &Context) -> Result<Exit, Failu
         AuditCommand::Tail(args) => tail(&args, context).await,
         AuditCommand::Verify(args) => verify(&args, context).await,
         AuditCommand::Search(args) => query::search(&args, context).await,
+        AuditCommand::Tree { event } => super::requests::tree(&event, context).await,
         AuditCommand::Export(args) => query::export(&args, context).await,
         AuditCommand::Copy { dir, cluster } => {
             let copied = copy::trail(

@@ -34,7 +34,7 @@ pub use kgents_cli_base::Context;
 use kgents_cli_base::client::with_query;
 pub use kgents_cli_base::exit::failure_of;
 use kgents_core_commands::{
-    agents, ask, audit, federation, language_model, model, route, state, tasks,
+    agents, ask, audit, federation, language_model, model, requests, route, state, tasks,
 };
 
 use crate::cli::Command;
@@ -84,6 +84,7 @@ pub const fn mesh_access(command: &Command) -> MeshAccess {
         | Command::Ask(_)
         | Command::Call(_)
         | Command::Tasks(_)
+        | Command::Requests(_)
         | Command::Sidecars(_)
         | Command::Token(_)
         | Command::Keys(_)
@@ -129,6 +130,7 @@ pub async fn run(
         Command::Ask(args) => ask::ask(&args, context).await,
         Command::Call(args) => ask::call(&args, context).await,
         Command::Tasks(command) => tasks::run(command, context).await,
+        Command::Requests(command) => requests::run(command, context).await,
         Command::Audit(command) => audit::run(command, context).await,
         Command::Sidecars(command) => sidecars::list(&command, context).await,
         Command::Identity(command) => identity::run(command, context),

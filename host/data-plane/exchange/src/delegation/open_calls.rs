@@ -121,7 +121,7 @@ impl OpenCalls {
         self.table.lock().calls.values().cloned().collect()
     }
 
-    /// What is remembered of a call that has ended. First calls are not remembered.
+    /// What is remembered of a call that has ended. A first call is remembered only if stopped.
     pub fn ended(&self, token: Token) -> Option<Ended> {
         self.ended.get(&token)
     }
@@ -142,7 +142,7 @@ impl OpenCalls {
             table.changed.insert(token);
         }
         drop(table);
-        if call.hop.depth > 0 {
+        if call.hop.depth > 0 || self.is_stopped(&call.hop.request) {
             let (request, depth) = (call.hop.request.clone(), call.hop.depth);
             self.ended.insert(token, Ended { request, depth });
         }

@@ -3,6 +3,7 @@ import { html } from "./vendor/preact.js";
 import { useApi } from "./api.js";
 import { escapeInvisible } from "./display.js";
 import { explainLink } from "./explain.js";
+import { RequestTree } from "./request.js";
 import { badge, bar, card, diffView, link, loaded, notice, submitted, table, utc } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
@@ -10,7 +11,10 @@ import { badge, bar, card, diffView, link, loaded, notice, submitted, table, utc
 const CALLS = "INVOKE,INFER,ROUTE";
 
 /** @param {{query: Record<string, string>}} props */
-export function Audit({ query }) {
+export const Audit = ({ query }) => (query.event ? html`<${RequestTree} event=${query.event} />` : html`<${Search} query=${query} />`);
+
+/** @param {{query: Record<string, string>}} props */
+function Search({ query }) {
   const { all, ...filter } = query;
   const found = useApi(`audit/events?${new URLSearchParams({ ...(all || filter.trace ? {} : { action: CALLS }), ...filter })}`);
   const search = submitted((fields) => {
@@ -41,9 +45,10 @@ function list(events, withDetails) {
     html`${badge(spec.decision.outcome.toLowerCase())} <span class="dim">${spec.decision.reason}</span>`,
     html`${spec.decision.policy} ${spec.decision.outcome === "DENIED" && html`<a href=${explainLink(spec, metadata.chain)}>Explain</a>`}`,
     spec.trace?.trace_id && html`<a href=${link("audit", { trace: spec.trace.trace_id })}><code>${spec.trace.trace_id.slice(0, 8)}…</code></a>`,
+    (metadata.chain?.onBehalfOf || ["INVOKE", "INFER"].includes(spec.action.type)) && html`<a href=${link("audit", { event: metadata.name })}>Tree</a>`,
   ]);
   return card(`Latest events: ${events.length}`,
-    table(["UTC", "Caller", "Action", "Target", "Tool", "Routed by", "Outcome", "Policy", "Trace"], rows, "No event matches."),
+    table(["UTC", "Caller", "Action", "Target", "Tool", "Routed by", "Outcome", "Policy", "Trace", "Request"], rows, "No event matches."),
     [...events].reverse().filter(({ spec }) => spec.action.diff).map(({ spec: { timestamp, action } }) => html`<details>
       <summary>${utc(timestamp)} ${escapeInvisible(`${action.target}/${action.tool}: ${action.operation}`)}</summary>${diffView(action.diff)}
     </details>`),

@@ -38,6 +38,7 @@ pub(super) fn operations() -> Vec<Operation> {
 const fn request(operation: O) -> Option<&'static str> {
     Some(match operation {
         O::EraseSubject => "`subject`: the ID of the data subject",
+        O::StopRequest => "An empty object",
         O::PlaceHold => "`name`: an RFC 1123 label; `reason`: text",
         O::ExplainPolicy => {
             "As `request` in a policy test: `as` and `action`; optionally `resource`, `groups`, \
@@ -71,6 +72,12 @@ const fn response(operation: O) -> &'static str {
             "`events`: the matches; `complete`: false if older events were not searched, for lack \
              of time; `next`: the `after` that gives only newer events"
         }
+        O::GetRequestTree => "As `kgents audit tree --output json`",
+        O::ListCallRecords => {
+            "For other clusters' trees. `parts`: the records of the comma-separated `events`; \
+             `truncated`: whether a limit has left some out"
+        }
+        O::StopRequest => "As `kgents requests stop --output json`",
         O::ListTrailFiles => "`files`: each with `name` and `bytes`",
         O::ReadTrailFile => "`base64`: up to 2 MiB of the file, from `offset`",
         O::GetReport => "As `kgents compliance report --output json`",

@@ -1,0 +1,242 @@
+//! One process's record of a call, reduced to what a tree needs.
+
+use kgents_audit::event::read_timestamp;
+use kgents_audit::{AgentAuditEvent, DecisionOutcome, Intent};
+use kgents_types::json::clip;
+use serde::{Deserialize, Serialize};
+
+/// A sidecar's record may have text of any length.
+const TEXT_CHARS_MAX: usize = 300;
+
+/// What a call went to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CallKind {
+    /// An A2A agent.
+    Agent,
+    /// An MCP server.
+    Tool,
+    /// A language model.
+    Model,
+}
+
+/// How a call ended. The first three are those of audit events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum CallOutcome {
+    /// Allowed and completed.
+    Allowed,
+    /// Refused.
+    Denied,
+    /// Allowed, but failed.
+    Failed,
+    /// It waited for approval. The approved call has an event of its own.
+    Held,
+    /// A nucleus is serving it.
+    Running,
+    /// Its outcome is in none of the records that were read.
+    #[default]
+    Unknown,
+}
+
+/// Where a part comes from, in order of preference.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Source {
+    /// The nucleus of the caller's cluster.
+    Nucleus,
+    /// The nucleus of the callee's cluster.
+    OtherCluster,
+    /// A nucleus's table of open calls.
+    OpenCall,
+    /// The caller's sidecar.
+    CallerSidecar,
+    /// The callee's sidecar.
+    CalleeSidecar,
+    /// An intent, which has no chain.
+    Intent,
+    /// A call that names it as its parent.
+    #[default]
+    Child,
+}
+
+/// One record of a call. Clusters exchange these.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Part {
+    /// The name of its event.
+    pub event: String,
+    /// The same call's event in the previous process.
+    pub caller_event: Option<String>,
+    /// The request's first event, as far as this record knows.
+    pub request: String,
+    /// The event of the call that the caller was serving.
+    pub parent: Option<String>,
+    /// The SPIFFE IDs of the original caller and the agents since, without the caller.
+    pub earlier: Vec<String>,
+    /// The caller's name.
+    pub caller: String,
+    /// The caller's SPIFFE ID.
+    pub svid: String,
+    /// The agent, the server, or `model:NAME`.
+    pub target: String,
+    /// The MCP tool, prompt or resource.
+    pub tool: Option<String>,
+    /// `None` for another operation of the request, such as reading a task.
+    pub kind: Option<CallKind>,
+    /// Where it comes from.
+    pub source: Source,
+    /// How it ended.
+    pub outcome: CallOutcome,
+    /// The code of a denial or failure.
+    pub reason: Option<String>,
+    /// The policy or rule that denied it.
+    pub policy: Option<String>,
+    /// Its start, in milliseconds since the Unix epoch.
+    pub start_ms: u64,
+    /// From its start to its end, or to now if it is running.
+    pub duration_ms: Option<u64>,
+    /// What the agent reported, or the nucleus counted for a model.
+    pub tokens: u64,
+    /// In millionths of the currency.
+    pub cost_micros: u64,
+    /// The clusters of the original caller, the caller and the callee, as far as they are known.
+    pub clusters: Vec<String>,
+    /// Whether the callee is in another cluster than the caller.
+    pub crosses_clusters: bool,
+}
+
+impl Part {
+    /// The part of an event in the trail of `cluster`; `None` if it belongs to no request.
+    pub fn of_event(event: &AgentAuditEvent, cluster: &str) -> Option<Self> {
+        let (metadata, spec) = (&event.metadata, &event.spec);
+        let (action, processing) = (&spec.action, &spec.processing);
+        let chain = metadata.chain.as_deref();
+        let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
+        let mut items = [&action.tool, &action.prompt, &action.resource].into_iter();
+        let tool = items.find_map(Option::as_deref).map(short);
+        let kind = kind_of(&action.kind, tool.is_some());
+        if kind.is_none() && origin.is_none() {
+            return None;
+        }
+        let caller_event = Self::caller_event_of(event).map(short);
+        let own = caller_event.as_ref().unwrap_or(&metadata.name);
+        let via = chain.and_then(|chain| chain.via.split_last());
+        let earlier = origin.map(|origin| &origin.svid).into_iter();
+        let earlier = earlier.chain(via.into_iter().flat_map(|(_, before)| before));
+        let clusters = [
+            origin.map(|origin| &origin.cluster),
+            Some(&spec.agent.cluster),
+            processing.to_cluster.as_ref(),
+        ];
+        let outcome = match spec.decision.outcome {
+            DecisionOutcome::Allowed if action.kind == "HOLD_CALL" => CallOutcome::Held,
+            DecisionOutcome::Allowed => CallOutcome::Allowed,
+            DecisionOutcome::Denied => CallOutcome::Denied,
+            DecisionOutcome::Failed => CallOutcome::Failed,
+        };
+        let inference = processing.inference.as_ref();
+        let counts_tokens = kind != Some(CallKind::Model) || inference.is_some();
+        Some(Self {
+            event: short(&metadata.name),
+            request: short(chain.map_or(own, |chain| &chain.request)),
+            parent: chain.and_then(|chain| chain.parent.as_deref()).map(short),
+            earlier: earlier
+                .take(super::DEPTH_MAX)
+                .map(|svid| short(svid))
+                .collect(),
+            caller: short(&spec.agent.name),
+            svid: short(&spec.agent.svid),
+            target: short(&action.target),
+            source: match (&metadata.recorded_by, &caller_event) {
+                (None, _) if spec.agent.cluster == cluster => Source::Nucleus,
+                (None, _) => Source::OtherCluster,
+                (Some(_), None) => Source::CallerSidecar,
+                (Some(_), Some(_)) => Source::CalleeSidecar,
+            },
+            reason: spec.decision.reason.as_deref().map(short),
+            policy: (outcome == CallOutcome::Denied).then(|| short(&spec.decision.policy)),
+            start_ms: read_timestamp(&spec.timestamp).unwrap_or(0),
+            duration_ms: Some(spec.decision.latency_ms),
+            tokens: processing.tokens.filter(|_| counts_tokens).unwrap_or(0),
+            cost_micros: inference.and_then(|call| call.cost_micros).unwrap_or(0),
+            clusters: clusters.into_iter().flatten().map(|it| short(it)).collect(),
+            crosses_clusters: processing.to_cluster.is_some(),
+            caller_event,
+            tool,
+            kind,
+            outcome,
+        })
+    }
+
+    /// The part of an intent; `None` unless it announces a call.
+    pub fn of_intent(intent: &Intent) -> Option<Self> {
+        Some(Self {
+            event: short(&intent.event),
+            request: short(&intent.event),
+            caller: name_of(&intent.svid),
+            svid: short(&intent.svid),
+            target: short(&intent.target),
+            kind: Some(kind_of(&intent.action, false)?),
+            source: Source::Intent,
+            start_ms: intent.timestamp_ms,
+            ..Self::default()
+        })
+    }
+
+    /// An event's `callerEvent`, without a receipt.
+    pub fn caller_event_of(event: &AgentAuditEvent) -> Option<&str> {
+        event.metadata.caller_event.as_ref()?.split('.').next()
+    }
+
+    /// The part that says best which request `event` belongs to.
+    pub fn naming<'a>(parts: &'a [Self], event: &str) -> Option<&'a Self> {
+        let rank = |part: &Self| {
+            let is_linked = [&part.caller_event, &part.parent]
+                .into_iter()
+                .any(|link| link.as_deref() == Some(event));
+            match (part.event == event, is_linked) {
+                (true, _) if part.source != Source::Intent => Some(0),
+                (_, true) if part.request != event => Some(1),
+                _ if is_linked || (part.request == event && part.event != event) => Some(2),
+                (is_own, _) => is_own.then_some(3),
+            }
+        };
+        let ranked = parts.iter().filter_map(|part| Some((rank(part)?, part)));
+        let best = ranked.min_by_key(|(rank, part)| (*rank, part.source));
+        best.map(|(_, part)| part)
+    }
+
+    /// What this part says about its parent call.
+    pub(super) fn parent_part(&self) -> Option<Self> {
+        let svid = self.earlier.last()?;
+        Some(Self {
+            event: self.parent.clone()?,
+            request: self.request.clone(),
+            parent: (self.earlier.len() == 2).then(|| self.request.clone()),
+            caller: name_of(svid),
+            svid: svid.clone(),
+            target: self.caller.clone(),
+            kind: Some(CallKind::Agent),
+            start_ms: self.start_ms,
+            ..Self::default()
+        })
+    }
+}
+
+fn kind_of(action: &str, has_tool: bool) -> Option<CallKind> {
+    match action {
+        "INFER" => Some(CallKind::Model),
+        "INVOKE" | "HOLD_CALL" if has_tool => Some(CallKind::Tool),
+        "INVOKE" | "HOLD_CALL" => Some(CallKind::Agent),
+        _ => None,
+    }
+}
+
+fn name_of(svid: &str) -> String {
+    short(svid.rsplit('/').next().unwrap_or_default())
+}
+
+fn short(text: &str) -> String {
+    clip(text, TEXT_CHARS_MAX)
+}
