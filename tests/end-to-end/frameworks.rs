@@ -163,6 +163,7 @@ fn the_python_peers_pass_the_linter() {
             ["tests/peers", "tests/third-party", "tests/cluster"].map(|folder| root().join(folder)),
         )
         .arg(root().join("tests/bench/agentdojo"))
+        .arg(root().join("tests/clients/delegation"))
         .arg(root().join("tests/clients/models"))
         .output()
         .unwrap();
