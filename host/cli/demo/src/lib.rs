@@ -138,15 +138,21 @@ async fn one_mesh(
         remote: None,
         environment: context.environment.clone(),
     };
+    let refunds = match args.sidecars {
+        true => None,
+        false => Some(scenario::delegation::prepare(folder).await?),
+    };
     // Dropping `mesh` kills the process, so it is owned outside the cancellable scenario.
     let mut mesh = MeshProcess::start(folder, &listen)?;
     let result = tokio::select! {
         biased;
         () = shutdown_signal() => Err(interrupted()),
         result = async {
-            match args.sidecars {
-                true => sidecars::run(reporter, facts, &mut mesh, &demo_context, folder).await,
-                false => scenario::run(reporter, facts, &mut mesh, &demo_context, folder).await,
+            match &refunds {
+                None => sidecars::run(reporter, facts, &mut mesh, &demo_context, folder).await,
+                Some(refunds) => {
+                    scenario::run(reporter, facts, &mut mesh, &demo_context, folder, refunds).await
+                }
             }
         } => result,
     };

@@ -217,7 +217,8 @@ async fn route(reporter: &Reporter, mesh: &Mesh, text: &str) -> Result<Route, Er
     Ok(route)
 }
 
-async fn send(
+/// Sends a message, and prints and records the response.
+pub async fn send(
     reporter: &Reporter,
     step: &mut Step,
     mesh: &Mesh,

@@ -1,6 +1,7 @@
 //! The demo's steps, in order.
 
 mod authorization;
+pub mod delegation;
 mod trail;
 
 use std::collections::BTreeSet;
@@ -67,6 +68,7 @@ pub async fn run(
     mesh: &mut MeshProcess,
     context: &Context,
     folder: &Folder,
+    refunds: &AgentServer,
 ) -> Result<(), Failure> {
     let callers = start(reporter, facts, mesh, context, folder).await?;
     first_answer(reporter, facts, mesh, &callers).await;
@@ -78,6 +80,7 @@ pub async fn run(
     list(reporter, &callers).await;
     route_requests(reporter, &callers, facts.encoder.is_some()).await;
     authorization::show(reporter, &callers, facts.encoder.is_some()).await;
+    delegation::show(reporter, &callers, folder, refunds).await;
     text_stats.close().await;
     authorization::unreachable(reporter, &callers).await;
     trail::tail(reporter, context);

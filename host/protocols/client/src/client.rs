@@ -28,6 +28,7 @@ pub struct Client {
     timeout: Duration,
     gateway_token: Option<String>,
     data_class: Option<String>,
+    baggage: Option<String>,
     http: reqwest::Client,
 }
 
@@ -53,6 +54,7 @@ impl Client {
             token: None,
             gateway_token: None,
             data_class: None,
+            baggage: None,
             http,
         })
     }
@@ -64,6 +66,12 @@ impl Client {
             data_class: class.map(str::to_owned),
             ..self
         }
+    }
+
+    /// Sets the `baggage` header of every request. An agent passes on that of the call it serves.
+    #[must_use]
+    pub fn with_baggage(self, baggage: Option<String>) -> Self {
+        Self { baggage, ..self }
     }
 
     /// Sets or clears the bearer token.
@@ -194,6 +202,9 @@ impl Client {
         }
         if let Some(class) = &self.data_class {
             request = request.header(kgents_types::DATA_CLASS_HEADER, class);
+        }
+        if let Some(baggage) = &self.baggage {
+            request = request.header("baggage", baggage);
         }
         Ok(match &self.token {
             Some(token) => request.bearer_auth(token),

@@ -3,6 +3,7 @@
 mod calc;
 mod compliance;
 mod protocol;
+pub mod refunds;
 mod server;
 mod text_stats;
 

@@ -246,7 +246,7 @@ impl TaskStore {
     }
 }
 
-fn success(id: &Value, result: Value) -> Value {
+pub(super) fn success(id: &Value, result: Value) -> Value {
     json!({"jsonrpc": "2.0", "id": id, "result": result})
 }
 

@@ -21,11 +21,12 @@ use kgents_cli_base::clock;
 use kgents_listener::serve::serve;
 
 /// Largest request that is read, in bytes.
-const BODY_BYTES_MAX: usize = 1024 * 1024;
+pub(super) const BODY_BYTES_MAX: usize = 1024 * 1024;
 /// The well-known card path (A2A 1.0, 8.2).
-const CARD_PATH: &str = "/.well-known/agent-card.json";
+pub(super) const CARD_PATH: &str = "/.well-known/agent-card.json";
 
-type Body = Either<Full<Bytes>, StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
+pub(super) type Body =
+    Either<Full<Bytes>, StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
 
 /// An agent that can be called until it is closed or dropped.
 pub struct AgentServer {
@@ -35,6 +36,22 @@ pub struct AgentServer {
 }
 
 impl AgentServer {
+    /// Serves the responses of `answer` at `url`, which ends with a slash.
+    pub(super) fn spawn<A, F>(url: String, listener: TcpListener, answer: A) -> Self
+    where
+        A: Fn(Request<Incoming>, SocketAddr) -> F + Clone + Send + Sync + 'static,
+        F: Future<Output = Response<Body>> + Send + 'static,
+    {
+        let (stop, stopping) = watch::channel(false);
+        let serving = tokio::spawn(serve(listener, stopping, answer));
+        Self { url, stop, serving }
+    }
+
+    /// Returns the base URL, which ends with a slash.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
     /// Returns the URL of the agent's card.
     pub fn card_url(&self) -> String {
         format!("{}{CARD_PATH}", self.url.trim_end_matches('/'))
@@ -59,14 +76,12 @@ pub async fn open(agent: Arc<dyn Agent>) -> std::io::Result<AgentServer> {
 /// When the listener has no address.
 pub fn open_on(agent: Arc<dyn Agent>, listener: TcpListener) -> std::io::Result<AgentServer> {
     let url = format!("http://{}/", listener.local_addr()?);
-    let (stop, stopping) = watch::channel(false);
     let store = Arc::new(TaskStore::default());
     let card: Arc<Value> = Arc::new(card(&*agent, &url));
-    let serving = tokio::spawn(serve(listener, stopping, move |request, _| {
+    Ok(AgentServer::spawn(url, listener, move |request, _| {
         let (agent, store, card) = (Arc::clone(&agent), Arc::clone(&store), Arc::clone(&card));
         async move { respond(&*agent, &store, &card, request).await }
-    }));
-    Ok(AgentServer { url, stop, serving })
+    }))
 }
 
 async fn respond(
@@ -100,7 +115,7 @@ async fn call(agent: &dyn Agent, store: &TaskStore, request: Request<Incoming>) 
     }
 }
 
-fn json(status: StatusCode, value: &Value) -> Response<Body> {
+pub(super) fn json(status: StatusCode, value: &Value) -> Response<Body> {
     let body = Bytes::from(value.to_string());
     let mut response = Response::new(Either::Left(Full::new(body)));
     *response.status_mut() = status;

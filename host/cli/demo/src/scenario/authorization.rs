@@ -5,7 +5,7 @@ use crate::reporter::Reporter;
 use crate::requests::{self, Caller, DirectCall, ExpectedRefusal, RoutedRequest, refused};
 
 /// The shell prompt of the visitor, a user without any extra permissions.
-const VISITOR: &str = "visitor>";
+pub const VISITOR: &str = "visitor>";
 
 /// Shows what the visitor may and may not do.
 pub async fn show(reporter: &mut Reporter, callers: &Callers, has_model: bool) {

@@ -61,6 +61,9 @@ fn piped_output_has_every_step_and_no_colours() {
         "$ kgents call b-gent \"allocate 2000 tokens to translation\"",
         "allowed by operator",
         "refused:",
+        "$ kgents audit tree evt-",
+        "model:order-reader",
+        "`visitor`, on whose behalf `clerk` calls, may not",
         "changed or damaged at",
         "steps passed",
     ] {

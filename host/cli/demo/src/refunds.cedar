@@ -1,0 +1,15 @@
+// Written by `kgents demo`. Agents may use every agent, tool and model, but only for a
+// caller who may use it too: mesh.yaml has `delegation.enforce`.
+@id("agents")
+permit (principal is Agent, action in [Action::"use", Action::"infer"], resource);
+
+// The visitor may use both agents and the model, but not `payments`.
+@id("visitor-agents")
+permit (principal == User::"visitor", action in [Action::"use"], resource)
+when { resource == Agent::"planner" || resource == Agent::"clerk" };
+
+@id("visitor-models")
+permit (principal == User::"visitor", action == Action::"infer", resource);
+
+@id("visitor-sees-payments")
+permit (principal == User::"visitor", action == Action::"list", resource == Agent::"payments");
