@@ -66,9 +66,4 @@ impl Delegation {
             calls: Arc::new(OpenCalls::new()?),
         })
     }
-
-    /// Whether the calls that follow this one need the nucleus's accounts or keys of data subjects.
-    pub fn is_tied_to_nucleus(&self, hop: &Hop) -> bool {
-        self.settings.charges_origin || hop.is_private()
-    }
 }
