@@ -84,7 +84,8 @@ fn built_in() -> Result<Deciders, Error> {
 #[cfg(target_os = "linux")]
 fn release_pages(artifact: &Artifact<'static>) {
     use rustix::mm::{Advice, madvise};
-    let page_bytes = rustix::param::page_size();
+    // A multiple of every page size. `rustix::param::page_size` crashes under valgrind.
+    let page_bytes = 64 * 1024;
     let cwasm = artifact.precompiled.map(|code| code.cwasm);
     for bytes in cwasm.into_iter().chain([artifact.wasm]) {
         let first_page = bytes.as_ptr().align_offset(page_bytes);

@@ -348,7 +348,7 @@ pub async fn send_to_agent(
 ) -> Result<Answer, Failure> {
     let (body, affinity) = (json(message), &call_context.affinity);
     let send = |index| {
-        let posting = peers.post_to(to, index, path, body.clone());
+        let posting = Box::pin(peers.post_to(to, index, path, body.clone()));
         receive(peers, to, posting, call_context)
     };
     if to.address(1).is_none() {
@@ -379,17 +379,17 @@ pub async fn send(
     (path, message): (&str, &impl Serialize),
     call_context: &CallContext<'_>,
 ) -> Result<Answer, Failure> {
-    let posting = peers.post(to, path, json(message));
+    let posting = Box::pin(peers.post(to, path, json(message)));
     receive(peers, to, posting, call_context).await
 }
 
 async fn receive(
     peers: &Peers,
     to: &Endpoint,
-    posting: impl Future<Output = Result<MtlsResponse, Failure>>,
+    posting: BoxFuture<'_, Result<MtlsResponse, Failure>>,
     call_context: &CallContext<'_>,
 ) -> Result<Answer, Failure> {
-    let answering = async {
+    let answering = std::pin::pin!(async {
         let mut disconnected = Box::pin(peers.disconnected(&to.id));
         let response = tokio::select! {
             biased;
@@ -420,7 +420,7 @@ async fn receive(
             let _ = activated.set(extensions);
         }
         answer
-    };
+    });
     let timed_out = |_| Failure::new(FailureKind::TimedOut, format!("`{}` timed out", to.id));
     until_idle(
         call_context.activity,

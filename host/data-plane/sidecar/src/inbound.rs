@@ -246,7 +246,7 @@ impl Routes for Inbound {
         request: Request<Incoming>,
     ) -> BoxFuture<'a, Response<Body>> {
         let readiness = Arc::clone(&self.readiness);
-        let answering = async move {
+        let answering = Box::pin(async move {
             let who = match connection(request.extensions()).clone() {
                 Connection::Mutual { agent: None, .. } => {
                     return self
@@ -282,7 +282,7 @@ impl Routes for Inbound {
                 FailureKind::Denied,
                 "only the nucleus may use this path",
             )))
-        };
+        });
         Box::pin(async move {
             let mut response = answering.await;
             // Not earlier: each follow-up would need a handshake, and move away if that is slow.

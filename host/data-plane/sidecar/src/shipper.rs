@@ -223,15 +223,13 @@ impl Shipper {
             .log
             .replay(Position::at(start))
             .resuming(*self.bookmark.lock());
-        let (mut records, mut bytes) = (Vec::new(), Vec::new());
-        for item in replay.by_ref().take(count) {
-            let (place, mut record) = item?;
+        let mut records = Vec::with_capacity(count);
+        while records.len() < count
+            && replay.returned_bytes() < BATCH_BYTES
+            && let Some((place, mut record)) = replay.next().transpose()?
+        {
             take_balance(&mut record);
-            record.encode(&mut bytes)?;
             records.push((place.index(), record));
-            if bytes.len() >= BATCH_BYTES {
-                break;
-            }
         }
         let outcomes = records
             .iter()

@@ -69,6 +69,7 @@ pub struct Replay {
     spans: Vec<Span>,
     scan: Option<(Span, Scan)>,
     from: u64,
+    returned_bytes: usize,
 }
 
 impl Replay {
@@ -86,7 +87,14 @@ impl Replay {
             spans,
             scan: None,
             from,
+            returned_bytes: 0,
         }
+    }
+
+    /// The size of the JSON of all records that it has returned.
+    #[must_use]
+    pub const fn returned_bytes(&self) -> usize {
+        self.returned_bytes
     }
 
     /// Returns the position after the last returned record; `None` before the first and at the end.
@@ -149,6 +157,7 @@ impl Replay {
                         offset,
                         payload,
                     };
+                    self.returned_bytes = self.returned_bytes.saturating_add(payload.len());
                     return Ok(Some(convert(&view)?));
                 }
                 ScanItem::Bad(bad) => bad,

@@ -310,8 +310,9 @@ impl Exchange {
             interaction.activity.clone(),
             interaction.reauthorization.clone(),
         );
-        let performing =
-            AssertUnwindSafe(self.dispatch(&mut interaction, call, base_url)).catch_unwind();
+        // Boxed, since each wrapper below would hold and copy several kilobytes.
+        let dispatching = Box::pin(self.dispatch(&mut interaction, call, base_url));
+        let performing = AssertUnwindSafe(dispatching).catch_unwind();
         let performed = if changes_the_mesh(call) {
             performing.await
         } else {

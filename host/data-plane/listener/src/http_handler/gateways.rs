@@ -7,6 +7,7 @@ use super::{Body, HttpHandler, gateway_required, refused, streamed, text, whole}
 use crate::heartbeat::{with_heartbeats, with_keep_alives};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -99,11 +100,12 @@ fn admit(handler: &HttpHandler, token: Option<&str>) -> Result<(), Failure> {
 
 /// Sends a reply in the line format of `exchange_wire`. With `activity`, a heartbeat is sent only
 /// for the agent's keep-alives, so that the reader's idle timeout detects a silent agent.
-pub async fn respond_in_lines(
+pub fn respond_in_lines(
     running: impl Future<Output = Reply> + Send + 'static,
     activity: Option<Activity>,
-) -> Response<Body> {
-    respond(running, HEARTBEAT_AFTER, activity).await
+) -> impl Future<Output = Response<Body>> {
+    // Boxed here, since an `async fn` would keep room for its argument.
+    respond(Box::pin(running), HEARTBEAT_AFTER, activity)
 }
 
 fn whole_lines(head: ReplyHead, result: Result<Payload, Failure>) -> Response<Body> {
@@ -119,11 +121,10 @@ fn whole_lines(head: ReplyHead, result: Result<Payload, Failure>) -> Response<Bo
 /// Sends the reply of `running`. A unary reply that is ready within `after`, and before any
 /// keep-alive, is sent as one body. Otherwise the response is streamed.
 async fn respond(
-    running: impl Future<Output = Reply> + Send + 'static,
+    mut running: BoxFuture<'static, Reply>,
     after: Duration,
     activity: Option<Activity>,
 ) -> Response<Body> {
-    let mut running = Box::pin(running);
     let when_idle = match activity {
         Some(_) => Bytes::from_static(PING),
         None => Line::Heartbeat.encode(),
@@ -214,7 +215,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_fast_reply_is_one_frame_and_round_trips() {
-        let mut response = respond(async { reply() }, NEVER, None).await;
+        let mut response = respond(Box::pin(async { reply() }), NEVER, None).await;
         let whole = response.body_mut().frame().await.unwrap().unwrap();
         let mut reading = ExchangeReader::new(1000);
         reading.feed(whole.data_ref().unwrap());
@@ -234,7 +235,7 @@ mod tests {
             let _ = finished.await;
             reply()
         };
-        let mut response = respond(late, SOON, None).await;
+        let mut response = respond(Box::pin(late), SOON, None).await;
         let mut next = async || {
             let frame = response.body_mut().frame().await?;
             Some(frame.unwrap().into_data().unwrap())
@@ -256,7 +257,7 @@ mod tests {
     #[tokio::test]
     async fn a_peer_gets_heartbeats_only_for_the_agents_keep_alives() {
         let activity = Activity::default();
-        let mut response = respond(pending(), SOON, Some(activity.clone())).await;
+        let mut response = respond(Box::pin(pending()), SOON, Some(activity.clone())).await;
         let mut reader = ExchangeReader::new(1000);
         let mut heartbeats_after_three_lines = async || {
             for _ in 0..3 {
@@ -285,7 +286,7 @@ mod tests {
             let _guard = guard;
             pending::<Reply>().await
         };
-        let response = respond(never, SOON, None).await;
+        let response = respond(Box::pin(never), SOON, None).await;
         drop(response);
         assert_eq!(gone.await, Ok(()));
     }

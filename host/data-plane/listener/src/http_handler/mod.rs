@@ -138,7 +138,7 @@ impl HttpHandler {
                 "this replica is stopping\n",
             ),
             ingress::READY_PATH => self.ready(),
-            exchange_wire::PATH => gateways::answer(self, request).await,
+            exchange_wire::PATH => Box::pin(gateways::answer(self, request)).await,
             // Agents post push notifications directly, not through a gateway.
             path if self.gateway_only
                 && !passthrough::is_passed(path)
@@ -154,11 +154,11 @@ impl HttpHandler {
     /// Answers a call in any protocol. It does not check the connection, or `gateway_only`.
     pub async fn answer_call(&self, request: Request<RequestBody>) -> Response<Body> {
         if passthrough::is_passed(request.uri().path()) {
-            return mcp::answer(self, request).await;
+            return Box::pin(mcp::answer(self, request)).await;
         }
         // Browsers cannot send gRPC, so it needs no origin check.
         if grpc::is_call(&request) {
-            return grpc::answer(self, request).await;
+            return Box::pin(grpc::answer(self, request)).await;
         }
         let token = ingress::token(request.headers(), request.uri().path());
         let base_url = self.base_url(&request);
