@@ -1,8 +1,8 @@
 //! Who pays for a request, and how much it may spend.
 
-use kgents_tests::Mesh;
 use kgents_tests::relay::Relay;
 use kgents_tests::scripted::Scripted;
+use kgents_tests::{Mesh, until};
 use serde_json::json;
 
 use super::{say, setup};
@@ -81,5 +81,30 @@ fn model_calls_end_at_the_tokens_or_the_money_of_their_request() {
         );
         let calls = provider.received().len() - before;
         assert!((2..=calls_max).contains(&calls), "{cap}: {calls}");
+    }
+}
+
+#[test]
+fn a_model_call_without_a_cap_does_not_wait_for_the_calls_above_it() {
+    for (delegation, cap) in [("{}", "tokens=5000"), ("{charge: origin}", "calls=9")] {
+        let (mesh, provider) = with_model(delegation);
+        if cap.starts_with("calls") {
+            mesh.write("budgets/ada.yaml", &budget("ada", "tokens: 5000"));
+            until("the lower budget", || {
+                (mesh.json(&["budget", "show", "ada"])["limit"] == 5000).then_some(())
+            });
+        }
+        let planner = Relay::join(&mesh, "planner");
+        let ada = mesh.client_of("ada").with("x-kgents-cap", cap);
+        let holding = std::thread::spawn(move || say(&ada, "planner", "hold"));
+        let body = json!({"model": "m", "messages": [{"role": "user", "content": "hi"}]});
+        let client = planner.client(&planner.baggage(0));
+        let answer = client.post("/v1/chat/completions", &body);
+        assert_eq!(answer.status, 200, "{}", answer.text());
+        let sent = provider.received()[0].json();
+        let lowered = (sent["max_tokens"].as_u64()).or(sent["max_completion_tokens"].as_u64());
+        assert!((4000..5000).contains(&lowered.unwrap()), "{sent}");
+        planner.release();
+        holding.join().unwrap();
     }
 }

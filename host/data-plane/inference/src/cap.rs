@@ -20,6 +20,17 @@ pub struct Balance {
     pub unspent: Available,
 }
 
+impl Balance {
+    /// The balance of a call whose own callers hold reservations in it. Those cannot end before it
+    /// does. So it waits for tokens only while most are reserved, and only if it `may_wait`.
+    pub(crate) fn below_callers(mut self, may_wait: bool) -> Self {
+        if !may_wait || self.free.tokens >= self.unspent.tokens / 2 {
+            self.unspent.tokens = self.free.tokens;
+        }
+        self
+    }
+}
+
 /// What to reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {

@@ -86,7 +86,13 @@ impl Reservations {
             let now_ms = exchange.clock.now_ms();
             let paying = exchange.payer(principal);
             let (empty, balance) = self.accounts.balance(paying, now_ms).await?;
-            let balance = under_cap(balance, interaction);
+            let (mut balance, waited) = (under_cap(balance, interaction), started.elapsed());
+            let hop = interaction.trace.hop.as_ref();
+            let has_cap = hop.is_some_and(|hop| hop.account.is_some());
+            let shares_account = has_cap || exchange.delegation.settings.charges_origin;
+            if shares_account && principal.chain().is_some() {
+                balance = balance.below_callers(waited < WAIT_MAX);
+            }
             let account = empty.account.as_str();
             let payer = Payer {
                 account,
@@ -97,15 +103,10 @@ impl Reservations {
                 exchange.intend(interaction).await?;
                 return Ok((candidates, None));
             }
-            let plan = cap::plan(
-                request,
-                &candidates,
-                balance,
-                started.elapsed() >= UNCAPPED_WAIT,
-            );
+            let plan = cap::plan(request, &candidates, balance, waited >= UNCAPPED_WAIT);
             if plan.must_wait {
-                if started.elapsed() >= WAIT_MAX {
-                    return Err(crowded(account));
+                if waited >= WAIT_MAX {
+                    return Err(crowded(account, has_cap));
                 }
                 let _ = timeout(POLL_EVERY, settled).await;
                 continue;
@@ -181,8 +182,12 @@ fn dearest(
     })
 }
 
-fn crowded(account: &str) -> Failure {
-    let message = format!("calls in flight have reserved the rest of the budget of `{account}`");
+fn crowded(account: &str, has_cap: bool) -> Failure {
+    let mut message =
+        format!("calls in flight have reserved the rest of the budget of `{account}`");
+    if has_cap {
+        message.push_str(", or of this request's cap");
+    }
     Failure::new(FailureKind::BudgetExhausted, message)
         .hint(
             "retry, set a lower output cap such as `max_tokens` on each call, or raise the budget",
