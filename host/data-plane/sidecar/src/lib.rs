@@ -18,6 +18,7 @@ mod args;
 mod background;
 mod card;
 mod catalog;
+mod chain_files;
 mod chains;
 mod control;
 mod deciders;

@@ -3,6 +3,7 @@
 use crate::admin::Admin;
 use crate::args::{Args, address};
 use crate::background::follow;
+use crate::chain_files::ChainFiles;
 use crate::deciders::Deciders;
 use crate::drain::Phase;
 use crate::folder::{Folder, random_hex};
@@ -109,7 +110,8 @@ struct Sidecar {
     follower: Follower,
     serving: Serving,
     telemetry: Telemetry,
-    accounting: tokio::task::JoinHandle<((), ())>,
+    chains: Arc<ChainFiles>,
+    accounting: tokio::task::JoinHandle<()>,
 }
 
 impl Sidecar {
@@ -135,6 +137,8 @@ impl Sidecar {
                 .map(|()| Arc::new(replica))
         };
         let replica = follower.next(first).await;
+        let chains = ChainFiles::open(&folder.path, Arc::clone(&replica.calls));
+        let chains = Arc::new(chains.context("cannot read `chains` in the data folder")?);
         let lease = u64::from_str_radix(&random_hex::<8>()?, 16)?;
         let file = folder.lease_file(log.clone())?;
         let leases = Arc::new(Leases::new(
@@ -205,8 +209,13 @@ impl Sidecar {
                 Admin::new(&wiring, registry, args.probes.clone()),
                 &follower.identity,
             ),
+            chains: Arc::clone(&chains),
             accounting: tokio::spawn(async move {
-                tokio::join!(leases.renew_loop(), shipper.keep_shipping())
+                tokio::join!(
+                    leases.renew_loop(),
+                    shipper.keep_shipping(),
+                    chains.keep_saving()
+                );
             }),
             wiring,
             handlers,
@@ -284,6 +293,7 @@ impl Sidecar {
         self.telemetry.flush().await;
         self.accounting.abort();
         let _ = self.accounting.await;
+        FailureLog::default().note("store the chains of open tasks", &self.chains.save());
         let closed = journal.log.close().await;
         let mut follower = self.follower;
         let draining = async {
