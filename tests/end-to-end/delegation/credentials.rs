@@ -1,7 +1,7 @@
 //! The credentials that name a request's user: exchanged tokens, and the `act` claim of SVIDs.
 
 mod mcp;
-mod servers;
+pub mod servers;
 mod third_party;
 
 use std::thread;
@@ -39,7 +39,7 @@ fn exchange(token_url: &str, mut keys: Value) -> Value {
     json!({"tokenExchange": keys})
 }
 
-fn card(name: &str, interface: Value, credentials: Value) -> (String, String) {
+pub fn card(name: &str, interface: Value, credentials: Value) -> (String, String) {
     let spec = json!({"description": "", "interfaces": [interface], "credentials": credentials});
     let card = json!({"apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": {"name": name}, "spec": spec});
     (format!("agents/{name}.json"), card.to_string())

@@ -10,6 +10,7 @@ mod reports;
 mod requests;
 mod sidecars;
 mod standbys;
+mod tasks;
 
 use kgents_tests::relay::outcome;
 use kgents_tests::{Answer, Client, Mesh, Setup};

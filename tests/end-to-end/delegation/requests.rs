@@ -7,6 +7,8 @@ use kgents_tests::{Answer, Client, Mesh, Setup, until};
 use serde_json::{Value, json};
 
 use super::budgets::with_model;
+use super::credentials::card;
+use super::credentials::servers::mcp_server;
 use super::sidecars::pods;
 use super::{say, setup};
 use crate::federation;
@@ -209,4 +211,46 @@ fn a_tree_spans_clusters_and_names_those_that_it_cannot_read() {
     let same = tree(&west, remote["event"].as_str().unwrap());
     assert_eq!(same["request"], first);
     assert_eq!(outline(&same), outline(&whole));
+}
+
+#[test]
+fn a_tree_has_waits_and_refused_connections_and_a_stop_withdraws_the_approval() {
+    let policies = r#"
+        @id("held") @approval("money") permit (principal is Agent, action == Action::"invoke", resource == Agent::"payments");"#;
+    let mesh = Mesh::with(setup("delegation: {enforce: true}", policies));
+    let (server, planner) = (mcp_server(), Relay::join(&mesh, "planner"));
+    let url = format!("{}/mcp", server.url);
+    let interface = json!({"url": url, "binding": "MCP"});
+    let (path, text) = card("payments", interface, json!("svid"));
+    mesh.write(&path, &text);
+    until("the server", || {
+        (mesh.client().get("/v1/agents/payments").status == 200).then_some(())
+    });
+    let [of_ada, of_bob] = ["ada", "bob"].map(|it| send(&mesh.client_of(it), "planner", "task"));
+    let [ada, bob] = [0, 1].map(|index| planner.client(&planner.baggage(index)));
+    let path = "/agents/payments/mcp";
+
+    bob.mcp(path, "tools/list", &json!({})).send();
+    let refused = tree(&mesh, &of_bob);
+    assert_eq!(outline(&refused["calls"][0]), "planner>payments DENIED()");
+    assert_eq!(refused["calls"][0]["calls"][0]["kind"], "tool");
+
+    until("the server's tools", || {
+        let list = ada.mcp(path, "tools/list", &json!({})).send();
+        list.text().contains("whoami").then_some(())
+    });
+    let call = json!({"name": "whoami", "arguments": {}});
+    let waiting = thread::spawn(move || ada.mcp(path, "tools/call", &call).send());
+    until("the wait in the tree", || {
+        (outline(&tree(&mesh, &of_ada)["calls"][0]) == "planner>payments HELD()").then_some(())
+    });
+    let id = mesh.json(&["approvals", "list"])["approvals"][0]["id"].clone();
+    mesh.json(&["requests", "stop", &of_ada]);
+    waiting.join().unwrap();
+    until("the withdrawal", || {
+        let approval = mesh.json(&["approvals", "show", id.as_str().unwrap()]);
+        (approval["status"] == "cancelled").then_some(())
+    });
+    let is_call = |it: &kgents_tests::scripted::Received| it.body.contains("tools/call");
+    assert!(!server.received().iter().any(is_call));
 }

@@ -16,7 +16,7 @@ use kgents_exchange::ports::{
     Router, RuleDenial, Throttled, Verdict,
 };
 use kgents_exchange::principal::Principal;
-use kgents_types::{Call, Failure, FailureKind, Message, Payload, Target};
+use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
 
 use crate::attempt::Attempt;
 use crate::messages::{Note, Question, Request, Routed};
@@ -242,9 +242,15 @@ impl ControlPlane for Attempt {
     }
 
     /// Only the leader has the account of a request's cap.
-    fn performs_all(&self, _exchange: &Exchange, context: &AuditContext, _call: &Call) -> bool {
+    fn performs_all(&self, _exchange: &Exchange, context: &AuditContext, call: &Call) -> bool {
         let hop = context.trace.hop.as_ref();
-        context.presented.token.is_some() || hop.is_some_and(|hop| hop.account.is_some())
+        let continues_task = matches!(
+            &call.operation,
+            Operation::SendMessage(it) | Operation::StreamMessage(it) if it.task_id.is_some()
+        );
+        continues_task
+            || context.presented.token.is_some()
+            || hop.is_some_and(|hop| hop.account.is_some())
     }
 
     /// Drops the attempt at once, so that not even a refusal is decided without the chain.

@@ -1,7 +1,9 @@
 //! Which caller owns a task, a conversation or an MCP session.
 
 use crate::affinity::{Affinity, ReplicaId};
-use crate::principal::Principal;
+use crate::principal::{OriginCheck, Principal};
+use kgents_a2a::card::declarations::enforces_delegation;
+use kgents_directory::Agent;
 use kgents_types::validate::ID_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -21,6 +23,9 @@ pub struct TaskOwner {
     pub task: String,
     /// The caller it belongs to, as policies know it.
     pub caller: String,
+    /// The original caller that `caller` acted for, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_behalf_of: Option<String>,
     /// The replica that last served it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaId>,
@@ -55,6 +60,7 @@ impl TaskOwner {
             agent,
             task,
             caller,
+            on_behalf_of: None,
             replica: None,
             is_ambiguous: false,
             stored: None,
@@ -66,12 +72,24 @@ impl TaskOwner {
         (&self.agent, &self.task, &self.caller) == (&other.agent, &other.task, &other.caller)
     }
 
+    /// Whether its owner may use it in this call to `agent`. Under enforcement, what an agent has
+    /// begun for one original caller is hidden while it acts for another.
+    pub fn is_visible_to(&self, principal: &Principal, agent: Option<&Agent>) -> bool {
+        let (Some(began_for), Some(chain)) = (&self.on_behalf_of, principal.chain()) else {
+            return true;
+        };
+        let is_enforced = chain.check == OriginCheck::Always
+            || agent.is_some_and(|agent| enforces_delegation(&agent.card.labels));
+        !is_enforced || *began_for == caller(&chain.origin)
+    }
+
     /// Merges in an earlier record about the same task or id.
     #[must_use]
     pub fn merged(mut self, earlier: &Self) -> Self {
         if self.is_same(earlier) {
             self.replica = self.replica.or(earlier.replica);
             self.is_ambiguous |= earlier.is_ambiguous;
+            self.on_behalf_of = self.on_behalf_of.or_else(|| earlier.on_behalf_of.clone());
         } else if self.displaces(earlier) {
             let is_elsewhere = earlier.replica.is_some() && earlier.replica != self.replica;
             self.is_ambiguous |= earlier.is_ambiguous || is_elsewhere;
@@ -146,6 +164,11 @@ pub fn owned_by(caller: &str, records: impl IntoIterator<Item = TaskOwner>) -> O
 /// with the same name differ. All anonymous callers share one key.
 pub fn caller(principal: &Principal) -> String {
     format!("{}/{}", principal.kind().name(), principal.entity())
+}
+
+/// The original caller's key, if `principal` calls on behalf of one.
+pub fn on_behalf_of(principal: &Principal) -> Option<String> {
+    principal.chain().map(|chain| caller(&chain.origin))
 }
 
 /// Returns the key of a client's MCP session, prefixed by the caller so that callers never share

@@ -174,7 +174,7 @@ impl Gateway {
                     let found = records.records(&key.caller, &key.task)?.into_iter();
                     owned.extend(
                         found
-                            .filter(|it| it.is_same(&key))
+                            .filter(|it| it.is_same(&key) && it.is_visible_to(&principal, None))
                             .map(|it| (it.task, it.stored)),
                     );
                 }

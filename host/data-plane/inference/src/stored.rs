@@ -57,7 +57,10 @@ pub(crate) fn owner(principal: &Principal, provider: &Provider, id: &str) -> Opt
     let is_valid = (1..=ID_BYTES_MAX).contains(&id.len()) && !id.contains(char::is_control);
     let agent = format!("provider/{}", provider.name);
     let caller = format!("inference/{}", caller(principal));
-    is_valid.then(|| TaskOwner::new(agent, id.to_owned(), caller))
+    is_valid.then(|| TaskOwner {
+        on_behalf_of: kgents_exchange::ownership::on_behalf_of(principal),
+        ..TaskOwner::new(agent, id.to_owned(), caller)
+    })
 }
 
 /// All references of a request.

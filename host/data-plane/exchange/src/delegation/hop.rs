@@ -136,7 +136,8 @@ impl Invalid {
         let hint = match self {
             Self::Changed => "pass on the `baggage` header of the call being served, unchanged",
             Self::Ended => {
-                "a chain ends with its call or task; for later work, keep a task open or drop it"
+                "a chain ends with its call or task, and one with a cap or a data subject also when the \
+                 nucleus restarts; have the original caller send the request again"
             }
             Self::Foreign => {
                 "call with the identity of the agent that received it, which has its card's name"

@@ -70,6 +70,8 @@ struct State {
     is_finished: bool,
     /// Whether the call itself has ended, so that only its task keeps it open.
     has_returned: bool,
+    /// Whether it waits for approval, and has not reached its agent.
+    is_held: bool,
     checked_ms: u64,
 }
 
@@ -119,6 +121,16 @@ impl OpenCall {
     /// Sets its unfinished task.
     pub fn set_task(&self, task: Option<String>) {
         self.state.lock().task = task;
+    }
+
+    /// Marks it as waiting for approval.
+    pub fn set_held(&self) {
+        self.state.lock().is_held = true;
+    }
+
+    /// Whether it waits for approval.
+    pub fn is_held(&self) -> bool {
+        self.state.lock().is_held
     }
 
     /// Whether only its task keeps it open.

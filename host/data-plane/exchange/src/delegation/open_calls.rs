@@ -156,6 +156,12 @@ impl OpenCalls {
         }
     }
 
+    /// The latest call that this task keeps open.
+    pub fn of_task(&self, agent: &str, task: &str) -> Option<Arc<OpenCall>> {
+        let (key, table) = (self.task_key(agent, task), self.table.lock());
+        table.calls.get(table.tasks.get(&key)?.last()?).cloned()
+    }
+
     /// Ends the calls that a finished or cancelled task has kept open.
     pub fn end_task(&self, agent: &str, task: &str) {
         let key = self.task_key(agent, task);

@@ -143,7 +143,12 @@ impl Exchange {
             id,
         };
         Ok(Gate::Answered(match &call.operation {
-            Operation::Mcp(_) => Done::Events(held.wait_with_progress(call, ticket.requests)),
+            Operation::Mcp(_) => {
+                // The wait has no event until it ends, so a request's tree needs this entry.
+                self.open_chain(interaction, agent);
+                (interaction.open_call.iter()).for_each(|open| open.call.set_held());
+                Done::Events(held.wait_with_progress(call, ticket.requests))
+            }
             operation => held.wait_in_task(operation.streams()).await?,
         }))
     }

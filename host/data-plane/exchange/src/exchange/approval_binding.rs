@@ -8,14 +8,9 @@ use sha2::{Digest as _, Sha256};
 
 use super::audit_context::AuditContext;
 use crate::delegation::Token;
-use crate::ownership::caller;
+use crate::ownership::{caller, on_behalf_of};
 use crate::principal::Principal;
 use crate::tools::Tool;
-
-/// The original caller, if `principal` calls on behalf of one.
-pub(super) fn on_behalf_of(principal: &Principal) -> Option<String> {
-    principal.chain().map(|chain| caller(&chain.origin))
-}
 
 /// The digest of a call with these canonical arguments.
 pub(super) fn digest(

@@ -4,11 +4,10 @@
 //! that is valid then, also after a restart. If the agent starts a task, that one takes over.
 
 use super::approval::{Events, Held, refusal, waiting};
-use super::approval_binding::on_behalf_of;
 use super::interaction::Interaction;
 use super::task::not_found;
 use super::{Done, Exchange, ReplyBody, blocking, bug};
-use crate::ownership::caller;
+use crate::ownership::{caller, on_behalf_of};
 use crate::ports::Action;
 use crate::principal::Principal;
 use futures_util::stream::{self, StreamExt as _};

@@ -258,13 +258,14 @@ impl AuditContext {
     fn chain(&self, cluster: &str) -> Option<kgents_audit::Chain> {
         let hop = self.trace.hop.as_ref()?;
         let delegated = hop.callers.split_first().filter(|(_, via)| !via.is_empty());
-        if delegated.is_none() && self.presented.invalid.is_none() {
+        let has_parent = delegated.is_some() || self.presented.is_follow_up;
+        if !has_parent && self.presented.invalid.is_none() {
             return None;
         }
         let via = delegated.into_iter().flat_map(|(_, via)| via);
         Some(kgents_audit::Chain {
             request: hop.request.clone(),
-            parent: hop.parent.clone().filter(|_| delegated.is_some()),
+            parent: hop.parent.clone().filter(|_| has_parent),
             on_behalf_of: delegated.map(|(origin, _)| Agent {
                 name: origin.name().to_owned(),
                 svid: origin.svid().to_owned(),

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use kgents_a2a::card::declarations::enforces_delegation;
-use kgents_types::{Call, Failure};
+use kgents_types::{Call, Failure, Operation, Target};
 
 use super::reauthorize::Credential;
 use super::{AuditContext, Exchange, declared};
@@ -27,6 +27,8 @@ pub struct Presented {
     pub parent: Option<Arc<OpenCall>>,
     /// Whether the token's call has ended, and its request was stopped.
     pub is_stopped: bool,
+    /// Whether the call is the original caller's next message to the task of an open request.
+    pub is_follow_up: bool,
 }
 
 impl Exchange {
@@ -79,11 +81,35 @@ impl Exchange {
             presented.is_stopped = ended.as_ref().is_some_and(|it| is_stopped(&it.request));
             hop.depth = hop.depth.max(ended.map_or(0, |it| it.depth) + 1);
         }
+        if let Some(earlier) = self.earlier_turn(principal, call) {
+            presented.is_follow_up = true;
+            hop.request.clone_from(&earlier.hop.request);
+            hop.parent = Some(earlier.hop.request.clone());
+            hop.account = earlier.hop.account.clone().or(hop.account);
+        }
         if self.delegation.role == Role::Nucleus && principal.has_oauth_token() {
             let token = credential.token.as_deref();
             hop.user_token = token.map(|token| UserToken(token.into()));
         }
         (hop, presented)
+    }
+
+    /// The caller's own earlier message to the task that `call` continues. A task is one request, so
+    /// that one stop and one cap cover all its turns.
+    fn earlier_turn(&self, principal: &Principal, call: &Call) -> Option<Arc<OpenCall>> {
+        let (Operation::SendMessage(message) | Operation::StreamMessage(message)) = &call.operation
+        else {
+            return None;
+        };
+        let is_here = self.delegation.role == Role::Nucleus && principal.home_cluster().is_none();
+        let task = message.task_id.as_deref().filter(|_| is_here)?;
+        let agent = match &call.target {
+            Target::Agent(name) => self.router.by_name(name).ok()?.0,
+            Target::Mesh => self.owner_of(principal, task).ok()?,
+        };
+        let earlier = self.delegation.calls.of_task(&agent.name, task)?;
+        let is_own = matches!(&*earlier.hop.callers, [only] if only.svid() == principal.svid());
+        is_own.then_some(earlier)
     }
 
     /// The open call of a token, if `principal` got it.

@@ -156,6 +156,7 @@ impl Interaction {
             let caller = crate::ownership::caller(principal);
             let owner = TaskOwner {
                 replica: self.replica,
+                on_behalf_of: self.begun_for(),
                 ..TaskOwner::new(agent.clone(), task.to_owned(), caller)
             };
             self.task = self.exchange.catalog.own(&owner).then_some(owner);
@@ -169,13 +170,23 @@ impl Interaction {
         {
             let owner =
                 TaskOwner::of_conversation(agent, context, crate::ownership::caller(principal));
-            let replica = self.replica;
-            if let Some(owner) = owner.map(|owner| TaskOwner { replica, ..owner })
+            let owner = owner.map(|owner| TaskOwner {
+                replica: self.replica,
+                on_behalf_of: self.begun_for(),
+                ..owner
+            });
+            if let Some(owner) = owner
                 && self.exchange.catalog.own(&owner)
             {
                 owner.insert_into(&mut self.conversations);
             }
         }
+    }
+
+    /// The original caller of a delegated message or tool call. A read changes no record's caller.
+    fn begun_for(&self) -> Option<String> {
+        let principal = self.who.as_ref().filter(|_| self.kind == "INVOKE");
+        principal.and_then(crate::ownership::on_behalf_of)
     }
 
     /// Records the replica that responded, and pins the call's conversation or session to it.

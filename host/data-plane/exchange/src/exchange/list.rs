@@ -66,7 +66,8 @@ impl Exchange {
         self.intend(interaction).await?;
         let fan_out_deadline = fan_out_deadline.min(self.deadline(interaction));
         let queries = agents.into_iter().map(|agent| {
-            let tasks = owned.remove(&agent.name).unwrap_or_default();
+            let mut tasks = owned.remove(&agent.name).unwrap_or_default();
+            tasks.retain(|_, owner| owner.is_visible_to(principal, Some(&agent)));
             (agent, tasks)
         });
         let call_context = CallContext {

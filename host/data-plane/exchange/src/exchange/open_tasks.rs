@@ -1,17 +1,18 @@
 //! Asks agents about the tasks that keep chains open, and cancels those of stopped requests.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use kgents_approvals::Status;
 use kgents_types::{Failure, FailureKind, Operation, Payload, ResultMetadata, TaskCall};
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
-use super::{Exchange, bug};
+use super::{Exchange, blocking, bug};
 use crate::affinity::Affinity;
-use crate::delegation::{OpenCall, Role};
+use crate::delegation::OpenCall;
 use crate::ports::{Answer, CallContext};
 use crate::trace::TraceContext;
 
@@ -47,24 +48,49 @@ impl Exchange {
         }
     }
 
-    /// Cancels the tasks of stopped requests and removes old calls, until the future is dropped.
+    /// Ends the tasks and approvals of stopped requests and removes old calls, until the future is dropped.
     pub async fn maintain_chains(&self) {
         let (calls, mut cancelled) = (&self.delegation.calls, HashSet::new());
+        let mut known_stops = BTreeMap::new();
         for round in (0..EXPIRY_ROUNDS).cycle() {
             tokio::time::sleep(ROUND).await;
             if round == 0 {
                 calls.expire(self.clock.now_ms(), self.delegation.settings.age_ms_max);
             }
-            if self.delegation.role != Role::Nucleus {
-                // Only the nucleus stores them.
-                drop(calls.take_changes());
+            let stops = calls.stopped();
+            if !stops.is_empty() && (round == 0 || stops != known_stops) {
+                self.withdraw_approvals(stops.clone()).await;
             }
+            known_stops = stops;
             let mut stopped = calls.of_stopped_requests();
             cancelled.retain(|token| calls.get(*token).is_some());
             stopped.retain(|call| !cancelled.contains(&call.token));
             let cancelling = stream::iter(stopped).map(|call| self.cancel(call));
             let done: Vec<_> = cancelling.buffer_unordered(CANCELS_AT_ONCE).collect().await;
             cancelled.extend(done.into_iter().flatten());
+        }
+    }
+
+    /// Withdraws the unused approvals of stopped requests, which a later identical call could use.
+    async fn withdraw_approvals(&self, stops: BTreeMap<String, u64>) {
+        let Some(approvals) = self.control.approvals() else {
+            return;
+        };
+        let now_ms = self.clock.now_ms();
+        let withdrawing = blocking(move || {
+            for approval in approvals.list(now_ms) {
+                if (approval.chain).is_some_and(|chain| stops.contains_key(&chain.request)) {
+                    let comment = Some("its request was stopped".to_owned());
+                    approvals.decide(&approval.id, Status::Cancelled, None, comment, now_ms)?;
+                }
+            }
+            Ok(())
+        });
+        if let Err(failure) = withdrawing.await {
+            tracing::warn!(
+                failure.message,
+                "cannot withdraw a stopped request's approval; retrying"
+            );
         }
     }
 

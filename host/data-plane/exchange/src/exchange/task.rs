@@ -5,8 +5,7 @@ use super::interaction::Interaction;
 use super::message::no_streams;
 use super::subscription::omits_initial_task;
 use super::{Done, Exchange};
-use crate::ownership::caller;
-use crate::ownership::conversations_with;
+use crate::ownership::{TaskOwner, caller, conversations_with};
 use crate::ports::Action;
 use crate::principal::Principal;
 use kgents_directory::Agent;
@@ -96,8 +95,9 @@ impl Exchange {
         context: &str,
     ) -> Result<(), Failure> {
         let key = conversations_with(&agent.name);
-        let owners = self.catalog.owners(&key, context)?;
-        if owners.is_empty() || owners.contains(&caller(principal)) {
+        let (owners, own) = (self.catalog.records(&key, context)?, caller(principal));
+        let is_own = |it: &TaskOwner| it.agent == own && it.is_visible_to(principal, Some(agent));
+        if owners.is_empty() || owners.iter().any(is_own) {
             return Ok(());
         }
         let message = format!("conversation `{context}` not found");
@@ -112,8 +112,9 @@ impl Exchange {
         agent: &Agent,
         task: &str,
     ) -> Result<(), Failure> {
-        let owners = self.catalog.owners(&caller(principal), task)?;
-        if owners.contains(&agent.name) {
+        let owners = self.catalog.records(&caller(principal), task)?;
+        let mut owners = owners.iter().filter(|owner| owner.agent == agent.name);
+        if owners.any(|owner| owner.is_visible_to(principal, Some(agent))) {
             Ok(())
         } else {
             Err(not_found(task))

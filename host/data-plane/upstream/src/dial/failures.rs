@@ -43,7 +43,7 @@ pub(super) fn timed_out(agent: &str) -> Failure {
 pub(super) fn no_user_token(agent: &str) -> Failure {
     let message = format!("`{agent}` acts for a user, and this request has no user's OAuth token");
     Failure::new(FailureKind::Denied, message)
-        .hint("begin the request with a token of the mesh's `oauth.issuer`; agents must pass `baggage` on")
+        .hint("begin the request with a token of the mesh's `oauth.issuer`; agents must pass `baggage` on, and a restart of the nucleus loses the token")
         .fact(USER_TOKEN, "MISSING")
 }
 

@@ -82,7 +82,7 @@ pub struct Part {
     pub target: String,
     /// The MCP tool, prompt or resource.
     pub tool: Option<String>,
-    /// `None` for another operation of the request, such as reading a task.
+    /// `None` for another operation of the request, such as reading a task, unless it was refused.
     pub kind: Option<CallKind>,
     /// Where it comes from.
     pub source: Source,
@@ -115,7 +115,14 @@ impl Part {
         let origin = chain.and_then(|chain| chain.on_behalf_of.as_ref());
         let mut items = [&action.tool, &action.prompt, &action.resource].into_iter();
         let tool = items.find_map(Option::as_deref).map(short);
-        let kind = kind_of(&action.kind, tool.is_some());
+        // An MCP client that is refused when it connects never gets to its call.
+        let is_refusal = origin.is_some() && spec.decision.outcome == DecisionOutcome::Denied;
+        let is_mcp = action.kind == "DESCRIBE" && action.method != "DescribeAgent";
+        let refused = is_refusal.then_some(match is_mcp {
+            true => CallKind::Tool,
+            false => CallKind::Agent,
+        });
+        let kind = kind_of(&action.kind, tool.is_some()).or(refused);
         if kind.is_none() && origin.is_none() {
             return None;
         }

@@ -154,7 +154,10 @@ fn running(handles: &Handles, call: &OpenCall) -> Option<Part> {
             false => CallKind::Agent,
         }),
         source: Source::OpenCall,
-        outcome: CallOutcome::Running,
+        outcome: match call.is_held() {
+            true => CallOutcome::Held,
+            false => CallOutcome::Running,
+        },
         start_ms: call.opened_ms,
         duration_ms: Some(handles.context.now_ms().saturating_sub(call.opened_ms)),
         clusters,

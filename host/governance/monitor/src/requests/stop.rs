@@ -8,7 +8,7 @@ use kgents_exchange::delegation::Hop;
 use kgents_exchange::exchange::{Interaction, blocking};
 use kgents_exchange::ports::{Action, PolicyDecision};
 use kgents_exchange::principal::{Principal, PrincipalKind};
-use kgents_types::{Failure, Payload};
+use kgents_types::{Failure, FailureKind, Payload};
 use serde_json::json;
 
 use super::scan::{self, Names, start_ms};
@@ -35,7 +35,17 @@ pub(crate) async fn stop(
         });
         names.push(event);
     } else {
-        context.authorize(interaction, principal, Action::StopRequest)?;
+        let authorized = context.authorize(interaction, principal, Action::StopRequest);
+        authorized.map_err(|failure| match failure.kind {
+            FailureKind::Denied => {
+                let message = format!("`{}` may not stop this request", principal.name());
+                Failure::new(FailureKind::Denied, message).hint(
+                    "name the first event of an open request of your own, or have a policy \
+                     permit you `stop-request`",
+                )
+            }
+            _ => failure,
+        })?;
         let part = lead(handles, &event).await?;
         is_assumed = part.source == Source::Intent;
         names.push(part.request.clone());

@@ -177,6 +177,14 @@ impl Admin {
         let mut all = self.governance()?.recent_events(principal, query).await?;
         if !is_auditor {
             all.retain(reveals_nothing);
+            if let Some(chain) = principal.chain() {
+                // An agent's own events include what it has done for other callers.
+                all.retain(|event| {
+                    let of_event = event.metadata.chain.as_ref();
+                    let origin = of_event.and_then(|it| it.on_behalf_of.as_ref());
+                    origin.is_none_or(|origin| origin.svid == chain.origin.svid())
+                });
+            }
         }
         Ok(Events { all, is_auditor })
     }
