@@ -25,6 +25,10 @@ use crate::session_files::{IDLE, SessionFile, SessionFiles};
 
 /// The session limit per server; the least recently used one is evicted.
 const SESSIONS_MAX: usize = 1024;
+/// The limit of spare sessions per server.
+const SPARE_MAX: usize = 64;
+/// How long a spare session is reused. It is ended with the next call after that.
+const SPARE_IDLE: Duration = Duration::from_secs(5);
 /// How long a suspended request waits for client input.
 pub(super) const INPUT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The maximum number of requests that wait for input.
@@ -161,6 +165,9 @@ fn is_of(key: &str, session: &str) -> bool {
 #[derive(Default)]
 pub(super) struct Sessions {
     open: Mutex<HashMap<String, (Arc<Session>, Instant)>>,
+    /// The further sessions that concurrent requests have opened, by pool key, oldest use first.
+    /// Without them, most calls of a busy caller would need a handshake.
+    spare: Mutex<Vec<(String, Arc<Session>, Instant)>>,
     waiting: Mutex<HashMap<String, Waiting>>,
     files: Option<SessionFiles>,
 }
@@ -212,16 +219,34 @@ impl Sessions {
     /// Checks out the client's pooled session for exclusive use until it is given back.
     pub fn take(&self, key: &str) -> Option<Arc<Session>> {
         let taken = self.open.lock().remove(key);
-        taken.map(|(session, _)| session)
+        let mut spare = self.spare.lock();
+        spare.retain(|(_, _, used)| used.elapsed() < SPARE_IDLE);
+        taken.map(|(session, _)| session).or_else(|| {
+            let index = spare.iter().rposition(|(known, ..)| known == key)?;
+            Some(spare.remove(index).1)
+        })
     }
 
-    /// Returns a session to the pool. The oldest one wins, since it may hold server-side state.
+    /// Returns a session to the pool. The oldest one is used first, since it may hold server-side state.
     pub fn return_to_pool(&self, client: &Client, session: &Arc<Session>) {
-        let key = key(client);
-        let is_older = |(known, _): &(Arc<Session>, Instant)| known.opened_at <= session.opened_at;
-        let has_older = self.open.lock().get(&key).is_some_and(is_older);
-        if !has_older && !is_anonymous(client) {
-            self.put(key, Arc::clone(session));
+        if is_anonymous(client) {
+            return;
+        }
+        let (key, mut session) = (key(client), Arc::clone(session));
+        let mut open = self.open.lock();
+        let Some((known, used)) = open.get_mut(&key) else {
+            drop(open);
+            return self.put(key, session);
+        };
+        if session.opened_at < known.opened_at {
+            std::mem::swap(known, &mut session);
+            *used = Instant::now();
+        }
+        let mut spare = self.spare.lock();
+        let is_same = |other: &Arc<Session>| Arc::ptr_eq(other, &session);
+        let is_pooled = is_same(known) || spare.iter().any(|(_, other, _)| is_same(other));
+        if !is_pooled && spare.len() < SPARE_MAX {
+            spare.push((key, session, Instant::now()));
         }
     }
 
@@ -240,6 +265,8 @@ impl Sessions {
     /// Removes this session, unless another has already replaced it.
     pub fn forget(&self, key: &str, session: &Arc<Session>) {
         session.remove_file();
+        // The server has probably lost them too, and a call is repeated only once.
+        self.spare.lock().clear();
         let mut open = self.open.lock();
         let known = open.get(key);
         if known.is_some_and(|(known, _)| Arc::ptr_eq(known, session)) {
@@ -254,6 +281,7 @@ impl Sessions {
             upstream.remove_file();
         }
         drop(open);
+        self.spare.lock().retain(|(key, ..)| !is_of(key, session));
         let mut waiting = self.waiting.lock();
         waiting.retain(|_, waiting| !is_of(&waiting.client, session));
     }
@@ -266,6 +294,8 @@ impl Sessions {
             session.detach_if_saved();
         }
         let unused = open.into_values().map(|(session, _)| session);
+        let spare = std::mem::take(&mut *self.spare.lock());
+        let unused = unused.chain(spare.into_iter().map(|(_, session, _)| session));
         let unused = unused.filter(|session| Arc::strong_count(session) == 1);
         let waiting = std::mem::take(&mut *self.waiting.lock());
         let waiting = waiting.into_values().map(|waiting| waiting.work.session);
@@ -364,6 +394,21 @@ mod tests {
         assert_eq!(kept, [false, true, true]);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn spare_sessions_are_limited_and_end_when_idle_or_when_one_is_lost() {
+        let (sessions, ada) = (Sessions::default(), client("user/ada/"));
+        let fill = || (0..2 * SPARE_MAX).for_each(|_| sessions.return_to_pool(&ada, &session()));
+        let count = || std::iter::from_fn(|| sessions.take(&key(&ada))).count();
+        fill();
+        assert_eq!(count(), 1 + SPARE_MAX);
+        fill();
+        tokio::time::advance(SPARE_IDLE).await;
+        assert_eq!(count(), 1);
+        fill();
+        sessions.forget(&key(&ada), &sessions.take(&key(&ada)).unwrap());
+        assert_eq!(count(), 0);
+    }
+
     #[test]
     fn the_oldest_session_is_reused_except_for_anonymous_clients() {
         let sessions = Sessions::default();
@@ -374,9 +419,11 @@ mod tests {
         }
         let kept = sessions.take(&key(&ada)).unwrap();
         assert!(Arc::ptr_eq(&kept, &older));
+        assert!(sessions.take(&key(&client("user/eve/"))).is_none());
+        assert!(Arc::ptr_eq(&sessions.take(&key(&ada)).unwrap(), &newer));
         assert!(
             sessions.take(&key(&ada)).is_none(),
-            "the session is checked out"
+            "both sessions are checked out"
         );
         let anonymous = client("/");
         sessions.return_to_pool(&anonymous, &older);
