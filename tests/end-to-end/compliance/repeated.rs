@@ -112,7 +112,10 @@ fn a_cache_reveals_no_caller_and_is_useless_once_altered_or_expired() {
 
 #[test]
 fn the_api_relies_on_earlier_verification_unless_asked_not_to() {
-    let mesh = Mesh::with(crate::governance::setup("audit: { seal_after: 1s }", &[]));
+    let mesh = Mesh::with(crate::governance::setup(
+        "audit: { seal_after: 1s, retention: 400d }",
+        &[],
+    ));
     let operator = mesh.client();
     operator.say("/agents/b-gent", "how many tokens are left?");
     let get = |rest: &str| {

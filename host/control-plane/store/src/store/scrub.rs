@@ -122,6 +122,9 @@ mod tests {
         store
             .change_api_keys(&[("k".into(), b"{}".to_vec())], &[])
             .unwrap();
+        store
+            .change_chains(&[("c".into(), Some(b"{}".to_vec()))])
+            .unwrap();
         let before = sizes(&store);
         assert!(before.iter().all(|(_, rows)| *rows == 1), "{before:?}");
         fs::write(path.with_extension("copy"), "left by a crash").unwrap();
