@@ -114,7 +114,10 @@ fn a_full_disk_at_the_nucleus_spends_no_lease() {
     pair.parrot.stop();
     pair.mesh.kill();
     pair.mesh.up();
-    assert_eq!(used(&pair.mesh), spent);
+    let actions = pair.mesh.trail().into_iter();
+    let actions = actions.map(|event| event["spec"]["action"].clone());
+    let leases: Vec<_> = actions.filter(|action| action["type"] == "LEASE").collect();
+    assert_eq!(used(&pair.mesh), spent, "{leases:#?}");
     assert_eq!(total(&pair.mesh, "leasedTokens"), 0);
 }
 

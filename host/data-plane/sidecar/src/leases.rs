@@ -230,7 +230,13 @@ impl Leases {
     /// Gives the lease back.
     pub async fn close(&self) -> Result<(), Failure> {
         self.state.lock().wallet.close();
-        self.renew().await
+        self.renew().await?;
+        // The answer can reveal a grant whose own answer was lost. It would count as spent.
+        let has_rest = self.state.lock().wallet.is_due(self.now_ms());
+        match has_rest {
+            true => self.renew().await,
+            false => Ok(()),
+        }
     }
 
     /// Reports spending to the nucleus, and applies the renewed lease.
