@@ -225,6 +225,9 @@ fn check_task(mesh: &Mesh, task: &Task) {
 fn resume_sidecar(mesh: &Mesh, stored: &StoredSidecar) {
     let mut sidecar = Sidecar::new(mesh, &[]);
     fs::rename(mesh.scratch().join("sidecar"), sidecar.data()).unwrap();
+    // The nucleus may have forgotten it by now. The sidecar knows that from this file's age.
+    let shipped = fs::File::open(sidecar.data().join("shipped.json")).unwrap();
+    shipped.set_modified(std::time::UNIX_EPOCH).unwrap();
     let own_events = |sidecar: &Sidecar| {
         let mut verify = Command::new(kgents_tests::binary());
         verify.args(["audit", "verify", "-o", "json", "--data"]);
