@@ -192,7 +192,7 @@ pub(crate) struct Caller {
     pub data_class: Option<String>,
 }
 
-/// What a cluster has used of a share.
+/// A cluster's final usage of its share of a request's cap.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Settlement {
     pub ticket: Token,

@@ -121,7 +121,7 @@ impl OpenCalls {
         self.table.lock().calls.values().cloned().collect()
     }
 
-    /// What is remembered of a call that has ended. A first call is remembered only if stopped.
+    /// The cached request and depth of an ended call. A first call is cached only if stopped.
     pub fn ended(&self, token: Token) -> Option<Ended> {
         self.ended.get(&token)
     }

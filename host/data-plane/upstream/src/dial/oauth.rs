@@ -23,7 +23,7 @@ const ANSWER_BYTES_MAX: usize = 64 * 1024;
 const FAILURE_MS: u64 = 1000;
 /// Other calls wait for a fetch, and one in the background has no deadline of its own.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The error codes that concern the mesh's client, whoever the user is. Source: RFC 6749 §5.2.
+/// The error codes for a misconfigured OAuth client, not a refused user. Source: RFC 6749 §5.2.
 const CLIENT_ERRORS: [&str; 3] = [
     "invalid_client",
     "unauthorized_client",

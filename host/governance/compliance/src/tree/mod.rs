@@ -67,9 +67,9 @@ pub struct Node {
     /// The MCP tool, prompt or resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tool: Option<String>,
-    /// What it went to.
+    /// The kind of target.
     pub kind: CallKind,
-    /// How it ended.
+    /// The outcome.
     pub outcome: CallOutcome,
     /// The code of a denial or failure.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,7 +79,7 @@ pub struct Node {
     pub policy: Option<String>,
     /// `None` if its outcome is unknown.
     pub duration_ms: Option<u64>,
-    /// What the agent reported, or the model used.
+    /// The token usage: reported by an agent, or metered for a model.
     pub tokens: u64,
     /// The cost of a model call.
     pub cost: f64,

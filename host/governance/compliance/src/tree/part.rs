@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// A sidecar's record may have text of any length.
 const TEXT_CHARS_MAX: usize = 300;
 
-/// What a call went to.
+/// The kind of a call's target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CallKind {
@@ -39,7 +39,7 @@ pub enum CallOutcome {
     Unknown,
 }
 
-/// Where a part comes from, in order of preference.
+/// The source of a part, in order of preference.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Source {
@@ -84,9 +84,9 @@ pub struct Part {
     pub tool: Option<String>,
     /// `None` for another operation of the request, such as reading a task, unless it was refused.
     pub kind: Option<CallKind>,
-    /// Where it comes from.
+    /// The source of this record.
     pub source: Source,
-    /// How it ended.
+    /// The outcome.
     pub outcome: CallOutcome,
     /// The code of a denial or failure.
     pub reason: Option<String>,
@@ -96,7 +96,7 @@ pub struct Part {
     pub start_ms: u64,
     /// From its start to its end, or to now if it is running.
     pub duration_ms: Option<u64>,
-    /// What the agent reported, or the nucleus counted for a model.
+    /// The token usage: reported by an agent, or metered for a model.
     pub tokens: u64,
     /// In millionths of the currency.
     pub cost_micros: u64,
@@ -214,7 +214,7 @@ impl Part {
         best.map(|(_, part)| part)
     }
 
-    /// What this part says about its parent call.
+    /// The parent call, inferred from this part's chain.
     pub(super) fn parent_part(&self) -> Option<Self> {
         let svid = self.earlier.last()?;
         Some(Self {
