@@ -19,6 +19,14 @@ pub struct Expected {
     pub account: Value,
     pub token_key_id: String,
     pub audit: Audit,
+    /// The path of an archive from `kgents backup`, with the same state as the data folder.
+    pub backup: Option<String>,
+    pub dump: Option<Dump>,
+    /// The path of a JSON object with the API keys `kept` and `revoked`.
+    pub api_keys: Option<String>,
+    pub pinned: Option<PinnedServer>,
+    /// Fields of an approval whose call has run.
+    pub used_approval: Option<Value>,
     pub denied_by_reflex: Option<Denial>,
     /// The path of a signed compliance report.
     pub report: Option<String>,
@@ -45,11 +53,28 @@ pub struct Audit {
     pub root: String,
 }
 
+/// The paths of a `pg_dump` with the same state as the data folder, and of its state key.
+#[derive(Deserialize)]
+pub struct Dump {
+    pub sql: String,
+    pub key: String,
+}
+
+/// An MCP server with `pin: true`.
+#[derive(Deserialize)]
+pub struct PinnedServer {
+    pub server: String,
+    pub address: SocketAddr,
+    /// Each tool's description is its name. A call of the first needs no approval.
+    pub tools: Vec<String>,
+}
+
 /// A request that the stored reflex denies, with the reason from the rule's own text.
 #[derive(Deserialize)]
 pub struct Denial {
     pub agent: String,
-    pub header: (String, String),
+    pub header: Option<(String, String)>,
+    pub text: Option<String>,
     pub reason: String,
 }
 

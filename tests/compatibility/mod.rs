@@ -3,6 +3,8 @@
 mod expected;
 mod stored;
 mod surface;
+mod tools;
+mod unpack;
 
 use std::fs;
 use std::path::PathBuf;

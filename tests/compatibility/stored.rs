@@ -1,79 +1,102 @@
-//! The current binary opens a data folder that an earlier release wrote, and loses nothing.
+//! The current binary opens the state that an earlier release wrote, and loses nothing.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use kgents_tests::http::message;
 use kgents_tests::scripted::Scripted;
-use kgents_tests::{Agent, Mesh, Postgres, Setup, Sidecar, until};
+use kgents_tests::{Agent, Mesh, Postgres, Sidecar, until};
 use serde_json::{Value, json};
 
 use super::expected::{Denial, Expected, OpenErasure, OpenProposal, StoredSidecar, Task};
-use crate::sidecars::identity::now_ms;
-
-/// Permissions that the checks need and the stored policies do not grant.
-const POLICIES: &str = r#"
-@id("govern") permit (principal is Reflex, action in [Action::"govern"], resource);
-@id("review") permit (principal is User, action == Action::"approve", resource);
-"#;
+use super::tools;
+use super::unpack::{Env, Source, clock, lock, unpack};
 
 #[test]
 fn the_data_of_every_release_opens_and_can_be_written_to() {
-    let _folder = kgents_tests::keep_state_in_folder();
-    for release in super::releases() {
-        println!("{}", release.display());
-        check_release(&release, None);
+    for (release, expected) in releases() {
+        check_release(&release, &expected, Source::Folder);
     }
 }
 
 #[test]
 #[ignore = "replicas"]
 fn the_data_of_every_release_imports_runs_on_postgres_and_exports_again() {
-    // Only the import moves these meshes to a database.
-    let _folder = kgents_tests::keep_state_in_folder();
-    for release in super::releases() {
+    for (release, expected) in releases() {
         let Some(server) = Postgres::start() else {
             return;
         };
-        println!("{}", release.display());
-        check_release(&release, Some(&server));
+        check_release(&release, &expected, Source::Import(&server));
     }
 }
 
-/// With a database, the mesh is imported first and exported at the end.
-fn check_release(release: &Path, database: Option<&Postgres>) {
-    let expected = fs::read(release.join("stored.json")).unwrap();
-    let expected: Expected = serde_json::from_slice(&expected).unwrap();
+#[test]
+fn the_backup_of_an_earlier_release_restores() {
+    for (release, expected) in releases() {
+        if let Some(archive) = &expected.backup {
+            check_release(&release, &expected, Source::Backup(archive));
+        }
+    }
+}
+
+#[test]
+fn the_database_of_an_earlier_release_opens_and_can_be_written_to() {
+    for (release, expected) in releases() {
+        if let Some(dump) = &expected.dump
+            && let Some(server) = Postgres::start()
+        {
+            check_release(&release, &expected, Source::Dump(dump, &server));
+        }
+    }
+}
+
+fn releases() -> impl Iterator<Item = (PathBuf, Expected)> {
+    super::releases().into_iter().map(|release| {
+        let expected = fs::read(release.join("stored.json")).unwrap();
+        (release, serde_json::from_slice(&expected).unwrap())
+    })
+}
+
+/// An imported mesh is exported at the end.
+fn check_release(release: &Path, expected: &Expected, source: Source) {
+    println!("{}", release.display());
+    let Some(clock) = clock(release) else {
+        return;
+    };
+    // Only the source decides whether these meshes use a database.
+    let _folder = kgents_tests::keep_state_in_folder();
+    let _ports = lock(release);
     let addresses = expected
         .agent_address
         .iter()
         .chain(&expected.peer_addresses);
     let _peers: Vec<Scripted> = addresses.copied().map(stored_peer).collect();
-    let mut mesh = unpack(release, &expected);
-    if let Some(server) = database {
-        import(&mesh, server);
-    }
+    let mut mesh = unpack(release, expected, source, &clock);
+    let pinned = expected.pinned.as_ref();
+    let _server = pinned.map(|pinned| Scripted::on(bind(pinned.address), tools::server(pinned)));
 
-    let report = verify_audit(&mesh, &expected);
+    let report = verify_audit(&mesh, expected);
     assert_eq!(report["events"], expected.audit.events, "{report}");
     assert_eq!(report["head"]["root"], expected.audit.root, "{report}");
     let old_events = mesh.trail();
     assert_eq!(old_events.len(), expected.audit.events);
 
     mesh.up();
-    check_state(&mesh, &expected);
+    check_state(&mesh, expected);
     if let Some(denial) = &expected.denied_by_reflex {
         check_reflex(&mesh, denial);
     }
     if let Some(sidecar) = &expected.sidecar {
-        resume_sidecar(&mesh, sidecar);
+        resume_sidecar(&mesh, sidecar, clock);
     }
     // The second start reads what the current binary wrote over the old data.
     mesh.restart();
-    check_state(&mesh, &expected);
+    check_state(&mesh, expected);
+    if let Some(approval) = &expected.used_approval {
+        check_approval(&mesh, approval, source);
+    }
     if let Some(proposal) = &expected.proposal {
         merge_proposal(&mesh, proposal);
     }
@@ -84,25 +107,23 @@ fn check_release(release: &Path, database: Option<&Postgres>) {
     assert!(mesh.ended().success());
 
     let events = mesh.trail();
-    assert_eq!(verify_audit(&mesh, &expected)["events"], events.len());
+    assert_eq!(verify_audit(&mesh, expected)["events"], events.len());
     let (old, new) = events.split_at(old_events.len());
     assert_eq!(old, old_events);
     // The same input hashes to the same value only under the stored HMAC key.
     let hashes = |events| distinct(events, "/spec/action/input_hash");
     assert!(!hashes(old).is_disjoint(&hashes(new)));
     assert_eq!(distinct(&events, "/metadata/name").len(), events.len());
-    assert!(!distinct(new, "/spec/action/type").contains("GAP"));
-    if database.is_some() {
-        export(&mut mesh, &expected);
+    let gaps = new.iter().map(|event| &event["spec"]);
+    let gaps = gaps.filter(|spec| spec["action"]["type"] == "GAP");
+    let gaps: Vec<&Value> = gaps.map(|spec| &spec["decision"]["reason"]).collect();
+    match source {
+        Source::Backup(_) => assert_eq!(gaps, ["NUCLEUS_RESTORED"]),
+        _ => assert!(gaps.is_empty(), "{gaps:?}"),
     }
-}
-
-fn import(mesh: &Mesh, server: &Postgres) {
-    let events = mesh.trail();
-    let (url, key) = (server.url(), server.key_file().display().to_string());
-    mesh.json(&["state", "import", "--state", &url, "--state-key", &key]);
-    assert!(!mesh.data().join("audit/vkey").exists());
-    assert_eq!(mesh.trail(), events);
+    if matches!(source, Source::Import(_)) {
+        export(&mut mesh, expected);
+    }
 }
 
 fn export(mesh: &mut Mesh, expected: &Expected) {
@@ -117,51 +138,21 @@ fn export(mesh: &mut Mesh, expected: &Expected) {
     check_account(mesh, expected);
 }
 
-/// Listens at a stored address, which the mesh calls. It serves no valid card, so the cards that
-/// the mesh shows can only be the stored ones.
-fn stored_peer(address: SocketAddr) -> Scripted {
+/// Listens at a stored address, which the mesh calls.
+fn bind(address: SocketAddr) -> TcpListener {
     assert!(address.ip().is_loopback());
-    let listener = until(&format!("{address} to be free"), || {
+    until(&format!("{address} to be free"), || {
         TcpListener::bind(address).ok()
-    });
-    Scripted::on(listener, |request, reply| {
+    })
+}
+
+/// Serves no valid card, so the cards that the mesh shows can only be the stored ones.
+fn stored_peer(address: SocketAddr) -> Scripted {
+    Scripted::on(bind(address), |request, reply| {
         let id = &request.json()["params"]["id"];
         let task = json!({"id": id, "contextId": "c", "status": {"state": "TASK_STATE_COMPLETED"}});
         reply.json(&request.result(&task));
     })
-}
-
-fn unpack(release: &Path, expected: &Expected) -> Mesh {
-    let mesh = Mesh::folders(Setup {
-        operator: Some(expected.operator.clone()),
-        // Without a compiler the reflex can only run from the stored component.
-        env: vec![("PATH".to_owned(), String::new())],
-        ..Setup::default()
-    });
-    fs::remove_dir_all(mesh.dir()).unwrap();
-    // `-m` resets modification times, because caches evict files unused for 30 days.
-    let status = Command::new("tar")
-        .arg("-xzmf")
-        .arg(release.join("stored.tgz"))
-        .current_dir(mesh.scratch())
-        .status();
-    assert!(status.unwrap().success());
-    mesh.write("policies/checks.cedar", POLICIES);
-    if let Some(proposal) = &expected.proposal {
-        postpone_expiry(&mesh, proposal);
-    }
-    mesh
-}
-
-/// Sets a proposal's creation time to now, because it expires after a day. Nothing else changes.
-fn postpone_expiry(mesh: &Mesh, proposal: &OpenProposal) {
-    let path = mesh.data().join(format!("proposals/{}.json", proposal.id));
-    let text = fs::read_to_string(&path).unwrap();
-    let stored: Value = serde_json::from_str(&text).unwrap();
-    let field = |ms: u64| format!("\"created_ms\":{ms}");
-    let created = field(stored["created_ms"].as_u64().unwrap());
-    assert!(text.contains(&created), "{text}");
-    fs::write(path, text.replace(&created, &field(now_ms()))).unwrap();
 }
 
 /// Verifies the audit log and the signed report against the public key that the release published.
@@ -202,6 +193,11 @@ fn check_state(mesh: &Mesh, expected: &Expected) {
         assert!(contains(&actual, fields), "{line}: {actual} lacks {fields}");
     }
     check_account(mesh, expected);
+    let api_keys = expected.api_keys.as_ref();
+    let caller = api_keys.map(|file| tools::check_api_keys(mesh, file));
+    if let Some(pinned) = &expected.pinned {
+        tools::check_pins(mesh, &caller.unwrap_or(operator), pinned);
+    }
 }
 
 fn check_account(mesh: &Mesh, expected: &Expected) {
@@ -222,10 +218,11 @@ fn check_task(mesh: &Mesh, task: &Task) {
 }
 
 /// The sidecar starts without a join token, keeps its id, and ships what it records next.
-fn resume_sidecar(mesh: &Mesh, stored: &StoredSidecar) {
+fn resume_sidecar(mesh: &Mesh, stored: &StoredSidecar, clock: Env) {
     let mut sidecar = Sidecar::new(mesh, &[]);
+    sidecar.env = clock;
     fs::rename(mesh.scratch().join("sidecar"), sidecar.data()).unwrap();
-    // The nucleus may have forgotten it by now. The sidecar knows that from this file's age.
+    // Unpacking made this file look new. The sidecar takes its age for the time of its last shipment.
     let shipped = fs::File::open(sidecar.data().join("shipped.json")).unwrap();
     shipped.set_modified(std::time::UNIX_EPOCH).unwrap();
     let own_events = |sidecar: &Sidecar| {
@@ -242,6 +239,16 @@ fn resume_sidecar(mesh: &Mesh, stored: &StoredSidecar) {
     assert_eq!(event["metadata"]["recordedBy"], stored.id, "{event}");
     sidecar.stop();
     assert_eq!(own_events(&sidecar), stored.events + 1);
+}
+
+/// A backup has no approvals, since its restore could make a used one valid again.
+fn check_approval(mesh: &Mesh, stored: &Value, source: Source) {
+    let path = format!("/v1/approvals/{}", stored["id"].as_str().unwrap());
+    let answer = mesh.client().get(&path);
+    match source {
+        Source::Backup(_) => assert!(answer.refusal().message.contains("not found")),
+        _ => assert!(contains(&answer.json(), stored), "{}", answer.text()),
+    }
 }
 
 fn merge_proposal(mesh: &Mesh, proposal: &OpenProposal) {
@@ -271,18 +278,23 @@ fn resume_erasure(mesh: &Mesh, erasure: &OpenErasure) {
 }
 
 fn check_reflex(mesh: &Mesh, denial: &Denial) {
-    let agent = Agent::named(denial.agent.clone().leak());
-    mesh.add(&agent);
+    let is_built_in = denial.agent == "echo";
+    let agent = (!is_built_in).then(|| Agent::named(denial.agent.clone().leak()));
+    agent.iter().for_each(|agent| mesh.add(agent));
     let path = format!("/agents/{}", denial.agent);
-    let request = mesh
-        .client()
-        .rpc_request(&path, "SendMessage", &message("hello"));
-    let allowed = request.clone().send().json();
+    let client = mesh.client();
+    let allowed = client.say(&path, "hello").json();
     assert!(allowed["result"].is_object(), "{allowed}");
-    let (name, value) = &denial.header;
-    let denied = request.header(name, value).send().refusal();
+    let client = match &denial.header {
+        Some((name, value)) => client.with(name, value),
+        None => client,
+    };
+    let text = denial.text.as_deref().unwrap_or("hello");
+    let denied = client.say(&path, text).refusal();
     assert!(denied.message.contains(&denial.reason), "{denied:?}");
-    mesh.json(&["agents", "remove", &denial.agent]);
+    if !is_built_in {
+        mesh.json(&["agents", "remove", &denial.agent]);
+    }
 }
 
 /// Whether `actual` has every field and array element of `expected`. It may have more.
