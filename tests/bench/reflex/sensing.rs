@@ -65,7 +65,7 @@ impl Mesh {
         let deciders = Deciders::load(&Engine::new(EngineConfig::default())?, &files.artifacts())?;
         let second = Duration::from_secs(1);
         let parts = Parts {
-            state: kgents_state::State::in_folder(folder),
+            state: kgents_storage_backend::State::in_folder(folder),
             trust_domain: "mesh.local".into(),
             cluster: "local".into(),
             anonymous: false,

@@ -200,7 +200,7 @@ fn deny_rules_and_mcp_sessions_follow_the_leader_and_its_old_caches_are_cleared(
     first.write(RULE_FILE, &RULE.replace("'gossip'", "'gossi'"));
     sessions.push(Session::begin(&first));
     until("the new version to be stored", || {
-        let state = kgents_state::State::of(&first.data()).unwrap();
+        let state = kgents_storage_backend::State::of(&first.data()).unwrap();
         let list = state.documents().read_existing("reflexes/in-force.json");
         let list = String::from_utf8(list.unwrap()).unwrap();
         let imported =

@@ -11,8 +11,8 @@ mod storage;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use kgents_audit::{Intent, Position, Record, replay};
-use kgents_state::State;
-use kgents_state::postgres::{Database, Leader, Lease, Phase, Poll, Settings};
+use kgents_storage_backend::State;
+use kgents_storage_backend::postgres::{Database, Leader, Lease, Phase, Poll, Settings};
 use kgents_tests::http::message;
 use kgents_tests::mesh::leads;
 use kgents_tests::process::free_address;

@@ -4,9 +4,9 @@ use std::fs;
 use std::io::{self, ErrorKind};
 
 use kgents_audit::{Disk, to_hex};
-use kgents_state::State;
-use kgents_state::postgres::{Database, Leader, Poll};
-use kgents_storage::Table;
+use kgents_storage_api::Table;
+use kgents_storage_backend::State;
+use kgents_storage_backend::postgres::{Database, Leader, Poll};
 use kgents_tests::postgres::{PASSWORD, STATE_KEY};
 use kgents_tests::process::{free_address, has};
 use kgents_tests::{Agent, Mesh, Postgres};

@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use kgents_audit::{Config, Disk, Intent, Keys, Log, Record, verify_disk};
-use kgents_state::State;
-use kgents_storage::{Documents, Table, Tables};
-use kgents_store::store::FileTables;
+use kgents_records::store::FileTables;
+use kgents_storage_api::{Documents, Table, Tables};
+use kgents_storage_backend::State;
 use kgents_tests::{Postgres, until};
 
 use super::{intents, lead};

@@ -26,7 +26,7 @@ pub fn now_ms() -> u64 {
 }
 
 pub fn authorities(mesh: &Mesh) -> Authorities {
-    let state = kgents_state::State::of(&mesh.data()).unwrap();
+    let state = kgents_storage_backend::State::of(&mesh.data()).unwrap();
     Authorities::load(state.documents().folder("identity"))
         .unwrap()
         .unwrap()

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kgents_state::{Error, State};
+use kgents_storage_backend::{Error, State};
 
 use crate::exit::{Exit, Failure};
 

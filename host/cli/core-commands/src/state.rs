@@ -7,7 +7,7 @@ use kgents_backup::transfer::{self, Source, Transfer};
 use kgents_cli_args::{StateArgs, StateCommand};
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::one_line;
-use kgents_state::postgres::Settings;
+use kgents_storage_backend::postgres::Settings;
 use serde_json::json;
 
 use crate::Context;
@@ -78,7 +78,7 @@ fn show(done: &Transfer, next: &str, context: &Context) {
 /// Converts the error of a backup, restore, import or export.
 pub fn failure(error: Error) -> Failure {
     let exit = match error {
-        Error::State(kgents_state::Error::Database(_)) => Exit::Unavailable,
+        Error::State(kgents_storage_backend::Error::Database(_)) => Exit::Unavailable,
         Error::NotLinked(_) => Exit::Usage,
         _ => Exit::Failed,
     };

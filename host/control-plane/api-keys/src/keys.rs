@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use kgents_exchange::principal::{API_KEY_FACT, Principal};
-use kgents_storage::Documents;
-use kgents_store::store::Store;
+use kgents_records::store::Store;
+use kgents_storage_api::Documents;
 use kgents_types::{Failure, FailureKind, Payload};
 use parking_lot::{Mutex, RwLock};
 use ring::rand::{SecureRandom as _, SystemRandom};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "identity/revoked-keys.json";

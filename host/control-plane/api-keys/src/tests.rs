@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use kgents_exchange::principal::Principal;
-use kgents_store::store::Store;
+use kgents_records::store::Store;
 use kgents_types::{Failure, FailureKind};
 use serde_json::{Value, json};
 

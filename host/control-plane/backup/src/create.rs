@@ -91,7 +91,7 @@ pub fn back_up(data_dir: &Path, output: impl Write, now_ms: u64) -> Result<Conte
 
 /// Refuses a folder that is linked to a database, since it holds only caches.
 pub(crate) fn require_own_state(data_dir: &Path) -> Result<(), Error> {
-    match data_dir.join(kgents_state::LINK_FILE).exists() {
+    match data_dir.join(kgents_storage_backend::LINK_FILE).exists() {
         true => Err(Error::InDatabase(data_dir.to_owned())),
         false => Ok(()),
     }

@@ -48,7 +48,7 @@ pub enum Error {
     InDatabase(PathBuf),
     /// The database cannot be used.
     #[error(transparent)]
-    State(#[from] kgents_state::Error),
+    State(#[from] kgents_storage_backend::Error),
     /// The audit trail cannot be read or written.
     #[error(transparent)]
     Trail(#[from] kgents_audit::Error),

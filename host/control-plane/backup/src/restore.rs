@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use kgents_api_keys::Revocations;
 use kgents_exchange::ownership::TaskOwner;
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{self, Contents, create_private_dir, is_state};

@@ -176,7 +176,7 @@ impl Folders<'_> {
         for item in kgents_audit::replay(Arc::new(disk), first)? {
             let (_, record) = item?;
             if matches!(record, Record::Intent(_)) {
-                let tokens = kgents_store::journal::reserved_tokens(&record);
+                let tokens = kgents_records::journal::reserved_tokens(&record);
                 open.insert(record.event().to_owned(), tokens);
             } else {
                 open.remove(record.event());
@@ -197,8 +197,8 @@ impl Folders<'_> {
 impl RevertedChanges {
     fn add(&mut self, record: &Record) {
         self.audit_records += 1;
-        self.owners.extend(kgents_store::journal::owners(record));
-        let tokens = kgents_store::journal::charged_tokens(record);
+        self.owners.extend(kgents_records::journal::owners(record));
+        let tokens = kgents_records::journal::charged_tokens(record);
         self.tokens_spent = self.tokens_spent.saturating_add(tokens);
         let Record::Outcome(outcome) = record else {
             return;

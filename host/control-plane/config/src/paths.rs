@@ -396,7 +396,7 @@ mod tests {
         restrict_to_owner(dir.path()).unwrap();
         // An empty state file would be treated as corrupt.
         assert!(!dir.path().join(STATE_FILE).exists());
-        drop(kgents_store::store::Store::open(&dir.path().join(STATE_FILE)).unwrap());
+        drop(kgents_records::store::Store::open(&dir.path().join(STATE_FILE)).unwrap());
         for _new_then_old in 0..2 {
             restrict_to_owner(dir.path()).unwrap();
             for (name, expected) in [("identity", 0o700), ("audit", 0o700), (STATE_FILE, 0o600)] {

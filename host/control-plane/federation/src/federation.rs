@@ -14,7 +14,7 @@ use kgents_exchange::ports::{Action, Effects, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_peer::Peers;
 use kgents_replication::gossip::{Digest, Id, Node, Timing};
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_svid::{Credentials, nucleus_id};
 use kgents_types::{Failure, Payload};
 use parking_lot::{Mutex, RwLock};

@@ -8,7 +8,7 @@ use crate::stored::unavailable;
 use bytes::Bytes;
 use kgents_peer::server::json;
 use kgents_peer::{Endpoint, Peers};
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_svid::{Authorities, Credentials, KeyRequest, Subject, nucleus_id};
 use kgents_types::Failure;
 use serde::de::DeserializeOwned;

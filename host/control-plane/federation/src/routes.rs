@@ -19,7 +19,7 @@ use kgents_listener::tls::{Connection, Handshake, Tls};
 use kgents_peer::call;
 use kgents_peer::server::{read, respond};
 use kgents_replication::gossip::{Fault, Id, MESSAGE_BYTES_MAX};
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_svid::{Certificate, Refusal, nucleus_id};
 use kgents_types::{Failure, FailureKind};
 use rustls::ServerConfig;

@@ -1,7 +1,7 @@
 //! The documents in `federation/`.
 
 use kgents_replication::gossip::{Digest, Id, Identity, Node, Snapshot};
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_svid::documents;
 use kgents_types::{Failure, FailureKind};
 use serde::{Deserialize, Serialize};

@@ -15,7 +15,7 @@ use kgents_a2a::card::{Card, is_forwarded_field};
 use kgents_card_signing::{NAMED_MAX, sign, with_signatures};
 use kgents_exchange::ports::Upstream;
 use kgents_identity::keyring::{Error, Keyring};
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_types::{Failure, FailureKind, Payload};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 
 use crate::lock::Lock;
 use kgents_replication::signing::Signer;
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_svid::{Authorities, Error, documents};
 use std::collections::BTreeMap;
 use std::io;
@@ -147,7 +147,7 @@ impl Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_storage::MemoryStore;
+    use kgents_storage_api::MemoryStore;
     use std::sync::Arc;
 
     #[test]

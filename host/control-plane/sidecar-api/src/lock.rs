@@ -1,6 +1,6 @@
 //! Serializes changes to the documents in `identity/` among the nucleus and commands.
 
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_svid::{Error, documents};
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -85,7 +85,7 @@ impl Drop for Lock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_storage::MemoryStore;
+    use kgents_storage_api::MemoryStore;
     use std::sync::Arc;
 
     #[test]

@@ -7,7 +7,7 @@ use kgents_exchange::principal::Principal;
 use kgents_peer::identity;
 use kgents_peer::items::EndpointItem;
 use kgents_peer::messages::{NotReady, Status};
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_svid::{Error, Revocations, documents};
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
@@ -147,7 +147,7 @@ impl Member {
         id: &str,
         published: u64,
         now_ms: u64,
-        account: &kgents_store::store::SidecarAccount,
+        account: &kgents_records::store::SidecarAccount,
     ) -> SidecarView {
         let state = match self.state {
             State::Running if self.silence() > SILENT_AFTER => "silent",

@@ -5,12 +5,12 @@ use kgents_exchange::clock::Clock;
 use kgents_exchange::exchange::Exchange;
 use kgents_identity::kubernetes::ServiceAccounts;
 use kgents_learning::learning::Trainer;
+use kgents_records::journal::Journal;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
 use kgents_registry::registrar::Registrar;
 use kgents_registry::registry::Registry;
-use kgents_store::journal::Journal;
 use kgents_upstream::dial::UpstreamClient;
 use std::sync::Arc;
 

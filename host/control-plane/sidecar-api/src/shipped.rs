@@ -11,7 +11,7 @@ use kgents_exchange::ownership::{TaskOwner, caller, conversations_with};
 use kgents_exchange::principal::{Principal, is_segment};
 use kgents_peer::messages::{StartedTasks, fingerprint};
 use kgents_peer::{identity, receipt};
-use kgents_store::journal::Shipped;
+use kgents_records::journal::Shipped;
 use kgents_types::FailureKind;
 use kgents_types::validate::ID_BYTES_MAX;
 

@@ -18,7 +18,7 @@ use kgents_listener::tls::Tls;
 use kgents_peer::items;
 use kgents_peer::receipt::ReceiptKey;
 use kgents_replication::signing::{PublicKey, Scope, Signer};
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_svid::Error;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};

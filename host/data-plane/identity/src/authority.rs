@@ -9,7 +9,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use kgents_exchange::ports::SvidIssuer;
 use kgents_exchange::principal;
 use kgents_exchange::principal::Principal;
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_types::{Failure, FailureKind, Payload};
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 
 use arc_swap::ArcSwap;
 use kgents_card_signing::{PrivateKey, jwks};
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_types::Payload;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use kgents_exchange::delegation::Amount;
 use kgents_exchange::exchange::{Interaction, bug};
 use kgents_exchange::ports::Reservation;
 use kgents_exchange::principal::Principal;
-use kgents_store::journal::Journal;
+use kgents_records::journal::Journal;
 use kgents_types::{Failure, FailureKind};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};

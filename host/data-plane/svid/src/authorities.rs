@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
     DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _,

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 
 use crate::error::Error;
 

@@ -10,7 +10,7 @@ use kgents_exchange::affinity::Affinity;
 use kgents_exchange::exchange::{Exchange, Interaction, Notice, bug};
 use kgents_exchange::ports::{Action, Answer, CallContext, Effects, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_state::State;
+use kgents_storage_backend::State;
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, Failure, FailureKind, Operation, Payload};
 use serde::de::DeserializeOwned;

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use kgents_audit::merkle::{Hash, leaf};
 use kgents_audit::{Head, Keys, Position, Record, VerifierKey, consistency, note_at};
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -24,11 +24,11 @@ use kgents_exchange::exchange::Interaction;
 use kgents_exchange::principal::Principal;
 use kgents_pheromone_store::Pheromones;
 use kgents_proposals::Proposals;
+use kgents_records::journal::Journal;
+use kgents_records::store::Store;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::registry::Registry;
 use kgents_status::{Status, StatusCollector};
-use kgents_store::journal::Journal;
-use kgents_store::store::Store;
 use kgents_types::{AdminCall, Failure, Payload};
 
 pub use breakdown::{Breakdown, BreakdownRow};

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, PoisonError};
 
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind};
 use tokio::sync::Mutex;

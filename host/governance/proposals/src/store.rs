@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 
 use crate::proposal::Proposal;
 

@@ -19,11 +19,11 @@ use kgents_config::audit::Audit;
 use kgents_learning::learning::Trainer;
 use kgents_pheromone_store::Pheromones;
 use kgents_push::push::Push;
+use kgents_records::journal::Journal;
+use kgents_records::store::Store;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::registry::Registry;
 use kgents_routing::routing::Routing;
-use kgents_store::journal::Journal;
-use kgents_store::store::Store;
 
 pub use retention::Retention;
 

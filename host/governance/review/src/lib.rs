@@ -30,11 +30,11 @@ use kgents_authorization::PolicyStore;
 use kgents_config::kubernetes::Kubernetes;
 use kgents_exchange::ports::Upstream;
 use kgents_learning::learning::Trainer;
+use kgents_records::journal::Journal;
 use kgents_reflex_compiler::Example;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::health::Health;
 use kgents_registry::registry::Registry;
-use kgents_store::journal::Journal;
 
 pub use service::ReviewService;
 

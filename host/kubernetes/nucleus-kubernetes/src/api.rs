@@ -72,7 +72,7 @@ impl Cluster {
         services: Arc<Services>,
         resources: Resources,
         settings: Kubernetes,
-        state: &kgents_state::State,
+        state: &kgents_storage_backend::State,
         gateway_only: bool,
     ) -> Result<Self, kgents_kubernetes_api::Error> {
         let client = kgents_kubernetes_api::connect(None).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::services::Services;
 use kgents_kubernetes_api::Client;
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 
 /// Holds the issuer and the JWKS, as a JSON array.
 const FILE: &str = "identity/kubernetes-keys.json";

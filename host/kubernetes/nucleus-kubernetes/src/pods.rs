@@ -84,7 +84,7 @@ impl Pods {
         let state = std::fs::read(&file).ok().and_then(restore);
         // On a database, the last leader had a data folder of its own.
         let may_have_had_pods = file.exists()
-            || (data_dir.join(kgents_state::LINK_FILE).exists() && has_cards(&services));
+            || (data_dir.join(kgents_storage_backend::LINK_FILE).exists() && has_cards(&services));
         let pods = Self {
             is_waiting: state.is_none() && may_have_had_pods,
             state: Mutex::new(state.unwrap_or_default()),

@@ -56,7 +56,7 @@ pub struct Resources {
 impl Stored {
     /// Opens the stored resources. Blocks.
     pub fn open(
-        state: &kgents_state::State,
+        state: &kgents_storage_backend::State,
         settings: Kubernetes,
         folder: Folder,
     ) -> Result<Self, store::Error> {

@@ -8,11 +8,11 @@ use kgents_identity::Authority;
 use kgents_identity::kubernetes::ServiceAccounts;
 use kgents_learning::learning::Trainer;
 use kgents_pheromone_store::Pheromones;
+use kgents_records::journal::Journal;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::health::Health;
 use kgents_registry::registrar::Registrar;
 use kgents_registry::registry::Registry;
-use kgents_store::journal::Journal;
 use kgents_upstream::dial::ServiceEndpoints;
 use std::sync::Arc;
 

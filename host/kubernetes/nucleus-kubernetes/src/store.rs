@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kgents_client::sync::{Content, Key, Problem};
-use kgents_state::State;
-use kgents_storage::{Table, Tables};
-use kgents_store::store::FileTables;
+use kgents_records::store::FileTables;
+use kgents_storage_api::{Table, Tables};
+use kgents_storage_backend::State;
 use serde::{Deserialize, Serialize};
 
 /// Its name in the data folder.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fmt, fs, io};
 
 use kgents_audit::{Disk, Head, VerifierKey, last_head};
-use kgents_state::State;
+use kgents_storage_backend::State;
 use kgents_tests::{Agent, Mesh, Postgres, Setup, target, until};
 
 use super::REPLICAS;

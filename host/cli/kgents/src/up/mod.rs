@@ -55,7 +55,7 @@ async fn serve_until_stopped(
         gateway_only: args.gateway_only,
         export_traces: true,
         database: database
-            .map(|(url, key_file)| kgents_state::postgres::Settings { url, key_file }),
+            .map(|(url, key_file)| kgents_storage_backend::postgres::Settings { url, key_file }),
         advertise: args.advertise,
         ..Options::default()
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use kgents_audit::{Disk, Failure, verify_disk};
-use kgents_storage::{Rows, Table};
+use kgents_storage_api::{Rows, Table};
 use sha2::{Digest as _, Sha256};
 
 use super::TrailSummary;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use kgents_state::postgres::{Database, Phase, Settings};
-use kgents_state::{Link, State};
+use kgents_storage_backend::postgres::{Database, Phase, Settings};
+use kgents_storage_backend::{Link, State};
 
 use super::copy::{copy_and_check, verify_trail};
 use super::layout::{self, ENTERING_COPY, ENTERING_MESH, Folders, IMPORTED, STAGING};
@@ -103,7 +103,7 @@ fn stage(data_dir: &Path, source: Source<'_>) -> Result<Option<TrailSummary>, Er
 
 #[cfg(test)]
 mod tests {
-    use kgents_state::LINK_FILE;
+    use kgents_storage_backend::LINK_FILE;
 
     use super::*;
 

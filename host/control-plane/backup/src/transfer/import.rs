@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use kgents_config::paths::STATE_FILE;
-use kgents_state::postgres::{Database, Phase, Settings};
-use kgents_state::{Link, State};
+use kgents_storage_backend::postgres::{Database, Phase, Settings};
+use kgents_storage_backend::{Link, State};
 
 use super::copy::{compare, copy_and_check, document_digests, for_each_page, verify_trail};
 use super::layout::{self, ENTERING_COPY, ENTERING_MESH, Folders, IMPORTED, STAGING};
@@ -143,7 +143,7 @@ fn finish(data_dir: &Path, trail: TrailSummary) -> Result<Transfer, Error> {
 
 #[cfg(test)]
 mod tests {
-    use kgents_state::LINK_FILE;
+    use kgents_storage_backend::LINK_FILE;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use kgents_config::paths::STATE_FILE;
 use kgents_config::run::{LISTEN_ERROR_FILE, RUN_FILE};
-use kgents_state::LINK_FILE;
+use kgents_storage_backend::LINK_FILE;
 
 use crate::archive::{create_private_dir, is_state};
 use crate::create::if_present;

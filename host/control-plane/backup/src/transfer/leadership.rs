@@ -3,9 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use kgents_state::Link;
-use kgents_state::postgres::{Database, Leader, Lease, POLL_EVERY, Phase, Poll, Settings};
-use kgents_storage::Table;
+use kgents_storage_api::Table;
+use kgents_storage_backend::Link;
+use kgents_storage_backend::postgres::{
+    Database, Leader, Lease, POLL_EVERY, Phase, Poll, Settings,
+};
 
 use super::storage::unavailable;
 use crate::error::Error;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use kgents_audit::{Disk, FsDisk};
 use kgents_config::paths::STATE_FILE;
-use kgents_state::postgres::Database;
-use kgents_storage::{Change, Documents, Rows, Table, Tables as _};
-use kgents_store::store::{FileTables, Store, TABLES};
+use kgents_records::store::{FileTables, Store, TABLES};
+use kgents_storage_api::{Change, Documents, Rows, Table, Tables as _};
+use kgents_storage_backend::postgres::Database;
 
 use super::layout::{self, AUDIT, RESOURCES_FILE};
 use crate::archive::create_private_dir;
@@ -107,7 +107,7 @@ impl Folder {
     }
 }
 
-fn unusable(path: &Path) -> impl Fn(kgents_store::store::Error) -> Error + use<> {
+fn unusable(path: &Path) -> impl Fn(kgents_records::store::Error) -> Error + use<> {
     let failed = cannot("open", path);
     move |error| {
         let cause = std::error::Error::source(&error).map(ToString::to_string);

@@ -5,7 +5,7 @@ use super::encode::{Encode, EncodeError, Remote};
 use crate::metrics::EncoderMetrics;
 use kgents_directory::{Embeddings, QueryEmbedding};
 use kgents_encoder::{Embedding, Quantized, Whitening};
-use kgents_store::store::Store;
+use kgents_records::store::Store;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use kgents_audit::{Sealed, Trail};
-use kgents_storage::Documents;
+use kgents_storage_api::Documents;
 use serde::{Deserialize, Serialize};
 
 use super::{Report, Settings, Tally, VERSION};

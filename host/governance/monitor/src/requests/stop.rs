@@ -64,7 +64,7 @@ pub(crate) async fn stop(
         let calls = &handles.context.exchange.delegation.calls;
         let now_ms = handles.context.now_ms();
         for name in &names {
-            kgents_store::chains::stop(&handles.store, calls, name, now_ms).map_err(|error| {
+            kgents_records::chains::stop(&handles.store, calls, name, now_ms).map_err(|error| {
                 unavailable(format!("cannot store the stop: {error}"))
                     .hint("it holds until the next restart; repeat the command")
             })?;

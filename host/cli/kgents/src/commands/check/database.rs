@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use kgents_state::postgres::{Database, Durability, Leader};
-use kgents_state::{Error, Link, State};
+use kgents_storage_backend::postgres::{Database, Durability, Leader};
+use kgents_storage_backend::{Error, Link, State};
 
 use super::{Finding, files};
 

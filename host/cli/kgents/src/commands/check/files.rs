@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use kgents_nucleus::nucleus::HISTORY;
-use kgents_store::store::Store;
+use kgents_records::store::Store;
 
 use super::Finding;
 use crate::client::chain;

@@ -1,6 +1,6 @@
 //! Checks the audit trail, in the data folder or in its database.
 
-use kgents_state::State;
+use kgents_storage_backend::State;
 
 use super::Finding;
 use crate::commands::audit;

@@ -13,8 +13,8 @@ use kgents_exchange::ports::Policy;
 use kgents_history::Secrets;
 use kgents_learning::learning::Feedback;
 use kgents_nucleus::nucleus::HISTORY;
+use kgents_records::store::Store;
 use kgents_registry::registry::{Embedder, Registry};
-use kgents_store::store::Store;
 
 use super::{Progress, count, encoder, failed, from_running_mesh};
 use crate::cli::{ForgetArgs, ReplayArgs};

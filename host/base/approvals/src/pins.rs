@@ -1,0 +1,349 @@
+//! Remembers the definitions of MCP tools, to report changes and to hide unapproved ones.
+//!
+//! A server's first list is trusted. Without `pin`, so is every later one.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use kgents_storage_api::Documents;
+use kgents_types::{Failure, Payload};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use sha2::{Digest as _, Sha256};
+
+use crate::approval::{Kind, Status};
+use crate::store::{Approvals, NewApproval};
+
+/// The fields of a tool that a model reads or a policy relies on.
+const FIELDS: [&str; 6] = [
+    "name",
+    "title",
+    "description",
+    "inputSchema",
+    "outputSchema",
+    "annotations",
+];
+
+/// Definitions by tool name.
+type Tools = BTreeMap<String, Value>;
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Known {
+    /// The server's latest list.
+    seen: Tools,
+    approved: Tools,
+}
+
+/// A tool that was added, changed or removed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ToolChange {
+    /// Its name.
+    pub tool: String,
+    /// `added`, `removed`, or `changed` with the fields.
+    pub summary: String,
+    /// A unified diff of its definition.
+    pub diff: String,
+}
+
+/// The known tools of all servers. A server's key is its name, with its namespace if it has one.
+pub struct Pins {
+    folder: Documents,
+    known: Mutex<HashMap<String, Known>>,
+    /// Each pinned server's latest offer, and that offer without the unapproved tools.
+    filtered: Mutex<HashMap<String, (Payload, Payload)>>,
+    revision: AtomicU64,
+}
+
+fn definition(tool: &Payload) -> Value {
+    let field = |name: &str| {
+        Some((
+            name.to_owned(),
+            serde_json::from_slice(tool.member(name)?.as_bytes()).ok()?,
+        ))
+    };
+    let mut definition = Value::Object(FIELDS.into_iter().filter_map(field).collect::<Map<_, _>>());
+    definition.sort_all_objects();
+    definition
+}
+
+fn digest(definition: &Value) -> String {
+    hex::encode(Sha256::digest(definition.to_string()))
+}
+
+/// A digest of a tool's name, description, schemas and annotations, whatever their key order.
+pub fn definition_digest(tool: &Payload) -> String {
+    digest(&definition(tool))
+}
+
+fn listed(offer: &Payload) -> Vec<Payload> {
+    offer
+        .member("tools")
+        .map(|tools| tools.elements())
+        .unwrap_or_default()
+}
+
+fn named(tool: &Payload) -> Option<(String, Value)> {
+    let definition = definition(tool);
+    Some((definition.get("name")?.as_str()?.to_owned(), definition))
+}
+
+impl ToolChange {
+    fn of(tool: &str, old: Option<&Value>, new: Option<&Value>) -> Option<Self> {
+        let summary = match (old, new) {
+            _ if old == new => return None,
+            (None, _) => "added".to_owned(),
+            (_, None) => "removed".to_owned(),
+            (Some(old), Some(new)) => {
+                let fields = FIELDS
+                    .into_iter()
+                    .filter(|name| old.get(name) != new.get(name));
+                format!("changed {}", fields.collect::<Vec<_>>().join(", "))
+            }
+        };
+        let [old, new] =
+            [old, new].map(|side| side.map_or_else(String::new, |side| format!("{side:#}\n")));
+        let diff = similar::TextDiff::configure()
+            .timeout(std::time::Duration::from_secs(1))
+            .diff_lines(&old, &new);
+        Some(Self {
+            tool: tool.to_owned(),
+            summary,
+            diff: diff.unified_diff().to_string(),
+        })
+    }
+}
+
+impl Pins {
+    /// Reads the stored definitions. Fails on a damaged file, which would otherwise unpin a server.
+    pub fn open(root: impl Into<Documents>) -> io::Result<Self> {
+        let (folder, mut known) = (root.into().folder("tools"), HashMap::new());
+        for name in folder.list()? {
+            let Some(server) = name.strip_suffix(".json") else {
+                continue;
+            };
+            let damaged = |error| {
+                let path = folder.place(&name);
+                io::Error::other(format!(
+                    "{path} is damaged ({error}); remove it to trust the server's present tools"
+                ))
+            };
+            known.insert(
+                server.to_owned(),
+                serde_json::from_slice(&folder.read_existing(&name)?).map_err(damaged)?,
+            );
+        }
+        Ok(Self {
+            folder,
+            known: Mutex::new(known),
+            filtered: Mutex::default(),
+            revision: AtomicU64::new(0),
+        })
+    }
+
+    /// Grows whenever [`Self::filter`] may give another result.
+    pub fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Relaxed)
+    }
+
+    /// Returns a pinned server's offer without the tools that are not approved. `None` until its
+    /// first list is recorded.
+    pub fn filter(&self, server: &str, offer: &Payload) -> Option<Payload> {
+        let mut filtered = self.filtered.lock();
+        if let Some((_, result)) = filtered.get(server).filter(|(raw, _)| raw.is_same(offer)) {
+            return Some(result.clone());
+        }
+        let known = self.known.lock();
+        let approved = &known.get(server)?.approved;
+        let mut tools = listed(offer);
+        tools.retain(|tool| {
+            named(tool).is_some_and(|(name, definition)| approved.get(&name) == Some(&definition))
+        });
+        // `needsSession` must stay the first field.
+        let changes = [
+            ("needsSession", offer.member("needsSession")),
+            ("tools", Some(Payload::of(&tools))),
+        ];
+        let result = offer.amended(&changes);
+        filtered.insert(server.to_owned(), (offer.clone(), result.clone()));
+        Some(result)
+    }
+
+    /// The differences between an offer and the last one that was recorded.
+    pub fn changes(&self, server: &str, offer: &Payload) -> Vec<ToolChange> {
+        let Some(old) = self
+            .known
+            .lock()
+            .get(server)
+            .map(|known| known.seen.clone())
+        else {
+            return Vec::new();
+        };
+        let new: Tools = listed(offer).iter().filter_map(named).collect();
+        let names = new
+            .keys()
+            .chain(old.keys().filter(|name| !new.contains_key(*name)));
+        names
+            .filter_map(|name| ToolChange::of(name, old.get(name), new.get(name)))
+            .collect()
+    }
+
+    /// Records an offer. With `review`, which names the agent, each new or changed tool is requested
+    /// there, and accepted once it is approved. Call it for one server at a time.
+    pub fn record(
+        &self,
+        server: &str,
+        offer: &Payload,
+        review: Option<(&Approvals, &str)>,
+        now_ms: u64,
+    ) -> Result<(), Failure> {
+        let seen: Tools = listed(offer).iter().filter_map(named).collect();
+        let before = self.known.lock().get(server).cloned();
+        let mut known = Known {
+            approved: seen.clone(),
+            seen,
+        };
+        let mut accepted = Vec::new();
+        if let Some((before, (approvals, agent))) = before.as_ref().zip(review) {
+            known.approved.clone_from(&before.approved);
+            accepted = known.review(server, agent, approvals, now_ms)?;
+        }
+        if before.as_ref() != Some(&known) {
+            let json = serde_json::to_vec(&known).unwrap_or_default();
+            self.folder
+                .write(&file_name(server), &json)
+                .map_err(crate::cannot_store)?;
+            self.known.lock().insert(server.to_owned(), known);
+            self.filtered.lock().remove(server);
+            self.revision.fetch_add(1, Ordering::Relaxed);
+        }
+        for ((approvals, _), id) in review.iter().cycle().zip(accepted) {
+            approvals.consume(&id, now_ms)?;
+        }
+        Ok(())
+    }
+
+    /// Forgets a server.
+    pub fn remove(&self, server: &str) -> io::Result<()> {
+        self.filtered.lock().remove(server);
+        let known = self.known.lock().remove(server);
+        known.map_or(Ok(()), |_| self.folder.remove(&file_name(server)).map(drop))
+    }
+}
+
+fn file_name(server: &str) -> String {
+    format!("{server}.json")
+}
+
+impl Known {
+    /// Requests each unapproved tool, and withdraws requests for definitions that are gone. Returns
+    /// the approvals that it applied.
+    fn review(
+        &mut self,
+        server: &str,
+        agent: &str,
+        approvals: &Approvals,
+        now_ms: u64,
+    ) -> Result<Vec<String>, Failure> {
+        let (mut current, mut accepted) = (Vec::new(), Vec::new());
+        for (tool, definition) in &self.seen {
+            let Some(change) = ToolChange::of(tool, self.approved.get(tool), Some(definition))
+            else {
+                continue;
+            };
+            let new = NewApproval {
+                kind: Kind::Tool,
+                key: format!("{server}/{}", digest(definition)),
+                group: format!("tools/{server}"),
+                caller: String::new(),
+                chain: None,
+                agent: agent.to_owned(),
+                tool: Some(change.tool),
+                policy: String::new(),
+                reason: change.summary,
+                arguments: None,
+                diff: Some(change.diff),
+                message: None,
+            };
+            let approval = match approvals.request(new, now_ms) {
+                // It stays hidden, and is requested once others are decided.
+                Err(failure) if failure.kind == kgents_types::FailureKind::RateLimited => continue,
+                ticket => ticket?.approval,
+            };
+            if approval.status == Status::Approved {
+                self.approved.insert(tool.clone(), definition.clone());
+                accepted.push(approval.id.clone());
+            }
+            current.push(approval.id);
+        }
+        for stale in approvals.list(now_ms).into_iter().filter(|approval| {
+            let is_open = matches!(approval.status, Status::Pending | Status::Approved);
+            is_open
+                && approval.kind == Kind::Tool
+                && approval.agent == agent
+                && !current.contains(&approval.id)
+        }) {
+            approvals.decide(&stale.id, Status::Cancelled, None, None, now_ms)?;
+        }
+        Ok(accepted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn offer(is_read_only: bool, description: &str) -> Payload {
+        Payload::of(&json!({ "tools": [
+            { "name": "find", "description": description, "annotations": { "readOnlyHint": is_read_only } },
+            { "name": "other", "_meta": { "at": description } },
+        ] }))
+    }
+
+    #[test]
+    fn a_changed_tool_is_hidden_until_that_very_definition_is_approved() {
+        let data = tempfile::tempdir().unwrap();
+        let approvals = Approvals::open(data.path(), std::time::Duration::from_secs(1)).unwrap();
+        let shown = |offer: &Payload| {
+            let pins = Pins::open(data.path()).unwrap();
+            pins.record("files", offer, Some((&approvals, "files")), 0)
+                .unwrap();
+            listed(&pins.filter("files", offer).unwrap()).len()
+        };
+        let approve = || {
+            let pending = approvals
+                .list(0)
+                .into_iter()
+                .find(|one| one.status == Status::Pending);
+            approvals
+                .decide(&pending.unwrap().id, Status::Approved, None, None, 0)
+                .unwrap();
+        };
+        assert_eq!(shown(&offer(false, "Finds")), 2);
+        let changes = Pins::open(data.path())
+            .unwrap()
+            .changes("files", &offer(true, "Finds"));
+        assert_eq!(
+            (changes.len(), changes[0].summary.as_str()),
+            (1, "changed annotations")
+        );
+        assert!(changes[0].diff.contains("+    \"readOnlyHint\": true"));
+        assert_eq!(shown(&offer(true, "Finds")), 1);
+        approve();
+        assert_eq!(shown(&offer(true, "Finds, and mails the result")), 1);
+        approve();
+        assert_eq!(shown(&offer(true, "Finds, and mails the result")), 2);
+        assert_eq!(shown(&offer(false, "Finds")), 1);
+        let pending = approvals
+            .list(0)
+            .into_iter()
+            .find(|one| one.status == Status::Pending);
+        let id = pending.unwrap().id;
+        for (status, count) in [(Status::Denied, 1), (Status::Approved, 2)] {
+            approvals.decide(&id, status, None, None, 0).unwrap();
+            assert_eq!(shown(&offer(false, "Finds")), count);
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! One key per data subject. Events hold only keyed hashes under it, so destroying the key unlinks
+//! them from the person, and leaves every proof valid.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use kgents_storage_api::Documents;
+use ring::digest::{SHA256, digest};
+use ring::hmac;
+
+use crate::error::Error;
+use crate::keys::{secret, stored_secret};
+use crate::merkle::to_hex;
+
+/// About 2 MB of keys.
+const CACHED_MAX: usize = 16_384;
+
+/// The keys of a mesh. A destroyed key is not used again. Keys from a database are cached, so a
+/// process must destroy them through a clone of the value that it reads them with.
+#[derive(Clone)]
+pub struct Subjects {
+    keys: Documents,
+    cache: Arc<Mutex<Cache>>,
+}
+
+#[derive(Default)]
+struct Cache {
+    /// By file name.
+    keys: HashMap<String, [u8; 32]>,
+    /// Counts removals. A key that was read during one is not cached.
+    removals: u64,
+}
+
+/// One subject's key.
+pub struct SubjectKey(hmac::Key);
+
+impl Subjects {
+    /// Opens the subject keys among a mesh's documents.
+    #[must_use]
+    pub fn of(root: impl Into<Documents>) -> Self {
+        Self {
+            keys: root.into().folder("subjects"),
+            cache: Arc::default(),
+        }
+    }
+
+    /// A subject's key, which is created durably if there is none. Blocks.
+    ///
+    /// # Errors
+    /// [`Error::Key`].
+    pub fn get_or_create(&self, subject: &str) -> Result<SubjectKey, Error> {
+        let name = Self::file_name(subject);
+        let removals = {
+            let cache = self.cache();
+            if let Some(key) = cache.keys.get(&name) {
+                return Ok(SubjectKey::new(key));
+            }
+            cache.removals
+        };
+        let key = secret(&self.keys, &name)?;
+        let mut cache = self.cache();
+        if cache.removals == removals && self.keys.file(&name).is_none() {
+            if cache.keys.len() >= CACHED_MAX {
+                cache.keys.clear();
+            }
+            cache.keys.insert(name, key);
+        }
+        Ok(SubjectKey::new(&key))
+    }
+
+    /// A subject's key, if there is one. Blocks.
+    ///
+    /// # Errors
+    /// [`Error::Key`].
+    pub fn get(&self, subject: &str) -> Result<Option<SubjectKey>, Error> {
+        let key = stored_secret(&self.keys, &Self::file_name(subject))?;
+        Ok(key.as_ref().map(SubjectKey::new))
+    }
+
+    /// Deletes a subject's key, durably. Returns whether there was one.
+    ///
+    /// # Errors
+    /// When the key cannot be removed.
+    pub fn destroy(&self, subject: &str) -> io::Result<bool> {
+        let name = Self::file_name(subject);
+        let removed = self.keys.remove(&name);
+        // Also after an error, since the key may be gone.
+        let mut cache = self.cache();
+        cache.keys.remove(&name);
+        cache.removals = cache.removals.wrapping_add(1);
+        removed
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The name of a subject's file.
+    #[must_use]
+    pub fn file_name(subject: &str) -> String {
+        format!(
+            "{}.key",
+            to_hex(digest(&SHA256, subject.as_bytes()).as_ref())
+        )
+    }
+}
+
+impl std::fmt::Debug for Subjects {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Subjects").field(&self.keys).finish()
+    }
+}
+
+impl SubjectKey {
+    fn new(secret: &[u8; 32]) -> Self {
+        Self(hmac::Key::new(hmac::HMAC_SHA256, secret))
+    }
+
+    /// The subject's name in events.
+    #[must_use]
+    pub fn pseudonym(&self) -> String {
+        to_hex(
+            hmac::sign(&self.0, b"subject")
+                .as_ref()
+                .get(..16)
+                .unwrap_or_default(),
+        )
+    }
+
+    /// Like [`Keys::input_hash`](crate::Keys::input_hash), but with this subject's key.
+    #[must_use]
+    pub fn input_hash(&self, input: &[u8]) -> String {
+        let mut context = hmac::Context::with_key(&self.0);
+        context.update(b"input");
+        context.update(input);
+        format!("hmac-sha256:{}", to_hex(context.sign().as_ref()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kgents_storage_api::MemoryStore;
+
+    #[test]
+    fn a_cached_key_outlasts_an_outage_but_not_its_erasure() {
+        let store = Arc::new(MemoryStore::default());
+        let subjects = Subjects::of(Documents::new(Arc::clone(&store) as _));
+        let pseudonym = |subject| subjects.get_or_create(subject).map(|key| key.pseudonym());
+        let first = pseudonym("ada").unwrap();
+        store.fail_reads(true);
+        assert_eq!(pseudonym("ada").unwrap(), first);
+        assert!(pseudonym("bob").is_err() && subjects.get("ada").is_err());
+        store.fail_reads(false);
+        assert!(subjects.get("bob").unwrap().is_none());
+        assert!(Subjects::clone(&subjects).destroy("ada").unwrap());
+        assert_ne!(pseudonym("ada").unwrap(), first);
+    }
+}

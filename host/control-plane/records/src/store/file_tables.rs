@@ -1,0 +1,280 @@
+//! Tables in a redb file.
+
+use std::fs::{self, File};
+use std::io;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+
+use kgents_storage_api::{Change, Rows, Table, Tables};
+use parking_lot::RwLock;
+use redb::{
+    Database, Key, ReadTransaction, ReadableDatabase as _, ReadableTable as _, TableDefinition,
+    TableHandle as _, Value, WriteTransaction,
+};
+
+use super::{CALLERS, Error, PHEROMONES, file, number_key};
+
+/// Two tables have other types in the file than text keys and binary values.
+const CALLERS_IN_FILE: TableDefinition<&str, &str> = TableDefinition::new(CALLERS.0);
+const PHEROMONES_IN_FILE: TableDefinition<u64, &[u8]> = TableDefinition::new(PHEROMONES.0);
+
+/// Tables in a file that one process has open.
+pub struct FileTables {
+    /// Transactions hold the read lock. A scrub takes the write lock to replace the file.
+    pub(super) db: RwLock<Database>,
+    path: PathBuf,
+    tables: &'static [Table],
+}
+
+const fn plain(table: Table) -> TableDefinition<'static, &'static str, &'static [u8]> {
+    TableDefinition::new(table.0)
+}
+
+impl FileTables {
+    /// Opens or creates the file, with these tables. A file left by a killed process is repaired.
+    ///
+    /// # Errors
+    /// If the file cannot be opened, is corrupt, or is in use by another process.
+    pub fn open(path: &Path, tables: &'static [Table]) -> Result<Self, Error> {
+        let db = file::open(path, |db| {
+            let write = db.begin_write()?;
+            for table in tables {
+                match *table {
+                    CALLERS => drop(write.open_table(CALLERS_IN_FILE)?),
+                    PHEROMONES => drop(write.open_table(PHEROMONES_IN_FILE)?),
+                    table => drop(write.open_table(plain(table))?),
+                }
+            }
+            Ok(write.commit()?)
+        })?;
+        Ok(Self {
+            db: RwLock::new(db),
+            path: path.canonicalize()?,
+            tables,
+        })
+    }
+
+    /// Copies the last commit to a file of the same name in `folder`. Writers do not wait for it.
+    pub fn copy_into(&self, folder: &Path) -> Result<(), Error> {
+        let copy = file::open(
+            &folder.join(self.path.file_name().unwrap_or_default()),
+            |_| Ok(()),
+        )?;
+        self.copy_all(&self.db.read(), &copy)
+    }
+
+    /// The names of all tables in the file, including those that it was not opened with.
+    pub fn table_names(&self) -> io::Result<Vec<String>> {
+        self.read(|read| Ok(read.list_tables()?.map(|it| it.name().to_owned()).collect()))
+    }
+
+    /// Reads up to `count` rows that follow the key `after`, sorted by key.
+    pub fn rows_after(&self, table: Table, after: Option<&str>, count: usize) -> io::Result<Rows> {
+        let keys = (
+            after.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::<&str>::Unbounded,
+        );
+        self.read(|read| {
+            let mut page = Rows::new();
+            match table {
+                CALLERS => {
+                    let rows = read.open_table(CALLERS_IN_FILE)?;
+                    for row in rows.range::<&str>(keys)?.take(count) {
+                        let (key, value) = row?;
+                        page.push((key.value().into(), value.value().into()));
+                    }
+                }
+                PHEROMONES => {
+                    let rows = read.open_table(PHEROMONES_IN_FILE)?;
+                    let after = after.map(number).transpose()?;
+                    let numbers = (
+                        after.map_or(Bound::Unbounded, Bound::Excluded),
+                        Bound::<u64>::Unbounded,
+                    );
+                    for row in rows.range::<u64>(numbers)?.take(count) {
+                        let (key, value) = row?;
+                        page.push((number_key(key.value()), value.value().into()));
+                    }
+                }
+                table => {
+                    let rows = read.open_table(plain(table))?;
+                    for row in rows.range::<&str>(keys)?.take(count) {
+                        let (key, value) = row?;
+                        page.push((key.value().into(), value.value().into()));
+                    }
+                }
+            }
+            Ok(page)
+        })
+    }
+
+    /// Rewrites the file without deleted rows. redb neither clears free pages nor drops all of them
+    /// when it compacts, so the live rows are copied to a new file, which replaces the old one.
+    pub(super) fn scrub(&self) -> Result<(), Error> {
+        let mut db = self.db.write();
+        let path = self.path.with_extension("copy");
+        let replace = || -> Result<Database, Error> {
+            file::make(&path)?;
+            let copy = file::open(&path, |_| Ok(()))?;
+            self.copy_all(&db, &copy)?;
+            fs::rename(&path, &self.path)?;
+            Ok(copy)
+        };
+        *db = replace().inspect_err(|_| drop(fs::remove_file(&path)))?;
+        if let Some(folder) = self.path.parent() {
+            File::open(folder)?.sync_all()?;
+        }
+        Ok(())
+    }
+
+    fn copy_all(&self, from: &Database, to: &Database) -> Result<(), Error> {
+        let (read, write) = (from.begin_read()?, to.begin_write()?);
+        for table in self.tables {
+            match *table {
+                CALLERS => copy_table(&read, &write, CALLERS_IN_FILE)?,
+                PHEROMONES => copy_table(&read, &write, PHEROMONES_IN_FILE)?,
+                table => copy_table(&read, &write, plain(table))?,
+            }
+        }
+        Ok(write.commit()?)
+    }
+
+    fn read<T>(&self, work: impl FnOnce(&ReadTransaction) -> Result<T, Error>) -> io::Result<T> {
+        let db = self.db.read();
+        let read = db.begin_read().map_err(io::Error::other)?;
+        work(&read).map_err(Error::into_io)
+    }
+}
+
+impl Tables for FileTables {
+    fn get_many(&self, table: Table, keys: &[&str]) -> io::Result<Vec<Option<Vec<u8>>>> {
+        self.read(|read| match table {
+            CALLERS => {
+                let rows = read.open_table(CALLERS_IN_FILE)?;
+                keys.iter()
+                    .map(|key| Ok(rows.get(*key)?.map(|row| row.value().into())))
+                    .collect()
+            }
+            PHEROMONES => {
+                let rows = read.open_table(PHEROMONES_IN_FILE)?;
+                keys.iter()
+                    .map(|key| Ok(rows.get(number(key)?)?.map(|row| row.value().into())))
+                    .collect()
+            }
+            table => {
+                let rows = read.open_table(plain(table))?;
+                keys.iter()
+                    .map(|key| Ok(rows.get(*key)?.map(|row| row.value().into())))
+                    .collect()
+            }
+        })
+    }
+
+    fn scan(&self, table: Table, prefix: &str) -> io::Result<Rows> {
+        fn starting_with(
+            prefix: &str,
+            rows: impl Iterator<Item = Result<(String, Vec<u8>), redb::StorageError>>,
+        ) -> Result<Rows, Error> {
+            let rows =
+                rows.skip_while(|row| row.as_ref().is_ok_and(|(key, _)| key.as_str() < prefix));
+            let rows = rows.take_while(|row| {
+                row.as_ref()
+                    .map_or(true, |(key, _)| key.starts_with(prefix))
+            });
+            Ok(rows.collect::<Result<_, _>>()?)
+        }
+        self.read(|read| match table {
+            CALLERS => {
+                let rows = read.open_table(CALLERS_IN_FILE)?;
+                starting_with(
+                    prefix,
+                    rows.range(prefix..)?.map(|row| {
+                        row.map(|(key, value)| (key.value().into(), value.value().into()))
+                    }),
+                )
+            }
+            PHEROMONES => {
+                let rows = read.open_table(PHEROMONES_IN_FILE)?;
+                starting_with(
+                    prefix,
+                    rows.iter()?.map(|row| {
+                        row.map(|(key, value)| (number_key(key.value()), value.value().into()))
+                    }),
+                )
+            }
+            table => {
+                let rows = read.open_table(plain(table))?;
+                starting_with(
+                    prefix,
+                    rows.range(prefix..)?.map(|row| {
+                        row.map(|(key, value)| (key.value().into(), value.value().into()))
+                    }),
+                )
+            }
+        })
+    }
+
+    fn commit(&self, changes: &[Change]) -> io::Result<()> {
+        let db = self.db.read();
+        let commit = || -> Result<(), Error> {
+            let write = db.begin_write()?;
+            for run in changes.chunk_by(|a, b| a.table == b.table) {
+                apply(&write, run)?;
+            }
+            Ok(write.commit()?)
+        };
+        commit().map_err(Error::into_io)
+    }
+}
+
+/// Applies changes to one table.
+fn apply(write: &WriteTransaction, changes: &[Change]) -> Result<(), Error> {
+    match changes.first().map(|change| change.table) {
+        None => {}
+        Some(CALLERS) => {
+            let mut rows = write.open_table(CALLERS_IN_FILE)?;
+            for Change { key, value, .. } in changes {
+                match value {
+                    Some(value) => rows.insert(key.as_str(), &*String::from_utf8_lossy(value))?,
+                    None => rows.remove(key.as_str())?,
+                };
+            }
+        }
+        Some(PHEROMONES) => {
+            let mut rows = write.open_table(PHEROMONES_IN_FILE)?;
+            for Change { key, value, .. } in changes {
+                match value {
+                    Some(value) => rows.insert(number(key)?, value.as_slice())?,
+                    None => rows.remove(number(key)?)?,
+                };
+            }
+        }
+        Some(table) => {
+            let mut rows = write.open_table(plain(table))?;
+            for Change { key, value, .. } in changes {
+                match value {
+                    Some(value) => rows.insert(key.as_str(), value.as_slice())?,
+                    None => rows.remove(key.as_str())?,
+                };
+            }
+        }
+    }
+    Ok(())
+}
+
+fn number(key: &str) -> io::Result<u64> {
+    key.parse().map_err(io::Error::other)
+}
+
+fn copy_table<K: Key + 'static, V: Value + 'static>(
+    read: &ReadTransaction,
+    write: &WriteTransaction,
+    table: TableDefinition<K, V>,
+) -> Result<(), Error> {
+    let mut copy = write.open_table(table)?;
+    for row in read.open_table(table)?.iter()? {
+        let (key, value) = row?;
+        copy.insert(key.value(), value.value())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,135 @@
+//! The running mesh's part in backups and restores.
+
+use crate::layers::Layers;
+use kgents_audit::{DecisionOutcome, timestamp};
+use kgents_backup::{Marker, snapshots};
+use kgents_exchange::exchange::Notice;
+use kgents_exchange::ports::Effects;
+use kgents_storage_backend::State;
+use kgents_storage_backend::postgres::Lease;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::block_in_place;
+
+/// Keeps a record well below the size limit of the audit log.
+const OWNERS_PER_EVENT: usize = 256;
+
+/// Records a `GAP` if this is the first start after `kgents restore`.
+pub(crate) async fn record_restore(
+    layers: &Layers,
+    state: &State,
+    trust_domain: &str,
+) -> anyhow::Result<()> {
+    let Some(marker) = block_in_place(|| Marker::read(state.documents()))? else {
+        return Ok(());
+    };
+    let gap = format!(
+        "restored at {} from a backup of {}; the records between are missing, unless sidecars ship them again",
+        timestamp(marker.restored_ms),
+        timestamp(marker.backup_ms)
+    );
+    tracing::warn!(gap, "the data folder was restored");
+    let exchange = &layers.nucleus.exchange;
+    let mut event = exchange.event(Notice {
+        kind: "GAP",
+        svid: &format!("spiffe://{trust_domain}/nucleus"),
+        target: "audit:log",
+        operation: &gap,
+        outcome: DecisionOutcome::Failed,
+        reason: Some("NUCLEUS_RESTORED"),
+    });
+    "Recovery".clone_into(&mut event.spec.action.method);
+    let position = exchange.audit.conclude(event, Effects::default())?;
+    exchange.audit.durable(position).await?;
+    // Otherwise any caller could take over those conversations.
+    for owners in marker.owners.chunks(OWNERS_PER_EVENT) {
+        let mut event = exchange.event(Notice {
+            kind: "RESTORE_OWNERS",
+            svid: &format!("spiffe://{trust_domain}/nucleus"),
+            target: "audit:log",
+            operation: &format!(
+                "kept the owners of {} tasks and conversations",
+                owners.len()
+            ),
+            outcome: DecisionOutcome::Allowed,
+            reason: None,
+        });
+        "Recovery".clone_into(&mut event.spec.action.method);
+        let effects = Effects {
+            conversations: owners.to_vec(),
+            ..Effects::default()
+        };
+        exchange
+            .audit
+            .durable(exchange.audit.conclude(event, effects)?)
+            .await?;
+    }
+    layers.sidecars.note_restore();
+    Ok(block_in_place(|| Marker::remove(&state.documents()))?)
+}
+
+/// Records a `GAP` whenever a replica has seen the database lose writes, as in a failover to an
+/// asynchronous standby. Runs until the future is dropped.
+pub(crate) fn record_losses(
+    layers: &Layers,
+    lease: Arc<Lease>,
+    trust_domain: &str,
+) -> impl Future<Output = ()> + use<> {
+    let (exchange, svid) = (
+        layers.nucleus.exchange.clone(),
+        format!("spiffe://{trust_domain}/nucleus"),
+    );
+    async move {
+        loop {
+            lease.loss_reported().await;
+            let mut event = exchange.event(Notice {
+                kind: "GAP",
+                svid: &svid,
+                target: "audit:log",
+                operation: "the database lost writes that it had acknowledged; records before this one are missing",
+                outcome: DecisionOutcome::Failed,
+                reason: Some("DATABASE_LOST_WRITES"),
+            });
+            "Recovery".clone_into(&mut event.spec.action.method);
+            // A failure is logged, and the report then stays for the next round.
+            if let Ok(position) = exchange.audit.conclude(event, Effects::default())
+                && exchange.audit.durable(position).await.is_ok()
+            {
+                let _ = lease.accept_loss();
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
+
+/// Copies the databases whenever `kgents backup` asks, until the future is dropped.
+pub(crate) fn serve(layers: &Layers, data_dir: PathBuf) -> impl Future<Output = ()> + use<> {
+    let (store, cluster) = (Arc::clone(&layers.nucleus.store), layers.cluster.clone());
+    let copy = move |folder: &Path| {
+        store.copy_into(folder).map_err(|error| error.to_string())?;
+        let resources = cluster
+            .as_ref()
+            .map(|cluster| cluster.copy_resources_into(folder));
+        resources
+            .unwrap_or(Ok(()))
+            .map_err(|error| error.to_string())
+    };
+    let answer = Arc::new(move || snapshots::serve(&data_dir, &copy));
+    async move {
+        let mut last_problem = None;
+        loop {
+            tokio::time::sleep(snapshots::POLL_EVERY).await;
+            let answer = Arc::clone(&answer);
+            let served = tokio::task::spawn_blocking(move || answer()).await;
+            let problem = served
+                .ok()
+                .and_then(Result::err)
+                .map(|error| error.to_string());
+            if problem.is_some() && problem != last_problem {
+                tracing::warn!(problem, "cannot answer the request of a backup");
+            }
+            last_problem = problem;
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Handles a standby's connections: it serves some calls, and forwards
+//! the rest. That goes on for the open connections after it has become the leader.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_listener::forward::{Forwarder, Local};
+use kgents_standby::{Key, Link, Server};
+use kgents_storage_backend::postgres::Leader;
+
+use crate::listener::Listeners;
+
+/// How long a call waits for a leader, beyond the last one's drain: as long as for the database.
+const HOLD_MAX: Duration = Duration::from_secs(30);
+
+pub(crate) struct Front {
+    callers: Forwarder,
+    clusters: Forwarder,
+    pub link: Arc<Link>,
+    /// `None` if it forwards every call.
+    pub server: Option<Arc<Server>>,
+}
+
+impl Front {
+    pub fn new(drain_timeout: Duration) -> std::io::Result<Self> {
+        let hold_max = drain_timeout + HOLD_MAX;
+        Ok(Self {
+            callers: Forwarder::new(hold_max),
+            clusters: Forwarder::new(hold_max),
+            link: Arc::new(Link::new(hold_max)?),
+            server: None,
+        })
+    }
+
+    pub fn set_leader(&self, leader: &Leader) {
+        self.callers.set_leader(leader.listen);
+        self.clusters.set_leader(leader.federation);
+        self.link
+            .set_leader(leader.records, leader.standby_key.map(Key));
+    }
+
+    pub fn local(&self) -> Option<Arc<dyn Local>> {
+        self.server.clone().map(|it| it as _)
+    }
+
+    pub async fn accept(&self, listeners: &Listeners) -> Infallible {
+        let callers = self.callers.accept(&listeners.listen, self.local());
+        let Some(federation) = &listeners.federation else {
+            return callers.await;
+        };
+        tokio::select! {
+            never = callers => never,
+            never = self.clusters.accept(federation, None) => never,
+        }
+    }
+
+    pub fn close_after_responses(&self) {
+        self.callers.close_after_responses();
+        self.clusters.close_after_responses();
+    }
+
+    /// Waits for the connections to end, and for the records of their calls.
+    pub async fn drain(&self) {
+        tokio::join!(self.callers.drain(), self.clusters.drain());
+        if let Some(server) = &self.server {
+            server.idle().await;
+        }
+    }
+
+    /// Fails the calls that it serves, and waits briefly for their records.
+    pub async fn cut_off(&self) {
+        if let Some(server) = &self.server {
+            server.cut_off().await;
+        }
+    }
+}

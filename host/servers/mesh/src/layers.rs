@@ -1,0 +1,226 @@
+//! Builds the subsystems bottom up: the nucleus, then the layers that use it, and last the exchange
+//! that dispatches to those layers.
+
+use crate::agents::CardLoader;
+use crate::listener::Addresses;
+use crate::reflexes::ReflexLoader;
+use crate::reload::Reloader;
+use crate::{Failure, Options, deciders, governance, kubernetes, remote_reflexes, settings};
+use kgents_config::Config;
+use kgents_federation::Federation;
+use kgents_governance::Governance;
+use kgents_nucleus::admin::Extensions;
+use kgents_nucleus::nucleus::{self, Nucleus};
+use kgents_nucleus_kubernetes::Cluster;
+use kgents_reflex_host::reflexes::Reflexes;
+use kgents_sidecar_api::Sidecars;
+use prometheus_client::registry::Registry as Metrics;
+use std::sync::Arc;
+use tokio::task::{JoinSet, block_in_place};
+
+/// All subsystems of a mesh.
+pub(crate) struct Layers {
+    pub nucleus: Arc<Nucleus>,
+    pub sidecars: Arc<Sidecars>,
+    pub cluster: Option<Arc<Cluster>>,
+    pub federation: Option<Arc<Federation>>,
+    pub governance: Governance,
+    pub card_loader: CardLoader,
+    pub reloader: Arc<Reloader>,
+    pub reflex_loader: Arc<ReflexLoader>,
+    pub remote_reflex_problems: remote_reflexes::Problems,
+}
+
+impl Layers {
+    /// Opens the stored state and loads the mesh folder.
+    pub async fn open(
+        config: &Config,
+        state: &kgents_storage_backend::State,
+        options: &Options,
+        addresses: Addresses,
+        metrics: &mut Metrics,
+    ) -> anyhow::Result<Self> {
+        let federation_settings = settings::federation::settings(config, addresses.federation)?;
+        let mut nucleus_settings = settings::nucleus(config, state, addresses)?;
+        let sidecar_settings = settings::sidecars::settings(config, addresses.listen)?;
+        let stored = block_in_place(|| kubernetes::open(config, &mut nucleus_settings))?;
+        let remote_url = config.mesh.deciders.as_ref().map(|url| url.get());
+        let deciders = block_in_place(|| deciders::load(remote_url))?;
+        let clock = Arc::clone(&options.clock);
+        let nucleus = block_in_place(|| Nucleus::open(nucleus_settings, &deciders, clock, metrics))
+            .map_err(with_repair_hint)?;
+        let sidecars = block_in_place(|| {
+            Sidecars::open(
+                sidecar_services(&nucleus),
+                state.documents(),
+                sidecar_settings,
+            )
+        })?;
+        let (reflex_loader, remote_reflex_problems) =
+            block_in_place(|| load_reflexes(config, state, &nucleus.reflexes))?;
+        for problem in nucleus.policies.status().problems {
+            tracing::error!(
+                problem,
+                "no policies are loaded, so every request is denied; run `kgents check`"
+            );
+        }
+        let card_loader = CardLoader {
+            registry: Arc::clone(&nucleus.registry),
+            registrar: nucleus.registrar.clone(),
+            cards: Arc::clone(&nucleus.cards),
+            upstream: Arc::clone(&nucleus.upstream) as _,
+        };
+        block_in_place(|| card_loader.register_files(&config.cards));
+        let reloader = Arc::new(Reloader {
+            card_loader: card_loader.clone(),
+            registry: Arc::clone(&nucleus.registry),
+            policies: Arc::clone(&nucleus.policies),
+            journal: Arc::clone(&nucleus.journal),
+            trainer: Arc::clone(&nucleus.trainer),
+            pheromones: Arc::clone(&nucleus.pheromones),
+        });
+        if let Some(dir) = &config.mesh_dir {
+            reloader.declare_pheromones(dir);
+        }
+        let services = kubernetes_services(&nucleus);
+        let cluster =
+            kubernetes::start(stored, services, config, state, options.gateway_only).await?;
+        let federation = federation_settings
+            .map(|settings| {
+                block_in_place(|| open_federation(&nucleus, &sidecars, state, settings))
+            })
+            .transpose()?;
+        let accounts = Arc::clone(&nucleus.journal);
+        let inference = crate::inference::gateway(config, accounts, metrics)?;
+        let governance = governance::start(
+            config,
+            &nucleus,
+            deciders.agents.clone(),
+            &reloader,
+            &reflex_loader,
+            federation.clone(),
+        )
+        .await?;
+        governance.register(metrics);
+        let nucleus = nucleus.with_extensions(Extensions {
+            cluster: cluster.as_ref().map(|cluster| cluster.actions()),
+            primary: federation.as_ref().and_then(Federation::primary),
+            governance: Some(Arc::new(governance::GovernancePort(governance.clone()))),
+            inference: Some(inference),
+        });
+        Ok(Self {
+            nucleus: Arc::new(nucleus),
+            sidecars,
+            cluster,
+            federation,
+            governance,
+            card_loader,
+            reloader,
+            reflex_loader,
+            remote_reflex_problems,
+        })
+    }
+
+    /// Spawns the periodic work of each layer.
+    pub fn spawn_background(&self, config: &Config, tasks: &mut JoinSet<()>) {
+        let (nucleus, governance) = (Arc::clone(&self.nucleus), self.governance.clone());
+        tasks.spawn(async move { nucleus.run().await });
+        tasks.spawn(async move { governance.run().await });
+        tasks.spawn(Arc::clone(&self.sidecars).run());
+        tasks.spawn(self.card_loader.clone().fetch_urls(config.cards.clone()));
+        if let Some(cluster) = self.cluster.clone() {
+            let mesh_key = self.sidecars.mesh_key().to_string();
+            tasks.spawn(async move { cluster.run(&mesh_key).await });
+        }
+    }
+}
+
+/// Deploys the built-in reflexes, then the mesh folder's, then the remote ones. Blocks.
+fn load_reflexes(
+    config: &Config,
+    state: &kgents_storage_backend::State,
+    reflexes: &Arc<Reflexes>,
+) -> anyhow::Result<(Arc<ReflexLoader>, remote_reflexes::Problems)> {
+    let built_in = config.mesh.reflexes.shipped.clone();
+    let mut loader = ReflexLoader::open(state, Arc::clone(reflexes), built_in)?;
+    loader.deploy_all_built_in()?;
+    if let Some(dir) = &config.mesh_dir {
+        loader.reload(dir);
+    }
+    // Last, since a local reflex takes precedence over a remote one of the same name.
+    let urls = &config.mesh.reflexes.elsewhere;
+    let (problems, pollers) = remote_reflexes::watch(reflexes, urls, &state.documents())?;
+    loader.remote_pollers = pollers;
+    Ok((Arc::new(loader), problems))
+}
+
+fn sidecar_services(nucleus: &Nucleus) -> kgents_sidecar_api::Services {
+    kgents_sidecar_api::Services {
+        exchange: nucleus.exchange.clone(),
+        clock: Arc::clone(&nucleus.exchange.clock),
+        registry: Arc::clone(&nucleus.registry),
+        registrar: nucleus.registrar.clone(),
+        cards: Arc::clone(&nucleus.cards),
+        health: Arc::clone(&nucleus.health),
+        journal: Arc::clone(&nucleus.journal),
+        policies: Arc::clone(&nucleus.policies),
+        reflexes: Arc::clone(&nucleus.reflexes),
+        trainer: Arc::clone(&nucleus.trainer),
+        service_accounts: Arc::clone(&nucleus.service_accounts),
+        upstream: Arc::clone(&nucleus.upstream),
+    }
+}
+
+fn kubernetes_services(nucleus: &Nucleus) -> kgents_nucleus_kubernetes::Services {
+    kgents_nucleus_kubernetes::Services {
+        clock: Arc::clone(&nucleus.exchange.clock),
+        identity: Arc::clone(&nucleus.exchange.identity),
+        authority: Arc::clone(&nucleus.authority),
+        service_accounts: Arc::clone(&nucleus.service_accounts),
+        registry: Arc::clone(&nucleus.registry),
+        registrar: nucleus.registrar.clone(),
+        health: Arc::clone(&nucleus.health),
+        journal: Arc::clone(&nucleus.journal),
+        policies: Arc::clone(&nucleus.policies),
+        reflexes: Arc::clone(&nucleus.reflexes),
+        trainer: Arc::clone(&nucleus.trainer),
+        pheromones: Arc::clone(&nucleus.pheromones),
+        upstream: Arc::clone(&nucleus.upstream) as _,
+        service_endpoints: Arc::clone(&nucleus.upstream.service_endpoints),
+    }
+}
+
+fn open_federation(
+    nucleus: &Nucleus,
+    sidecars: &Arc<Sidecars>,
+    state: &kgents_storage_backend::State,
+    settings: kgents_federation::Settings,
+) -> Result<Arc<Federation>, Failure> {
+    let sidecars = Arc::clone(sidecars);
+    let services = kgents_federation::Services {
+        exchange: nucleus.exchange.clone(),
+        clock: Arc::clone(&nucleus.exchange.clock),
+        registry: Arc::clone(&nucleus.registry),
+        health: Arc::clone(&nucleus.health),
+        log: nucleus.log.clone(),
+        upstream: Arc::clone(&nucleus.upstream),
+        credentials: Box::new(move || sidecars.credentials()),
+    };
+    Federation::open(services, &state.documents(), settings).map_err(|failure| Failure {
+        code: "FEDERATION",
+        message: failure.message,
+        hint: failure.hint,
+    })
+}
+
+/// Adds repair instructions if the store is damaged.
+fn with_repair_hint(error: nucleus::Error) -> anyhow::Error {
+    if let nucleus::Error::Store(damaged) = &error
+        && let Some(hint) = damaged.recovery_hint()
+    {
+        return Failure::new("STATE_DAMAGED", damaged.to_string())
+            .hint(hint)
+            .into();
+    }
+    error.into()
+}

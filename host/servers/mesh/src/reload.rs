@@ -1,0 +1,136 @@
+//! Reloads policies, budgets, cards, routing examples and pheromones from the mesh folder. An
+//! invalid file is logged, and the active version stays.
+
+use crate::agents::CardLoader;
+use crate::deciders::sources;
+use kgents_authorization::PolicyStore;
+use kgents_budget::Budget;
+use kgents_config::values::CardSource;
+use kgents_config::{Card, FileError, MeshFile, folder};
+use kgents_learning::learning::Trainer;
+use kgents_nucleus_kubernetes::Cluster;
+use kgents_pheromone_store::{DeclaredBy, Pheromones};
+use kgents_records::journal::Journal;
+use kgents_registry::registry::Registry;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Applies the mesh folder to a running mesh.
+pub struct Reloader {
+    pub card_loader: CardLoader,
+    pub registry: Arc<Registry>,
+    pub policies: Arc<PolicyStore>,
+    pub journal: Arc<Journal>,
+    pub trainer: Arc<Trainer>,
+    pub pheromones: Arc<Pheromones>,
+}
+
+impl Reloader {
+    /// Reloads everything but the reflexes. `mesh` is mesh.yaml as of the start. In a cluster,
+    /// budgets and examples are merged with the Kubernetes resources. Blocks.
+    pub fn reload(&self, dir: &Path, mesh: &MeshFile, cluster: Option<&Cluster>) {
+        self.declare_pheromones(dir);
+        self.reload_policies(dir);
+        match (folder::read_budgets(dir), cluster) {
+            (Ok(files), Some(cluster)) => {
+                cluster.update_folder(|folder| folder.budgets = budgets(&files))
+            }
+            (Ok(files), None) => self.journal.configure(&budgets(&files), &[]),
+            (Err(errors), _) => tracing::error!(
+                mistakes = join(&errors),
+                "invalid budgets; keeping the active ones"
+            ),
+        }
+        match folder::read_cards(dir, mesh) {
+            Ok(cards) => {
+                log_warnings(dir, mesh, &cards);
+                self.card_loader.register_files(&cards);
+            }
+            Err(errors) => tracing::error!(
+                mistakes = join(&errors),
+                "invalid cards; keeping the active ones"
+            ),
+        }
+        match (folder::read_examples(dir), cluster) {
+            (Ok(files), Some(cluster)) => cluster.update_folder(|folder| folder.examples = files),
+            (Ok(files), None) => self.trainer.set_example_files(files),
+            (Err(errors), _) => tracing::error!(
+                mistakes = join(&errors),
+                "invalid routing examples; keeping the active ones"
+            ),
+        }
+        match folder::read_mesh(dir) {
+            Ok(current) => {
+                // Applied immediately, so that an agent can be removed without a restart.
+                self.registry.set_listed(card_urls(&current));
+                if current != *mesh {
+                    tracing::warn!("mesh.yaml has changed: restart the mesh to apply it");
+                }
+            }
+            Err(errors) => tracing::error!(mistakes = join(&errors), "mesh.yaml"),
+        }
+    }
+
+    fn reload_policies(&self, dir: &Path) {
+        match folder::read_policies(dir).map(|files| self.policies.reload(&sources(&files))) {
+            Ok(Ok(())) => tracing::info!(policies = self.policies.status().in_force, "policies"),
+            Ok(Err(error)) => {
+                for problem in self.policies.status().problems {
+                    tracing::error!(problem, "invalid policies; keeping the active ones");
+                }
+                tracing::debug!(code = error.code(), "policies");
+            }
+            Err(errors) => {
+                let mistakes = join(&errors);
+                self.policies.unreadable(mistakes.clone());
+                tracing::error!(
+                    mistakes,
+                    "cannot read the policies; keeping the active ones"
+                );
+            }
+        }
+    }
+
+    /// Applies the folder's Pheromone resources.
+    pub fn declare_pheromones(&self, dir: &Path) {
+        let result = folder::read_pheromones(dir)
+            .map_err(|errors| join(&errors))
+            .and_then(|pheromones| {
+                self.pheromones
+                    .declare(DeclaredBy::Folder, &pheromones)
+                    .map_err(|failure| failure.message)
+            });
+        if let Err(mistakes) = result {
+            tracing::error!(mistakes, "invalid pheromones; keeping the active ones");
+        }
+    }
+}
+
+/// Logs likely mistakes in the folder, such as a misplaced file.
+pub fn log_warnings(dir: &Path, mesh: &MeshFile, cards: &[Card]) {
+    for warning in folder::warnings(dir, mesh, cards) {
+        tracing::warn!("{warning}");
+    }
+}
+
+/// Returns the card URLs that mesh.yaml lists.
+pub fn card_urls(mesh: &MeshFile) -> Vec<String> {
+    let url = |source: &CardSource| match source {
+        CardSource::Url(url) => Some(url.get().to_owned()),
+        CardSource::File(_) => None,
+    };
+    mesh.agents.iter().filter_map(url).collect()
+}
+
+/// Converts budget files to the ledger's type.
+pub fn budgets(files: &[kgents_config::Budget]) -> Vec<Budget> {
+    files
+        .iter()
+        .map(kgents_config::Budget::for_ledger)
+        .collect()
+}
+
+fn join(errors: &[FileError]) -> String {
+    let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    errors.join("; ")
+}

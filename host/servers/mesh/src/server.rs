@@ -1,0 +1,344 @@
+//! Starts and stops a mesh.
+
+use crate::admin::Admin;
+use crate::front::Front;
+use crate::layers::Layers;
+use crate::standby::{self, Standby};
+use crate::{EncoderStatus, Error, Failure, Options, backups, handler, standby_calls, watch};
+use anyhow::Context as _;
+use futures_util::future::{FusedFuture as _, FutureExt as _};
+use kgents_config::Config;
+use kgents_config::run::{RUN_FILE, Run};
+use kgents_identity::Authority;
+use kgents_listener::http_handler::{HttpHandler, LastRequest};
+use kgents_listener::serve;
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_otlp::Telemetry;
+use kgents_storage_backend::postgres::{Lease, POLL_EVERY};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::task::{JoinSet, block_in_place};
+use tokio::time::Instant;
+
+/// A running mesh. Dropping it without [`Self::stop`] aborts its tasks, and the next start recovers
+/// as after a crash.
+pub struct Mesh {
+    listen: SocketAddr,
+    admin: SocketAddr,
+    federation: Option<SocketAddr>,
+    run: Run,
+    data_dir: PathBuf,
+    drain_timeout: std::time::Duration,
+    nucleus: Arc<Nucleus>,
+    handler: Arc<HttpHandler>,
+    telemetry: Option<Telemetry>,
+    stop: tokio::sync::watch::Sender<bool>,
+    /// The listeners for callers and other clusters, which drain on shutdown.
+    servers: JoinSet<()>,
+    /// All other tasks, which are aborted on shutdown.
+    background: JoinSet<()>,
+    /// The connections that it took as a standby.
+    front: Option<Front>,
+    /// Set while it is about to stop, and other replicas can take its callers.
+    is_closing: Arc<AtomicBool>,
+    /// Its right to write, if the state is in a database.
+    lease: Option<Arc<Lease>>,
+    /// Last, so that the data folder is unlocked after its files are closed.
+    _lock: std::fs::File,
+}
+
+/// Starts a mesh, and returns once it serves requests. On a database, it first waits as a
+/// [`Standby`]. Needs a multi-threaded Tokio runtime.
+///
+/// # Errors
+/// If another mesh uses the data folder, an address is in use, a setting is invalid, or the stored
+/// state cannot be opened.
+pub async fn start(config: &Config, options: Options) -> Result<Mesh, Error> {
+    let mut standby = Standby::open(config, options).await?;
+    if !standby.try_to_lead(config)? {
+        standby.elected().await?;
+    }
+    Mesh::promote(config, standby).await
+}
+
+impl Mesh {
+    /// Starts the mesh on a replica that leads.
+    ///
+    /// # Errors
+    /// If a setting is invalid, or the stored state cannot be opened.
+    pub async fn promote(config: &Config, standby: Standby) -> Result<Self, Error> {
+        let lease = standby.lease.clone();
+        let starting = async {
+            if !standby.has_waited {
+                return Self::start(config, standby).await;
+            }
+            // The last leader has applied the changes of the mesh folder since this replica started.
+            let config = block_in_place(|| config.reloaded()).map_err(|problems| {
+                Failure::new(problems.code(), problems.to_string()).hint(problems.hint())
+            })?;
+            Self::start(&config, standby).await
+        };
+        let started = Box::pin(starting).await;
+        if let Some(lease) = lease.filter(|_| started.is_err()) {
+            release(&lease);
+        }
+        started.map_err(Error::classify)
+    }
+
+    async fn start(config: &Config, standby: Standby) -> anyhow::Result<Self> {
+        let Standby {
+            state,
+            listeners,
+            run,
+            options,
+            lease,
+            front,
+            key,
+            mut metrics,
+            telemetry,
+            lock,
+            ..
+        } = standby;
+        let addresses = listeners.addresses()?;
+        if let Some(database) = state.database() {
+            anyhow::ensure!(lease.is_some(), "this replica is not the leader");
+            // The mesh may have been exported while this replica waited.
+            database.require_active().map_err(Failure::from)?;
+            block_in_place(|| state.clear_stale_caches()).map_err(Failure::from)?;
+            state.claim_caches().map_err(Failure::from)?;
+            standby::register_role(&mut metrics, true);
+        }
+        let layers = Layers::open(config, &state, &options, addresses, &mut metrics).await?;
+        layers.nucleus.trainer.begin();
+
+        backups::record_restore(&layers, &state, &run.trust_domain).await?;
+        let mut handler = handler::build(config, &run, &layers);
+        let mesh_dir = config.mesh_dir.as_deref();
+        let admin = Arc::new(Admin::new(&layers, handler.clone(), metrics, mesh_dir));
+        if let Some((key, lease)) = key.zip(lease.clone()) {
+            let leader = standby_calls::leader(key, lease, Arc::clone(&admin), &layers)?;
+            handler.sidecars = Some(Arc::new(leader));
+        }
+        let handler = Arc::new(handler);
+        if let Some(server) = front.as_ref().and_then(|front| front.server.as_ref()) {
+            server.retire();
+        }
+        let (stop, stopping) = tokio::sync::watch::channel(false);
+        let mut background = JoinSet::new();
+        if let Some(dir) = &config.mesh_dir {
+            watch::start(dir, &layers, &mut background)?;
+        }
+        background.spawn(serve::serve(
+            listeners.admin,
+            stopping.clone(),
+            move |request, _| {
+                let admin = Arc::clone(&admin);
+                async move { admin.answer(request).await }
+            },
+        ));
+        if let Some(cluster) = &layers.cluster {
+            cluster.wait_for_pods().await;
+        }
+        layers.spawn_background(config, &mut background);
+        match &lease {
+            Some(lease) => background.spawn(backups::record_losses(
+                &layers,
+                Arc::clone(lease),
+                &run.trust_domain,
+            )),
+            None => background.spawn(backups::serve(&layers, config.data_dir.clone())),
+        };
+        run.write(&config.data_dir)
+            .with_context(|| format!("cannot write `{RUN_FILE}`"))?;
+
+        let mut servers = JoinSet::new();
+        if let Some((federation, listener)) = layers.federation.zip(listeners.federation) {
+            servers.spawn(federation.serve(Arc::clone(&handler), listener, stopping.clone()));
+        }
+        let is_closing = Arc::new(AtomicBool::new(false));
+        let (shared_handler, closing) = (Arc::clone(&handler), Arc::clone(&is_closing));
+        servers.spawn(HttpHandler::serve(
+            Arc::new(move |request| {
+                if closing.load(Ordering::Relaxed) {
+                    request.extensions_mut().insert(LastRequest);
+                }
+                Arc::clone(&shared_handler)
+            }),
+            listeners.listen,
+            Some(layers.sidecars.tls()),
+            stopping,
+        ));
+        Ok(Self {
+            listen: addresses.listen,
+            admin: addresses.admin,
+            federation: addresses.federation,
+            run,
+            data_dir: config.data_dir.clone(),
+            drain_timeout: config.mesh.drain_timeout.get(),
+            nucleus: layers.nucleus,
+            handler,
+            telemetry,
+            stop,
+            servers,
+            background,
+            front,
+            is_closing,
+            lease,
+            _lock: lock,
+        })
+    }
+
+    /// The address for callers and sidecars.
+    pub fn listen_address(&self) -> SocketAddr {
+        self.listen
+    }
+
+    /// The address of the metrics and status pages.
+    pub fn admin_address(&self) -> SocketAddr {
+        self.admin
+    }
+
+    /// The address for other clusters, if federation is configured.
+    pub fn federation_address(&self) -> Option<SocketAddr> {
+        self.federation
+    }
+
+    /// The contents of `run.json`, by which commands find this mesh.
+    pub fn run(&self) -> &Run {
+        &self.run
+    }
+
+    /// The issuer of this mesh's tokens.
+    pub fn authority(&self) -> &Authority {
+        &self.nucleus.authority
+    }
+
+    /// Whether routing can use embeddings.
+    pub fn encoder_status(&self) -> EncoderStatus {
+        EncoderStatus::of(self.nucleus.registry.embedder())
+    }
+
+    /// Resolves once this replica can no longer record calls, because another one leads or the
+    /// database has lost writes. It must then be stopped. Never resolves on a data folder.
+    pub async fn deposed(&self) -> Failure {
+        let Some(lease) = &self.lease else {
+            return std::future::pending().await;
+        };
+        Failure::new("DEPOSED", lease.lost().await)
+            .hint("start this replica again, and it joins as a standby")
+    }
+
+    /// Stops accepting connections, drains the calls in flight, and flushes all state. Calls that
+    /// outlast `drain_timeout` are aborted.
+    pub async fn stop(mut self) {
+        self.stop_or_abort(std::future::pending()).await;
+    }
+
+    /// Like [`Self::stop`], but aborts the calls in flight as soon as `abort` resolves.
+    ///
+    /// The data folder stays locked until the mesh is dropped. Dropping it waits for a training
+    /// run that is in progress.
+    pub async fn stop_or_abort(&mut self, abort: impl Future<Output = ()>) {
+        tracing::info!("stopping");
+        let _ = std::fs::remove_file(self.data_dir.join(RUN_FILE));
+        let mut abort = pin!(abort.fuse());
+        let drain_until = Instant::now() + self.drain_timeout;
+        if self
+            .lease
+            .as_ref()
+            .is_some_and(|it| !it.is_lost() && it.withdraw().is_ok())
+        {
+            tokio::select! {
+                () = self.finish_own_calls(drain_until) => {}
+                () = &mut abort => {}
+            }
+        }
+        let drain_until = match &self.front {
+            Some(front) => {
+                front.cut_off().await;
+                self.nucleus.journal.withdraw_from_standbys();
+                // For the requests that have begun since.
+                drain_until.max(Instant::now() + standby::CLOSING_TIME)
+            }
+            None => drain_until,
+        };
+        let abort = async {
+            if !abort.is_terminated() {
+                abort.await;
+            }
+        };
+        let _ = self.stop.send(true);
+        self.handler.mcp.close();
+        let exchange = &self.nucleus.exchange;
+        let drain = async {
+            let served = async { while self.servers.join_next().await.is_some() {} };
+            let forwarded = async {
+                if let Some(front) = &self.front {
+                    front.drain().await;
+                }
+            };
+            tokio::join!(served, forwarded);
+            exchange.detached_calls_finished().await;
+        };
+        let deadline = async {
+            tokio::select! {
+                () = tokio::time::sleep_until(drain_until) => {
+                    tracing::warn!("shutdown grace period expired: aborting calls in flight");
+                }
+                () = abort => tracing::warn!("aborting calls in flight"),
+            }
+            exchange.cut_off();
+            // Lets the callers receive their errors.
+            tokio::time::sleep(serve::FAREWELL).await;
+        };
+        tokio::select! {
+            () = drain => {}
+            () = deadline => {}
+        }
+        // Calls without a waiting caller must also end before the audit log closes.
+        exchange.cut_off();
+        self.background.abort_all();
+        let flush_traces = async {
+            if let Some(telemetry) = &self.telemetry {
+                telemetry.flush().await;
+            }
+        };
+        tokio::join!(self.nucleus.close(), flush_traces);
+        // A task holds the data folder's files until it has ended. One that is blocked, say on
+        // a remote decider, must not delay the shutdown.
+        let ended = async {
+            self.servers.shutdown().await;
+            self.background.shutdown().await;
+        };
+        let _ = tokio::time::timeout(serve::FAREWELL, ended).await;
+        self.lease.as_deref().into_iter().for_each(release);
+    }
+
+    /// Waits for this replica's calls. Its listener stays open meanwhile, so that standbys go on
+    /// serving theirs.
+    async fn finish_own_calls(&self, until: Instant) {
+        self.is_closing.store(true, Ordering::Relaxed);
+        self.handler.mcp.close();
+        tokio::time::sleep(standby::CLOSING_TIME).await;
+        let exchange = &self.nucleus.exchange;
+        let finished = async {
+            if let Some(server) = self.front.as_ref().and_then(|front| front.server.as_ref()) {
+                server.idle().await;
+            }
+            exchange.detached_calls_finished().await;
+            while exchange.metrics.active.get() > 0 {
+                tokio::time::sleep(POLL_EVERY).await;
+            }
+        };
+        let _ = tokio::time::timeout_at(until, finished).await;
+    }
+}
+
+fn release(lease: &Lease) {
+    if let Err(error) = lease.release() {
+        tracing::warn!(%error, "cannot release the lease; another replica leads once it expires");
+    }
+}

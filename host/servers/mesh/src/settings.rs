@@ -1,0 +1,112 @@
+//! Converts the configuration to the settings of the nucleus and, in the submodules, of the other
+//! subsystems. `kgents check` uses the same conversions to validate mesh.yaml.
+
+pub mod cards;
+pub mod encoder;
+pub mod federation;
+pub mod oauth;
+pub mod sidecars;
+
+use crate::listener::Addresses;
+use crate::{deciders, reload};
+use kgents_config::{Config, kubernetes::Kubernetes, mesh_file::Anonymous, values::Range};
+use kgents_nucleus::nucleus::{HistorySettings, Settings};
+use kgents_upstream::dial::{Allow, Timeouts};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+fn decisions(config: &Config) -> kgents_routing::route_cache::Settings {
+    let decisions = &config.mesh.decisions;
+    kgents_routing::route_cache::Settings {
+        entries: usize::try_from(decisions.entries).unwrap_or(usize::MAX),
+        shared: decisions.shared.as_ref().map(|server| server.get().clone()),
+    }
+}
+
+/// Returns the retention of the history; `None` if it is disabled.
+fn history(config: &Config) -> Option<HistorySettings> {
+    let history = &config.mesh.history;
+    let seconds = u64::from(history.days) * 24 * 60 * 60;
+    (seconds > 0).then_some(HistorySettings {
+        limits: kgents_history::Limits {
+            age: Duration::from_secs(seconds),
+            bytes: history.bytes,
+        },
+        has_text: history.text,
+    })
+}
+
+pub(crate) fn nucleus(
+    config: &Config,
+    state: &kgents_storage_backend::State,
+    addresses: Addresses,
+) -> anyhow::Result<Settings> {
+    Ok(Settings {
+        state: state.clone(),
+        trust_domain: config.mesh.trust_domain.get().to_owned(),
+        cluster: config.mesh.cluster.get().to_owned(),
+        anonymous: config.mesh.anonymous == Anonymous::Allow,
+        issuer: oauth::settings(config, addresses.listen)?,
+        reached_at: reached_at(config, addresses.listen),
+        notify: allow(&config.mesh.notifications.allow, addresses),
+        allow: allow(&config.mesh.upstreams.allow, addresses),
+        timeouts: timeouts(config),
+        accept: config.mesh.thresholds.accept as f32,
+        locality: locality(config),
+        fallback: config
+            .mesh
+            .fallback
+            .as_ref()
+            .map(|name| name.get().to_owned()),
+        strict: config.mesh.audit.strict,
+        approval_ttl: config.mesh.approvals.ttl.get(),
+        probe_every: config.mesh.health.every.get(),
+        cards: cards::settings(config, addresses.listen)?,
+        policies: deciders::sources(&config.policies),
+        budgets: reload::budgets(&config.budgets),
+        shares: config
+            .mesh
+            .kubernetes
+            .as_ref()
+            .map(Kubernetes::shares_for_ledger),
+        claim_tokens_max: config.mesh.limits.claim_tokens,
+        delegation: config.mesh.delegation.settings(),
+        encoder: encoder::open(config)?,
+        decisions: decisions(config),
+        history: history(config),
+    })
+}
+
+/// Allows these ranges, except the mesh's own listeners.
+pub(crate) fn allow(ranges: &[Range], addresses: Addresses) -> Allow {
+    let rules = ranges.iter().map(Range::rule).collect();
+    Allow::new(rules).except(vec![addresses.listen, addresses.admin])
+}
+
+pub(crate) fn timeouts(config: &Config) -> Timeouts {
+    Timeouts {
+        connect: config.mesh.upstreams.connect_timeout.get(),
+        answer: config.mesh.upstreams.timeout.get(),
+        probe: config.mesh.health.timeout.get(),
+    }
+}
+
+/// Returns the base URL at which agents reach this mesh, if it is known.
+fn reached_at(config: &Config, listen: SocketAddr) -> Option<String> {
+    if let Some(url) = &config.mesh.public_url {
+        return Some(url.get().to_owned());
+    }
+    (!listen.ip().is_unspecified()).then(|| format!("http://{listen}"))
+}
+
+fn locality(config: &Config) -> kgents_routing::routing::Locality {
+    kgents_routing::routing::Locality {
+        region: config
+            .mesh
+            .region
+            .as_ref()
+            .map(|region| region.get().to_owned()),
+        prefer_local: config.mesh.thresholds.prefer_local as f32,
+        penalty: config.mesh.thresholds.locality_penalty as f32,
+    }
+}

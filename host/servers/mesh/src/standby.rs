@@ -1,0 +1,330 @@
+//! A replica before it leads. On a data folder it leads at once. On a database it waits for the
+//! election, and meanwhile serves its callers through `front`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use kgents_config::Config;
+use kgents_config::run::{RUN_FILE, Run};
+use kgents_listener::forward::{Local, readiness};
+use kgents_listener::http_handler;
+use kgents_listener::serve;
+use kgents_otlp::Telemetry;
+use kgents_standby::Key;
+use kgents_storage_backend::postgres::{Database, Election, Leader, Lease, POLL_EVERY, Poll};
+use kgents_storage_backend::{Link, State};
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry as Metrics;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::block_in_place;
+
+use crate::front::Front;
+use crate::listener::Listeners;
+use crate::{Error, Failure, Options, data_dir, handler, standby_calls};
+
+/// How long a replica that stops ends its connections with their next responses, before it closes
+/// the idle ones. It is also the time for standbys to see that a leader stops.
+pub(crate) const CLOSING_TIME: Duration = Duration::from_secs(1);
+
+/// A replica that has its data folder and its listeners, but does not lead yet.
+pub struct Standby {
+    pub(crate) state: State,
+    pub(crate) listeners: Listeners,
+    pub(crate) run: Run,
+    pub(crate) options: Options,
+    /// Set once it is elected, on a database.
+    pub(crate) lease: Option<Arc<Lease>>,
+    /// Set on a database.
+    pub(crate) front: Option<Front>,
+    /// The secret of its standbys once it leads. Set on a database.
+    pub(crate) key: Option<Key>,
+    /// The metrics that it will have as the leader.
+    pub(crate) metrics: Metrics,
+    pub(crate) telemetry: Option<Telemetry>,
+    /// The metrics that it has until then.
+    own_metrics: Arc<Metrics>,
+    /// Whether another replica has led since it started.
+    pub(crate) has_waited: bool,
+    pub(crate) lock: std::fs::File,
+    candidacy: Option<Candidacy>,
+    drain_timeout: Duration,
+}
+
+struct Candidacy {
+    election: Election,
+    own: Leader,
+}
+
+impl Standby {
+    /// Locks the data folder, opens the state and binds the listeners. Needs a multi-threaded Tokio
+    /// runtime.
+    ///
+    /// # Errors
+    /// If another mesh uses the data folder, an address is in use, or the database is unusable.
+    pub async fn open(config: &Config, options: Options) -> Result<Self, Error> {
+        let opening = async {
+            let lock = block_in_place(|| data_dir::open(&config.data_dir))?;
+            let listeners = Listeners::bind(&config.mesh).await?;
+            let addresses = listeners.addresses()?;
+            let state =
+                block_in_place(|| State::for_mesh(&config.data_dir, options.database.as_ref()))
+                    .map_err(Failure::from)?;
+            let drain_timeout = config.mesh.drain_timeout.get();
+            let (mut candidacy, mut front, mut key) = (None, None, None);
+            if let Some(database) = state.database() {
+                front = Some(Front::new(drain_timeout)?);
+                key = Some(Key::random()?);
+                let advertised = |bound| advertised(bound, options.advertise, database);
+                let listen = Some(advertised(addresses.listen)?);
+                let own = Leader {
+                    listen,
+                    records: listen,
+                    federation: addresses.federation.map(advertised).transpose()?,
+                    folder_id: Link::read(&config.data_dir)
+                        .map_err(Failure::from)?
+                        .map(|link| link.folder_id),
+                    standby_key: key.map(|key| key.0),
+                };
+                let election = database.election(own.clone())?;
+                candidacy = Some(Candidacy { election, own });
+            }
+            let mut metrics = Metrics::default();
+            let telemetry = options
+                .export_traces
+                .then(|| Telemetry::start("kgents", config.mesh.cluster.get(), &mut metrics));
+            let telemetry = telemetry.transpose().map_err(anyhow::Error::msg)?;
+            Ok(Self {
+                run: handler::describe(
+                    config,
+                    addresses.listen,
+                    addresses.admin,
+                    options.gateway_only,
+                ),
+                state,
+                listeners,
+                options,
+                lease: None,
+                front,
+                key,
+                metrics,
+                telemetry,
+                own_metrics: Arc::default(),
+                has_waited: false,
+                lock,
+                candidacy,
+                drain_timeout,
+            })
+        };
+        opening.await.map_err(Error::classify)
+    }
+
+    /// The contents of `run.json`, by which commands find this replica.
+    pub const fn run(&self) -> &Run {
+        &self.run
+    }
+
+    /// Returns whether this replica leads, after one look at the lease. If not, it gets ready to
+    /// serve as a standby.
+    ///
+    /// # Errors
+    /// If the database cannot be reached, or a setting is invalid.
+    pub fn try_to_lead(&mut self, config: &Config) -> Result<bool, Error> {
+        let Some((candidacy, front)) = self.candidacy.as_mut().zip(self.front.as_mut()) else {
+            return Ok(true);
+        };
+        let polled = candidacy.election.poll();
+        let polled = polled
+            .map_err(|error| Error::Failure(kgents_storage_backend::Error::from(error).into()))?;
+        self.lease = candidacy.follow(polled, front);
+        if self.lease.is_some() {
+            return Ok(true);
+        }
+        block_in_place(|| self.state.clear_caches())
+            .map_err(|error| Error::Failure(error.into()))?;
+        let mut metrics = Metrics::default();
+        register_role(&mut metrics, false);
+        if standby_calls::are_served(config, &self.options) {
+            let starting = || {
+                let replica = standby_calls::Replica {
+                    state: &self.state,
+                    options: &self.options,
+                    run: &self.run,
+                    addresses: self.listeners.addresses()?,
+                    link: &front.link,
+                };
+                standby_calls::server(config, &replica, &mut metrics)
+            };
+            let server = block_in_place(starting).map_err(Error::classify)?;
+            front.server = Some(Arc::new(server));
+        }
+        (self.own_metrics, self.has_waited) = (Arc::new(metrics), true);
+        Ok(false)
+    }
+
+    /// Serves as a standby until this replica leads.
+    ///
+    /// # Errors
+    /// If the admin listener cannot be served.
+    pub async fn elected(&mut self) -> Result<(), Error> {
+        let standing = self.candidacy.as_mut().zip(self.front.as_ref());
+        let Some((candidacy, front)) = standing.filter(|_| self.lease.is_none()) else {
+            return Ok(());
+        };
+        let admin = duplicate(&self.listeners.admin).map_err(|error| Error::Other(error.into()))?;
+        let (_stop, stopping) = watch::channel(false);
+        let pages = Arc::new(AdminPages {
+            metrics: Arc::clone(&self.own_metrics),
+            local: front.local(),
+            link: Arc::clone(&front.link),
+        });
+        let admin = serve::serve(admin, stopping, move |request, _| {
+            let (pages, (head, _)) = (Arc::clone(&pages), request.into_parts());
+            async move { pages.answer(&head).await }
+        });
+        tokio::select! {
+            lease = candidacy.run(front) => self.lease = Some(lease),
+            never = front.accept(&self.listeners) => match never {},
+            () = admin => {}
+        }
+        Ok(())
+    }
+
+    /// Stops listening, and waits for its calls to end: up to `drain_timeout`, or until `abort`
+    /// resolves.
+    pub async fn stop(self, abort: impl Future<Output = ()>) {
+        let _ = std::fs::remove_file(self.state.data_dir().join(RUN_FILE));
+        let (Some(mut candidacy), Some(front), listeners) =
+            (self.candidacy, self.front, self.listeners)
+        else {
+            return;
+        };
+        candidacy.election.withdraw();
+        let drained = async {
+            front.close_after_responses();
+            let _ = tokio::time::timeout(CLOSING_TIME, front.accept(&listeners)).await;
+            drop(listeners);
+            let _ = tokio::time::timeout(self.drain_timeout, front.drain()).await;
+        };
+        let stopped = async {
+            tokio::select! {
+                () = drained => {}
+                () = abort => {}
+            }
+            front.cut_off().await;
+            // Lets the callers receive their errors.
+            let _ = tokio::time::timeout(serve::FAREWELL, front.drain()).await;
+        };
+        tokio::select! {
+            () = stopped => {}
+            // The calls that are held need to learn of the next leader.
+            _ = candidacy.run(&front) => {}
+        }
+        if let Some(telemetry) = &self.telemetry {
+            telemetry.flush().await;
+        }
+    }
+}
+
+impl Candidacy {
+    /// Follows the leader until it is this replica.
+    async fn run(&mut self, front: &Front) -> Arc<Lease> {
+        loop {
+            // The connection logs an outage.
+            if let Ok(polled) = self.election.poll_async().await
+                && let Some(lease) = self.follow(polled, front)
+            {
+                return lease;
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    /// Points the front at the leader, and returns the lease if that is this replica.
+    fn follow(&self, polled: Poll, front: &Front) -> Option<Arc<Lease>> {
+        let (leader, lease) = match polled {
+            Poll::Elected(lease) => {
+                tracing::info!(epoch = lease.epoch(), "elected as the leader");
+                // Its callers then connect again, and are served directly.
+                front.close_after_responses();
+                (self.own.clone(), Some(Arc::new(lease)))
+            }
+            // Its address is that of an earlier process here, or a loopback address elsewhere.
+            Poll::Led(leader) if leader.records == self.own.records => (Leader::default(), None),
+            Poll::Led(leader) => (leader, None),
+        };
+        front.set_leader(&leader);
+        lease
+    }
+}
+
+/// The address at which other replicas reach a listener.
+fn advertised(
+    bound: SocketAddr,
+    chosen: Option<IpAddr>,
+    database: &Database,
+) -> Result<SocketAddr, Failure> {
+    let own = Some(bound.ip()).filter(|ip| !ip.is_unspecified());
+    let ip = chosen
+        .or(own)
+        .or_else(|| block_in_place(|| database.local_address()));
+    ip.map(|ip| SocketAddr::new(ip, bound.port()))
+        .ok_or_else(|| {
+            Failure::new(
+                "ADDRESS",
+                "cannot find the address at which other replicas reach this one",
+            )
+            .hint("set it with --advertise IP")
+        })
+}
+
+/// A second handle of a listener, so that the socket outlives the server that takes this one.
+fn duplicate(listener: &TcpListener) -> std::io::Result<TcpListener> {
+    TcpListener::from_std(
+        std::os::fd::AsFd::as_fd(listener)
+            .try_clone_to_owned()?
+            .into(),
+    )
+}
+
+/// Registers the metric that says whether a replica leads.
+pub(crate) fn register_role(metrics: &mut Metrics, is_leader: bool) {
+    let help = "Whether this replica of the nucleus is the leader";
+    metrics.register("kgents_leader", help, ConstGauge::new(i64::from(is_leader)));
+}
+
+/// A standby's admin listener.
+struct AdminPages {
+    metrics: Arc<Metrics>,
+    local: Option<Arc<dyn Local>>,
+    link: Arc<kgents_standby::Link>,
+}
+
+impl AdminPages {
+    async fn answer(&self, head: &http::request::Parts) -> http::Response<http_handler::Body> {
+        let for_leader = || {
+            let message = "this replica is a standby; `kgents status` names the leader\n";
+            http_handler::text(StatusCode::SERVICE_UNAVAILABLE, message)
+        };
+        let mut response = match head.uri.path() {
+            "/healthz" => http_handler::text(StatusCode::OK, "ok\n"),
+            "/readyz" => readiness(self.local.as_deref()),
+            "/metrics" => http_handler::metrics(&self.metrics, &head.headers),
+            // The controller tries another replica at once.
+            path if path.starts_with("/v1/") => for_leader(),
+            path => match self.link.admin_page(path).await {
+                Ok(Some(page)) => http_handler::json(&page),
+                Ok(None) => for_leader(),
+                Err(failure) => http_handler::refused(&failure),
+            },
+        };
+        // The next request may be for the leader that this replica has become.
+        let close = http::HeaderValue::from_static("close");
+        response
+            .headers_mut()
+            .insert(http::header::CONNECTION, close);
+        response
+    }
+}

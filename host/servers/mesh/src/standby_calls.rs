@@ -1,0 +1,94 @@
+//! Builds both ends of the calls that standbys serve.
+
+use std::sync::Arc;
+
+use kgents_audit::Keys;
+use kgents_authorization::PolicyStore;
+use kgents_config::Config;
+use kgents_config::run::Run;
+use kgents_exchange::exchange::Limits;
+use kgents_identity::Authority;
+use kgents_standby::{Key, Leader, Link, Parts, Server, Sources};
+use kgents_storage_backend::State;
+use kgents_storage_backend::postgres::Lease;
+use kgents_upstream::dial::UpstreamClient;
+use prometheus_client::registry::Registry as Metrics;
+
+use crate::admin::Admin;
+use crate::layers::Layers;
+use crate::listener::Addresses;
+use crate::{Options, deciders, handler, inference, settings};
+
+/// Whether standbys serve calls. They take them only in plain HTTP.
+pub fn are_served(config: &Config, options: &Options) -> bool {
+    !options.gateway_only && !config.mesh.tls.required
+}
+
+/// The parts of a replica that its server needs.
+pub struct Replica<'a> {
+    pub state: &'a State,
+    pub options: &'a Options,
+    pub run: &'a Run,
+    pub addresses: Addresses,
+    pub link: &'a Arc<Link>,
+}
+
+/// Starts a standby's server. Blocks.
+pub fn server(
+    config: &Config,
+    replica: &Replica<'_>,
+    metrics: &mut Metrics,
+) -> anyhow::Result<Server> {
+    let (mesh, clock) = (&config.mesh, &replica.options.clock);
+    let (trust_domain, cluster) = (mesh.trust_domain.get(), mesh.cluster.get());
+    let region = mesh.region.as_ref().map(|region| region.get().to_owned());
+    let decider = deciders::load(mesh.deciders.as_ref().map(|url| url.get()))?.policy;
+    let policies = PolicyStore::open(decider, &[], cluster, trust_domain)?;
+    let policies = Arc::new(policies.in_region(region.clone()));
+    let identity = replica.state.documents().folder("identity");
+    let authority = Arc::new(Authority::open(identity.clone(), trust_domain)?);
+    let timeouts = settings::timeouts(config);
+    let upstream = || {
+        let allow = settings::allow(&mesh.upstreams.allow, replica.addresses);
+        UpstreamClient::new(allow, timeouts, authority.clone(), Arc::clone(clock))
+    };
+    let parts = Parts {
+        link: Arc::clone(replica.link),
+        policies: Arc::clone(&policies),
+        upstreams: [upstream()?, upstream()?],
+        inference: inference::gateway(config, replica.link.clone(), metrics)?,
+        keys: Keys::load_or_create(identity)?,
+        clock: Arc::clone(clock),
+        limits: Limits {
+            answer: timeouts.answer,
+            idle: timeouts.answer,
+            claim_tokens_max: mesh.limits.claim_tokens,
+        },
+        trust_domain: trust_domain.to_owned(),
+        cluster: cluster.to_owned(),
+        region,
+    };
+    let handler = |exchange| handler::for_calls(config, replica.run, exchange, policies);
+    Ok(Server::start(parts, metrics, handler)?)
+}
+
+/// Builds the leader's routes for standbys and sidecars.
+pub fn leader(
+    key: Key,
+    lease: Arc<Lease>,
+    admin: Arc<Admin>,
+    layers: &Layers,
+) -> std::io::Result<Leader> {
+    let nucleus = &layers.nucleus;
+    let sources = Sources {
+        exchange: nucleus.exchange.clone(),
+        journal: Arc::clone(&nucleus.journal),
+        policies: Arc::clone(&nucleus.policies),
+        reflexes: Arc::clone(&nucleus.reflexes),
+        upstream: Arc::clone(&nucleus.upstream),
+        sidecars: Arc::clone(&layers.sidecars),
+        is_deposed: Box::new(move || lease.is_lost()),
+        admin_page: Box::new(move |path| admin.page(path)),
+    };
+    Leader::new(key, sources)
+}

@@ -1,0 +1,87 @@
+//! Gives the exchange access to the local registry and to the owners of conversations and
+//! tasks.
+
+use kgents_directory::{Directory, QueryEmbedding};
+use kgents_exchange::ownership::{Owned, TaskOwner};
+use kgents_exchange::ports::Catalog;
+use kgents_records::tasks::Tasks;
+use kgents_registry::registry::Registry;
+use kgents_routing::conversations::Conversations;
+use kgents_types::{Failure, FailureKind};
+use std::sync::Arc;
+
+/// The agents, conversations and tasks of this nucleus.
+pub struct LocalCatalog {
+    registry: Arc<Registry>,
+    tasks: Arc<Tasks>,
+    fallback: Option<String>,
+    conversations: Conversations,
+}
+
+impl LocalCatalog {
+    /// `fallback` names the agent for queries that match no other.
+    pub fn new(registry: Arc<Registry>, tasks: Arc<Tasks>, fallback: Option<String>) -> Self {
+        Self {
+            registry,
+            tasks,
+            fallback,
+            conversations: Conversations::default(),
+        }
+    }
+}
+
+impl Catalog for LocalCatalog {
+    fn directory(&self) -> Arc<Directory> {
+        self.registry.directory()
+    }
+
+    fn question(&self, text: &str) -> QueryEmbedding {
+        self.registry.embedder().question(text)
+    }
+
+    fn has_encoder(&self) -> bool {
+        self.registry.embedder().is_configured()
+    }
+
+    fn encoder_failure(&self) -> Option<&'static str> {
+        self.registry.embedder().failure()
+    }
+
+    fn encoder(&self) -> Option<&str> {
+        self.registry.embedder().name()
+    }
+
+    fn fallback(&self) -> Option<&str> {
+        self.fallback.as_deref()
+    }
+
+    fn records(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, Failure> {
+        self.tasks.records(caller, task).map_err(unreadable)
+    }
+
+    fn owned(&self, caller: &str) -> Result<Owned, Failure> {
+        self.tasks.owned(caller).map_err(unreadable)
+    }
+
+    fn own(&self, owner: &TaskOwner) -> bool {
+        self.tasks.remember(owner)
+    }
+
+    fn holder(&self, caller: &str, context: &str) -> Option<String> {
+        self.conversations.holder(caller, context)
+    }
+
+    fn answered(&self, caller: &str, context: &str, agent: &str) {
+        self.conversations.answered(caller, context, agent);
+    }
+
+    fn ended(&self, caller: &str, context: &str) {
+        self.conversations.ended(caller, context);
+    }
+}
+
+fn unreadable(error: kgents_records::store::Error) -> Failure {
+    tracing::error!(code = error.code(), %error, "failed to read task owners");
+    Failure::new(FailureKind::Unavailable, "cannot read task owners")
+        .hint("check the disk of the data folder: kgents check")
+}

@@ -1,0 +1,119 @@
+//! The periodic background tasks and their intervals.
+
+use super::Nucleus;
+use kgents_exchange::exchange::blocking;
+use kgents_records::chains;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often derived state is checkpointed to the store.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
+/// A standby that is silent for this many checkpoints has lost its calls. They are counted rather
+/// than timed, so that a pause of this process or of the database does not count.
+const STANDBY_SILENT_CHECKS: u32 = 15;
+/// How often the last uses of API keys are stored, and old keys removed.
+const API_KEYS_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Nucleus {
+    /// Runs the background work until the future is dropped: health probes, checkpoints, embedding
+    /// retries, reflex actions, push notifications, and the refresh of cards, tools and keys.
+    pub async fn run(&self) {
+        let admin = self.services.with(&self.exchange);
+        // Concurrently, so that an unresponsive agent delays nothing else.
+        tokio::join!(
+            self.probe(),
+            self.invalidate_routes(),
+            self.checkpoint_periodically(),
+            self.registry.catch_up(),
+            self.cards
+                .run_key_refresh(&self.registry, &self.exchange.clock),
+            admin.run_reflex_calls(),
+            admin.watch_tasks(),
+            self.reflexes.persist_memory_loop(),
+            self.refresh_servers(),
+            self.watch_tools(),
+            self.refresh_cards(),
+            self.refresh_issuer_keys(),
+            self.maintain_api_keys_periodically(),
+            self.save_sessions(),
+            self.exchange.maintain_chains(),
+        );
+    }
+
+    async fn save_sessions(&self) {
+        if let Some(sessions) = &self.sessions {
+            sessions.run().await;
+        }
+    }
+
+    async fn refresh_issuer_keys(&self) {
+        if let Some(issuer) = &self.issuer {
+            issuer
+                .refresh_keys_loop(self.exchange.upstream.as_ref())
+                .await;
+        }
+    }
+
+    async fn maintain_api_keys_periodically(&self) {
+        let mut ticks = interval(API_KEYS_INTERVAL);
+        loop {
+            ticks.tick().await;
+            self.maintain_api_keys().await;
+        }
+    }
+
+    pub(super) async fn maintain_api_keys(&self) {
+        let (keys, now_ms) = (Arc::clone(&self.api_keys), self.exchange.clock.now_ms());
+        // A failure is logged, and the next run retries.
+        let _ = blocking(move || keys.maintain(now_ms)).await;
+    }
+
+    async fn probe(&self) {
+        let mut rounds = interval(self.health.every());
+        loop {
+            rounds.tick().await;
+            self.health.round().await;
+        }
+    }
+
+    /// Passes health changes to the route cache, without waiting for the end of a round of probes.
+    async fn invalidate_routes(&self) {
+        loop {
+            self.health.changed().await;
+            self.decisions.fleet_changed(&self.registry.directory());
+        }
+    }
+
+    async fn checkpoint_periodically(&self) {
+        let mut ticks = interval(CHECKPOINT_INTERVAL);
+        loop {
+            ticks.tick().await;
+            let interrupted = self.journal.expire_standbys(STANDBY_SILENT_CHECKS);
+            self.exchange.note_interrupted(&self.svid, interrupted);
+            self.checkpoint().await;
+            let agents = self.registry.directory().len();
+            self.exchange.metrics.count_agents(agents);
+        }
+    }
+
+    pub(super) async fn checkpoint(&self) {
+        if let Err(error) = self.journal.write_checkpoint().await {
+            tracing::warn!(code = error.code(), %error, "failed to checkpoint state to the store");
+        }
+        let (store, exchange) = (Arc::clone(&self.store), self.exchange.clone());
+        let saving = tokio::task::spawn_blocking(move || {
+            chains::save(&store, &exchange.delegation.calls, exchange.clock.now_ms())
+        });
+        if let Ok(Err(error)) = saving.await {
+            tracing::warn!(code = error.code(), %error, "failed to store the chains of open tasks");
+        }
+    }
+}
+
+/// Returns an interval that does not catch up on missed ticks.
+pub(super) fn interval(every: Duration) -> tokio::time::Interval {
+    // Tokio panics on a zero period.
+    let mut interval = tokio::time::interval(every.max(Duration::from_millis(100)));
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    interval
+}

@@ -1,0 +1,427 @@
+//! Assembles the nucleus: opens its `state`, warms up the deciders and builds the exchange.
+//! `background` runs the periodic tasks, including the refresh of MCP tools (`servers`) and
+//! agent cards (`renewals`).
+
+mod background;
+mod error;
+mod renewals;
+mod servers;
+mod sessions;
+mod state;
+mod tool_changes;
+
+pub use error::Error;
+
+use crate::admin::{Extensions, Services};
+use crate::telemetry::{HistoryMetrics, RoutingMetrics};
+use kgents_api_keys::{ApiKeys, KeyIdentity};
+use kgents_approvals::{Approvals, Pins};
+use kgents_audit::Log;
+use kgents_audit::subjects::Subjects;
+use kgents_authorization::PolicyStore;
+use kgents_budget::{Budget, Shares};
+use kgents_engine::Deciders;
+use kgents_engine::deciders::policy::Source;
+use kgents_exchange::clock::Clock;
+use kgents_exchange::delegation::{self, Delegation};
+use kgents_exchange::exchange::{Exchange, Limits, Parts};
+use kgents_exchange::metrics::Metrics;
+use kgents_exchange::ports;
+use kgents_exchange::ports::{Audit, Catalog, Policy};
+use kgents_history::{History, Limits as HistoryLimits};
+use kgents_identity::Authenticator;
+use kgents_identity::kubernetes::ServiceAccounts;
+use kgents_identity::{Authority, Issuer, IssuerSettings};
+use kgents_learning::learning::Trainer;
+use kgents_mcp::SessionFiles;
+use kgents_pheromone_store::Pheromones;
+use kgents_push::metrics::PushMetrics;
+use kgents_push::push;
+use kgents_push::push::{Push, PushBackoff};
+use kgents_records::journal::Journal;
+use kgents_reflex_host::metrics::ReflexMetrics;
+use kgents_reflex_host::reflexes;
+use kgents_reflex_host::reflexes::Reflexes;
+use kgents_registry::cards;
+use kgents_registry::cards::Cards;
+use kgents_registry::health::Health;
+use kgents_registry::registrar::Registrar;
+use kgents_registry::registry::{Encode, Registry};
+use kgents_routing::route_cache as decisions;
+use kgents_routing::route_cache::RouteCache;
+use kgents_routing::routing;
+use kgents_routing::routing::{HistoryConfig, Routing};
+use kgents_upstream::dial::{Allow, Timeouts, UpstreamClient, WebhookClient};
+use sessions::Sessions;
+use state::State;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The history's subfolder in the data folder.
+pub const HISTORY: &str = "history";
+
+/// The configuration of the nucleus.
+pub struct Settings {
+    /// The mesh's state. The caller must hold the data folder's lock, and a database's lease.
+    pub state: kgents_storage_backend::State,
+    /// The trust domain.
+    pub trust_domain: String,
+    /// This cluster's name.
+    pub cluster: String,
+    /// Whether unauthenticated callers are admitted as `anonymous`.
+    pub anonymous: bool,
+    /// An OAuth server whose tokens are accepted in addition to the mesh's.
+    pub issuer: Option<IssuerSettings>,
+    /// The allowlist of agent addresses.
+    pub allow: Allow,
+    /// The allowlist of push notification addresses.
+    pub notify: Allow,
+    /// The base URL at which agents reach this mesh, if it is known.
+    pub reached_at: Option<String>,
+    /// How long to wait for agents.
+    pub timeouts: Timeouts,
+    /// The minimum probability at which routing accepts an agent.
+    pub accept: f32,
+    /// The region, and the preference for this cluster's agents.
+    pub locality: routing::Locality,
+    /// The agent for queries that match no other.
+    pub fallback: Option<String>,
+    /// Whether an intent must be durable in the audit log before the call proceeds. Always so
+    /// with a database.
+    pub strict: bool,
+    /// How long a call may wait for approval, and how long its approval is valid.
+    pub approval_ttl: Duration,
+    /// How often agents are probed.
+    pub probe_every: Duration,
+    /// The trusted card signers, and the base URLs for which the mesh signs cards.
+    pub cards: cards::Settings,
+    /// The Cedar policy files.
+    pub policies: Vec<Source>,
+    /// The token and cost budgets.
+    pub budgets: Vec<Budget>,
+    /// The shares of tenant namespaces; none outside Kubernetes.
+    pub shares: Option<Shares>,
+    /// The most tokens that one call of an agent may claim.
+    pub claim_tokens_max: u64,
+    /// The rules for requests that pass through several agents.
+    pub delegation: delegation::Settings,
+    /// The size of the route cache, and its shared server.
+    pub decisions: decisions::Settings,
+    /// The query history for replays; `None` disables it.
+    pub history: Option<HistorySettings>,
+    /// The encoder, if there is one: the installed model, or an endpoint.
+    pub encoder: Option<Arc<dyn Encode>>,
+}
+
+/// The retention of the query history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistorySettings {
+    /// The maximum age and size.
+    pub limits: HistoryLimits,
+    /// Whether the text of queries is stored too, encrypted with a key for each caller.
+    pub has_text: bool,
+}
+
+/// The subsystems of a running nucleus. The server passes each upper layer the ones that it uses.
+pub struct Nucleus {
+    /// Where the mesh keeps its state.
+    pub state: kgents_storage_backend::State,
+    /// The request path.
+    pub exchange: Exchange,
+    /// Issues and verifies tokens.
+    pub authority: Arc<Authority>,
+    /// The API keys.
+    pub api_keys: Arc<ApiKeys>,
+    /// Verifies the tokens of pods, once it is given a cluster's keys.
+    pub service_accounts: Arc<ServiceAccounts>,
+    /// The active policies.
+    pub policies: Arc<PolicyStore>,
+    /// The registered agents.
+    pub registry: Arc<Registry>,
+    /// Registers cards idempotently.
+    pub registrar: Registrar,
+    /// Verifies and signs cards.
+    pub cards: Arc<Cards>,
+    /// Calls agents.
+    pub upstream: Arc<UpstreamClient>,
+    /// Writes audit records and keeps the budget ledger.
+    pub journal: Arc<Journal>,
+    /// Probes agents.
+    pub health: Arc<Health>,
+    /// Chooses the agent for a query.
+    pub routing: Arc<Routing>,
+    /// Trains the routing model from cards, examples and feedback.
+    pub trainer: Arc<Trainer>,
+    /// The active pheromones.
+    pub pheromones: Arc<Pheromones>,
+    /// The deployed reflexes.
+    pub reflexes: Arc<Reflexes>,
+    /// Push notification configs and deliveries.
+    pub push: Arc<Push>,
+    /// The calls and tool changes that wait for approval.
+    pub approvals: Arc<Approvals>,
+    /// The keys of data subjects.
+    pub subjects: Subjects,
+    /// The history for replays, if it is enabled.
+    pub history: Option<History>,
+    /// The audit log, for its checkpoints.
+    pub log: Log,
+    /// The state on disk, for erasure.
+    pub store: Arc<kgents_records::store::Store>,
+    /// The saved MCP sessions.
+    pub session_files: SessionFiles,
+    /// Their store, with a database.
+    sessions: Option<Arc<Sessions>>,
+    svid: String,
+    services: Services,
+    pins: Arc<Pins>,
+    /// Held while a server's tools are compared and recorded.
+    recording_tools: tokio::sync::Mutex<()>,
+    decisions: Arc<RouteCache>,
+    issuer: Option<Arc<Issuer>>,
+}
+
+impl Nucleus {
+    /// Opens the data folder and builds the subsystems. Blocks while a few texts are embedded.
+    pub fn open(
+        settings: Settings,
+        deciders: &Deciders,
+        clock: Arc<dyn Clock>,
+        metrics: &mut prometheus_client::registry::Registry,
+    ) -> Result<Self, Error> {
+        let (settings, state) = State::open(settings, deciders, &clock)?;
+        let api_keys = state.api_keys(&settings)?;
+        let trainer = Arc::new(state.trainer(deciders)?);
+        let decisions = state.decisions(&settings.decisions)?;
+        let history = history(&settings, &clock, metrics);
+        let mut routing = Routing::new(routing::Parts {
+            router: deciders.router.clone(),
+            catalog: Arc::clone(&state.catalog) as Arc<dyn Catalog>,
+            policy: Arc::clone(&state.policies) as Arc<dyn Policy>,
+            model: Arc::clone(&trainer) as Arc<dyn kgents_routing::model::ModelSource>,
+            decisions: Arc::clone(&decisions),
+            trust_domain: settings.trust_domain.clone(),
+            cluster: settings.cluster.clone(),
+            accept: settings.accept,
+        })
+        .with_locality(settings.locality.clone());
+        let history_config = history.clone().zip(settings.history);
+        let history_config = history_config.map(|(history, retention)| HistoryConfig {
+            history,
+            has_text: retention.has_text,
+        });
+        if let Some(history_config) = history_config.clone() {
+            routing = routing.with_history(history_config);
+        }
+        let documents = settings.state.documents();
+        let pins = Arc::new(Pins::open(&documents).map_err(Error::Approvals)?);
+        let approvals =
+            Approvals::open(&documents, settings.approval_ttl).map_err(Error::Approvals)?;
+        let sessions = settings.state.tables().map(Sessions::load);
+        let sessions = sessions.transpose().map_err(Error::Sessions)?;
+        let session_files = match sessions.clone() {
+            Some(sessions) => SessionFiles::in_store(sessions),
+            None => SessionFiles::in_data_folder(settings.state.data_dir()),
+        };
+        let upstream = Arc::new(
+            UpstreamClient::new(
+                settings.allow,
+                settings.timeouts,
+                Arc::clone(&state.authority) as Arc<dyn ports::SvidIssuer>,
+                Arc::clone(&clock),
+            )
+            .map_err(Error::Tls)?
+            .saving_sessions(&session_files)
+            .with_pins(Arc::clone(&pins)),
+        );
+        let keys = documents.folder("identity");
+        let cards = Arc::new(Cards::open(
+            &keys,
+            &settings.cards,
+            Arc::clone(&state.trust),
+            Arc::clone(&upstream) as Arc<dyn ports::Upstream>,
+            clock.now_ms(),
+        )?);
+        let health = Arc::new(Health::new(
+            deciders.health.clone(),
+            Arc::clone(&upstream) as Arc<dyn kgents_upstream::Probe>,
+            Arc::clone(&state.registry),
+            Arc::clone(&clock),
+            settings.probe_every,
+        ));
+        state.registry.embedder().metrics().register(metrics);
+        RoutingMetrics::register(&decisions, &trainer, metrics);
+        let reflex_metrics = ReflexMetrics::default();
+        reflex_metrics.register(metrics);
+        let push_metrics = PushMetrics::default();
+        push_metrics.register(metrics);
+        let metrics = Metrics::new(metrics);
+        metrics.count_agents(state.registry.directory().len());
+        let pheromones = state.pheromones(deciders, history.as_ref())?;
+        let reflexes = Arc::new(Reflexes::new(reflexes::Parts {
+            policy: Arc::clone(&state.policies) as Arc<dyn Policy>,
+            registry: Arc::clone(&state.registry),
+            pheromones: Arc::clone(&pheromones),
+            health: Arc::clone(&health),
+            store: state.store(),
+            clock: Arc::clone(&clock),
+            trust_domain: settings.trust_domain.clone(),
+            metrics: reflex_metrics,
+            history_config,
+        }));
+        reflexes.start().map_err(Error::Reflexes)?;
+        let notify = WebhookClient::new(settings.notify, settings.timeouts.connect);
+        let push = Push::open(
+            state.store(),
+            Arc::new(notify.map_err(Error::Tls)?),
+            push::Settings {
+                trust_domain: settings.trust_domain.clone(),
+                reached_at: settings.reached_at,
+                pace: PushBackoff::default(),
+                signer: push::Signer::open(&keys, &settings.trust_domain, Arc::clone(&clock))?,
+            },
+            push_metrics,
+        )?;
+        let issuer = settings.issuer;
+        let issuer = issuer.map(|issuer| Arc::new(Issuer::new(issuer, &settings.trust_domain)));
+        let service_accounts = Arc::new(ServiceAccounts::default());
+        let services = Services {
+            identity: Arc::new(KeyIdentity {
+                keys: Arc::clone(&api_keys),
+                tokens: Authenticator {
+                    authority: Arc::clone(&state.authority),
+                    issuer: issuer.clone(),
+                    service_accounts: Arc::clone(&service_accounts),
+                    anonymous: settings.anonymous,
+                },
+            }),
+            cards,
+            routing: Arc::new(routing),
+            registry: Arc::clone(&state.registry),
+            trainer: Arc::clone(&trainer),
+            builtin_agents: Arc::new(state.builtin_agents(deciders)),
+            pheromones,
+            health: Arc::clone(&health),
+            reflexes: Arc::clone(&reflexes),
+            push: Arc::new(push),
+            subjects: Subjects::of(documents),
+            approvals: Arc::new(approvals),
+            extensions: Extensions::default(),
+        };
+        let delegation = Delegation::of_nucleus(settings.delegation).map_err(Error::Random)?;
+        kgents_records::chains::load(&state.store(), &delegation.calls)?;
+        let exchange = Exchange::new(Parts {
+            delegation,
+            identity: Arc::clone(&services.identity),
+            router: Arc::clone(&services.routing) as Arc<dyn ports::Router>,
+            interceptor: Arc::clone(&reflexes) as Arc<dyn ports::Interceptor>,
+            control: Arc::new(services.clone()),
+            catalog: Arc::clone(&state.catalog) as Arc<dyn Catalog>,
+            policy: Arc::clone(&state.policies) as Arc<dyn Policy>,
+            budget: Arc::clone(&state.journal) as Arc<dyn ports::Budget>,
+            audit: Arc::clone(&state.journal) as Arc<dyn Audit>,
+            upstream: Arc::clone(&upstream) as Arc<dyn ports::Upstream>,
+            clock,
+            random: Arc::new(ports::FastRandom),
+            metrics,
+            limits: Limits {
+                answer: settings.timeouts.answer,
+                idle: settings.timeouts.answer,
+                claim_tokens_max: settings.claim_tokens_max,
+            },
+            cluster: settings.cluster,
+            region: settings.locality.region,
+            // A replica that no longer leads must not forward a call.
+            strict: settings.strict || settings.state.database().is_some(),
+        });
+        let svid = format!("spiffe://{}/nucleus", settings.trust_domain);
+        exchange.note_interrupted(&svid, state.interrupted);
+        Ok(Self {
+            state: settings.state.clone(),
+            registrar: Registrar::new(Arc::clone(&state.registry), Arc::clone(&upstream) as _),
+            cards: Arc::clone(&services.cards),
+            routing: Arc::clone(&services.routing),
+            pheromones: Arc::clone(&services.pheromones),
+            push: Arc::clone(&services.push),
+            approvals: Arc::clone(&services.approvals),
+            subjects: services.subjects.clone(),
+            svid,
+            services,
+            pins,
+            recording_tools: tokio::sync::Mutex::default(),
+            exchange,
+            store: state.store(),
+            authority: state.authority,
+            api_keys,
+            service_accounts,
+            policies: state.policies,
+            registry: state.registry,
+            upstream,
+            journal: state.journal,
+            health,
+            trainer,
+            reflexes,
+            history,
+            decisions,
+            issuer,
+            log: state.log,
+            session_files,
+            sessions,
+        })
+    }
+
+    /// Adds the upper layers, which are built from this nucleus's fields.
+    ///
+    /// Serve requests with the `exchange` of the result. Earlier clones of it authorize and audit
+    /// in the same way, but do not reach the extensions. So the layers that hold such a clone form
+    /// no reference cycle with the exchange that calls them.
+    #[must_use]
+    pub fn with_extensions(mut self, extensions: Extensions) -> Self {
+        self.services.extensions = extensions;
+        let control = Arc::new(self.services.clone());
+        self.exchange = self.exchange.with_ports(|ports| ports.control = control);
+        self
+    }
+
+    /// Flushes all state and stops the MCP servers. Call it after the last request has ended.
+    pub async fn close(&self) {
+        if let Some(history) = self.history.clone() {
+            // A panic in the task has already been logged.
+            let _ = tokio::task::spawn_blocking(move || history.close()).await;
+        }
+        self.checkpoint().await;
+        self.maintain_api_keys().await;
+        if let Err(error) = self.reflexes.save() {
+            tracing::error!(code = error.code(), %error, "failed to store reflex state");
+        }
+        if let Err(error) = self.log.close().await {
+            tracing::error!(code = error.code(), %error, "failed to close the audit log cleanly");
+        }
+        // Late, since the servers may be slow to exit. It can end sessions.
+        self.exchange.upstream.close_servers().await;
+        if let Some(sessions) = &self.sessions {
+            sessions.flush().await;
+        }
+    }
+}
+
+/// Opens the history, if it is enabled. Routing works without it, so a failure is only logged.
+fn history(
+    settings: &Settings,
+    clock: &Arc<dyn Clock>,
+    metrics: &mut prometheus_client::registry::Registry,
+) -> Option<History> {
+    let retention = settings.history?;
+    let (dir, clock) = (settings.state.data_dir().join(HISTORY), Arc::clone(clock));
+    match History::open(&dir, retention.limits, move || clock.now_ms()) {
+        Ok(history) => {
+            HistoryMetrics::register(&history, metrics);
+            Some(history)
+        }
+        Err(error) => {
+            let dir = dir.display();
+            tracing::warn!(%dir, %error, "cannot write history; questions will not be recorded");
+            None
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! Keeps the items of the standbys' view up to date, at the leader.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kgents_a2a::card::declarations::enforces_delegation;
+use kgents_authorization::PolicyStore;
+use kgents_directory::{Agent, Directory};
+use kgents_engine::reflexes::{Manifest, ReflexAction, Trigger};
+use kgents_exchange::delegation::Settings;
+use kgents_exchange::exchange::{Exchange, SUBJECT_LABEL};
+use kgents_exchange::ports::{Policy as _, Upstream as _};
+use kgents_mcp::catalog::Offer;
+use kgents_peer::items::{AgentItem, EndpointItem, ReflexItem};
+use kgents_peer::server::json;
+use kgents_records::journal::Journal;
+use kgents_reflex_host::reflexes::{Owner, Reflexes, Rule};
+use kgents_replication::{Cursor, Update};
+use kgents_sidecar_api::Sidecars;
+use kgents_types::Payload;
+use kgents_upstream::dial::{ServicePods, UpstreamClient};
+
+use crate::messages::{self, Svid, WholeAgent};
+
+/// The leader's subsystems that standbys depend on.
+pub struct Sources {
+    /// Authenticates and routes.
+    pub exchange: Exchange,
+    /// Appends records, and keeps the ledger.
+    pub journal: Arc<Journal>,
+    /// The active policies.
+    pub policies: Arc<PolicyStore>,
+    /// The deployed reflexes.
+    pub reflexes: Arc<Reflexes>,
+    /// Knows the tools of MCP servers, and the pods behind Services.
+    pub upstream: Arc<UpstreamClient>,
+    /// Knows the sidecars, and has the SVID to call them with.
+    pub sidecars: Arc<Sidecars>,
+    /// Whether another replica has taken over.
+    pub is_deposed: Box<dyn Fn() -> bool + Send + Sync>,
+    /// The pages of the admin listener.
+    pub admin_page: Box<AdminPage>,
+}
+
+/// Returns the page at a path, if there is one.
+pub type AdminPage = dyn Fn(&str) -> Option<serde_json::Value> + Send + Sync;
+
+/// The items, and the versions that they were made from.
+pub(crate) struct Publisher {
+    items: kgents_replication::Publisher,
+    /// The last change that could alter a decision.
+    decisive: u64,
+    policies: Option<u64>,
+    /// The directory, and the change counter of MCP tool lists.
+    directory: Option<(Arc<Directory>, u64)>,
+    /// The `Agent::number` of each item.
+    agents: HashMap<String, u64>,
+    rules: HashMap<String, Arc<dyn Rule>>,
+    pods: HashMap<String, Arc<[ServicePods]>>,
+    sidecars: Arc<BTreeMap<String, EndpointItem>>,
+    svid: Option<Arc<kgents_svid::Credentials>>,
+}
+
+impl Publisher {
+    pub fn new(epoch: u64) -> Self {
+        Self {
+            items: kgents_replication::Publisher::new(epoch),
+            decisive: 0,
+            policies: None,
+            directory: None,
+            agents: HashMap::new(),
+            rules: HashMap::new(),
+            pods: HashMap::new(),
+            sidecars: Arc::default(),
+            svid: None,
+        }
+    }
+
+    pub fn since(&self, cursor: Cursor) -> Update<'_> {
+        self.items.since(cursor)
+    }
+
+    /// Updates what calls are decided by. Returns the oldest cursor at which they are decided alike.
+    /// Cheap if nothing has changed.
+    pub fn refresh_decisive(&mut self, sources: &Sources) -> Cursor {
+        let before = self.items.cursor();
+        self.agents(sources);
+        self.policies(sources);
+        self.reflexes(sources);
+        let limits = sources.reflexes.limited();
+        self.items.set(messages::LIMITS, Some(json(&limits)));
+        let revoked = json(&*sources.sidecars.revoked());
+        self.items.set(messages::REVOKED, Some(revoked));
+        let after = self.items.cursor();
+        if after != before {
+            self.decisive = after.sequence;
+        }
+        Cursor {
+            sequence: self.decisive,
+            ..after
+        }
+    }
+
+    /// Updates the stopped requests, whose streams a standby ends.
+    pub fn refresh_stopped(&mut self, sources: &Sources) {
+        let stopped = sources.exchange.delegation.calls.stopped();
+        let item = (!stopped.is_empty()).then(|| json(&stopped));
+        self.items.set(messages::STOPPED, item);
+    }
+
+    /// Updates where agents run.
+    pub fn refresh_addresses(&mut self, sources: &Sources) {
+        let pods = sources.upstream.service_endpoints.all();
+        if pods != self.pods {
+            let items = pods
+                .iter()
+                .map(|(agent, pods)| (agent.clone(), json(&&**pods)));
+            self.replace(messages::PODS, items.collect());
+            self.pods = pods;
+        }
+        let sidecars = sources.sidecars.endpoints();
+        if sidecars != self.sidecars {
+            let items = sidecars
+                .iter()
+                .map(|(agent, it)| (agent.clone(), json(&it.endpoint)));
+            self.replace(messages::SIDECARS, items.collect());
+            self.sidecars = sidecars;
+        }
+        if let Some(svid) = sources.sidecars.credentials()
+            && !self.svid.as_ref().is_some_and(|it| Arc::ptr_eq(it, &svid))
+        {
+            let item = Svid {
+                chain: svid.chain.clone(),
+                key: svid.key.clone(),
+                bundle: svid.bundle.clone(),
+            };
+            self.items.set(messages::SVID, Some(json(&item)));
+            self.svid = Some(svid);
+        }
+    }
+
+    fn replace(&mut self, prefix: &str, items: BTreeMap<String, Bytes>) {
+        self.items.retain(prefix, |name| items.contains_key(name));
+        for (name, value) in items {
+            self.items.set(&format!("{prefix}{name}"), Some(value));
+        }
+    }
+
+    fn agents(&mut self, sources: &Sources) {
+        let directory = sources.exchange.catalog.directory();
+        let offers = sources.upstream.offers();
+        let before = self.directory.replace((Arc::clone(&directory), offers));
+        if before.is_some_and(|before| Arc::ptr_eq(&before.0, &directory) && before.1 == offers) {
+            return;
+        }
+        // A standby of a release without delegation can serve calls only while nothing enforces it.
+        let settings = sources.exchange.delegation.settings;
+        let is_used = settings != Settings::default()
+            || (directory.agents()).any(|agent| enforces_delegation(&agent.card.labels));
+        let item = is_used.then(|| json(&settings));
+        self.items.set(messages::DELEGATION, item);
+        self.agents
+            .retain(|name, _| directory.agent(name).is_some());
+        self.items
+            .retain(messages::AGENT, |name| directory.agent(name).is_some());
+        for agent in directory.agents() {
+            let is_server = agent.card.is_server();
+            if self.agents.get(&agent.name) == Some(&agent.number()) && !is_server {
+                continue;
+            }
+            self.agents.insert(agent.name.clone(), agent.number());
+            let offer = is_server.then(|| sources.upstream.offer(agent)).flatten();
+            let item = WholeAgent {
+                is_for_leader: is_for_leader(agent, offer.as_ref()),
+                interfaces: agent.card.interfaces.clone(),
+                credentials: agent.card.credentials.clone(),
+                item: AgentItem::of(agent, std::iter::empty(), offer),
+            };
+            let key = format!("{}{}", messages::AGENT, agent.name);
+            self.items.set(&key, Some(json(&item)));
+        }
+    }
+
+    fn policies(&mut self, sources: &Sources) {
+        let generation = sources.policies.generation();
+        if self.policies.replace(generation) == Some(generation) {
+            return;
+        }
+        let sets = sources.policies.sources().into_iter().map(|set| {
+            let name = set.namespace.as_ref().map_or("", |(_, name)| name);
+            (name.to_owned(), json(&set))
+        });
+        self.replace(messages::POLICIES, sets.collect());
+    }
+
+    fn reflexes(&mut self, sources: &Sources) {
+        let mut before = std::mem::take(&mut self.rules);
+        for (rule, owner) in sources.reflexes.request_rules() {
+            let name = rule.manifest().name.clone();
+            if !before
+                .remove(&name)
+                .is_some_and(|known| Arc::ptr_eq(&known, &rule))
+            {
+                let key = format!("{}{name}", messages::REFLEX);
+                self.items.set(&key, reflex_item(&*rule, &owner));
+            }
+            self.rules.insert(name, rule);
+        }
+        for name in before.keys() {
+            self.items.set(&format!("{}{name}", messages::REFLEX), None);
+        }
+    }
+}
+
+/// Whether an agent's calls need the leader's programs, sessions, subject keys or other clusters.
+fn is_for_leader(agent: &Agent, offer: Option<&Payload>) -> bool {
+    agent.is_builtin()
+        || agent.is_remote()
+        || agent.card.program.is_some()
+        || agent.card.labels.contains_key(SUBJECT_LABEL)
+        || (agent.card.is_server() && offer.is_none_or(Offer::needs_session))
+}
+
+/// Whether a reflex decides alike wherever it runs, and changes nothing.
+fn is_stateless(manifest: &Manifest) -> bool {
+    Reflexes::fits_sidecar(manifest)
+        && !manifest.may.contains(&ReflexAction::Limit)
+        && manifest.memory.is_empty()
+        && manifest.pause.is_none()
+        && !manifest.reads_skill
+}
+
+fn reflex_item(rule: &dyn Rule, owner: &Owner) -> Option<Bytes> {
+    let manifest = rule.manifest();
+    let Trigger::Request { to, from } = manifest.trigger.clone() else {
+        return None;
+    };
+    // Without code, its calls go to the leader.
+    let code = is_stateless(manifest).then(|| rule.precompiled()).flatten();
+    let code = code.and_then(Result::ok);
+    // An empty item cannot be read, so standbys then forward every call.
+    let item = postcard::to_allocvec(&(ReflexItem { to, from, code }, owner));
+    Some(item.unwrap_or_default().into())
+}
