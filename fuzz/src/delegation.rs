@@ -1,6 +1,6 @@
 //! The request headers of delegation.
 
-use kgents_exchange::delegation::{Amount, Token};
+use kgents_ports::delegation::{Amount, Token};
 
 /// The value of `baggage` or `x-kgents-cap`. A token must survive being passed on, and none may
 /// survive removal.

@@ -1,7 +1,7 @@
 //! Reflexes in an in-process nucleus: CPU use of 10,000 that run every 100 ms, and the latency of
 //! request rules.
 
-use kgents_exchange::ports::Interceptor;
+use kgents_ports::Interceptor;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{AllFiles, Deciders, Engine, EngineConfig};
-use kgents_exchange::clock::{Clock as _, SystemClock};
-use kgents_exchange::exchange::{InboundCall, ReplyBody};
-use kgents_exchange::lineage::Lineage;
-use kgents_exchange::ports::InterceptedCall;
-use kgents_exchange::principal::Principal;
+use kgents_exchange::{InboundCall, ReplyBody};
 use kgents_history::Limits;
 use kgents_identity::Grant;
 use kgents_nucleus::nucleus::{HistorySettings, Nucleus, Settings as Parts};
+use kgents_ports::InterceptedCall;
+use kgents_ports::clock::{Clock as _, SystemClock};
+use kgents_ports::lineage::Lineage;
+use kgents_ports::principal::Principal;
 use kgents_reflex_host::reflexes::Owner;
 use kgents_types::{Call, Message, Operation, Payload, PheromoneDraft, Target};
 use kgents_upstream::dial::{Allow, Timeouts};
@@ -106,7 +106,7 @@ impl Mesh {
             nucleus: Nucleus::open(
                 parts,
                 &deciders,
-                std::sync::Arc::new(kgents_exchange::clock::SystemClock),
+                std::sync::Arc::new(kgents_ports::clock::SystemClock),
                 &mut Default::default(),
             )?,
             runtime: tokio::runtime::Builder::new_multi_thread()

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use kgents_engine::deciders::router::Method;
 use kgents_evaluation::Trial;
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
 use kgents_routing::route_cache::ENTRIES;
 use kgents_routing::routing::{Routing, method_name};
 

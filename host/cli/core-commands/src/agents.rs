@@ -4,7 +4,7 @@ mod add;
 
 use std::collections::BTreeMap;
 
-use kgents_exchange::ports::ServerStatus;
+use kgents_ports::ServerStatus;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

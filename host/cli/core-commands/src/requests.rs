@@ -5,7 +5,7 @@ use kgents_cli_base::Context;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_cli_base::output::{Style, one_line};
 use kgents_compliance::tree::{CallOutcome, Node, Tree};
-use kgents_exchange::principal::is_segment;
+use kgents_ports::principal::is_segment;
 use kgents_types::json::escape_invisible;
 use serde::{Deserialize, Serialize};
 

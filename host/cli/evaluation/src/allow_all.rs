@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kgents_exchange::ports::{Policy, PolicyDecision, PolicyRequest};
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Policy, PolicyDecision, PolicyRequest};
 use kgents_types::Failure;
 
 /// Allows every action, so that an evaluation measures routing alone.

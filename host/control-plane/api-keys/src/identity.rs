@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kgents_exchange::ports::Identity;
-use kgents_exchange::principal::Principal;
+use kgents_ports::Identity;
+use kgents_ports::principal::Principal;
 use kgents_types::{Failure, Payload};
 
 use crate::key::KEY_PREFIX;

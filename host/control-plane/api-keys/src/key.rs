@@ -1,6 +1,6 @@
 //! The requests and responses of the key API, and the rules for a new key.
 
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
 use kgents_types::Failure;
 use kgents_types::json::{clip, escape_invisible};
 use kgents_types::validate::invalid;

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kgents_exchange::principal::{API_KEY_FACT, Principal};
+use kgents_ports::principal::{API_KEY_FACT, Principal};
 use kgents_records::store::Store;
 use kgents_storage_api::Documents;
 use kgents_types::{Failure, FailureKind, Payload};

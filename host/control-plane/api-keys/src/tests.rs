@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
 use kgents_records::store::Store;
 use kgents_types::{Failure, FailureKind};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use kgents_api_keys::Revocations;
-use kgents_exchange::ownership::TaskOwner;
+use kgents_ports::ownership::TaskOwner;
 use kgents_storage_api::Documents;
 use serde::{Deserialize, Serialize};
 

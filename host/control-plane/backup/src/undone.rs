@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use kgents_api_keys::Revocations;
 use kgents_audit::{DecisionOutcome, FsDisk, Position, Record};
-use kgents_exchange::ownership::TaskOwner;
+use kgents_ports::ownership::TaskOwner;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kgents_exchange::delegation::{Amount, Settings};
+use kgents_ports::delegation::{Amount, Settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

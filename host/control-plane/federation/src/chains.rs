@@ -7,10 +7,10 @@
 use crate::federation::Federation;
 use crate::messages::{Caller, Chain, ClusterCall};
 use crate::view::Member;
-use kgents_exchange::delegation::Hop;
-use kgents_exchange::principal::{Principal, is_segment};
-use kgents_exchange::trace::TraceContext;
 use kgents_peer::call::PeerCall;
+use kgents_ports::delegation::Hop;
+use kgents_ports::principal::{Principal, is_segment};
+use kgents_ports::trace::TraceContext;
 use kgents_types::{
     DATA_CLASS_HEADER, Failure, FailureKind, McpCall, Operation, SUBJECT_HEADER, is_label,
 };
@@ -162,7 +162,7 @@ pub(crate) fn without_baggage(operation: &Operation) -> Cow<'_, Operation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_exchange::delegation::{Amount, Flags, OpenCalls};
+    use kgents_ports::delegation::{Amount, Flags, OpenCalls};
     use kgents_types::{Payload, Target};
     use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ use crate::federation::{Candidate, Derived, Federation, Topic};
 use crate::messages::Export;
 use crate::view::{Member, View};
 use kgents_directory::{Agent, Origin, SignatureStatus, Status, remote_name};
-use kgents_exchange::ports::Action;
+use kgents_ports::Action;
 use kgents_replication::gossip::{Contact, Id, Reachability};
 use kgents_types::Failure;
 use std::collections::{BTreeMap, HashMap};

@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kgents_exchange::delegation::{Amount, Token};
 use kgents_peer::items::AgentItem;
+use kgents_ports::delegation::{Amount, Token};
 use kgents_replication::gossip::{Entry, Head, Id};
 use kgents_types::{Failure, FailureKind};
 use serde::{Deserialize, Serialize};

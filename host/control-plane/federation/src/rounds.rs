@@ -7,7 +7,7 @@ use crate::messages::{self, SMALL_BYTES_MAX};
 use crate::stored::{random, unavailable};
 use crate::view::{Member, View};
 use bytes::Bytes;
-use kgents_exchange::exchange::blocking;
+use kgents_ports::blocking;
 use kgents_replication::gossip::{Fault, Id, LEGS_MAX, MESSAGE_BYTES_MAX, Message};
 use kgents_svid::Credentials;
 use kgents_types::{Failure, FailureKind};

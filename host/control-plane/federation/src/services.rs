@@ -1,8 +1,8 @@
 //! The dependencies of this crate.
 
 use kgents_audit::Log;
-use kgents_exchange::clock::Clock;
-use kgents_exchange::exchange::Exchange;
+use kgents_exchange::Exchange;
+use kgents_ports::clock::Clock;
 use kgents_registry::health::Health;
 use kgents_registry::registry::Registry;
 use kgents_svid::Credentials;

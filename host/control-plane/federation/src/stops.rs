@@ -1,8 +1,8 @@
 //! Spreads stopped requests. Each cluster lists its latest stops in its head, so they are signed,
 //! stored and relayed with it.
 
-use kgents_exchange::delegation::OpenCalls;
-use kgents_exchange::principal::is_segment;
+use kgents_ports::delegation::OpenCalls;
+use kgents_ports::principal::is_segment;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most stops in one head; about 9 KB. Members cancel a request's tasks within seconds.

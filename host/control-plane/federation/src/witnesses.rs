@@ -10,7 +10,7 @@ use futures_util::StreamExt as _;
 use http::StatusCode;
 use kgents_audit::witness::{AddCheckpoint, REQUEST_BYTES_MAX, Refusal, open_cosigned};
 use kgents_audit::{Head, VerifierKey, consistency};
-use kgents_exchange::exchange::blocking;
+use kgents_ports::blocking;
 use kgents_replication::gossip::{Id, Reachability};
 use kgents_types::{Failure, FailureKind};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 
 use crate::Pheromones;
 use crate::rows::Row;
-use kgents_exchange::lineage::Lineage;
+use kgents_ports::lineage::Lineage;
 use kgents_types::{Failure, PheromoneDraft};
 
 /// A pheromone as a resource declares it.

@@ -12,8 +12,8 @@ pub use views::{PheromoneList, ShownPheromone};
 
 use kgents_engine::Pheromones as Decider;
 use kgents_engine::deciders::pheromone::{Draft, Filter, Pheromone, Problem, Sensed};
-use kgents_exchange::lineage::Lineage;
 use kgents_history::History;
+use kgents_ports::lineage::Lineage;
 use kgents_records::store;
 use kgents_records::store::Store;
 use kgents_types::{Failure, FailureKind, Payload, PheromoneDraft, SenseFilter};

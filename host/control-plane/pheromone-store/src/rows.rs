@@ -2,7 +2,7 @@
 
 use crate::record::PheromoneRecord;
 use kgents_engine::deciders::pheromone::Pheromone;
-use kgents_exchange::lineage::Lineage;
+use kgents_ports::lineage::Lineage;
 use kgents_types::Payload;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

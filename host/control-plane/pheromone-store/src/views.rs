@@ -1,7 +1,7 @@
 //! REST representations of pheromones.
 
 use super::rows::Row;
-use kgents_exchange::lineage::Lineage;
+use kgents_ports::lineage::Lineage;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;

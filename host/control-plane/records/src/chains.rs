@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use kgents_exchange::delegation::{CallRecord, OpenCalls};
+use kgents_ports::delegation::{CallRecord, OpenCalls};
 
 use crate::store::{Error, Store};
 

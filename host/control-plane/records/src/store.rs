@@ -19,7 +19,7 @@ pub use kgents_storage_api::Rows;
 pub use owners::TaskStore;
 
 use kgents_budget::Ledger;
-use kgents_exchange::ownership::TaskOwner;
+use kgents_ports::ownership::TaskOwner;
 use kgents_storage_api::{Change, Table, Tables};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -61,7 +61,7 @@ pub struct LedgerCheckpoint {
     /// The accounts.
     pub ledger: Ledger,
     /// Reservations of calls in flight at that position, by event id.
-    pub open: std::collections::BTreeMap<String, kgents_exchange::ports::Reservation>,
+    pub open: std::collections::BTreeMap<String, kgents_ports::Reservation>,
     /// The lease and audit position of each sidecar, by its id.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub sidecars: std::collections::BTreeMap<String, SidecarAccount>,

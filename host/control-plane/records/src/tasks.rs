@@ -3,7 +3,7 @@
 //! next checkpoint, and read from the store after that.
 
 use crate::store::TaskStore;
-use kgents_exchange::ownership::{Owned, TaskOwner, owned_by};
+use kgents_ports::ownership::{Owned, TaskOwner, owned_by};
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn a_replica_and_an_ambiguous_id_are_stored() {
         use crate::store::{LedgerCheckpoint, Store};
-        use kgents_exchange::affinity::ReplicaId;
+        use kgents_ports::affinity::ReplicaId;
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
         for (caller, replica, expected, is_ambiguous) in [

@@ -13,8 +13,8 @@ use crate::registry::Registry;
 use bytes::Bytes;
 use kgents_a2a::card::{Card, is_forwarded_field};
 use kgents_card_signing::{NAMED_MAX, sign, with_signatures};
-use kgents_exchange::ports::Upstream;
 use kgents_identity::keyring::{Error, Keyring};
+use kgents_ports::Upstream;
 use kgents_storage_api::Documents;
 use kgents_types::{Failure, FailureKind, Payload};
 use std::sync::Arc;
@@ -157,7 +157,7 @@ impl Cards {
     pub async fn run_key_refresh(
         &self,
         registry: &Arc<Registry>,
-        clock: &Arc<dyn kgents_exchange::clock::Clock>,
+        clock: &Arc<dyn kgents_ports::clock::Clock>,
     ) {
         loop {
             let (trust, directory) = (Arc::clone(&self.trust), registry.directory());

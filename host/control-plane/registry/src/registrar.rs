@@ -4,8 +4,8 @@
 use crate::registry::{Entry, Registry};
 use kgents_a2a::card::Card;
 use kgents_directory::{Directory, Origin};
-use kgents_exchange::ports::Upstream;
 use kgents_mcp::catalog::{Offer, with_skills};
+use kgents_ports::Upstream;
 use kgents_types::{Failure, Payload};
 use std::sync::Arc;
 

@@ -8,15 +8,15 @@ use kgents_audit::{AgentAuditEvent, DecisionOutcome, Record};
 use kgents_budget::Entry;
 use kgents_budget::lease::{LeaseLimits, Renewal};
 use kgents_directory::Directory;
-use kgents_exchange::exchange::{blocking, bug};
-use kgents_exchange::ownership::{TaskOwner, caller};
-use kgents_exchange::ports::{Action, Policy as _, PolicyDecision, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
 use kgents_peer::messages::{
     Acknowledgement, Batch, LeaseAnswer, LeaseRequest, OwnersRequest, PermitsAnswer,
 };
 use kgents_peer::receipt::ReceiptKey;
 use kgents_peer::server::json;
+use kgents_ports::ownership::{TaskOwner, caller};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, Policy as _, PolicyDecision, PolicyRequest, Resource};
+use kgents_ports::{blocking, bug};
 use kgents_reflex_host::reflexes::PermitRequest;
 use kgents_types::Failure;
 use std::collections::HashSet;

@@ -4,7 +4,7 @@ use crate::keys::Keys;
 use crate::services::Services;
 use crate::settings::Settings;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use kgents_exchange::exchange::Exchange;
+use kgents_exchange::Exchange;
 use kgents_identity::kubernetes::ServiceAccounts;
 use kgents_listener::tls::{Connection, Handshake, Tls};
 use kgents_peer::Peers;

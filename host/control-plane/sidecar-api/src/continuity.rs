@@ -2,8 +2,8 @@
 //! restored from a backup. A `GAP` event records what is missing.
 
 use crate::sidecars::Sidecars;
-use kgents_exchange::principal::Principal;
 use kgents_peer::messages::{Batch, Continuity};
+use kgents_ports::principal::Principal;
 use kgents_types::Failure;
 use std::sync::atomic::Ordering;
 

@@ -2,11 +2,11 @@
 
 use crate::endpoint::{Candidate, endpoint};
 use kgents_directory::Directory;
-use kgents_exchange::clock::StepDetector;
-use kgents_exchange::principal::Principal;
 use kgents_peer::identity;
 use kgents_peer::items::EndpointItem;
 use kgents_peer::messages::{NotReady, Status};
+use kgents_ports::clock::StepDetector;
+use kgents_ports::principal::Principal;
 use kgents_storage_api::Documents;
 use kgents_svid::{Error, Revocations, documents};
 use kgents_types::{Failure, FailureKind};
@@ -199,7 +199,7 @@ impl Members {
                     .parse::<http::uri::Authority>()
                     .is_ok_and(|member| member.port().is_some() && !address.contains('@'))
         };
-        let is_segment = kgents_exchange::principal::is_segment;
+        let is_segment = kgents_ports::principal::is_segment;
         let is_own = status
             .id
             .strip_prefix(principal.name())

@@ -4,9 +4,9 @@
 
 use kgents_a2a::reply::RETRY_AFTER_FACT;
 use kgents_audit::Record;
-use kgents_exchange::exchange::bug;
-use kgents_exchange::principal::Principal;
-use kgents_exchange::resilience::RateLimiter;
+use kgents_ports::bug;
+use kgents_ports::principal::Principal;
+use kgents_ports::resilience::RateLimiter;
 use kgents_reflex_host::reflexes::LimitSpec;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;

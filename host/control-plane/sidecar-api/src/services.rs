@@ -1,10 +1,10 @@
 //! The dependencies of this crate.
 
 use kgents_authorization::PolicyStore;
-use kgents_exchange::clock::Clock;
-use kgents_exchange::exchange::Exchange;
+use kgents_exchange::Exchange;
 use kgents_identity::kubernetes::ServiceAccounts;
 use kgents_learning::learning::Trainer;
+use kgents_ports::clock::Clock;
 use kgents_records::journal::Journal;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::cards::Cards;

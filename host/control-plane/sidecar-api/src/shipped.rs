@@ -6,11 +6,11 @@
 
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Outcome, Record};
-use kgents_exchange::exchange::is_call_kind;
-use kgents_exchange::ownership::{TaskOwner, caller, conversations_with};
-use kgents_exchange::principal::{Principal, is_segment};
+use kgents_exchange::is_call_kind;
 use kgents_peer::messages::{StartedTasks, fingerprint};
 use kgents_peer::{identity, receipt};
+use kgents_ports::ownership::{TaskOwner, caller, conversations_with};
+use kgents_ports::principal::{Principal, is_segment};
 use kgents_records::journal::Shipped;
 use kgents_types::FailureKind;
 use kgents_types::validate::ID_BYTES_MAX;

@@ -4,7 +4,7 @@
 //! scope in a form that is not understood matches everything.
 
 use kgents_engine::deciders::policy::Source;
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
 use std::collections::HashMap;
 
 /// Actions and groups of actions that no sidecar evaluates.

@@ -3,8 +3,8 @@
 
 use super::{Generation, PolicyStore};
 use kgents_budget::MESH_ACCOUNT;
-use kgents_exchange::ports::{Action, PolicyDecision, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::Failure;
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 //! rights away.
 
 use kgents_a2a::card::declarations::enforces_delegation;
-use kgents_exchange::ports::{PolicyDecision, PolicyRequest, Resource};
-use kgents_exchange::principal::{OriginCheck, Principal};
+use kgents_ports::principal::{OriginCheck, Principal};
+use kgents_ports::{PolicyDecision, PolicyRequest, Resource};
 use kgents_types::Failure;
 
 use super::{Generation, PolicyStore};

@@ -20,8 +20,8 @@ pub use namespace::{NamespacePolicies, PolicySources, Scope};
 use arc_swap::ArcSwap;
 use kgents_engine::LoadError;
 use kgents_engine::deciders::policy::{Query, Source, ToolRule};
-use kgents_exchange::ports::{Item, PolicyDecision, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Item, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::{Failure, FailureKind};
 use loaded_set::LoadedSet;
 use parking_lot::Mutex;
@@ -77,14 +77,14 @@ struct CacheKey<Name = Box<str>> {
     generation: u64,
     /// The caller's [`Principal::policy_key`].
     principal: Name,
-    action: kgents_exchange::ports::Action,
+    action: kgents_ports::Action,
     /// An agent's name; empty for the mesh.
     resource: Name,
     /// The revision of the agent's card.
     revision: u64,
     /// The tool's name, empty for any, and its annotations.
     tool: Name,
-    annotations: Option<kgents_exchange::ports::Annotations>,
+    annotations: Option<kgents_ports::Annotations>,
 }
 
 impl CacheKey<&str> {
@@ -289,7 +289,7 @@ impl PolicyStore {
     }
 }
 
-impl kgents_exchange::ports::Policy for PolicyStore {
+impl kgents_ports::Policy for PolicyStore {
     fn judge(
         &self,
         principal: &Principal,

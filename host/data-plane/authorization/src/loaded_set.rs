@@ -2,7 +2,7 @@
 
 use kgents_engine::deciders::policy::{Source, ToolRule, Verdict};
 use kgents_engine::{LoadError, Policy, PolicySet};
-use kgents_exchange::ports::{DependsOn, PolicyDecision};
+use kgents_ports::{DependsOn, PolicyDecision};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroUsize;

@@ -3,8 +3,8 @@
 use super::{Generation, PolicyStore};
 use kgents_directory::Agent;
 use kgents_engine::deciders::policy::{Attribute, Kind, Query, Subject, Value};
-use kgents_exchange::ports::{Action, Item, PolicyRequest, Resource};
-use kgents_exchange::principal::{Chain, Principal, PrincipalKind};
+use kgents_ports::principal::{Chain, Principal, PrincipalKind};
+use kgents_ports::{Action, Item, PolicyRequest, Resource};
 
 /// The group of every authenticated local principal except reflexes.
 const EVERYONE: &str = "everyone";

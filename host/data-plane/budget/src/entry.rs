@@ -1,6 +1,6 @@
 //! Ledger entries.
 
-use kgents_exchange::ports::Reservation;
+use kgents_ports::Reservation;
 use serde::{Deserialize, Serialize};
 
 /// A change to the ledger. Entries are stored in audit records and replayed from them.

@@ -220,7 +220,7 @@ impl Ledger {
 mod tests {
     use super::*;
     use crate::{Budget, Entry, Window};
-    use kgents_exchange::ports::Reservation;
+    use kgents_ports::Reservation;
 
     fn budget(account: &str, tokens: u64, parent: Option<&str>) -> Budget {
         Budget {

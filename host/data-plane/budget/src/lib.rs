@@ -365,7 +365,7 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_exchange::ports::Reservation;
+    use kgents_ports::Reservation;
     use proptest::prelude::*;
 
     const DAY_MS: u64 = 86_400_000;
@@ -540,8 +540,7 @@ mod tests {
             tokens: 30,
         };
         let done = ledger.apply(give, 0).unwrap();
-        let ada =
-            kgents_exchange::principal::Principal::parse("spiffe://x/users/ada", "x").unwrap();
+        let ada = kgents_ports::principal::Principal::parse("spiffe://x/users/ada", "x").unwrap();
         assert_eq!(ledger.payer(&ada), "ada");
         ledger.undo(&done, 0);
         assert_eq!(ledger.payer(&ada), MESH_ACCOUNT);

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use kgents_exchange::ports::Reservation;
-use kgents_exchange::principal::Principal;
+use kgents_ports::Reservation;
+use kgents_ports::principal::Principal;
 
 use crate::{Budget, Ledger, MESH_ACCOUNT, Terms, Window};
 

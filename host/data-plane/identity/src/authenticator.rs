@@ -3,8 +3,8 @@
 use crate::authority::Authority;
 use crate::issuer::Issuer;
 use crate::kubernetes::ServiceAccounts;
-use kgents_exchange::ports::Identity;
-use kgents_exchange::principal::Principal;
+use kgents_ports::Identity;
+use kgents_ports::principal::Principal;
 use kgents_types::{Failure, Payload};
 use std::sync::Arc;
 

@@ -6,9 +6,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
-use kgents_exchange::ports::SvidIssuer;
-use kgents_exchange::principal;
-use kgents_exchange::principal::Principal;
+use kgents_ports::SvidIssuer;
+use kgents_ports::principal;
+use kgents_ports::principal::Principal;
 use kgents_storage_api::Documents;
 use kgents_types::{Failure, FailureKind, Payload};
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};

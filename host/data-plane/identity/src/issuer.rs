@@ -12,8 +12,8 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, JwkSet, KeyAlgorithm};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
 use kgents_a2a::passthrough;
-use kgents_exchange::ports::Upstream;
-use kgents_exchange::principal::Principal;
+use kgents_ports::Upstream;
+use kgents_ports::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -599,7 +599,7 @@ mod tests {
         fn escaped_subjects_never_collide(one in "[a_@.0-9]{1,4}", other in "[a_@.0-9]{1,4}") {
             prop_assert_eq!(segment(&one) == segment(&other), one == other);
             let name = format!("x{}", segment(&one));
-            prop_assert!(kgents_exchange::principal::is_segment(&name));
+            prop_assert!(kgents_ports::principal::is_segment(&name));
         }
     }
 }

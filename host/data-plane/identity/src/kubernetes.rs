@@ -8,7 +8,7 @@
 
 use crate::issuer::{Issuer, IssuerKeys, IssuerSettings, key_set, segment};
 use arc_swap::{ArcSwap, ArcSwapOption};
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kgents_a2a::sse::{self, Decoder};
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::ownership::{StoredState, TaskOwner};
+use kgents_exchange::Interaction;
+use kgents_ports::ownership::{StoredState, TaskOwner};
 use kgents_types::{FailureKind, InferenceCall, Payload, ProviderError};
 use kgents_upstream::balancer::{InFlight, Verdict};
 use reqwest::Response;

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use kgents_exchange::affinity::ReplicaId;
-use kgents_exchange::exchange::{Interaction, Reply, bug, stopping};
+use kgents_exchange::{Interaction, Reply};
+use kgents_ports::affinity::ReplicaId;
+use kgents_ports::{bug, stopping};
 use kgents_types::{Failure, Payload};
 use kgents_upstream::balancer::{Failover, Verdict};
 use tracing::Instrument as _;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use kgents_exchange::activity::Activity;
-use kgents_exchange::exchange::{EventStream, Interaction, Reply, ReplyBody, bug};
+use kgents_exchange::{EventStream, Interaction, Reply, ReplyBody};
+use kgents_ports::activity::Activity;
+use kgents_ports::bug;
 use kgents_types::{Failure, InferenceCall, Payload, ReplyHead};
 use tokio::sync::{mpsc, oneshot, watch};
 

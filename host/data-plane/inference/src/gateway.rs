@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use kgents_exchange::exchange::{Inference, Interaction, Reply, blocking};
-use kgents_exchange::ownership::StoredState;
-use kgents_exchange::ports::{Action, PolicyDecision, PolicyRequest};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::{Inference, Interaction, Reply};
+use kgents_ports::blocking;
+use kgents_ports::ownership::StoredState;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyDecision, PolicyRequest};
 use kgents_types::{Failure, FailureKind, InferenceCall};
 use prometheus_client::registry::Registry;
 

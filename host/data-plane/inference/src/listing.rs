@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::ports::{Action, PolicyRequest};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest};
 use kgents_types::{Failure, FailureKind, InferenceApi, InferenceCall, Payload};
 use serde_json::{Map, Value, json};
 

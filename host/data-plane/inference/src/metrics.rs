@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::sync::atomic::AtomicU64;
 
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::ownership::caller;
+use kgents_exchange::Interaction;
+use kgents_ports::ownership::caller;
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use kgents_exchange::ownership::{TaskOwner, caller};
-use kgents_exchange::principal::Principal;
+use kgents_ports::ownership::{TaskOwner, caller};
+use kgents_ports::principal::Principal;
 use kgents_types::validate::ID_BYTES_MAX;
 use kgents_types::{InferenceApi, Payload};
 use serde_json::{Map, Value};
@@ -58,7 +58,7 @@ pub(crate) fn owner(principal: &Principal, provider: &Provider, id: &str) -> Opt
     let agent = format!("provider/{}", provider.name);
     let caller = format!("inference/{}", caller(principal));
     is_valid.then(|| TaskOwner {
-        on_behalf_of: kgents_exchange::ownership::on_behalf_of(principal),
+        on_behalf_of: kgents_ports::ownership::on_behalf_of(principal),
         ..TaskOwner::new(agent, id.to_owned(), caller)
     })
 }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use kgents_exchange::activity::Activity;
+use kgents_ports::activity::Activity;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;

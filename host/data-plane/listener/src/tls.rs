@@ -1,7 +1,7 @@
 //! Accepts TLS on a port that also serves plaintext.
 
-use kgents_exchange::exchange::RevocationCheck;
-use kgents_exchange::principal::Principal;
+use kgents_exchange::RevocationCheck;
+use kgents_ports::principal::Principal;
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
 use std::io;

@@ -13,8 +13,8 @@ mod spans;
 
 use std::time::Duration;
 
-use kgents_exchange::spans::{Finished, SpanSink};
-use kgents_exchange::trace::TraceContext;
+use kgents_ports::spans::{Finished, SpanSink};
+use kgents_ports::trace::TraceContext;
 use opentelemetry::trace::{SpanKind, TraceContextExt as _};
 use opentelemetry::{Context, KeyValue};
 use opentelemetry_otlp::tonic_types::metadata::MetadataMap;
@@ -98,7 +98,7 @@ impl Telemetry {
             batches,
             (exported, dropped.clone()),
         ));
-        kgents_exchange::spans::install(Box::new(Sink {
+        kgents_ports::spans::install(Box::new(Sink {
             queue: queue.clone(),
             sampler: settings.sampler,
             dropped,

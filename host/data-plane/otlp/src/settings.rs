@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use kgents_exchange::trace::Propagators;
+use kgents_ports::trace::Propagators;
 use opentelemetry_sdk::trace::Sampler;
 use percent_encoding::percent_decode_str;
 use reqwest::Url;

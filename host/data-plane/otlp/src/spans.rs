@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
-use kgents_exchange::spans::Finished;
+use kgents_ports::spans::Finished;
 use opentelemetry::trace::{
     SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState,
 };

@@ -13,12 +13,12 @@ use http::{Request, Response};
 use hyper::body::{Body as _, Incoming};
 use kgents_a2a::exchange_reader::{ExchangeReader, Step};
 use kgents_a2a::exchange_wire::{ExchangeRequest, LINE_BYTES_MAX};
-use kgents_exchange::activity::{Activity, until_idle};
-use kgents_exchange::affinity::ReplicaId;
-use kgents_exchange::delegation::Token;
-use kgents_exchange::exchange::{InboundCall, Peer};
-use kgents_exchange::ports::{Answer, CallContext};
+use kgents_exchange::{InboundCall, Peer};
 use kgents_listener::http_handler::{Body, HttpHandler, respond_in_lines};
+use kgents_ports::activity::{Activity, until_idle};
+use kgents_ports::affinity::ReplicaId;
+use kgents_ports::delegation::Token;
+use kgents_ports::{Answer, CallContext};
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
 use kgents_upstream::balancer::{Replicas, choose_only};
 use kgents_upstream::dial::MtlsResponse;
@@ -204,7 +204,7 @@ impl PeerCall {
     /// registry changes are accepted too.
     pub fn decode(mut self, takes_writes: bool) -> (Result<Call, Failure>, Option<String>) {
         let is_name = |event: &String| {
-            event.len() <= EVENT_BYTES_MAX && kgents_exchange::principal::is_segment(event)
+            event.len() <= EVENT_BYTES_MAX && kgents_ports::principal::is_segment(event)
         };
         let event = self.event.take().filter(is_name);
         (self.call(takes_writes), event)

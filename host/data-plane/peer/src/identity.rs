@@ -1,6 +1,6 @@
 //! Maps the SPIFFE IDs of certificates to principals.
 
-use kgents_exchange::principal::{Principal, PrincipalKind};
+use kgents_ports::principal::{Principal, PrincipalKind};
 use kgents_types::{Failure, FailureKind};
 
 /// The metadata key that marks the failure of a revoked identity.

@@ -78,7 +78,7 @@ pub struct Settings {
     pub encoder: Option<String>,
     /// `delegation`.
     #[serde(default)]
-    pub delegation: kgents_exchange::delegation::Settings,
+    pub delegation: kgents_ports::delegation::Settings,
 }
 
 /// An agent, without its credentials, program or addresses.

@@ -2,7 +2,7 @@
 
 use kgents_audit::Record;
 use kgents_budget::lease::Report;
-use kgents_exchange::ownership::TaskOwner;
+use kgents_ports::ownership::TaskOwner;
 use kgents_replication::Cursor;
 use kgents_replication::signing::Scope;
 use serde::{Deserialize, Serialize};
@@ -229,7 +229,7 @@ pub struct LeaseAnswer {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PermitsAnswer {
     /// One for each request; `None` where the nucleus has no such limit.
-    pub lent: Vec<Option<kgents_exchange::resilience::PermitGrant>>,
+    pub lent: Vec<Option<kgents_ports::resilience::PermitGrant>>,
 }
 
 /// Asks who owns tasks or conversations.

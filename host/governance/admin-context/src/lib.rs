@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kgents_audit::DecisionOutcome;
-use kgents_exchange::affinity::Affinity;
-use kgents_exchange::exchange::{Exchange, Interaction, Notice, bug};
-use kgents_exchange::ports::{Action, Answer, CallContext, Effects, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::{Exchange, Interaction, Notice};
+use kgents_ports::affinity::Affinity;
+use kgents_ports::bug;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, Answer, CallContext, Effects, PolicyRequest, Resource};
 use kgents_storage_backend::State;
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, Failure, FailureKind, Operation, Payload};

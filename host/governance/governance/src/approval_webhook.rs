@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, header};
 use kgents_approvals::{Approval, Kind};
-use kgents_exchange::exchange::blocking;
+use kgents_ports::blocking;
 use kgents_upstream::dial::InternalHttpClient;
 use serde_json::json;
 

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use kgents_admin_context::{AdminContext, AdminEvent, body};
 use kgents_approvals::{Approval, ApprovalList, Approvals, Decision, Status};
-use kgents_exchange::exchange::{Interaction, blocking};
-use kgents_exchange::ownership::caller;
-use kgents_exchange::ports::{Action, PolicyDecision, PolicyRequest};
-use kgents_exchange::principal::{Principal, PrincipalKind};
+use kgents_exchange::Interaction;
+use kgents_ports::blocking;
+use kgents_ports::ownership::caller;
+use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::{Action, PolicyDecision, PolicyRequest};
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload};
 

@@ -7,10 +7,10 @@ use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_compliance::{Filter, Period};
 use kgents_config::policy_tests::Question;
 use kgents_engine::deciders::agents::{Inquiry, Permission};
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::ports::{Action, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
 use kgents_monitor::time;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_types::Failure;
 use serde_json::{Value, json};
 

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use kgents_admin_context::{AdminContext, body};
 use kgents_api_keys::{ApiKey, ApiKeys, KeyList};
-use kgents_exchange::exchange::{Interaction, blocking};
-use kgents_exchange::ports::{Action, PolicyDecision, PolicyRequest, Resource};
-use kgents_exchange::principal::{Principal, PrincipalKind};
+use kgents_exchange::Interaction;
+use kgents_ports::blocking;
+use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload};
 
 #[derive(Clone)]

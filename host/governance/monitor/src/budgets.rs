@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_budget::{Account, Window};
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::ports::{Action, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_status::Burn;
 use kgents_types::{Failure, Payload};
 use parking_lot::Mutex;

@@ -11,7 +11,7 @@ use kgents_audit::calls::Calls;
 use kgents_audit::segment::{Part, parse_name};
 use kgents_audit::{AgentAuditEvent, Position, Record, Trail};
 use kgents_compliance::{Cache, Error, Filter, Period, Row, Settings};
-use kgents_exchange::exchange::blocking;
+use kgents_ports::blocking;
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, Failure, FailureKind, Payload};
 use serde::Serialize;

@@ -10,7 +10,7 @@ use kgents_audit::calls::Calls;
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, Bookmark, Position, Record};
 use kgents_compliance::{Anomaly, LiveDetector, Row};
-use kgents_exchange::lineage::Lineage;
+use kgents_ports::lineage::Lineage;
 use kgents_status::{Activity, Metering};
 use kgents_types::{Payload, PheromoneDraft};
 use parking_lot::Mutex;

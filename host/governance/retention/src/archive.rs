@@ -9,7 +9,7 @@ use kgents_admin_context::unavailable;
 use kgents_audit::Trail;
 use kgents_audit::segment::{Part, file_name};
 use kgents_compliance::{Trails, export};
-use kgents_exchange::exchange::blocking;
+use kgents_ports::blocking;
 use kgents_types::Failure;
 use object_store::path::Path;
 

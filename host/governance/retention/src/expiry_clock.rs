@@ -1,7 +1,7 @@
 //! The clock for record expiry. Deletion cannot be undone, so a forward jump of the wall clock is
 //! ignored until it has persisted for a day.
 
-use kgents_exchange::clock::StepDetector;
+use kgents_ports::clock::StepDetector;
 use std::time::{Duration, Instant};
 
 /// Time for NTP or an operator to correct the clock.

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 use kgents_admin_context::{AdminEvent, body, unavailable};
 use kgents_audit::{Log, Position, Record};
-use kgents_exchange::exchange::{Interaction, blocking};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
+use kgents_ports::blocking;
+use kgents_ports::principal::Principal;
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, AdminOperation, Failure, Payload};
 

@@ -1,7 +1,7 @@
 //! A decision with the policies behind it, and its text.
 
 use kgents_config::policy_tests::Expected;
-use kgents_exchange::ports::PolicyDecision;
+use kgents_ports::PolicyDecision;
 use serde::{Deserialize, Serialize};
 
 /// A decision, with the policies behind it.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
 
 /// A pod belongs to the group whose name is this prefix followed by its namespace.
 pub(crate) const NAMESPACE_PREFIX: &str = "namespace.";

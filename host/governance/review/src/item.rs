@@ -3,11 +3,12 @@
 use kgents_authorization::PolicyStore;
 use kgents_config::policy_tests::Question;
 use kgents_directory::Agent;
-use kgents_exchange::exchange::{Exchange, bug};
-use kgents_exchange::ports::{
+use kgents_exchange::Exchange;
+use kgents_ports::bug;
+use kgents_ports::principal::Principal;
+use kgents_ports::{
     Action, Annotations, DependsOn, Item, Policy as _, PolicyDecision, PolicyRequest,
 };
-use kgents_exchange::principal::Principal;
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind};
 use serde_json::json;

@@ -9,11 +9,9 @@ use kgents_a2a::{BuiltinAgentInfo, Card, builtin_card};
 use kgents_authorization::PolicyStore;
 use kgents_config::policy_tests::{self, Question};
 use kgents_directory::{Agent, Origin, SignatureStatus};
-use kgents_exchange::exchange::Exchange;
-use kgents_exchange::ports::{
-    Action, DependsOn, Item, Policy as _, PolicyDecision, PolicyRequest, Resource,
-};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Exchange;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, DependsOn, Item, Policy as _, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::json::clip;
 use kgents_types::validate::invalid;
 use kgents_types::{Binding, Failure};
@@ -119,7 +117,7 @@ impl<'a> Context<'a> {
             .iter()
             .find(|(_, decision)| !decision.allowed)
             .or(decided.first())
-            .ok_or_else(kgents_exchange::exchange::bug)?;
+            .ok_or_else(kgents_ports::bug)?;
         let mut explanation = Explanation {
             principal: label(principal),
             on_behalf_of: principal.chain().map(|chain| label(&chain.origin)),

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_admin_context::body;
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::ports::{Action, PolicyRequest};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest};
 use kgents_proposals::{Author, Draft, Phase, Proposal, Proposals};
 use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload};
 use serde::Deserialize;

@@ -2,8 +2,8 @@
 //! only a caller who may approve a change to it sees it.
 
 use kgents_authorization::PolicySources;
-use kgents_exchange::ports::{Action, PolicyRequest};
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest};
 use kgents_types::{Failure, Payload, is_label};
 use serde::Serialize;
 

@@ -5,7 +5,7 @@
 use kgents_authorization::PolicyStore;
 use kgents_directory::Agent;
 use kgents_engine::deciders::policy::ToolRule;
-use kgents_exchange::exchange::Exchange;
+use kgents_exchange::Exchange;
 use kgents_types::json::clip;
 use serde_json::Value;
 

@@ -1,13 +1,13 @@
 //! The dependencies of this crate.
 
 use kgents_authorization::PolicyStore;
-use kgents_exchange::clock::Clock;
-use kgents_exchange::ports::Identity;
-use kgents_exchange::ports::Upstream;
 use kgents_identity::Authority;
 use kgents_identity::kubernetes::ServiceAccounts;
 use kgents_learning::learning::Trainer;
 use kgents_pheromone_store::Pheromones;
+use kgents_ports::Identity;
+use kgents_ports::Upstream;
+use kgents_ports::clock::Clock;
 use kgents_records::journal::Journal;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::health::Health;

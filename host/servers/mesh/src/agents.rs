@@ -2,8 +2,8 @@
 
 use kgents_config::Card;
 use kgents_directory::BUILTIN_AGENTS;
-use kgents_exchange::ports::Upstream;
 use kgents_nucleus::admin::{fetch_card, parse_remote_card};
+use kgents_ports::Upstream;
 use kgents_registry::cards::Cards;
 use kgents_registry::registrar::Registrar;
 use kgents_registry::registry::{Entry, Registry};

@@ -3,8 +3,8 @@
 use crate::layers::Layers;
 use kgents_audit::{DecisionOutcome, timestamp};
 use kgents_backup::{Marker, snapshots};
-use kgents_exchange::exchange::Notice;
-use kgents_exchange::ports::Effects;
+use kgents_exchange::Notice;
+use kgents_ports::Effects;
 use kgents_storage_backend::State;
 use kgents_storage_backend::postgres::Lease;
 use std::path::{Path, PathBuf};

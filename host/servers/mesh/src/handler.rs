@@ -4,7 +4,7 @@ use crate::layers::Layers;
 use kgents_authorization::PolicyStore;
 use kgents_config::Config;
 use kgents_config::run::Run;
-use kgents_exchange::exchange::Exchange;
+use kgents_exchange::Exchange;
 use kgents_listener::http_handler::HttpHandler;
 use kgents_mcp::legacy::Sessions;
 use std::net::SocketAddr;

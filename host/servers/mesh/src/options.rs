@@ -1,6 +1,6 @@
 //! The settings that the embedding program chooses.
 
-use kgents_exchange::clock::{Clock, SystemClock};
+use kgents_ports::clock::{Clock, SystemClock};
 use std::sync::Arc;
 
 /// The settings of a mesh that are not in its mesh folder.

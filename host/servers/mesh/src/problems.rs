@@ -5,7 +5,7 @@ use crate::agents::CardLoader;
 use crate::layers::Layers;
 use kgents_config::{Card, MeshFile, folder};
 use kgents_directory::{Agent, Status};
-use kgents_exchange::ports::{ServerStatus, Upstream};
+use kgents_ports::{ServerStatus, Upstream};
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::health::Health;
 use kgents_registry::registry::Registry;

@@ -6,7 +6,7 @@ use kgents_audit::Keys;
 use kgents_authorization::PolicyStore;
 use kgents_config::Config;
 use kgents_config::run::Run;
-use kgents_exchange::exchange::Limits;
+use kgents_exchange::Limits;
 use kgents_identity::Authority;
 use kgents_standby::{Key, Leader, Link, Parts, Server, Sources};
 use kgents_storage_backend::State;

@@ -2,10 +2,10 @@
 #![cfg(test)]
 
 use kgents_config::{Config, Environment, Start};
-use kgents_exchange::clock::Clock;
 use kgents_http_client::{Roots, client_config};
 use kgents_identity::Grant;
 use kgents_mesh::{Error, Mesh, Options};
+use kgents_ports::clock::Clock;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use std::sync::Arc;

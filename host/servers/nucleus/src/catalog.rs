@@ -2,8 +2,8 @@
 //! tasks.
 
 use kgents_directory::{Directory, QueryEmbedding};
-use kgents_exchange::ownership::{Owned, TaskOwner};
-use kgents_exchange::ports::Catalog;
+use kgents_ports::Catalog;
+use kgents_ports::ownership::{Owned, TaskOwner};
 use kgents_records::tasks::Tasks;
 use kgents_registry::registry::Registry;
 use kgents_routing::conversations::Conversations;

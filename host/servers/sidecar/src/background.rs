@@ -5,8 +5,8 @@ use crate::sync::Follower;
 use crate::wiring::{Handlers, Wiring};
 use arc_swap::ArcSwap;
 use kgents_audit::DecisionOutcome;
-use kgents_exchange::exchange::Notice;
-use kgents_exchange::ports::Effects;
+use kgents_exchange::Notice;
+use kgents_ports::Effects;
 use std::sync::Arc;
 use std::time::Duration;
 

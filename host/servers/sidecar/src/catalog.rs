@@ -4,10 +4,10 @@ use crate::link::{Link, parse};
 use crate::replica::Agents;
 use kgents_directory::{Directory, QueryEmbedding};
 use kgents_encoder::Embedding;
-use kgents_exchange::ownership::{Owned, TaskOwner, owned_by};
-use kgents_exchange::ports::Catalog;
 use kgents_peer::items::Settings;
 use kgents_peer::messages::{self, OwnersRequest};
+use kgents_ports::Catalog;
+use kgents_ports::ownership::{Owned, TaskOwner, owned_by};
 use kgents_routing::conversations::Conversations;
 use kgents_types::Failure;
 use parking_lot::Mutex;
@@ -111,7 +111,7 @@ impl Catalog for ReplicaCatalog {
         let owners = self.remembered(caller, task);
         // The receiving side checks who owns a conversation.
         let is_checked_here =
-            self.is_inbound || *caller == kgents_exchange::ownership::caller(&self.link.who);
+            self.is_inbound || *caller == kgents_ports::ownership::caller(&self.link.who);
         if owners.is_empty() && is_checked_here {
             return self.fetch(caller, task);
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, mem};
 
-use kgents_exchange::delegation::{CallRecord, OpenCalls, Token};
+use kgents_ports::delegation::{CallRecord, OpenCalls, Token};
 use kgents_types::Payload;
 use serde::{Deserialize, Serialize};
 

@@ -3,12 +3,12 @@
 
 use kgents_a2a::card::declarations::enforces_delegation;
 use kgents_directory::Agent;
-use kgents_exchange::clock::{Clock as _, SystemClock};
-use kgents_exchange::delegation::{CallGuard, Callee, PROOF_TTL_MS};
-use kgents_exchange::exchange::{AuditContext, Exchange};
-use kgents_exchange::principal::{OriginCheck, Principal};
-use kgents_exchange::trace::TraceContext;
+use kgents_exchange::{AuditContext, Exchange};
 use kgents_peer::chain::SentHop;
+use kgents_ports::clock::{Clock as _, SystemClock};
+use kgents_ports::delegation::{CallGuard, Callee, PROOF_TTL_MS};
+use kgents_ports::principal::{OriginCheck, Principal};
+use kgents_ports::trace::TraceContext;
 use kgents_types::{Call, Target};
 use std::sync::Arc;
 

@@ -7,12 +7,12 @@ use crate::replica::Replica;
 use futures_util::future::{BoxFuture, ready};
 use kgents_a2a::Address;
 use kgents_directory::Agent;
-use kgents_exchange::affinity::Affinity;
-use kgents_exchange::exchange::{
+use kgents_exchange::{
     AuditContext, ChangeCounts, ControlPlane, Done, Exchange, Interaction, PushRequest,
 };
-use kgents_exchange::ports::{Answer, CallContext, CallOrigin, PolicyDecision, Route, Upstream};
-use kgents_exchange::principal::Principal;
+use kgents_ports::affinity::Affinity;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Answer, CallContext, CallOrigin, PolicyDecision, Route, Upstream};
 use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
 use kgents_upstream::dial::UpstreamClient;
 use std::sync::atomic::Ordering;

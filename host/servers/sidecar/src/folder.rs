@@ -4,9 +4,9 @@ use crate::args::Args;
 use crate::lease_file::LeaseFile;
 use anyhow::{Context as _, bail, ensure};
 use kgents_audit::{Config, FsDisk, Keys, Log};
-use kgents_exchange::clock::{Clock as _, SystemClock};
-use kgents_exchange::principal::Principal;
 use kgents_peer::join::JoinGrant;
+use kgents_ports::clock::{Clock as _, SystemClock};
+use kgents_ports::principal::Principal;
 use kgents_replication::signing::PublicKey;
 use kgents_svid::files;
 use serde::{Deserialize, Serialize};
@@ -158,7 +158,7 @@ impl Folder {
             None => {
                 let id = format!("{}-{}", principal.name(), random_hex::<4>()?);
                 ensure!(
-                    kgents_exchange::principal::is_segment(&id),
+                    kgents_ports::principal::is_segment(&id),
                     "`{}` is too long for a sidecar; use an agent name, or a ServiceAccount and namespace, of at most 119 characters",
                     principal.name()
                 );

@@ -15,20 +15,20 @@ use hyper::body::Incoming;
 use kgents_a2a::exchange_wire::ExchangeRequest;
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
-use kgents_exchange::activity::Activity;
-use kgents_exchange::affinity::{Affinity, ReplicaId};
-use kgents_exchange::exchange::{EventStream, Peer, Reply, ReplyBody};
-use kgents_exchange::ports::{
-    Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, Reservation, Route,
-    RouteRequest, Router, RuleDenial, Throttled, Upstream as _, Verdict,
-};
-use kgents_exchange::principal::Principal;
-use kgents_exchange::trace::TraceContext;
+use kgents_exchange::{EventStream, Peer, Reply, ReplyBody};
 use kgents_listener::http_handler::peers::{Routes, connection};
 use kgents_listener::http_handler::{Body, HttpHandler, respond_in_lines};
 use kgents_listener::tls::Connection;
 use kgents_peer::call::{self, Delivery};
 use kgents_peer::server::{json, read, respond};
+use kgents_ports::activity::Activity;
+use kgents_ports::affinity::{Affinity, ReplicaId};
+use kgents_ports::principal::Principal;
+use kgents_ports::trace::TraceContext;
+use kgents_ports::{
+    Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, Reservation, Route,
+    RouteRequest, Router, RuleDenial, Throttled, Upstream as _, Verdict,
+};
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead, ResultMetadata};
 use kgents_upstream::Probe as _;
 use kgents_upstream::balancer::choose_only;

@@ -1,9 +1,9 @@
 //! The connection to the nucleus.
 
 use bytes::Bytes;
-use kgents_exchange::principal::Principal;
 use kgents_peer::server::json;
 use kgents_peer::{Endpoint, Peers, read_body};
+use kgents_ports::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

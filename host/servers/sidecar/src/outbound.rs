@@ -8,14 +8,14 @@ use crate::link::{Link, nucleus_unreachable};
 use crate::replica::Replica;
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
-use kgents_exchange::affinity::ReplicaId;
-use kgents_exchange::ports::{
+use kgents_peer::call::{self, PeerCall};
+use kgents_peer::items::EndpointItem;
+use kgents_ports::affinity::ReplicaId;
+use kgents_ports::principal::Principal;
+use kgents_ports::{
     Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, Reservation, RuleDenial,
     Throttled, Verdict,
 };
-use kgents_exchange::principal::Principal;
-use kgents_peer::call::{self, PeerCall};
-use kgents_peer::items::EndpointItem;
 use kgents_types::{Call, Failure, Operation, Payload, Target};
 use kgents_upstream::dial::AgentTransport;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Outbound {
             agent
                 .card
                 .labels
-                .contains_key(kgents_exchange::exchange::SUBJECT_LABEL)
+                .contains_key(kgents_a2a::card::declarations::SUBJECT_LABEL)
         });
         item.filter(|_| {
             !has_subject

@@ -37,7 +37,7 @@ impl std::str::FromStr for Probe {
             let url: Uri = url.parse().ok()?;
             let ip: IpAddr = url.host()?.trim_matches(['[', ']']).parse().ok()?;
             let address = SocketAddr::new(ip, url.port_u16()?);
-            let is_valid = kgents_exchange::principal::is_segment(name)
+            let is_valid = kgents_ports::principal::is_segment(name)
                 && ip.is_loopback()
                 && matches!(url.scheme_str()?, "http" | "https" | "tcp");
             is_valid.then(|| Self {

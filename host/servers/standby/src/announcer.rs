@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kgents_exchange::delegation::{OpenCall, OpenCalls};
+use kgents_ports::delegation::{OpenCall, OpenCalls};
 
 use crate::messages::ChainChange;
 

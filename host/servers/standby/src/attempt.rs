@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, Intent, Keys};
-use kgents_exchange::exchange::{Inference, stopping};
-use kgents_exchange::ownership::TaskOwner;
-use kgents_exchange::ports::{Audit, Effects, LogPosition, Reservation};
+use kgents_exchange::Inference;
+use kgents_ports::ownership::TaskOwner;
+use kgents_ports::stopping;
+use kgents_ports::{Audit, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kgents_exchange::delegation::{CallGuard, OpenCalls, UserToken};
+use kgents_ports::delegation::{CallGuard, OpenCalls, UserToken};
 
 use crate::messages::ChainChange;
 
@@ -110,8 +110,8 @@ impl Chains {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
-    use kgents_exchange::delegation::{Callee, Flags, Hop, Token};
-    use kgents_exchange::principal::Principal;
+    use kgents_ports::delegation::{Callee, Flags, Hop, Token};
+    use kgents_ports::principal::Principal;
 
     use super::*;
     use crate::announcer::Announcer;

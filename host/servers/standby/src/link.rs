@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use kgents_exchange::ports::Reservation;
-use kgents_exchange::principal::Principal;
 use kgents_http_client::Roots;
 use kgents_inference::{Accounts, Balance};
 use kgents_listener::forward::no_leader;
 use kgents_listener::http_handler::peers::STANDBY_PATH;
+use kgents_ports::Reservation;
+use kgents_ports::principal::Principal;
 use kgents_types::Failure;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, ready};
 use kgents_a2a::Address;
 use kgents_directory::{Agent, Directory, QueryEmbedding, unknown};
-use kgents_exchange::delegation::{OpenCall, Token};
-use kgents_exchange::exchange::{
+use kgents_exchange::{
     AuditContext, ChangeCounts, ControlPlane, Done, Exchange, Inference, Interaction, PushRequest,
 };
-use kgents_exchange::ownership::{Owned, TaskOwner};
-use kgents_exchange::ports::{
+use kgents_ports::delegation::{OpenCall, Token};
+use kgents_ports::ownership::{Owned, TaskOwner};
+use kgents_ports::principal::Principal;
+use kgents_ports::{
     Budget, Catalog, Identity, InterceptedCall, Interceptor, Reservation, Route, RouteRequest,
     Router, RuleDenial, Throttled, Verdict,
 };
-use kgents_exchange::principal::Principal;
 use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
 
 use crate::attempt::Attempt;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use kgents_exchange::exchange::{bug, stopping};
+use kgents_ports::{bug, stopping};
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use serde_json::value::{RawValue, to_raw_value};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kgents_engine::reflexes::{Precompiled, ReflexConfig, ReflexEngine};
-use kgents_exchange::principal::Principal;
 use kgents_peer::items::ReflexItem;
+use kgents_ports::principal::Principal;
 use kgents_reflex_host::reflexes::{Owner, Reflexes};
 use parking_lot::{Mutex, RwLock};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
-use kgents_exchange::affinity::ReplicaId;
-use kgents_exchange::ports::{Answer, CallContext, Upstream as _};
 use kgents_peer::call::{self, Delivery};
 use kgents_peer::{Endpoint, Peers};
+use kgents_ports::affinity::ReplicaId;
+use kgents_ports::{Answer, CallContext, Upstream as _};
 use kgents_types::{Failure, FailureKind, Operation, Payload};
 use kgents_upstream::dial::{AgentTransport, UpstreamClient};
 use parking_lot::RwLock;

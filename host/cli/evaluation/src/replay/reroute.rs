@@ -8,7 +8,7 @@ use super::rights::principal;
 use super::tally::PendingQuestion;
 use crate::error::Error;
 use crate::trial::{Question, Trial};
-use kgents_exchange::ports::Rule;
+use kgents_ports::Rule;
 use kgents_routing::routing::method_name;
 
 /// Two trials that differ only in the settings under test.

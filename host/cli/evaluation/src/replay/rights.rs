@@ -3,8 +3,8 @@
 use crate::error::Error;
 use kgents_a2a::Card;
 use kgents_directory::Directory;
-use kgents_exchange::ports::{Policy, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Policy, PolicyRequest, Resource};
 use kgents_records::store::Store;
 use kgents_registry::registry::{Embedder, Registry};
 use kgents_routing::routing::NEEDED;

@@ -7,10 +7,10 @@ use kgents_engine::deciders::router::{
     Candidate, Classed, Classified, Evidence, Features, Found, Tier,
 };
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
-use kgents_exchange::ports::{Policy, PolicyDecision, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
 use kgents_history::{History, Id, Limits};
 use kgents_learning::learning::Given;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Policy, PolicyDecision, PolicyRequest, Resource};
 use kgents_routing::routing::history_record::{
     EvidenceWithoutAgent, IneligibleReason, Revisions, RouteOutcome,
 };

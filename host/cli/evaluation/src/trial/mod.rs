@@ -10,13 +10,13 @@ use kgents_a2a::Card;
 use kgents_classifier_training::{Model, Table};
 use kgents_engine::Router;
 use kgents_engine::deciders::router::Decision;
-use kgents_exchange::ownership::caller;
-use kgents_exchange::ports::{Catalog as _, Policy};
-use kgents_exchange::ports::{RouteRequest, Rule};
-use kgents_exchange::principal::Principal;
 use kgents_learning::learning::negative_feedback::rejections;
 use kgents_learning::learning::{ExampleFile, Feedback, Given, Trainer};
 use kgents_nucleus::catalog::LocalCatalog;
+use kgents_ports::ownership::caller;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Catalog as _, Policy};
+use kgents_ports::{RouteRequest, Rule};
 use kgents_records::store::TaskStore;
 use kgents_records::tasks::Tasks;
 use kgents_registry::registry::{Encode, EncodeError};
@@ -358,7 +358,7 @@ fn routing(
     let table = Table::shipped()?;
     let directions: Arc<Directions> =
         Arc::new(move |text| QuantizedVector::of(&table.encode(text)));
-    let catalog = Arc::clone(catalog) as Arc<dyn kgents_exchange::ports::Catalog>;
+    let catalog = Arc::clone(catalog) as Arc<dyn kgents_ports::Catalog>;
     let directory = catalog.directory();
     Ok(Routing::new(Parts {
         decisions: Arc::new(RouteCache::new(entries, &directory, Some(directions), None)),

@@ -30,7 +30,7 @@ pub fn run(args: &SidecarArgs, global: &Global, context: &Context) -> Result<Exi
     let name = args
         .sidecar
         .agent_name()
-        .filter(|name| kgents_exchange::principal::is_segment(name));
+        .filter(|name| kgents_ports::principal::is_segment(name));
     let data = match (&global.data, name) {
         (Some(_), _) => context.data_dir.clone(),
         (None, name) => context

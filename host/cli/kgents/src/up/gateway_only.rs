@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(shell.unwrap().stdout, token.as_bytes());
         assert_eq!(
             principal.kind(),
-            kgents_exchange::principal::PrincipalKind::Gateway
+            kgents_ports::principal::PrincipalKind::Gateway
         );
         assert_eq!(
             lines[2],

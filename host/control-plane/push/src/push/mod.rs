@@ -14,14 +14,14 @@ mod tests;
 mod watched;
 
 pub use deliver::{Deliveries, MayRead, PushBackoff};
-use kgents_exchange::ports::WebhookSender;
+use kgents_ports::WebhookSender;
 pub use quota::Waiting;
 pub use signer::Signer;
 pub use watched::{Key, Watched, identified};
 
 use crate::metrics::PushMetrics;
-use kgents_exchange::principal::Principal;
-use kgents_exchange::task_page::TaskProgress;
+use kgents_ports::principal::Principal;
+use kgents_ports::task_page::TaskProgress;
 use kgents_records::store;
 use kgents_records::store::Store;
 use kgents_types::push::unmarked;

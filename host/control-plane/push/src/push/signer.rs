@@ -6,8 +6,8 @@
 
 use super::Key;
 use kgents_card_signing::SignError;
-use kgents_exchange::clock::Clock;
 use kgents_identity::keyring::{Error, Keyring};
+use kgents_ports::clock::Clock;
 use kgents_storage_api::Documents;
 use kgents_types::Payload;
 use ring::digest::{SHA256, digest};

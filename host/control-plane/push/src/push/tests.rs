@@ -1,7 +1,7 @@
 use super::*;
 use futures_util::future::BoxFuture;
-use kgents_exchange::clock::SystemClock;
-use kgents_exchange::ports::DeliveryError;
+use kgents_ports::DeliveryError;
+use kgents_ports::clock::SystemClock;
 use kgents_types::PushTarget;
 use serde_json::json;
 

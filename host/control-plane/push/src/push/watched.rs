@@ -1,8 +1,8 @@
 //! A watched task and its push notification configs.
 
 use super::too_many;
-use kgents_exchange::principal::Principal;
-use kgents_exchange::task_page::TaskProgress;
+use kgents_ports::principal::Principal;
+use kgents_ports::task_page::TaskProgress;
 use kgents_types::push::unmarked;
 use kgents_types::{Failure, FailureKind, Payload, PushTarget};
 use serde::{Deserialize, Serialize};

@@ -4,8 +4,8 @@ use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, Intent, Outcome, Record};
 use kgents_budget::Entry;
 use kgents_directory::Agent;
-use kgents_exchange::ports::{self, Audit, Effects, LogPosition, Reservation};
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Audit, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
 
 use super::Journal;
@@ -132,7 +132,7 @@ impl Audit for Journal {
     }
 }
 
-impl ports::Budget for Journal {
+impl kgents_ports::Budget for Journal {
     fn quote(&self, principal: &Principal, agent: &Agent) -> Reservation {
         Reservation {
             tokens: agent.reserve_tokens(),

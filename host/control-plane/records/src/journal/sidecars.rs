@@ -6,9 +6,9 @@ use crate::store::SidecarAccount;
 use kgents_audit::{AgentAuditEvent, Outcome, Record};
 use kgents_budget::Entry;
 use kgents_budget::lease::{Answer, LeaseLimits, Renewal, Report};
-use kgents_exchange::ownership::TaskOwner;
-use kgents_exchange::ports::{Audit as _, LogPosition};
-use kgents_exchange::principal::Principal;
+use kgents_ports::ownership::TaskOwner;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Audit as _, LogPosition};
 use kgents_types::{Failure, FailureKind};
 
 /// One record from a sidecar's log.

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kgents_audit::{AgentAuditEvent, Intent};
-use kgents_exchange::ports::{Effects, LogPosition, Reservation};
+use kgents_ports::{Effects, LogPosition, Reservation};
 use kgents_types::Failure;
 use serde::{Deserialize, Serialize};
 

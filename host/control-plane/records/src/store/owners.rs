@@ -1,7 +1,7 @@
 //! The tables of task owners, indexed by caller, and by task id to find earlier owners.
 
 use super::{CALLERS, Error, Store, TASKS, decode, encode};
-use kgents_exchange::ownership::TaskOwner;
+use kgents_ports::ownership::TaskOwner;
 use kgents_storage_api::{Change, Table, Tables};
 use std::collections::BTreeMap;
 

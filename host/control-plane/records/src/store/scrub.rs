@@ -47,7 +47,7 @@ pub(super) fn mark_vectors_clean(tables: &dyn Tables) -> Result<(), Error> {
 mod tests {
     use std::os::unix::fs::MetadataExt as _;
 
-    use kgents_exchange::ownership::TaskOwner;
+    use kgents_ports::ownership::TaskOwner;
     use redb::{ReadableTableMetadata as _, TableHandle as _};
 
     use super::*;

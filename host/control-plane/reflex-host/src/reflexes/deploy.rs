@@ -11,7 +11,7 @@ use super::schedule::TimerTrigger;
 use super::version::Version;
 use super::views::{self, ForgottenReflex};
 use kgents_engine::reflexes::{self as wit, Cron, Manifest, ReflexAction, Schedule, Trigger};
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
 use kgents_records::store;
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;

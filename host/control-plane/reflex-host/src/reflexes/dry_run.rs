@@ -7,8 +7,8 @@ use super::signal_snapshot::SignalSnapshot;
 use kgents_engine::Pheromones as Decider;
 use kgents_engine::deciders::pheromone::{Filter, Pheromone};
 use kgents_engine::reflexes::{Error, Fault, GroupBy, Manifest, Reaction, Stimulus};
-use kgents_exchange::lineage::Lineage;
 use kgents_pheromone_store::ActivePheromone;
+use kgents_ports::lineage::Lineage;
 use std::collections::VecDeque;
 use std::sync::Arc;
 

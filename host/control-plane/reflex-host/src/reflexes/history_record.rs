@@ -49,7 +49,7 @@ impl Record for HealthRecord {
 pub(super) fn record_request(
     config: &HistoryConfig,
     event: &str,
-    who: &kgents_exchange::principal::Principal,
+    who: &kgents_ports::principal::Principal,
     request: &Request,
     words: impl FnOnce() -> Words,
 ) {

@@ -1,7 +1,7 @@
 //! The scheduler's queue of events other than timers: health changes and rollbacks.
 
 use kgents_engine::reflexes::Change;
-use kgents_exchange::lineage::Lineage;
+use kgents_ports::lineage::Lineage;
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -13,13 +13,11 @@ use super::Reflexes;
 use super::deployed::{Activation, Deployed};
 use super::history_record::{self, Words};
 use super::rule::moment;
+use kgents_a2a::card::declarations::SUBJECT_LABEL;
 use kgents_engine::reflexes::{Cause, ReflexAction, Request, Stimulus, Trigger};
-use kgents_exchange::exchange::SUBJECT_LABEL;
-use kgents_exchange::ports::{
-    InterceptedCall, Interceptor, RouteOverride, RuleDenial, Throttled, Verdict,
-};
-use kgents_exchange::principal::Principal;
 use kgents_mcp::Object;
+use kgents_ports::principal::Principal;
+use kgents_ports::{InterceptedCall, Interceptor, RouteOverride, RuleDenial, Throttled, Verdict};
 use kgents_types::{Call, Operation, Payload, Target};
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -9,8 +9,8 @@ mod shared;
 pub use permits::PermitGrant;
 pub use shared::{LimitSpec, PermitRequest};
 
-use kgents_exchange::ports::Throttled;
-use kgents_exchange::resilience::RateLimiter;
+use kgents_ports::Throttled;
+use kgents_ports::resilience::RateLimiter;
 use parking_lot::{Mutex, RwLock};
 use permits::Permits;
 use std::collections::HashMap;

@@ -3,8 +3,8 @@
 
 use super::deployed::{Deployed, Now, Refusal};
 use kgents_engine::reflexes::{Emission, Message, Span};
-use kgents_exchange::lineage::Lineage;
-use kgents_exchange::principal::Principal;
+use kgents_ports::lineage::Lineage;
+use kgents_ports::principal::Principal;
 use kgents_types::{Call, Failure, Operation, Payload, PheromoneDraft, Target};
 use parking_lot::Mutex;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use super::version::Version;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::deciders::pheromone;
 use kgents_engine::reflexes::{ReflexAction, Trigger};
-use kgents_exchange::ports::{Action, PolicyRequest, Resource};
+use kgents_ports::{Action, PolicyRequest, Resource};
 use std::sync::Arc;
 
 /// Maximum number of reflexes to report. Each costs a policy query per agent.

@@ -7,8 +7,8 @@ use super::{Owner, Reflexes, Rule};
 use crate::metrics::ReflexMetrics;
 use kgents_directory::Directory;
 use kgents_engine::reflexes::{Manifest, ReflexAction, Trigger};
-use kgents_exchange::clock::Clock;
-use kgents_exchange::ports::Policy;
+use kgents_ports::Policy;
+use kgents_ports::clock::Clock;
 use std::sync::Arc;
 
 impl Reflexes {

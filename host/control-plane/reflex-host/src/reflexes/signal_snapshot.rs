@@ -3,8 +3,8 @@
 
 use super::rule::moment;
 use kgents_engine::reflexes::{Cause, GroupBy, Pheromone, SENSED_MAX, Stimulus};
-use kgents_exchange::lineage::Lineage;
 use kgents_pheromone_store::{ActivePheromone, Pheromones};
+use kgents_ports::lineage::Lineage;
 use kgents_types::Failure;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Suspends a reflex that loops, exhausts its memory, traps, floods or keeps faulting, with
 //! exponential backoff.
 
-use kgents_exchange::resilience::RateLimiter;
+use kgents_ports::resilience::RateLimiter;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;

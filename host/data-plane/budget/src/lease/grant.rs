@@ -1,7 +1,7 @@
 //! The ledger's side of a lease.
 
-use kgents_exchange::ports::Reservation;
-use kgents_exchange::principal::Principal;
+use kgents_ports::Reservation;
+use kgents_ports::principal::Principal;
 use serde::{Deserialize, Serialize};
 
 use super::{Answer, Report};

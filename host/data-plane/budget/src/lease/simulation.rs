@@ -1,6 +1,6 @@
 //! Seeded simulations of sidecars that share one budget.
 
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
 
 use super::{Answer, Balance, Grant, LeaseLimits, Report, UNLOGGED_TOKENS_MAX, Wallet};
 use crate::{Budget, Ledger, MESH_ACCOUNT, Window};

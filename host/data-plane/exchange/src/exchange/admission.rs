@@ -8,9 +8,9 @@ use kgents_directory::Agent;
 use kgents_types::{Failure, FailureKind};
 
 use super::{Exchange, Interaction, bug};
-use crate::delegation::{Amount, Callee, Flags, Hop, Role};
-use crate::ports::{Action, PolicyDecision, PolicyRequest, Resource};
-use crate::principal::Principal;
+use kgents_ports::delegation::{Amount, Callee, Flags, Hop, Role};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
 
 impl Exchange {
     /// Refuses a call with an invalid chain, of a stopped request, in a loop, or by an agent that may

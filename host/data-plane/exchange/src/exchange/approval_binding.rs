@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::audit_context::AuditContext;
-use crate::delegation::Token;
-use crate::ownership::{caller, on_behalf_of};
-use crate::principal::Principal;
 use crate::tools::Tool;
+use kgents_ports::delegation::Token;
+use kgents_ports::ownership::{caller, on_behalf_of};
+use kgents_ports::principal::Principal;
 
 /// The digest of a call with these canonical arguments.
 pub(super) fn digest(
@@ -53,7 +53,7 @@ pub(super) fn stored(call: &Call, message: &Message) -> Call {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delegation::{Flags, OpenCalls};
+    use kgents_ports::delegation::{Flags, OpenCalls};
 
     #[test]
     fn a_stored_message_keeps_its_baggage_but_not_the_token() {

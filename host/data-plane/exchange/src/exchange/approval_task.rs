@@ -7,11 +7,11 @@ use super::approval::{Events, Held, refusal, waiting};
 use super::interaction::Interaction;
 use super::task::not_found;
 use super::{Done, Exchange, ReplyBody, blocking, bug};
-use crate::ownership::{caller, on_behalf_of};
-use crate::ports::Action;
-use crate::principal::Principal;
 use futures_util::stream::{self, StreamExt as _};
 use kgents_approvals::{Approval, Status};
+use kgents_ports::Action;
+use kgents_ports::ownership::{caller, on_behalf_of};
+use kgents_ports::principal::Principal;
 use kgents_types::{
     APPROVAL_TASK_PREFIX, Call, Failure, FailureKind, Operation, Payload, ResultMetadata, Target,
     TaskCall,

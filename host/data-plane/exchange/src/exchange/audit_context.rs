@@ -2,16 +2,16 @@
 
 use super::Presented;
 use super::operation_facts::kind;
-use crate::activity::Activity;
-use crate::lineage::Lineage;
-use crate::ports::{PolicyDecision, Random};
-use crate::principal::Principal;
-use crate::spans::{Step, Timings, sink};
-use crate::trace::{Propagators, TraceContext};
 use kgents_audit::{
     Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Intent, Processing, Routing, Trace,
     event_name, timestamp,
 };
+use kgents_ports::activity::Activity;
+use kgents_ports::lineage::Lineage;
+use kgents_ports::principal::Principal;
+use kgents_ports::spans::{Step, Timings, sink};
+use kgents_ports::trace::{Propagators, TraceContext};
+use kgents_ports::{PolicyDecision, Random};
 use kgents_types::{Call, Operation, Payload, ReplyHead, Target};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -47,7 +47,7 @@ pub struct AuditContext {
     /// The tool, prompt, resource, skill and approval for the event. Its other fields are unused.
     pub action: Action,
     /// The tools, prompts or resources that were authorized.
-    pub items: Vec<Arc<crate::ports::Item>>,
+    pub items: Vec<Arc<kgents_ports::Item>>,
     /// The keyed hash of the request.
     pub input_hash: String,
     /// Its trace context.
@@ -305,7 +305,7 @@ impl AuditContext {
     pub fn routed(&mut self, method: &str, confidence: f32, fallback: bool) {
         self.routing = Some(Routing {
             method: method.to_owned(),
-            confidence: crate::ports::rounded(confidence),
+            confidence: kgents_ports::rounded(confidence),
             fallback,
             latency_us: self.routing_us,
         });

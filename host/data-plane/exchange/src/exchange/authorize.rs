@@ -4,10 +4,10 @@ use super::Exchange;
 use super::audit_context::AuditContext;
 use super::bug;
 use super::interaction::Interaction;
-use crate::ports::{Action, PolicyDecision, PolicyRequest, Resource};
-use crate::principal::Principal;
 use kgents_directory::Agent;
 use kgents_directory::unknown;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::{Failure, FailureKind, Target};
 use std::sync::Arc;
 

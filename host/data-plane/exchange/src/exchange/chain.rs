@@ -11,10 +11,10 @@ use kgents_types::{Call, Failure, Operation, Target};
 
 use super::reauthorize::Credential;
 use super::{AuditContext, Exchange, declared};
-use crate::delegation::{
+use kgents_ports::delegation::{
     Account, Amount, CAP_HEADER, Hop, Invalid, OpenCall, PROOF_TTL_MS, Role, Token, UserToken,
 };
-use crate::principal::{OriginCheck, Principal, PrincipalKind};
+use kgents_ports::principal::{OriginCheck, Principal, PrincipalKind};
 
 /// What a call's `baggage`, or the previous process, says about its chain.
 #[derive(Clone, Debug, Default)]

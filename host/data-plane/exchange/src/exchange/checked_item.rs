@@ -2,8 +2,8 @@
 
 use super::Exchange;
 use super::items::{checked_arguments, object};
-use crate::ports::Item;
 use kgents_directory::Agent;
+use kgents_ports::Item;
 use kgents_types::Failure;
 use kgents_types::validate::invalid;
 

@@ -4,13 +4,13 @@
 
 use super::interaction::Interaction;
 use super::{AuditContext, Done, Exchange, Reply};
-use crate::delegation::{OpenCall, Token};
-use crate::ports::{Route, Upstream};
-use crate::principal::Principal;
-use crate::trace::TraceContext;
 use futures_util::future::BoxFuture;
 use kgents_a2a::Address;
 use kgents_directory::Agent;
+use kgents_ports::delegation::{OpenCall, Token};
+use kgents_ports::principal::Principal;
+use kgents_ports::trace::TraceContext;
+use kgents_ports::{Route, Upstream};
 use kgents_types::{Call, Failure, InferenceCall, Message, Payload};
 use std::sync::Arc;
 

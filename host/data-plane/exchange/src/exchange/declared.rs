@@ -3,10 +3,10 @@
 use super::Exchange;
 use super::audit_context::AuditContext;
 use super::operation_facts::input;
-use crate::principal::Principal;
 use kgents_a2a::card::declarations::{DATA_CLASS_LABEL, PURPOSE_LABEL, SUBJECT_RULE, is_subject};
 use kgents_audit::Processing;
 use kgents_directory::Agent;
+use kgents_ports::principal::Principal;
 use kgents_types::{Call, DATA_CLASS_HEADER, Failure, FailureKind, SUBJECT_HEADER, is_label};
 
 const PURPOSE_HEADER: &str = "x-kgents-purpose";

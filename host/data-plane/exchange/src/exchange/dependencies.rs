@@ -2,13 +2,13 @@
 
 use super::EventStream;
 use super::control::ControlPlane;
-use crate::clock::Clock;
-use crate::delegation::{Delegation, Hop, Invalid};
-use crate::metrics::Metrics;
-use crate::ports::{Audit, Budget, Catalog, Identity, Policy, Random, Upstream};
-use crate::ports::{Interceptor, Router};
-use crate::principal::Principal;
 use kgents_a2a::Address;
+use kgents_ports::clock::Clock;
+use kgents_ports::delegation::{Delegation, Hop, Invalid};
+use kgents_ports::metrics::Metrics;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Audit, Budget, Catalog, Identity, Policy, Random, Upstream};
+use kgents_ports::{Interceptor, Router};
 use kgents_types::{Call, Failure, Payload, ReplyHead};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub struct Peer {
     /// Fails once the certificate is revoked, or its cluster is evicted.
     pub revocation: RevocationCheck,
     /// Receives the agent's keep-alives, if they are forwarded before the first event too.
-    pub activity: Option<crate::activity::Activity>,
+    pub activity: Option<kgents_ports::activity::Activity>,
     /// The chain that it has proven for this call, with the earlier callers only.
     pub hop: Option<Result<Arc<Hop>, Invalid>>,
 }

@@ -7,14 +7,14 @@ use super::audit_context::AuditContext;
 use super::control::PushRequest;
 use super::interaction::Interaction;
 use super::{Exchange, bug, input};
-use crate::affinity::{Affinity, ReplicaId};
-use crate::delegation::CallGuard;
-use crate::ownership::caller;
-use crate::ports::{Answer, CallContext, CallOrigin, PolicyDecision, Upstream};
-use crate::principal::Principal;
-use crate::trace::TraceContext;
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
+use kgents_ports::affinity::{Affinity, ReplicaId};
+use kgents_ports::delegation::CallGuard;
+use kgents_ports::ownership::caller;
+use kgents_ports::principal::Principal;
+use kgents_ports::trace::TraceContext;
+use kgents_ports::{Answer, CallContext, CallOrigin, PolicyDecision, Upstream};
 use kgents_types::{
     Call, Failure, FailureKind, Operation, Payload, PushNotification, ResultMetadata, Target,
 };

@@ -1,9 +1,9 @@
 //! The events of a streamed response.
 
 use super::stream::Relay;
-use crate::activity::Activity;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
+use kgents_ports::activity::Activity;
 use kgents_types::{Failure, Payload};
 
 /// The events to send to the caller.

@@ -7,9 +7,9 @@
 use super::audit_context::AuditContext;
 use super::interaction::Interaction;
 use super::{Done, Exchange};
-use crate::ports::{Action, PolicyRequest, Resource, Route};
-use crate::principal::Principal;
 use kgents_directory::{Agent, Status};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource, Route};
 use kgents_types::{Call, Failure, FailureKind, Message};
 use std::sync::Arc;
 

@@ -4,10 +4,10 @@
 //! session is recorded as a conversation.
 
 use super::Exchange;
-use crate::affinity::{Affinity, hash};
-use crate::ownership::{TaskOwner, caller};
-use crate::principal::Principal;
 use kgents_directory::Agent;
+use kgents_ports::affinity::{Affinity, hash};
+use kgents_ports::ownership::{TaskOwner, caller};
+use kgents_ports::principal::Principal;
 use kgents_types::Operation;
 
 impl Exchange {

@@ -5,13 +5,13 @@ use super::Exchange;
 use super::audit_context::AuditContext;
 use super::operation_facts::HOLD_CALL;
 use super::reauthorize::{Reauthorization, Revocation};
-use crate::affinity::ReplicaId;
-use crate::delegation::{Amount, CallGuard, Reserved};
-use crate::metrics::Interaction as Labels;
-use crate::ownership::TaskOwner;
-use crate::ports::{Effects, LogPosition};
-use crate::spans::{Finished, sink};
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_ports::affinity::ReplicaId;
+use kgents_ports::delegation::{Amount, CallGuard, Reserved};
+use kgents_ports::metrics::Interaction as Labels;
+use kgents_ports::ownership::TaskOwner;
+use kgents_ports::spans::{Finished, sink};
+use kgents_ports::{Effects, LogPosition};
 use kgents_types::result_metadata::UsageMeter;
 use kgents_types::{Failure, FailureKind, McpCall, Payload, ResultMetadata, TaskState};
 use std::ops::{Deref, DerefMut};
@@ -153,7 +153,7 @@ impl Interaction {
         {
             self.has_task = true;
             self.audit_context.processing.task = Some(task.to_owned());
-            let caller = crate::ownership::caller(principal);
+            let caller = kgents_ports::ownership::caller(principal);
             let owner = TaskOwner {
                 replica: self.replica,
                 on_behalf_of: self.begun_for(),
@@ -168,8 +168,11 @@ impl Interaction {
     pub fn own_conversation(&mut self, context: &str) {
         if let (Some(principal), Some(agent)) = (&self.audit_context.who, &self.audit_context.agent)
         {
-            let owner =
-                TaskOwner::of_conversation(agent, context, crate::ownership::caller(principal));
+            let owner = TaskOwner::of_conversation(
+                agent,
+                context,
+                kgents_ports::ownership::caller(principal),
+            );
             let owner = owner.map(|owner| TaskOwner {
                 replica: self.replica,
                 on_behalf_of: self.begun_for(),
@@ -186,7 +189,7 @@ impl Interaction {
     /// The original caller of a delegated message or tool call. A read changes no record's caller.
     fn begun_for(&self) -> Option<String> {
         let principal = self.who.as_ref().filter(|_| self.kind == "INVOKE");
-        principal.and_then(crate::ownership::on_behalf_of)
+        principal.and_then(kgents_ports::ownership::on_behalf_of)
     }
 
     /// Records the replica that responded, and pins the call's conversation or session to it.
@@ -217,7 +220,7 @@ impl Interaction {
             (context, &self.audit_context.who, &self.audit_context.agent)
         {
             self.has_context = facts.context_id.is_some();
-            let caller = crate::ownership::caller(principal);
+            let caller = kgents_ports::ownership::caller(principal);
             self.exchange.catalog.answered(&caller, context, agent);
         }
     }

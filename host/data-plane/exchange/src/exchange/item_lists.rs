@@ -3,10 +3,10 @@
 //! An offer is the mesh's cached copy of a server's lists of them.
 
 use super::Exchange;
-use crate::ports::{Action, DependsOn, Item, PolicyRequest, Resource};
-use crate::principal::Principal;
 use crate::tools::Tool;
 use kgents_directory::Agent;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, DependsOn, Item, PolicyRequest, Resource};
 use kgents_types::{Failure, Message, Payload};
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -6,13 +6,13 @@
 use super::Exchange;
 use super::authorize::{denied, denied_caller};
 use super::interaction::Interaction;
-use crate::ports::{Action, Annotations, DependsOn, Item, PolicyRequest};
-use crate::principal::Principal;
 use crate::tools::arguments::{canonical, misspelt_field};
 use crate::tools::{Tool, Tools};
 use kgents_directory::Agent;
 use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL};
 use kgents_mcp::{Object, message_to_tool_call};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, Annotations, DependsOn, Item, PolicyRequest};
 use kgents_types::json::clip;
 use kgents_types::{Call, Failure, FailureKind, McpCall, Message, Operation, Payload, Target};
 use serde_json::json;

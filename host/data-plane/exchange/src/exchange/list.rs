@@ -2,15 +2,15 @@
 //! the status. Agents that time out are named in the response.
 
 use super::interaction::Interaction;
-use super::shutdown::blocking;
 use super::{Done, Exchange};
-use crate::affinity::Affinity;
-use crate::ownership::{TaskOwner, caller};
-use crate::ports::{Action, Answer, CallContext, CallOrigin, PolicyRequest, Resource};
-use crate::principal::Principal;
-use crate::task_page::{ListedTask, page};
 use futures_util::stream::{self, StreamExt};
 use kgents_directory::Agent;
+use kgents_ports::affinity::Affinity;
+use kgents_ports::blocking;
+use kgents_ports::ownership::{TaskOwner, caller};
+use kgents_ports::principal::Principal;
+use kgents_ports::task_page::{ListedTask, page};
+use kgents_ports::{Action, Answer, CallContext, CallOrigin, PolicyRequest, Resource};
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target, TaskCall, TaskList};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,11 +7,11 @@ use super::items::is_governed;
 use super::message::not_forwarded;
 use super::request_state::Seal;
 use super::{Done, Exchange, bug};
-use crate::ownership::{caller, session};
-use crate::ports::Action;
-use crate::principal::Principal;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kgents_directory::Agent;
+use kgents_ports::Action;
+use kgents_ports::ownership::{caller, session};
+use kgents_ports::principal::Principal;
 use kgents_types::{Call, Failure, FailureKind, McpCall, Operation, Payload, Target};
 use std::sync::Arc;
 

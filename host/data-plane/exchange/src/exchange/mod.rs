@@ -55,22 +55,21 @@ pub use control::{ChangeCounts, ControlPlane, Inference, PushRequest};
 pub use dependencies::{InboundCall, Limits, Parts, Peer, Reply, ReplyBody, RevocationCheck};
 pub use events::EventStream;
 pub use interaction::Interaction;
-pub use kgents_a2a::card::declarations::SUBJECT_LABEL;
 pub use notice::Notice;
 pub use operation_facts::is_call_kind;
 pub use reauthorize::{Reauthorization, Revocation};
 pub use request_rules::rule;
-pub use shutdown::{blocking, stopping};
 
-use crate::activity::until_idle;
-use crate::delegation::{Hop, Invalid};
-use crate::lineage::Lineage;
-use crate::ports::Action;
-use crate::principal::Principal;
 use detached_calls::DetachedCalls;
 use futures_util::FutureExt;
 use futures_util::stream::BoxStream;
 use kgents_a2a::Address;
+use kgents_ports::Action;
+use kgents_ports::activity::until_idle;
+use kgents_ports::delegation::{Hop, Invalid};
+use kgents_ports::lineage::Lineage;
+use kgents_ports::principal::Principal;
+use kgents_ports::{blocking, bug, stopping};
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead};
 use operation_facts::input;
 use reauthorize::{Credential, StreamChecks};
@@ -360,7 +359,7 @@ impl Exchange {
     pub async fn answered(
         &self,
         interaction: &Interaction,
-        recorded: Result<crate::ports::LogPosition, Failure>,
+        recorded: Result<kgents_ports::LogPosition, Failure>,
         answer: Result<Payload, Failure>,
     ) -> Reply {
         let head = interaction.head(&self.cluster);
@@ -480,14 +479,6 @@ fn changes_the_mesh(call: &Call) -> bool {
             | Operation::Emit(_)
             | Operation::GiveFeedback(_)
             | Operation::UndoFeedback { .. }
-    )
-}
-
-/// The failure for a state that the code should never reach.
-pub fn bug() -> Failure {
-    Failure::new(
-        FailureKind::Internal,
-        "internal error; see the mesh's log for details",
     )
 }
 

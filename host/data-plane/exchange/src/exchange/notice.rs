@@ -1,12 +1,12 @@
 //! Audit events that do not belong to a call, such as for a refused connection.
 
 use super::Exchange;
-use crate::metrics::Refused;
-use crate::ports::Effects;
-use crate::trace::TraceContext;
 use kgents_audit::{
     Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Trace, event_name, timestamp,
 };
+use kgents_ports::Effects;
+use kgents_ports::metrics::Refused;
+use kgents_ports::trace::TraceContext;
 use kgents_types::FailureKind;
 use tokio::time::Instant;
 

@@ -11,10 +11,10 @@ use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use super::{Exchange, blocking, bug};
-use crate::affinity::Affinity;
-use crate::delegation::OpenCall;
-use crate::ports::{Answer, CallContext};
-use crate::trace::TraceContext;
+use kgents_ports::affinity::Affinity;
+use kgents_ports::delegation::OpenCall;
+use kgents_ports::trace::TraceContext;
+use kgents_ports::{Answer, CallContext};
 
 /// Short, since the agent's own call waits for the answer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -95,7 +95,7 @@ impl Exchange {
     }
 
     /// Returns the call's token once there is no point in trying again.
-    async fn cancel(&self, call: Arc<OpenCall>) -> Option<crate::delegation::Token> {
+    async fn cancel(&self, call: Arc<OpenCall>) -> Option<kgents_ports::delegation::Token> {
         let result = self.ask(&call, call.task()?, Operation::CancelTask, CANCEL_TIMEOUT);
         match result.await {
             // Without the user's token, a later attempt would be refused too.

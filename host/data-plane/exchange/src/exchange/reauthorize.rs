@@ -5,10 +5,10 @@
 
 use super::authorize::denied;
 use super::{AuditContext, Exchange, Peer};
-use crate::delegation::Hop;
-use crate::ports::{Action, Item, PolicyDecision, PolicyRequest, Resource};
-use crate::principal::Principal;
 use kgents_directory::{Agent, unknown};
+use kgents_ports::delegation::Hop;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, Item, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::{Call, Failure, Operation, Target};
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;

@@ -5,8 +5,8 @@ use tokio::time::Instant;
 
 use super::operation_facts::input;
 use super::{AuditContext, Exchange, Interaction, Reply};
-use crate::metrics::Refused;
-use crate::principal::API_KEY_FACT;
+use kgents_ports::metrics::Refused;
+use kgents_ports::principal::API_KEY_FACT;
 
 impl Exchange {
     /// Counts a request without auditing it.

@@ -2,13 +2,13 @@
 
 use super::Exchange;
 use super::interaction::Interaction;
-use super::shutdown::blocking;
-use crate::ports::PolicyDecision;
-use crate::ports::Rule;
-use crate::ports::{InterceptedCall, RouteOverride, RuleDenial};
-use crate::principal::Principal;
 use kgents_a2a::reply::RETRY_AFTER_FACT;
 use kgents_directory::Agent;
+use kgents_ports::PolicyDecision;
+use kgents_ports::Rule;
+use kgents_ports::blocking;
+use kgents_ports::principal::Principal;
+use kgents_ports::{InterceptedCall, RouteOverride, RuleDenial};
 use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;
 

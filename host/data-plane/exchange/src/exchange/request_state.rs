@@ -3,7 +3,7 @@
 //! caller, server and state, and checks it on the way back. Nothing is stored, so a state
 //! survives a restart. The sealed state also names the replica that issued it.
 
-use crate::affinity::ReplicaId;
+use kgents_ports::affinity::ReplicaId;
 use kgents_types::{Failure, FailureKind, Payload};
 
 const STATE: &str = "requestState";

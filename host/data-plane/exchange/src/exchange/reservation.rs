@@ -5,7 +5,7 @@ use kgents_types::{Failure, FailureKind};
 
 use super::request_rules::LEASE_ATTEMPTS;
 use super::{Exchange, Interaction};
-use crate::principal::Principal;
+use kgents_ports::principal::Principal;
 
 impl Exchange {
     /// Reserves tokens and writes the intent to the audit log, before the call is made.
@@ -43,7 +43,7 @@ impl Exchange {
         interaction: &mut Interaction,
         principal: &Principal,
         agent: &Agent,
-    ) -> Result<crate::ports::LogPosition, Failure> {
+    ) -> Result<kgents_ports::LogPosition, Failure> {
         let span = tracing::debug_span!("budget.reserve", tokens = tracing::field::Empty);
         let _entered = span.enter();
         let mut reservation = self.budget.quote(self.payer(principal), agent);
@@ -69,7 +69,7 @@ impl Exchange {
     pub async fn intended(
         &self,
         interaction: &Interaction,
-        place: crate::ports::LogPosition,
+        place: kgents_ports::LogPosition,
     ) -> Result<(), Failure> {
         let is_required = interaction
             .judgement

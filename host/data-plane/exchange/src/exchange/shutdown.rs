@@ -1,7 +1,6 @@
 //! Aborts requests in flight when the mesh shuts down.
 
 use super::Exchange;
-use kgents_types::{Failure, FailureKind};
 use tokio::sync::watch;
 
 /// The shutdown flag.
@@ -28,22 +27,4 @@ impl Exchange {
             let _ = stop.wait_for(|stop| *stop).await;
         }
     }
-}
-
-/// The failure of a request that shutdown aborts.
-pub fn stopping() -> Failure {
-    Failure::new(FailureKind::Unavailable, "the mesh is shutting down")
-}
-
-/// Runs `work` on the blocking pool.
-///
-/// # Errors
-/// Its own, or `Unavailable` when the runtime is shutting down.
-pub async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
-) -> Result<T, Failure> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| {
-        tracing::error!(%error, "a blocking task was interrupted");
-        stopping()
-    })?
 }

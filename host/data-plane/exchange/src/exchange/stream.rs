@@ -14,10 +14,10 @@
 
 use super::interaction::Interaction;
 use super::stopping;
-use crate::activity::{Activity, until_idle};
-use crate::ports::LogPosition;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use kgents_ports::LogPosition;
+use kgents_ports::activity::{Activity, until_idle};
 use kgents_types::{
     Call, Failure, FailureKind, McpCall, Operation, Payload, ResultMetadata, TaskState,
 };

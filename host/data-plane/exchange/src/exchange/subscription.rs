@@ -3,14 +3,14 @@
 
 use super::interaction::Interaction;
 use super::{Done, Exchange};
-use crate::affinity::Affinity;
-use crate::ports::{Answer, CallContext};
-use crate::principal::Principal;
-use crate::trace::TraceContext;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use kgents_a2a::upstream;
 use kgents_directory::Agent;
+use kgents_ports::affinity::Affinity;
+use kgents_ports::principal::Principal;
+use kgents_ports::trace::TraceContext;
+use kgents_ports::{Answer, CallContext};
 use kgents_types::push::task_event;
 use kgents_types::{
     Call, Dialect, Failure, FailureKind, Operation, Payload, ResultMetadata, TaskCall,

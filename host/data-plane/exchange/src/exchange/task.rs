@@ -5,10 +5,10 @@ use super::interaction::Interaction;
 use super::message::no_streams;
 use super::subscription::omits_initial_task;
 use super::{Done, Exchange};
-use crate::ownership::{TaskOwner, caller, conversations_with};
-use crate::ports::Action;
-use crate::principal::Principal;
 use kgents_directory::Agent;
+use kgents_ports::Action;
+use kgents_ports::ownership::{TaskOwner, caller, conversations_with};
+use kgents_ports::principal::Principal;
 use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;
 

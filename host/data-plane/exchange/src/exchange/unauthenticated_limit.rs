@@ -3,7 +3,7 @@
 //! Each refusal costs a record and an fsync, so a flood could fill the disk and stop the mesh.
 //! Refusals above the rate are counted, and the next recorded one carries the count.
 
-use crate::resilience::RateLimiter;
+use kgents_ports::resilience::RateLimiter;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;

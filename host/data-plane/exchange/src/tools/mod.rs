@@ -10,8 +10,8 @@ use kgents_mcp::Object;
 use kgents_types::Payload;
 use parking_lot::Mutex;
 
-use crate::ports::{Annotations, Item};
 use arguments::InputSchema;
+use kgents_ports::{Annotations, Item};
 
 /// Calls of unknown tools make the mesh list a server's tools at most this often.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(1);

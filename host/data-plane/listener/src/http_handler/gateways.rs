@@ -14,9 +14,9 @@ use hyper::body::Incoming;
 use kgents_a2a::exchange_wire::{ExchangeRequest, LINES, Line, PING};
 use kgents_a2a::ingress::{HEARTBEAT_AFTER, bearer, bearer_in, too_large};
 use kgents_a2a::{Encoded, passthrough};
-use kgents_exchange::activity::Activity;
-use kgents_exchange::exchange::{EventStream, InboundCall, Reply, ReplyBody};
-use kgents_exchange::principal::PrincipalKind;
+use kgents_exchange::{EventStream, InboundCall, Reply, ReplyBody};
+use kgents_ports::activity::Activity;
+use kgents_ports::principal::PrincipalKind;
 use kgents_types::{Failure, FailureKind, Operation, Payload, ReplyHead};
 use std::time::Duration;
 

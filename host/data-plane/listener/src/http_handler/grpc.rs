@@ -10,7 +10,7 @@ use http_body_util::{Either, Full, StreamBody};
 use hyper::body::Frame;
 use kgents_a2a::protobuf::Method;
 use kgents_a2a::{RequestHead, grpc, ingress};
-use kgents_exchange::exchange::{EventStream, InboundCall, Reply, ReplyBody};
+use kgents_exchange::{EventStream, InboundCall, Reply, ReplyBody};
 use kgents_types::{Failure, FailureKind, Payload, ReplyHead};
 use tokio::time::{Instant, timeout_at};
 

@@ -14,9 +14,7 @@ use hyper::body::Frame;
 use kgents_a2a::ingress::bearer;
 use kgents_a2a::{Address, RequestHead, passthrough};
 use kgents_directory::{Agent, ToolText};
-use kgents_exchange::exchange::{Exchange, InboundCall, Peer, ReplyBody, blocking};
-use kgents_exchange::ownership::session;
-use kgents_exchange::trace::is_traceparent;
+use kgents_exchange::{Exchange, InboundCall, Peer, ReplyBody};
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::mesh::{
     AgentToolInfo, Answered, CallResponse, Exchange as _, Mesh, Passthrough, Ranker, Ranking,
@@ -24,6 +22,9 @@ use kgents_mcp::mesh::{
 };
 use kgents_mcp::origin_check::share;
 use kgents_mcp::{Endpoint, Fault, Reply, exchange_adapter, fault};
+use kgents_ports::blocking;
+use kgents_ports::ownership::session;
+use kgents_ports::trace::is_traceparent;
 use kgents_search::words::clean_query;
 use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;

@@ -31,7 +31,7 @@ use kgents_a2a::{
     Address, Encoded, ReplyBinding, ReplyShape, RequestHead, exchange_wire, passthrough,
 };
 use kgents_authorization::{PolicyStatus, PolicyStore};
-use kgents_exchange::exchange::{EventStream, Exchange, InboundCall, Peer, Reply, ReplyBody};
+use kgents_exchange::{EventStream, Exchange, InboundCall, Peer, Reply, ReplyBody};
 use kgents_types::{Call, Failure, FailureKind, ReplyHead, Target};
 use std::convert::Infallible;
 use std::sync::Arc;

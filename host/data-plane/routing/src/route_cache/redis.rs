@@ -3,7 +3,7 @@
 //! unresponsive server for a few seconds.
 
 use super::shared::{PREFIX, Shared, SharedCounts, VALUE_BYTES_MAX};
-use kgents_exchange::resilience::CircuitBreaker;
+use kgents_ports::resilience::CircuitBreaker;
 use parking_lot::Mutex;
 use redis::{Client, Connection, FromRedisValue, IntoConnectionInfo, RedisError, cmd};
 use std::str::FromStr;

@@ -10,7 +10,7 @@ impl Routing {
     /// Returns the name of the agent that last answered in the request's conversation.
     pub(super) fn holder(&self, input: &RoutingInput) -> Option<String> {
         let context = input.context.as_deref()?;
-        let caller = kgents_exchange::ownership::caller(&input.principal);
+        let caller = kgents_ports::ownership::caller(&input.principal);
         self.parts.catalog.holder(&caller, context)
     }
 

@@ -5,8 +5,8 @@ use super::{Routing, RoutingInput, RoutingState};
 use kgents_a2a::Deprecation;
 use kgents_directory::{Agent, Status, Via};
 use kgents_directory::{CHAIN_MAX, succession, successor};
-use kgents_exchange::ports::{Action, Policy, PolicyDecision, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, Policy, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::Failure;
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 
 use super::RoutingInput;
 use crate::route_cache::Scope;
-use kgents_exchange::ports::Catalog;
+use kgents_ports::Catalog;
 use std::convert::Infallible;
 
 /// Number of cached embeddings. Each takes 2 to 50 KB with its token vectors.

@@ -9,7 +9,7 @@ use super::{Routing, RoutingState, undecided};
 use kgents_engine::deciders::router::{
     Candidate, Decision, Evidence, Method, Question, Rung, Step,
 };
-use kgents_exchange::ports::rounded;
+use kgents_ports::rounded;
 use kgents_types::Failure;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -146,7 +146,7 @@ fn found(found: Option<&Found>) -> impl Iterator<Item = &str> {
     candidates.map(|entry| &*entry.agent)
 }
 
-/// Formats a [`kgents_exchange::ports::Policy::digest`] for [`Revisions::policies`].
+/// Formats a [`kgents_ports::Policy::digest`] for [`Revisions::policies`].
 pub fn policies(digest: &[u8; 32]) -> String {
     hex::encode(digest)
 }

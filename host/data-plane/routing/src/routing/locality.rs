@@ -5,7 +5,7 @@
 use super::{Routed, Routing, RoutingState};
 use kgents_directory::{Agent, Status};
 use kgents_engine::deciders::router::{self, Located, Sides};
-use kgents_exchange::ports::RouteRequest;
+use kgents_ports::RouteRequest;
 use kgents_types::Failure;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;

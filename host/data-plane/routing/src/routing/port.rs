@@ -4,9 +4,9 @@ use super::{Routed, Routing, method_name};
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
 use kgents_engine::deciders::router::Method;
-use kgents_exchange::exchange::blocking;
-use kgents_exchange::ports::{Route, RouteRequest, Router};
-use kgents_exchange::principal::Principal;
+use kgents_ports::blocking;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Route, RouteRequest, Router};
 use kgents_types::Failure;
 use std::sync::Arc;
 

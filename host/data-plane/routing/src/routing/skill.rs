@@ -4,8 +4,8 @@ use super::{Routing, RoutingState};
 use crate::model::TrainedModel;
 use kgents_directory::Agent;
 use kgents_engine::deciders::router::Ranked;
-use kgents_exchange::ports::RouteRequest;
-use kgents_exchange::principal::Principal;
+use kgents_ports::RouteRequest;
+use kgents_ports::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 
 /// Smallest probability that the agent has a skill for the text. It is below the default

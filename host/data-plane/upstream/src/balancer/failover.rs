@@ -2,7 +2,7 @@
 
 use super::group::Group;
 use super::{InFlight, Replica};
-use kgents_exchange::affinity::{Affinity, ReplicaId};
+use kgents_ports::affinity::{Affinity, ReplicaId};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Instant;

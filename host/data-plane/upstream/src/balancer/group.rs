@@ -1,7 +1,7 @@
 //! The load and health of one agent's replicas, and the choice among them. Pure.
 
 use super::Replica;
-use kgents_exchange::affinity::{Affinity, ReplicaId};
+use kgents_ports::affinity::{Affinity, ReplicaId};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 

@@ -4,9 +4,9 @@
 //! a client per chain keeps one user's token off another's requests, whatever the transport.
 
 use super::credentials::caller_ids;
-use kgents_exchange::delegation::Hop;
-use kgents_exchange::ownership::session;
 use kgents_mcp::remote::Remote;
+use kgents_ports::delegation::Hop;
+use kgents_ports::ownership::session;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use futures_util::future::{BoxFuture, ready};
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
-use kgents_exchange::affinity::ReplicaId;
-use kgents_exchange::ports::{Answer, CallContext};
+use kgents_ports::affinity::ReplicaId;
+use kgents_ports::{Answer, CallContext};
 use kgents_types::{Failure, FailureKind, Operation, Payload};
 
 /// Takes over the calls to some agents. The methods are those of `Upstream` and `Probe`.

@@ -7,7 +7,7 @@ use super::{UpstreamClient, get, redirect};
 use crate::endpoint::{card_urls, is_card};
 use http::StatusCode;
 use kgents_directory::{Freshness, RefetchResult};
-use kgents_exchange::ports::Upstream as _;
+use kgents_ports::Upstream as _;
 use kgents_types::{Failure, FailureKind, Payload};
 
 /// Largest card that is fetched.

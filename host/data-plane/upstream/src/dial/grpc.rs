@@ -12,7 +12,7 @@ use kgents_a2a::grpc;
 use kgents_a2a::grpc::agent::{AgentRequest, AgentResponses, ask};
 use kgents_a2a::upstream::EVENT_BYTES_MAX;
 use kgents_directory::Agent;
-use kgents_exchange::ports::{Answer, CallContext};
+use kgents_ports::{Answer, CallContext};
 use kgents_types::{Failure, Operation, Payload};
 
 const PERMISSION_DENIED: &str = "7";

@@ -56,9 +56,9 @@ use kgents_a2a::card::interface::STDIO_SCHEME;
 use kgents_a2a::{head, upstream};
 use kgents_approvals::Pins;
 use kgents_directory::{Agent, Freshness, RefetchResult};
-use kgents_exchange::affinity::{Affinity, ReplicaId};
-use kgents_exchange::ports::SvidIssuer;
-use kgents_exchange::ports::{Answer, CallContext, ServerStatus, Upstream};
+use kgents_ports::SvidIssuer;
+use kgents_ports::affinity::{Affinity, ReplicaId};
+use kgents_ports::{Answer, CallContext, ServerStatus, Upstream};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
 use pool::{Outgoing, Pool, PoolLimits};
 use servers::Servers;
@@ -98,7 +98,7 @@ pub struct UpstreamClient {
     /// Headers of every request.
     default_headers: HeaderMap,
     credentials: Arc<CredentialProvider>,
-    clock: Arc<dyn kgents_exchange::clock::Clock>,
+    clock: Arc<dyn kgents_ports::clock::Clock>,
     /// For sidecars, and for other clusters.
     detours: [OnceLock<Arc<dyn AgentTransport>>; 2],
     names_caller: bool,
@@ -117,7 +117,7 @@ impl UpstreamClient {
         allow: Allow,
         timeouts: Timeouts,
         authority: Arc<dyn SvidIssuer>,
-        clock: Arc<dyn kgents_exchange::clock::Clock>,
+        clock: Arc<dyn kgents_ports::clock::Clock>,
     ) -> std::io::Result<Self> {
         let allow = Arc::new(allow);
         let connector = |version| connect::connector(Arc::clone(&allow), timeouts.connect, version);

@@ -7,7 +7,7 @@ use super::{Allow, connect};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use kgents_a2a::reply::{A2A_JSON, JSON};
-use kgents_exchange::ports::{DeliveryError, WebhookSender};
+use kgents_ports::{DeliveryError, WebhookSender};
 use kgents_types::push::TOKEN_HEADER;
 use kgents_types::{Failure, FailureKind, Payload, PushTarget};
 use std::io;

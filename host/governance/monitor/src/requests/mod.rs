@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kgents_admin_context::{sentence, unavailable};
 use kgents_compliance::tree::{MissingCluster, Part, Source, Tree};
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
+use kgents_ports::principal::Principal;
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, AdminOperation, Failure, FailureKind, Payload};
 

@@ -11,9 +11,9 @@ use kgents_audit::event::read_timestamp;
 use kgents_audit::retention::Segment;
 use kgents_audit::{AgentAuditEvent, Log, Position, Record};
 use kgents_compliance::tree::{CallKind, CallOutcome, Part, Source};
-use kgents_exchange::delegation::OpenCall;
-use kgents_exchange::exchange::blocking;
-use kgents_exchange::principal::is_segment;
+use kgents_ports::blocking;
+use kgents_ports::delegation::OpenCall;
+use kgents_ports::principal::is_segment;
 use kgents_types::Failure;
 use serde::{Deserialize, Serialize};
 

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use kgents_admin_context::{AdminContext, unavailable};
 use kgents_compliance::tree::{Part, Source};
-use kgents_exchange::delegation::Hop;
-use kgents_exchange::exchange::{Interaction, blocking};
-use kgents_exchange::ports::{Action, PolicyDecision};
-use kgents_exchange::principal::{Principal, PrincipalKind};
+use kgents_exchange::Interaction;
+use kgents_ports::blocking;
+use kgents_ports::delegation::Hop;
+use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::{Action, PolicyDecision};
 use kgents_types::{Failure, FailureKind, Payload};
 use serde_json::json;
 

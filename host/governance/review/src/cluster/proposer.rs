@@ -2,10 +2,10 @@
 //! creator had called the mesh directly.
 
 use kgents_authorization::Scope;
-use kgents_exchange::ports::{Action, PolicyDecision, PolicyRequest};
-use kgents_exchange::principal::Principal;
 use kgents_identity::kubernetes::{PREFIX, user_path};
 use kgents_kubernetes_api::login::{ADMINS, is_admin};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyDecision, PolicyRequest};
 use kgents_proposals::Target;
 
 use super::Cluster;

@@ -3,9 +3,9 @@
 use kgents_a2a::card::declarations::enforces_delegation;
 use kgents_config::policy_tests::Question;
 use kgents_directory::Agent;
-use kgents_exchange::exchange::bug;
-use kgents_exchange::ports::{Action, Policy as _, PolicyRequest, Resource};
-use kgents_exchange::principal::{OriginCheck, Principal, PrincipalKind};
+use kgents_ports::bug;
+use kgents_ports::principal::{OriginCheck, Principal, PrincipalKind};
+use kgents_ports::{Action, Policy as _, PolicyRequest, Resource};
 use kgents_types::Failure;
 use kgents_types::validate::invalid;
 

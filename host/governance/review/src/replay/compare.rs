@@ -5,11 +5,9 @@ use std::sync::Arc;
 
 use kgents_authorization::PolicyStore;
 use kgents_directory::{Agent, Directory};
-use kgents_exchange::exchange::Exchange;
-use kgents_exchange::ports::{
-    Action as A, DependsOn, Policy as _, PolicyDecision, PolicyRequest, Resource,
-};
-use kgents_exchange::principal::{HomeCluster, Principal};
+use kgents_exchange::Exchange;
+use kgents_ports::principal::{HomeCluster, Principal};
+use kgents_ports::{Action as A, DependsOn, Policy as _, PolicyDecision, PolicyRequest, Resource};
 
 use super::needs::Need;
 use super::recorded::Request;

@@ -1,7 +1,7 @@
 //! Derives from an audit event the policy requests that its call needed.
 
 use kgents_audit::event::Spec;
-use kgents_exchange::ports::Action as A;
+use kgents_ports::Action as A;
 
 /// An action, and the name of its resource; the name is empty for the mesh.
 pub(super) type Need = (A, String);

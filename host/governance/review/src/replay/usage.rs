@@ -1,7 +1,7 @@
 //! Derives from an audit event how its call used an agent: which tool, and whether it was held.
 
 use kgents_audit::event::Spec;
-use kgents_exchange::ports::{Annotations, Item};
+use kgents_ports::{Annotations, Item};
 use kgents_types::McpCall;
 
 /// The MCP methods, other than a tool call, whose item is authorized.

@@ -5,8 +5,8 @@ use crate::Failure;
 use kgents_config::oauth::OAuth;
 use kgents_config::values::KeySource;
 use kgents_config::{Config, MESH_FILE};
-use kgents_exchange::principal::is_segment;
 use kgents_identity::{IssuerKeys, IssuerSettings, KeyEndpoint, key_set};
+use kgents_ports::principal::is_segment;
 use std::net::SocketAddr;
 use std::path::Path;
 

@@ -6,11 +6,11 @@ use super::questions::{Question, Reading};
 use crate::builtin_agents::{OperationResult, Plan, ReplyTo, policy_request, subject};
 use kgents_audit::DecisionOutcome;
 use kgents_engine::deciders::agents::Operation;
-use kgents_exchange::exchange::Done;
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::exchange::denied;
-use kgents_exchange::ports::RouteRequest;
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Done;
+use kgents_exchange::Interaction;
+use kgents_exchange::denied;
+use kgents_ports::RouteRequest;
+use kgents_ports::principal::Principal;
 use kgents_types::{Failure, FailureKind, Message};
 use std::sync::Arc;
 

@@ -5,10 +5,10 @@ use super::Admin;
 use super::operation::mesh_card;
 use kgents_a2a::{Address, Card, Skill};
 use kgents_directory::SignatureStatus;
-use kgents_exchange::affinity::Affinity;
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::ports::CallContext;
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
+use kgents_ports::CallContext;
+use kgents_ports::affinity::Affinity;
+use kgents_ports::principal::Principal;
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
 
 impl Admin {

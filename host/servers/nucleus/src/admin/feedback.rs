@@ -5,12 +5,12 @@
 use super::Admin;
 use kgents_directory::successor;
 use kgents_directory::{Agent, unknown};
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::exchange::blocking;
-use kgents_exchange::ports::{Action, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
 use kgents_learning::learning::feedback::FeedbackList;
 use kgents_learning::learning::{FeedbackContext, Given};
+use kgents_ports::blocking;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_routing::routing::NEEDED;
 use kgents_types::{Failure, FeedbackDraft, Payload};
 use std::sync::Arc;

@@ -6,8 +6,8 @@ use crate::builtin_agents::{Plan, failed, reply_message};
 use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_engine::deciders::agents::{Inquiry, Unclear};
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
+use kgents_ports::principal::Principal;
 use kgents_types::{AdminCall, Failure, FailureKind, Payload};
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 
 use super::Admin;
 use kgents_engine::deciders::agents::Outcome;
-use kgents_exchange::ports::RouteRequest;
-use kgents_exchange::principal::Principal;
+use kgents_ports::RouteRequest;
+use kgents_ports::principal::Principal;
 use kgents_routing::routing::{NamedSkill, Routed};
 use kgents_types::Failure;
 use std::collections::HashMap;

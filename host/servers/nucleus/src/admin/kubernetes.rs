@@ -3,9 +3,9 @@
 use super::Admin;
 use kgents_directory::unknown;
 use kgents_engine::reflexes::kubernetes::Operation;
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::ports::Resource;
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
+use kgents_ports::Resource;
+use kgents_ports::principal::Principal;
 use kgents_reflex_host::cluster::ClusterAction;
 use kgents_reflex_host::reflexes::kubernetes_request;
 use kgents_types::{Failure, FailureKind, Payload};

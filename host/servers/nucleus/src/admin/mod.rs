@@ -29,14 +29,14 @@ use futures_util::future::BoxFuture;
 use kgents_a2a::Address;
 use kgents_approvals::Approvals;
 use kgents_audit::subjects::Subjects;
-use kgents_exchange::exchange::{
+use kgents_exchange::{
     ChangeCounts, ControlPlane, Done, Exchange, Inference, Interaction, PushRequest,
 };
-use kgents_exchange::ports::{Identity, Route};
-use kgents_exchange::primary::Primary;
-use kgents_exchange::principal::Principal;
 use kgents_learning::learning::{Decided, Trainer};
 use kgents_pheromone_store::Pheromones;
+use kgents_ports::primary::Primary;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Identity, Route};
 use kgents_push::push::Push;
 use kgents_reflex_host::cluster::ClusterActions;
 use kgents_reflex_host::reflexes::Reflexes;

@@ -9,14 +9,15 @@ use kgents_a2a::Address;
 use kgents_directory::Agent;
 use kgents_directory::SignatureStatus;
 use kgents_engine::reflexes::kubernetes;
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::exchange::blocking;
-use kgents_exchange::exchange::rule;
-use kgents_exchange::exchange::{Done, bug};
-use kgents_exchange::ports::Route;
-use kgents_exchange::ports::RouteRequest;
-use kgents_exchange::ports::{Action, PolicyDecision, PolicyRequest, Resource};
-use kgents_exchange::principal::{Principal, PrincipalKind};
+use kgents_exchange::Done;
+use kgents_exchange::Interaction;
+use kgents_exchange::rule;
+use kgents_ports::Route;
+use kgents_ports::RouteRequest;
+use kgents_ports::blocking;
+use kgents_ports::bug;
+use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::{
     AdminCall, AdminOperation, Call, Failure, FailureKind, Operation, Payload, PheromoneDraft,
     RouteCall, SenseFilter, Target,

@@ -1,11 +1,12 @@
 //! Forwards changes of the registry from a replica to its primary cluster.
 
 use super::Admin;
-use kgents_exchange::affinity::Affinity;
-use kgents_exchange::exchange::{Interaction, bug};
-use kgents_exchange::ports::{Answer, CallContext};
-use kgents_exchange::primary::Primary;
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
+use kgents_ports::affinity::Affinity;
+use kgents_ports::bug;
+use kgents_ports::primary::Primary;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Answer, CallContext};
 use kgents_types::{Failure, Operation, Payload, Target};
 
 impl Admin {

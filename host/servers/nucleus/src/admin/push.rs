@@ -4,14 +4,14 @@
 use super::Admin;
 use futures_util::StreamExt;
 use kgents_directory::unknown;
-use kgents_exchange::exchange::Done;
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::exchange::blocking;
-use kgents_exchange::exchange::{PushRequest, unknown_webhook};
-use kgents_exchange::ownership::caller;
-use kgents_exchange::ports::{Action, CallContext};
-use kgents_exchange::principal::Principal;
-use kgents_exchange::task_page::{TaskProgress, task_progress};
+use kgents_exchange::Done;
+use kgents_exchange::Interaction;
+use kgents_exchange::{PushRequest, unknown_webhook};
+use kgents_ports::blocking;
+use kgents_ports::ownership::caller;
+use kgents_ports::principal::Principal;
+use kgents_ports::task_page::{TaskProgress, task_progress};
+use kgents_ports::{Action, CallContext};
 use kgents_push::push::{Key, identified};
 use kgents_types::{
     Call, Failure, FailureKind, Message, Operation, Payload, PushCall, PushNotification,

@@ -1,9 +1,10 @@
 //! Admin operations on reflexes, and the calls that reflexes make.
 
 use super::Admin;
-use kgents_exchange::exchange::{Interaction, ReplyBody, blocking};
-use kgents_exchange::ports::{Action, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::{Interaction, ReplyBody};
+use kgents_ports::blocking;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_reflex_host::reflexes::ReflexCall;
 use kgents_types::{Failure, Payload};
 use std::sync::Arc;

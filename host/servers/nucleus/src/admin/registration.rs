@@ -2,10 +2,10 @@
 
 use super::views::{RegisteredAgent, RemovedAgent};
 use super::{Admin, fetch_card, parse_remote_card};
-use kgents_exchange::exchange::Interaction;
-use kgents_exchange::exchange::blocking;
-use kgents_exchange::ports::{Action, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::Interaction;
+use kgents_ports::blocking;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_registry::registry::Entry;
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload, Registration, Target};
 use kgents_upstream::endpoint;

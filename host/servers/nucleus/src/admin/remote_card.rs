@@ -4,7 +4,7 @@
 use kgents_a2a::card::Card;
 use kgents_a2a::card::interface::STDIO_SCHEME;
 use kgents_directory::Freshness;
-use kgents_exchange::ports::Upstream;
+use kgents_ports::Upstream;
 use kgents_types::{Failure, FailureKind, Payload};
 use kgents_upstream::endpoint;
 

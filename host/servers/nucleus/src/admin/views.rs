@@ -4,7 +4,7 @@ use super::Admin;
 use kgents_a2a::{Interface, Skill};
 use kgents_directory::Signature;
 use kgents_directory::{Agent, Origin, Status};
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
 use kgents_types::{Binding, Failure};
 use schemars::JsonSchema;
 use serde::Serialize;

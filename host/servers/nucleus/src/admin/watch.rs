@@ -2,11 +2,12 @@
 //! those that send none. A poll is authorized and audited as a call by the task's owner.
 
 use super::Admin;
-use kgents_exchange::exchange::{ReplyBody, blocking};
-use kgents_exchange::lineage::Lineage;
-use kgents_exchange::ports::{Action, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
-use kgents_exchange::task_page::task_progress;
+use kgents_exchange::ReplyBody;
+use kgents_ports::blocking;
+use kgents_ports::lineage::Lineage;
+use kgents_ports::principal::Principal;
+use kgents_ports::task_page::task_progress;
+use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_push::push::{Deliveries, Key, MayRead, NewTask, Waiting, Watched};
 use kgents_types::push::task_event;
 use kgents_types::{
@@ -239,7 +240,7 @@ impl Admin {
             .body
         {
             ReplyBody::Once(answer) => answer,
-            ReplyBody::Events(_) => Err(kgents_exchange::exchange::bug()),
+            ReplyBody::Events(_) => Err(kgents_ports::bug()),
         }
     }
 

@@ -12,8 +12,8 @@ use kgents_directory::Agent;
 use kgents_engine::deciders::agents::{
     Account, Amount, Consumer, Listing, Message as DeciderMessage, Operation, Outcome, Unclear,
 };
-use kgents_exchange::ports::{Action, Catalog, Policy, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, Catalog, Policy, PolicyRequest, Resource};
 use kgents_records::journal::{Changed, Journal, Unchanged};
 use kgents_routing::routing::Routed;
 use kgents_types::{Failure, FailureKind, Message, Payload};

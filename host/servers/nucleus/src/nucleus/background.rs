@@ -1,7 +1,7 @@
 //! The periodic background tasks and their intervals.
 
 use super::Nucleus;
-use kgents_exchange::exchange::blocking;
+use kgents_ports::blocking;
 use kgents_records::chains;
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,10 +7,10 @@ use kgents_audit::{
     Record, Trace, timestamp,
 };
 use kgents_budget::{Budget, Entry, Ledger, MESH_ACCOUNT, Window};
-use kgents_exchange::clock::Clock;
-use kgents_exchange::ownership::TaskOwner;
-use kgents_exchange::ports::Reservation;
-use kgents_exchange::ports::{Audit, Effects};
+use kgents_ports::Reservation;
+use kgents_ports::clock::Clock;
+use kgents_ports::ownership::TaskOwner;
+use kgents_ports::{Audit, Effects};
 use kgents_records::journal::Journal;
 use kgents_records::store::Store;
 use kgents_records::store::TaskStore;

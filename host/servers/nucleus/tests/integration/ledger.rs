@@ -7,9 +7,9 @@
 use crate::journal::{Bench, event, intent};
 use kgents_audit::simulation::SimDisk;
 use kgents_budget::{Budget, Entry, MESH_ACCOUNT, Share, Shares, Terms, Window};
-use kgents_exchange::clock::Clock;
-use kgents_exchange::ports::{Audit, Effects, Reservation};
-use kgents_exchange::principal::Principal;
+use kgents_ports::clock::Clock;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Audit, Effects, Reservation};
 use kgents_records::journal::Journal;
 use kgents_records::tasks::Tasks;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
 //! Webhook delivery against real sockets: the request, and SSRF protection.
 
-use kgents_exchange::ports::{DeliveryError, WebhookSender};
+use kgents_ports::{DeliveryError, WebhookSender};
 use kgents_types::{Payload, PushTarget};
 use kgents_upstream::dial::{Allow, Rule, WebhookClient};
 use serde_json::{Value, json};

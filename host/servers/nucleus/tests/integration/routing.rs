@@ -10,12 +10,12 @@ use kgents_encoder::{DIMENSIONS, Embedding};
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::deciders::router::Decision;
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
-use kgents_exchange::ports::{Action, Catalog as _, Policy, PolicyRequest, Resource};
-use kgents_exchange::ports::{RouteRequest, Rule};
-use kgents_exchange::principal::Principal;
 use kgents_history::{History, HistoryLine, Limits};
 use kgents_learning::learning::{ExampleFile, Feedback, FeedbackContext, Trainer};
 use kgents_nucleus::catalog::LocalCatalog;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, Catalog as _, Policy, PolicyRequest, Resource};
+use kgents_ports::{RouteRequest, Rule};
 use kgents_records::store::Store;
 use kgents_records::store::TaskStore;
 use kgents_records::tasks::Tasks;
@@ -451,7 +451,7 @@ fn feedback_ends_only_its_own_conversation_and_overrides_no_rule() {
     world.registry.put(vec![kites]).unwrap();
     let (bob, kim) = (user("bob"), user("kim"));
     for principal in [&bob, &kim] {
-        let caller = kgents_exchange::ownership::caller(principal);
+        let caller = kgents_ports::ownership::caller(principal);
         world.catalog.answered(&caller, "of-boats", "boats");
         world.catalog.answered(&caller, "of-kites", "kites");
     }
@@ -501,7 +501,7 @@ fn other_callers_feedback_is_only_weighed_in_a_conversation() {
     world.registry.put(vec![twin]).unwrap();
     let (bob, kim) = (user("bob"), user("kim"));
     for principal in [&bob, &kim] {
-        let caller = kgents_exchange::ownership::caller(principal);
+        let caller = kgents_ports::ownership::caller(principal);
         world.catalog.answered(&caller, "of-boats", "boats");
     }
     let context = FeedbackContext {
@@ -718,7 +718,7 @@ fn a_deprecated_agent_and_its_successor_with_the_same_examples_are_one_answer() 
         ("eve", "music-2"),
     ] {
         let principal = user(principal);
-        let caller = kgents_exchange::ownership::caller(&principal);
+        let caller = kgents_ports::ownership::caller(&principal);
         world.catalog.answered(&caller, holder, holder);
         let request = RouteRequest {
             text: "play some jazz",
@@ -1344,7 +1344,7 @@ fn the_deciding_stage_is_marked_also_when_a_conversation_is_left() {
     let world = world_with(Some(Arc::new(Counting::default())), None);
     world.settle();
     let ada = user("ada");
-    let caller = kgents_exchange::ownership::caller(&ada);
+    let caller = kgents_ports::ownership::caller(&ada);
     world.catalog.answered(&caller, "c1", "tax");
     for (text, method) in [("fold paper boats", "search"), ("zzz", "conversation")] {
         let request = RouteRequest {

@@ -15,8 +15,8 @@ mod fakes;
 #[path = "../integration/exchange/world.rs"]
 mod world;
 
-use kgents_exchange::exchange::ReplyBody;
-use kgents_exchange::ports::Action;
+use kgents_exchange::ReplyBody;
+use kgents_ports::Action;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::{Arc, LazyLock, Mutex};

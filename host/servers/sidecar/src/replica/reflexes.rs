@@ -7,9 +7,9 @@
 use super::{Agents, Changes, Policies};
 use anyhow::Context as _;
 use kgents_engine::reflexes::{Precompiled, ReflexConfig, ReflexEngine};
-use kgents_exchange::clock::SystemClock;
-use kgents_exchange::principal::Principal;
 use kgents_peer::items::{self, ReflexItem};
+use kgents_ports::clock::SystemClock;
+use kgents_ports::principal::Principal;
 use kgents_reflex_host::metrics::ReflexMetrics;
 use kgents_reflex_host::reflexes::{LimitSpec, Owner, Reflexes};
 use parking_lot::{Mutex, RwLock};

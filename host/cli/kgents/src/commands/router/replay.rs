@@ -9,10 +9,10 @@ use kgents_a2a::Card;
 use kgents_authorization::PolicyStore;
 use kgents_evaluation::replay::{Replay, ReplayOverrides, Rerouter, Rights, Span, replay, rights};
 use kgents_evaluation::{Error, Plan, Tier, TrainingInput, Trial};
-use kgents_exchange::ports::Policy;
 use kgents_history::Secrets;
 use kgents_learning::learning::Feedback;
 use kgents_nucleus::nucleus::HISTORY;
+use kgents_ports::Policy;
 use kgents_records::store::Store;
 use kgents_registry::registry::{Embedder, Registry};
 

@@ -6,7 +6,7 @@ use crate::reflexes::owner::Owner;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::reflexes::kubernetes::{self, Operation};
 use kgents_engine::reflexes::{self as wit, Action, Manifest, ReflexAction};
-use kgents_exchange::ports::{Action as PolicyAction, PolicyRequest, Resource};
+use kgents_ports::{Action as PolicyAction, PolicyRequest, Resource};
 use std::sync::Arc;
 
 /// Checks that the manifest declares every action and counter.

@@ -1,7 +1,7 @@
 //! A sidecar's permits for one rate limit. They all come from one bucket in the nucleus, so the
 //! limit does not multiply by the number of sidecars.
 
-use kgents_exchange::resilience::RateLimiter;
+use kgents_ports::resilience::RateLimiter;
 use std::time::Duration;
 
 /// How long permits are valid. Without expiry, sidecars could save them up for a larger burst.
@@ -9,7 +9,7 @@ const VALID_FOR: Duration = Duration::from_secs(2);
 /// A sidecar prefetches permits for about this much time at its current request rate.
 const PREFETCH: Duration = Duration::from_secs(1);
 
-pub use kgents_exchange::resilience::PermitGrant;
+pub use kgents_ports::resilience::PermitGrant;
 
 #[derive(Default)]
 pub(super) struct Permits {

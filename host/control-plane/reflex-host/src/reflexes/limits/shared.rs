@@ -2,7 +2,7 @@
 
 use super::permits::PermitGrant;
 use super::{Allowance, Limit, Limits, Origin, Scope, bucket, key};
-use kgents_exchange::resilience::RateLimiter;
+use kgents_ports::resilience::RateLimiter;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -255,7 +255,7 @@ mod tests {
                     let lent = nucleus.and_then(|nucleus| nucleus.lend(&request, now));
                     sidecar.answered(&request, lent, SIDECARS, now);
                 }
-                let retry = |throttled: kgents_exchange::ports::Throttled| {
+                let retry = |throttled: kgents_ports::Throttled| {
                     throttled.wait.is_zero()
                         && sidecar.check_rate_limit("agent", "caller", now).is_ok()
                 };

@@ -11,7 +11,7 @@ use super::encode::{Encode, EncodeError, Remote};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use kgents_encoder::Embedding;
-use kgents_exchange::resilience::CircuitBreaker;
+use kgents_ports::resilience::CircuitBreaker;
 use kgents_upstream::dial::{InternalHttpClient, PostError};
 use parking_lot::Mutex;
 use std::path::PathBuf;

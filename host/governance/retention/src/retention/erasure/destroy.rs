@@ -7,11 +7,11 @@ use std::collections::HashSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use kgents_a2a::card::declarations::SUBJECT_LABEL;
 use kgents_admin_context::unavailable;
 use kgents_audit::event::Spec;
 use kgents_audit::{Position, Record};
-use kgents_exchange::exchange::SUBJECT_LABEL;
-use kgents_exchange::principal::Principal;
+use kgents_ports::principal::Principal;
 use kgents_types::Failure;
 
 use crate::Handles;
@@ -54,7 +54,7 @@ pub(super) fn destroy(handles: &Handles, subject: &str) -> Result<[usize; 5], Fa
         });
     let pheromones = pheromones.map_err(unavailable)?;
     let owner = Principal::parse(subject, handles.context.trust_domain()).ok();
-    let owner = owner.as_ref().map(kgents_exchange::ownership::caller);
+    let owner = owner.as_ref().map(kgents_ports::ownership::caller);
     let push_configs = handles.push.erase(|key| {
         Some(&key.caller) == owner.as_ref()
             || found.tasks.contains(&(key.task.clone(), key.agent.clone()))

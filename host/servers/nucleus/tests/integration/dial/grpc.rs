@@ -10,7 +10,7 @@ use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kgents_a2a::{grpc, protobuf};
 use kgents_engine::deciders::health::Outcome;
-use kgents_exchange::ports::Answer;
+use kgents_ports::Answer;
 use kgents_types::{Dialect, Failure, FailureKind, Operation, Payload};
 use kgents_upstream::Probe;
 use kgents_upstream::dial::Rule;

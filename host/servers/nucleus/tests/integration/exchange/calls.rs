@@ -2,8 +2,8 @@
 
 use super::world::*;
 use kgents_audit::{DecisionOutcome, Record};
-use kgents_exchange::exchange::InboundCall;
-use kgents_exchange::ports::Action;
+use kgents_exchange::InboundCall;
+use kgents_ports::Action;
 use kgents_types::{Failure, FailureKind, Operation};
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use super::world::*;
 use kgents_audit::DecisionOutcome;
 use kgents_audit::simulation::SimDisk;
-use kgents_exchange::exchange::ReplyBody;
+use kgents_exchange::ReplyBody;
 use kgents_types::{FailureKind, Operation};
 
 /// Runs a call until `condition` holds, then drops it.

@@ -4,7 +4,7 @@ use super::world::*;
 use kgents_audit::{DecisionOutcome, Record};
 use kgents_directory::Status;
 use kgents_engine::deciders::health::Outcome;
-use kgents_exchange::ports::Action;
+use kgents_ports::Action;
 use kgents_registry::health::Mark;
 use kgents_types::{FailureKind, Operation, PheromoneDraft, Registration, SenseFilter};
 use std::sync::atomic::Ordering;

@@ -5,13 +5,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use kgents_directory::{Agent, Freshness, RefetchResult};
 use kgents_engine::deciders::health::Outcome;
-use kgents_exchange::clock::Clock;
-use kgents_exchange::ports::{
+use kgents_ports::clock::Clock;
+use kgents_ports::principal::Principal;
+use kgents_ports::{
     Action, Answer, CallContext, Identity, Policy, PolicyDecision, PolicyRequest, Random, Resource,
     Upstream,
 };
-use kgents_exchange::ports::{DeliveryError, WebhookSender as Notifies};
-use kgents_exchange::principal::Principal;
+use kgents_ports::{DeliveryError, WebhookSender as Notifies};
 use kgents_types::{AgentError, Failure, FailureKind, Operation, Payload, PushTarget};
 use kgents_upstream::Probe;
 use std::collections::VecDeque;

@@ -3,7 +3,7 @@
 use super::world::*;
 use kgents_a2a::Card;
 use kgents_audit::DecisionOutcome;
-use kgents_exchange::ports::Action;
+use kgents_ports::Action;
 use kgents_registry::registry::Entry;
 use kgents_types::{FailureKind, FeedbackDraft, Operation, Verdict};
 use serde_json::Value;

@@ -3,7 +3,7 @@
 
 use super::world::*;
 use kgents_audit::DecisionOutcome;
-use kgents_exchange::ports::Action;
+use kgents_ports::Action;
 use kgents_types::{FailureKind, Operation, ReplyHead};
 
 fn operations() -> Vec<Operation> {

@@ -4,7 +4,7 @@ use super::cancelled::abandon;
 use super::world::*;
 use futures_util::FutureExt;
 use kgents_audit::DecisionOutcome;
-use kgents_exchange::exchange::Limits;
+use kgents_exchange::Limits;
 use kgents_types::{FailureKind, Operation, Payload};
 use std::time::Duration;
 use tokio::sync::oneshot;

@@ -1,8 +1,8 @@
 //! ListTasks: one list of the caller's own tasks across all agents.
 
 use super::world::*;
-use kgents_exchange::exchange::Limits;
-use kgents_exchange::ports::Action;
+use kgents_exchange::Limits;
+use kgents_ports::Action;
 use kgents_types::{FailureKind, Operation};
 use serde_json::{Value, json};
 use std::sync::Arc;

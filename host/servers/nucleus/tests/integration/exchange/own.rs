@@ -2,7 +2,7 @@
 
 use super::world::*;
 use kgents_audit::{DecisionOutcome, Record};
-use kgents_exchange::ports::Action;
+use kgents_ports::Action;
 use kgents_types::{FailureKind, Operation, RouteCall};
 
 #[tokio::test]

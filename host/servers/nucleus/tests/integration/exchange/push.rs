@@ -2,8 +2,8 @@
 
 use super::fakes::Mailbox;
 use super::world::*;
-use kgents_exchange::exchange::ReplyBody;
-use kgents_exchange::ports::Action;
+use kgents_exchange::ReplyBody;
+use kgents_ports::Action;
 use kgents_types::{
     Failure, FailureKind, Operation, Payload, PushCall, PushNotification, PushVerb,
 };

@@ -2,8 +2,8 @@
 
 use super::world::*;
 use kgents_audit::DecisionOutcome;
-use kgents_exchange::exchange::{EventStream, Reply, ReplyBody};
-use kgents_exchange::ports::Action;
+use kgents_exchange::{EventStream, Reply, ReplyBody};
+use kgents_ports::Action;
 use kgents_types::{Failure, FailureKind, McpCall, Operation, Payload};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

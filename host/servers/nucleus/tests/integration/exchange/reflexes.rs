@@ -11,7 +11,7 @@ use kgents_engine::reflexes::{
     Limit, Manifest, Mark, Message, Pause, Rate, Reaction, ReflexAction as May, Scalar, Schedule,
     SenseThreshold, Status, Stimulus, Trigger, Value,
 };
-use kgents_exchange::ports::Action;
+use kgents_ports::Action;
 use kgents_reflex_host::reflexes::{Deployment, Now, Owner, Rule};
 use kgents_types::{FailureKind, Operation, PheromoneDraft};
 use std::sync::Arc;

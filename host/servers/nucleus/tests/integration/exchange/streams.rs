@@ -3,8 +3,8 @@
 use super::world::*;
 use kgents_a2a::Card;
 use kgents_audit::DecisionOutcome;
-use kgents_exchange::exchange::{EventStream, ReplyBody};
-use kgents_exchange::ports::Action;
+use kgents_exchange::{EventStream, ReplyBody};
+use kgents_ports::Action;
 use kgents_registry::registry::Entry;
 use kgents_types::{FailureKind, McpCall, Operation, Payload};
 use std::sync::atomic::Ordering;

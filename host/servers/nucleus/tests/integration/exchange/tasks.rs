@@ -2,7 +2,7 @@
 
 use super::world::*;
 use kgents_audit::DecisionOutcome;
-use kgents_exchange::exchange::ReplyBody;
+use kgents_exchange::ReplyBody;
 use kgents_types::{FailureKind, Operation};
 
 async fn begin(world: &World) {

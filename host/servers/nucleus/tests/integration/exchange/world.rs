@@ -8,16 +8,16 @@ use kgents_audit::simulation::SimDisk;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Keys, Log, Position, Record};
 use kgents_budget::{Account, Budget, MESH_ACCOUNT, Window};
 use kgents_engine::{Agents, ArtifactFiles, Engine, EngineConfig, Pheromones as Decider, Router};
-use kgents_exchange::clock::Clock;
-use kgents_exchange::exchange::{Exchange, InboundCall, Limits, Parts, Reply, ReplyBody};
-use kgents_exchange::metrics::Metrics;
-use kgents_exchange::ports::Catalog;
+use kgents_exchange::{Exchange, InboundCall, Limits, Parts, Reply, ReplyBody};
 use kgents_learning::learning::{Feedback, Trainer};
 use kgents_nucleus::admin::{Admin, Services};
 use kgents_nucleus::builtin_agents;
 use kgents_nucleus::builtin_agents::BuiltinAgents;
 use kgents_nucleus::catalog::LocalCatalog;
 use kgents_pheromone_store::Pheromones;
+use kgents_ports::Catalog;
+use kgents_ports::clock::Clock;
+use kgents_ports::metrics::Metrics;
 use kgents_push::metrics::PushMetrics;
 use kgents_push::push;
 use kgents_push::push::{Push, PushBackoff};
@@ -248,7 +248,7 @@ impl World {
             random: Arc::new(Counter::default()),
             metrics: metrics.clone(),
             limits: setup.limits,
-            delegation: kgents_exchange::delegation::Delegation::of_nucleus(Default::default())
+            delegation: kgents_ports::delegation::Delegation::of_nucleus(Default::default())
                 .unwrap(),
             cluster: "local".into(),
             region: None,

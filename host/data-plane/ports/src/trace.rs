@@ -29,7 +29,7 @@ impl Propagators {
     }
 
     /// Whether the process propagates this header.
-    pub(crate) fn carry(name: &str) -> bool {
+    pub fn carry(name: &str) -> bool {
         let installed = PROPAGATORS.get().unwrap_or(&Self::ALL);
         match name {
             "baggage" => installed.baggage,
@@ -114,7 +114,7 @@ impl TraceContext {
 
     /// Forwards the caller's `traceparent` unchanged. A process without an exporter must do this,
     /// because the children of a span that is never exported would be orphans.
-    pub(crate) fn forward(&mut self, traceparent: &str) {
+    pub fn forward(&mut self, traceparent: &str) {
         self.forwarded = self
             .parent_id
             .as_ref()

@@ -52,6 +52,7 @@ pub fn install(sink: Box<dyn SpanSink>) {
     let _ = SINK.set(sink);
 }
 
-pub(crate) fn sink() -> Option<&'static dyn SpanSink> {
+/// The process's exporter, if one is installed.
+pub fn sink() -> Option<&'static dyn SpanSink> {
     SINK.get().map(Box::as_ref)
 }
