@@ -151,7 +151,7 @@ impl Admin {
     ///   about tools.
     fn routing(&self) -> Value {
         let unknown_tools = tokio::task::block_in_place(|| {
-            kgents_review::unknown_tools::warnings(&self.policies, &self.exchange)
+            kgents_admin::review::unknown_tools::warnings(&self.policies, &self.exchange)
         });
         let has_tool_rules = !self.policies.tool_rules().is_empty();
         let other_versions: BTreeSet<String> = self

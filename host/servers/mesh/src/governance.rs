@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use kgents_admin_context::{AdminContext, Peer, Peers};
+use kgents_admin::context::{AdminContext, Peer, Peers};
+use kgents_admin::governance::Governance;
+use kgents_admin::review::MeshFolder;
 use kgents_engine::Agents;
 use kgents_engine::deciders::agents::Inquiry;
 use kgents_exchange::Interaction;
 use kgents_federation::Federation;
-use kgents_governance::Governance;
 use kgents_nucleus::nucleus::{HISTORY, Nucleus};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Answer, CallContext};
 use kgents_reflex_compiler::Example;
-use kgents_review::MeshFolder;
 use kgents_types::{AdminCall, Operation, Payload};
 
 use crate::Failure;
@@ -142,7 +142,7 @@ async fn open(
         nucleus.authority.trust_domain(),
         federation.map(|federation| Arc::new(FederationPeers(federation)) as _),
     );
-    let monitor = kgents_monitor::Handles {
+    let monitor = kgents_admin::monitor::Handles {
         context: context.clone(),
         log: nucleus.log.clone(),
         journal: Arc::clone(&nucleus.journal),
@@ -154,7 +154,7 @@ async fn open(
         store: Arc::clone(&nucleus.store),
         warn_of_anomalies: config.mesh.audit.warn_of_anomalies,
     };
-    let retention = kgents_retention::Handles {
+    let retention = kgents_admin::retention::Handles {
         context: context.clone(),
         log: nucleus.log.clone(),
         journal: Arc::clone(&nucleus.journal),
@@ -169,7 +169,7 @@ async fn open(
         history_dir: config.data_dir.join(HISTORY),
         audit: config.mesh.audit.clone(),
     };
-    let review = kgents_review::Handles {
+    let review = kgents_admin::review::Handles {
         context,
         log: nucleus.log.clone(),
         policies: Arc::clone(&nucleus.policies),

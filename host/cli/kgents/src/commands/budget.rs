@@ -1,6 +1,6 @@
 //! `kgents budget list` and `show`.
 
-use kgents_monitor::{Breakdown, BreakdownRow, BudgetView};
+use kgents_admin::monitor::{Breakdown, BreakdownRow, BudgetView};
 use kgents_status::number;
 use serde::{Deserialize, Serialize};
 

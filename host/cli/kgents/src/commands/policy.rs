@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kgents_admin::review::policies::{self, Explanation};
 use kgents_authorization::PolicyStore;
 use kgents_directory::{Agent, Origin, SignatureStatus};
-use kgents_review::policies::{self, Explanation};
 use serde_json::{Value, json};
 
 use super::{Context, failure_of, read_text};

@@ -294,7 +294,7 @@ impl Exchange {
         if let Some(subject) = agent
             .card
             .labels
-            .get(super::SUBJECT_LABEL)
+            .get(kgents_a2a::card::declarations::SUBJECT_LABEL)
             .filter(|_| principal.subject().is_none())
         {
             self.note_subject(interaction, subject, call).await?;

@@ -1,0 +1,134 @@
+//! The API that creates, lists and revokes API keys.
+
+use std::sync::Arc;
+
+use crate::context::{AdminContext, body};
+use kgents_api_keys::{ApiKey, ApiKeys, KeyList};
+use kgents_exchange::Interaction;
+use kgents_ports::blocking;
+use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
+use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload};
+
+#[derive(Clone)]
+pub(crate) struct KeyService {
+    pub context: AdminContext,
+    pub keys: Arc<ApiKeys>,
+}
+
+/// The decision of a rule of the mesh itself, as opposed to a policy.
+fn mesh_decision(allowed: bool) -> PolicyDecision {
+    PolicyDecision {
+        allowed,
+        policy: "mesh".into(),
+        ..PolicyDecision::none()
+    }
+}
+
+/// Whether this cluster authenticated the caller.
+fn is_local(principal: &Principal) -> bool {
+    principal.is_identified() && principal.home_cluster().is_none()
+}
+
+impl KeyService {
+    pub async fn perform(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        call: &AdminCall,
+    ) -> Result<Payload, Failure> {
+        let decision = self.administrator_decision(principal)?;
+        let is_administrator = decision.allowed;
+        if call.operation == O::CreateKey {
+            interaction.judgement = Some(decision);
+            if !is_administrator {
+                return Err(Failure::new(FailureKind::Denied, "only an administrator can create keys")
+                    .hint("it takes a user with the actions `audit`, `erase` and `overrule`, and `approve` for `Policy/*`"));
+            }
+            return self.create(interaction, principal, call).await;
+        }
+        interaction.judgement = Some(match is_administrator {
+            true => decision,
+            false => mesh_decision(true),
+        });
+        let is_visible = |key: &ApiKey| {
+            is_administrator || (is_local(principal) && key.subject == principal.svid())
+        };
+        let now_ms = self.context.now_ms();
+        if call.operation == O::ListKeys {
+            let mut keys = self.keys.list(now_ms);
+            keys.retain(is_visible);
+            let may_create = is_administrator && principal.api_key().is_none();
+            return Ok(Payload::of(&KeyList { keys, may_create }));
+        }
+        let key = self.keys.get(&call.id, now_ms).filter(is_visible);
+        let key = key.ok_or_else(not_found)?;
+        self.record_intent(interaction, &key).await?;
+        let keys = Arc::clone(&self.keys);
+        let revoked = blocking(move || keys.revoke(&key.id, now_ms)).await?;
+        Ok(Payload::of(&revoked.ok_or_else(not_found)?))
+    }
+
+    /// Decides whether the caller administers the mesh. The creator of a key can act as anyone, so
+    /// no single action is enough: each of these is also given to narrower roles.
+    fn administrator_decision(&self, principal: &Principal) -> Result<PolicyDecision, Failure> {
+        if !is_local(principal) || principal.kind() != PrincipalKind::User {
+            return Ok(mesh_decision(false));
+        }
+        let requests = [
+            PolicyRequest::new(Action::Audit, Resource::Mesh),
+            PolicyRequest::new(Action::Erase, Resource::Mesh),
+            PolicyRequest::new(Action::Overrule, Resource::Mesh),
+            PolicyRequest::for_target(Action::Approve, "Policy/*"),
+        ];
+        let decisions = self.context.exchange.evaluate_all(principal, &requests)?;
+        let denial = decisions.iter().find(|decision| !decision.allowed);
+        // A missing decision denies.
+        let deciding = denial.or_else(|| decisions.get(requests.len() - 1));
+        Ok(deciding.cloned().unwrap_or_else(PolicyDecision::none))
+    }
+
+    async fn create(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        call: &AdminCall,
+    ) -> Result<Payload, Failure> {
+        // Otherwise a leaked key could leave successors that survive its revocation.
+        if principal.api_key().is_some() {
+            interaction.judgement = Some(mesh_decision(false));
+            return Err(
+                Failure::new(FailureKind::Denied, "an API key cannot create keys")
+                    .hint("log in with a token, such as that of `kgents token`"),
+            );
+        }
+        let now_ms = self.context.now_ms();
+        let created = self.keys.generate(&body(call)?, principal, now_ms)?;
+        self.record_intent(interaction, &created.details).await?;
+        let keys = Arc::clone(&self.keys);
+        blocking(move || keys.add(&created).map(|()| Payload::of(&created))).await
+    }
+
+    /// Names the key in the audit event, and waits until the trail knows of the change.
+    async fn record_intent(
+        &self,
+        interaction: &mut Interaction,
+        key: &ApiKey,
+    ) -> Result<(), Failure> {
+        interaction.target.clone_from(&key.id);
+        interaction.operation = Some(match key.groups.is_empty() {
+            true => key.subject.clone(),
+            false => format!("{} in {}", key.subject, key.groups.join(" ")),
+        });
+        let audit = &self.context.exchange.audit;
+        audit
+            .durable(audit.intend(interaction.intent(), None)?)
+            .await
+    }
+}
+
+/// It does not quote the id, in case the caller sent the key itself.
+fn not_found() -> Failure {
+    Failure::new(FailureKind::Refused, "no such API key")
+        .hint("`kgents keys list` shows the ids of the keys that you may revoke")
+}

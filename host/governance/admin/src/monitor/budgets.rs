@@ -1,0 +1,198 @@
+//! Reports each budget account's usage, burn rate and projected usage.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_budget::{Account, Window};
+use kgents_exchange::Interaction;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_status::Burn;
+use kgents_types::{Failure, Payload};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::monitor::Handles;
+use crate::monitor::breakdown::Breakdown;
+
+const CONSUMERS_MAX: usize = 5;
+
+/// An account in its current window, with its descendants. Amounts are tokens unless they are costs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BudgetView {
+    /// Its name.
+    pub account: String,
+    /// The nearest account that counts its tokens too.
+    pub parent: Option<String>,
+    /// The tenant namespace that owns it; absent for the operator's.
+    #[serde(default)]
+    pub owner: Option<String>,
+    /// When its window resets.
+    pub window: Window,
+    /// The time until the reset.
+    pub resets_in_ms: Option<u64>,
+    /// Whether its limits are only reported, not enforced.
+    pub warn_only: bool,
+    /// Its limit.
+    pub limit: u64,
+    /// Its usage.
+    pub used: u64,
+    /// Reserved by running calls and by leases.
+    pub reserved: u64,
+    /// Its cost limit.
+    pub cost_limit: Option<f64>,
+    /// Its cost so far.
+    pub cost_used: f64,
+    /// The burn rate over the last 15 minutes; absent just after startup.
+    pub burn_per_minute: Option<f64>,
+    /// Its projected usage at the end of the day, or of its window if that is sooner.
+    pub projected: Option<u64>,
+    /// The callers with the highest usage.
+    pub top_consumers: Vec<(String, u64)>,
+    /// Its usage by caller, model and provider; absent without the right to see its consumers.
+    #[serde(default)]
+    pub breakdown: Option<Breakdown>,
+}
+
+pub(crate) struct Budgets {
+    handles: Arc<Handles>,
+    pub burn: Mutex<Burn>,
+}
+
+impl Budgets {
+    pub fn new(handles: Arc<Handles>) -> Self {
+        Self {
+            handles,
+            burn: Mutex::default(),
+        }
+    }
+
+    pub async fn run(&self) {
+        loop {
+            let now_ms = self.handles.context.now_ms();
+            let spent: Vec<_> = self
+                .accounts(now_ms)
+                .into_iter()
+                .map(|(name, account)| (name, account.spent))
+                .collect();
+            self.burn.lock().sample(now_ms, spent);
+            tokio::time::sleep(Duration::from_millis(Burn::EVERY_MS)).await;
+        }
+    }
+
+    /// The funded accounts, each with its nearest ancestor as the parent.
+    fn accounts(&self, now_ms: u64) -> Vec<(String, Account)> {
+        self.handles.journal.ledger(|ledger| {
+            let funded = ledger.accounts().filter(|(_, account)| account.is_funded());
+            let current = |(name, _): (&str, _)| {
+                let mut account = ledger.account(name, now_ms)?;
+                account.terms.parent = ledger.ancestors(name).next();
+                Some((name.to_owned(), account))
+            };
+            funded.filter_map(current).collect()
+        })
+    }
+
+    /// The funded accounts, without their breakdowns.
+    pub fn views(&self) -> Vec<BudgetView> {
+        let now_ms = self.handles.context.now_ms();
+        let view = |(name, account)| self.view(name, account, now_ms);
+        self.accounts(now_ms).into_iter().map(view).collect()
+    }
+
+    fn view(&self, name: String, account: Account, now_ms: u64) -> BudgetView {
+        let (burn_per_minute, resets_in_ms) = (
+            self.burn.lock().per_minute(&name),
+            account.remaining_ms(now_ms),
+        );
+        let left_ms = Window::Day
+            .remaining_ms(account.terms.time_zone.as_deref(), now_ms)
+            .into_iter()
+            .chain(resets_in_ms)
+            .min()
+            .unwrap_or(0);
+        let limit = account.allocated();
+        let mut top_consumers: Vec<_> = account
+            .consumers
+            .into_iter()
+            .filter(|(_, tokens)| *tokens > 0)
+            .collect();
+        top_consumers.sort_by_key(|(_, tokens)| std::cmp::Reverse(*tokens));
+        top_consumers.truncate(CONSUMERS_MAX);
+        BudgetView {
+            account: name,
+            parent: account.terms.parent,
+            owner: account.terms.owner,
+            window: account.window,
+            resets_in_ms,
+            warn_only: account.terms.warn_only,
+            limit,
+            used: account.spent,
+            reserved: account.reserved,
+            cost_limit: account.terms.cost_micros.map(|micros| micros as f64 / 1e6),
+            cost_used: account.cost_spent as f64 / 1e6,
+            burn_per_minute,
+            projected: burn_per_minute.map(|rate| {
+                account
+                    .spent
+                    .saturating_add((rate * left_ms as f64 / 60_000.0) as u64)
+            }),
+            top_consumers,
+            breakdown: None,
+        }
+    }
+
+    /// The accounts whose balance the caller may read.
+    pub fn list(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+    ) -> Result<Payload, Failure> {
+        let now_ms = self.handles.context.now_ms();
+        let accounts = self.accounts(now_ms);
+        let asks: Vec<_> = accounts
+            .iter()
+            .map(|(name, _)| PolicyRequest::new(Action::Balance, Resource::Account(name)))
+            .collect();
+        let decisions = self
+            .handles
+            .context
+            .exchange
+            .evaluate_all(principal, &asks)?;
+        interaction.judgement = decisions.iter().find(|decision| decision.allowed).cloned();
+        let readable = accounts
+            .into_iter()
+            .zip(decisions)
+            .filter(|(_, decision)| decision.allowed);
+        let mut budgets = Vec::new();
+        for ((name, mut account), _) in readable {
+            let breakdown = if self.may_see_consumers(principal, &name)? {
+                Some(Breakdown::of(&account))
+            } else {
+                account.consumers.clear();
+                None
+            };
+            budgets.push(BudgetView {
+                breakdown,
+                ..self.view(name, account, now_ms)
+            });
+        }
+        Ok(Payload::of(&serde_json::json!({ "budgets": budgets })))
+    }
+
+    /// Whether the caller may see the consumers of every account in the status's totals.
+    pub fn may_see_all_consumers(&self, principal: &Principal) -> bool {
+        let mut roots = self
+            .accounts(self.handles.context.now_ms())
+            .into_iter()
+            .filter(|(_, account)| account.terms.parent.is_none());
+        roots.all(|(name, _)| self.may_see_consumers(principal, &name).unwrap_or(false))
+    }
+
+    fn may_see_consumers(&self, principal: &Principal, account: &str) -> Result<bool, Failure> {
+        self.handles.context.may(
+            principal,
+            PolicyRequest::new(Action::TopConsumers, Resource::Account(account)),
+        )
+    }
+}

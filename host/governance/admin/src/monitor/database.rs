@@ -1,0 +1,132 @@
+//! Samples the database and its replicas in the background, since a read can wait for an outage.
+
+use std::time::{Duration, Instant};
+
+use kgents_status::{Database, Replica};
+use parking_lot::Mutex;
+
+use crate::monitor::Handles;
+
+const SAMPLE_EVERY: Duration = Duration::from_secs(2);
+/// Without a sample for this long, the database counts as unreachable.
+const STALE_AFTER: Duration = Duration::from_secs(10);
+
+/// The latest sample.
+#[derive(Clone, Default)]
+pub(crate) struct Sample {
+    /// When the database last answered, or sampling began. `None` on a data folder.
+    answered: Option<Instant>,
+    database: Option<Database>,
+}
+
+impl Sample {
+    pub fn is_unreachable(&self, now: Instant) -> bool {
+        self.answered
+            .is_some_and(|at| now.duration_since(at) >= STALE_AFTER)
+    }
+
+    pub fn database(&self, now: Instant) -> Option<Database> {
+        self.database.clone().filter(|_| !self.is_unreachable(now))
+    }
+}
+
+/// Keeps `latest` current. Returns at once on a data folder, and otherwise never.
+pub(crate) async fn sample(handles: &Handles, latest: &Mutex<Sample>) {
+    let Some(database) = handles.context.state.database() else {
+        return;
+    };
+    latest.lock().answered = Some(Instant::now());
+    loop {
+        let database = database.clone();
+        let read = tokio::task::spawn_blocking(move || -> std::io::Result<Database> {
+            let durability = database.durability()?;
+            let replicas = database.replicas()?.into_iter().map(|it| Replica {
+                address: it.address,
+                version: it.version,
+                is_leader: it.is_leader,
+            });
+            Ok(Database {
+                version: durability.version,
+                has_fsync: durability.has_fsync,
+                has_synchronous_standby: durability.has_synchronous_standby,
+                replicas: replicas.collect(),
+            })
+        });
+        match read.await.unwrap_or_else(|error| Err(error.into())) {
+            Ok(database) => {
+                *latest.lock() = Sample {
+                    answered: Some(Instant::now()),
+                    database: Some(database),
+                };
+            }
+            Err(error) => tracing::warn!(%error, "cannot read the status of the database"),
+        }
+        tokio::time::sleep(SAMPLE_EVERY).await;
+    }
+}
+
+/// The alerts about a database: their names, whether they fire, and their messages.
+pub(crate) fn alerts(sample: &Sample, now: Instant) -> [(&'static str, bool, String); 3] {
+    let database = sample.database(now);
+    let risk = database.as_ref().and_then(|it| {
+        if !it.has_fsync {
+            Some("the database has `fsync` off, so a power loss can lose calls")
+        } else if !it.has_synchronous_standby {
+            Some("the database has no synchronous standby, so its failover can lose calls")
+        } else {
+            None
+        }
+    });
+    [
+        (
+            "DatabaseNotDurable",
+            risk.is_some(),
+            risk.unwrap_or_default().to_owned(),
+        ),
+        (
+            "DatabaseUnreachable",
+            sample.is_unreachable(now),
+            "the database does not answer; see the log".to_owned(),
+        ),
+        (
+            "NoStandby",
+            database.is_some_and(|it| it.standbys() == 0),
+            "no replica can take over from the leader".to_owned(),
+        ),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_database_that_can_lose_calls_or_is_silent_raises_an_alert() {
+        let start = Instant::now();
+        let firing = |sample: &Sample, now: Instant| -> Vec<&'static str> {
+            let fired = alerts(sample, now).into_iter().filter(|alert| alert.1);
+            fired.map(|alert| alert.0).collect()
+        };
+        assert!(firing(&Sample::default(), start + STALE_AFTER).is_empty());
+        for (has_fsync, has_synchronous_standby, standbys, expected) in [
+            (true, true, 1, vec![]),
+            (true, false, 1, vec!["DatabaseNotDurable"]),
+            (false, true, 0, vec!["DatabaseNotDurable", "NoStandby"]),
+        ] {
+            let sample = Sample {
+                answered: Some(start),
+                database: Some(Database {
+                    version: String::new(),
+                    has_fsync,
+                    has_synchronous_standby,
+                    replicas: vec![Replica::default(); standbys],
+                }),
+            };
+            assert_eq!(firing(&sample, start), expected);
+            assert_eq!(
+                firing(&sample, start + STALE_AFTER),
+                ["DatabaseUnreachable"]
+            );
+        }
+    }
+}

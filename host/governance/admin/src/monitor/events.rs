@@ -1,0 +1,268 @@
+//! Serves the audit trail: its latest events, its files, and reports.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::context::unavailable;
+use base64::Engine as _;
+use kgents_a2a::card::declarations::{SUBJECT_RULE, is_subject};
+use kgents_audit::calls::Calls;
+use kgents_audit::segment::{Part, parse_name};
+use kgents_audit::{AgentAuditEvent, Position, Record, Trail};
+use kgents_compliance::{Cache, Error, Filter, Period, Row, Settings};
+use kgents_ports::blocking;
+use kgents_types::validate::invalid;
+use kgents_types::{AdminCall, Failure, FailureKind, Payload};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::monitor::Handles;
+use crate::monitor::follower::{Follower, time};
+
+const LIMIT_MAX: u64 = 1000;
+/// Search timeout. A search that reaches it returns partial results.
+const SEARCH_TIME: Duration = Duration::from_secs(10);
+const CHUNK_BYTES: u64 = 2 << 20;
+
+/// The latest matching events, oldest first.
+#[derive(Default, Serialize)]
+pub struct Found {
+    /// The matching events.
+    pub events: Vec<AgentAuditEvent>,
+    /// False if the search timed out before it reached the older events.
+    pub complete: bool,
+    /// A cursor: pass it as `after` to get only newer events.
+    pub next: u64,
+}
+
+pub(crate) async fn search(
+    handles: &Arc<Handles>,
+    follower: &Arc<Follower>,
+    call: &AdminCall,
+) -> Result<Payload, Failure> {
+    let get = |name: &str| call.query.get(name).cloned();
+    let period = Period::parse(
+        get("start").as_deref(),
+        get("end").as_deref(),
+        get("tz").as_deref().unwrap_or("UTC"),
+    )
+    .map_err(failure)?;
+    let outcome = get("outcome").map(|name| {
+        serde_json::from_value(name.to_uppercase().into())
+            .map_err(|_| invalid("`outcome` must be allowed, denied or failed"))
+    });
+    if get("subject").is_some_and(|subject| !is_subject(subject.trim())) {
+        return Err(invalid(format!("`subject` {SUBJECT_RULE}")));
+    }
+    let key = get("subject")
+        .map(|subject| handles.subjects.get(subject.trim()))
+        .transpose()
+        .map_err(unavailable)?;
+    let filter = Filter {
+        caller: get("caller"),
+        key: get("key"),
+        target: get("target"),
+        tool: get("tool"),
+        outcome: outcome.transpose()?,
+        task: get("task"),
+        trace: get("trace"),
+        subject: key.map(|key| key.map(|key| key.pseudonym()).unwrap_or_default()),
+        actions: get("action")
+            .iter()
+            .flat_map(|list| list.split(','))
+            .map(str::to_owned)
+            .collect(),
+        ..Filter::of(period)
+    };
+    let limit = number(call, "limit")?.unwrap_or(100).clamp(1, LIMIT_MAX) as usize;
+    Ok(Payload::of(
+        &find(
+            handles,
+            follower,
+            filter,
+            None,
+            number(call, "after")?.unwrap_or(0),
+            limit,
+        )
+        .await?,
+    ))
+}
+
+/// Searches the records from `after` on, newest first. With an `owner`, only that caller's.
+pub(crate) async fn find(
+    handles: &Arc<Handles>,
+    follower: &Arc<Follower>,
+    filter: Filter,
+    owner: Option<String>,
+    after: u64,
+    limit: usize,
+) -> Result<Found, Failure> {
+    let (handles, follower) = (Arc::clone(handles), Arc::clone(follower));
+    blocking(move || {
+        let (log, began) = (&handles.log, Instant::now());
+        let after = after.max(log.segments().first().map_or(0, |segment| segment.first));
+        let is_match = |event: &AgentAuditEvent| {
+            owner
+                .as_ref()
+                .is_none_or(|owner| owner == event.attributed_caller().1)
+                && row(event).is_some_and(|row| filter.matches(&row))
+        };
+        let (mut found, mut end) = (
+            Found {
+                next: log.records(),
+                complete: true,
+                events: Vec::new(),
+            },
+            log.records(),
+        );
+        if !follower.read_batch().unwrap_or(true) {
+            let state = follower.state.lock();
+            let recent = state
+                .recent
+                .iter()
+                .rev()
+                .take_while(|(index, _)| *index >= after);
+            found.events.extend(
+                recent
+                    .map(|(_, event)| event)
+                    .filter(|event| is_match(event))
+                    .take(limit)
+                    .cloned(),
+            );
+            (found.next, end) = (
+                state.next,
+                state.recent.front().map_or(state.next, |(index, _)| *index),
+            );
+        }
+        for segment in log
+            .segments()
+            .iter()
+            .rev()
+            .filter(|segment| segment.first < end)
+        {
+            let (first, last) = (
+                segment.first.max(after),
+                segment.end.unwrap_or(end).min(end),
+            );
+            found.complete = began.elapsed() < SEARCH_TIME;
+            if found.events.len() >= limit || first >= last || !found.complete {
+                break;
+            }
+            let (mut latest, mut is_before) = (VecDeque::new(), None);
+            for item in log
+                .replay(Position::at(first))
+                .take((last - first) as usize)
+            {
+                if let (_, Record::Outcome(outcome)) = item.map_err(unavailable)? {
+                    is_before = Some(
+                        is_before != Some(false)
+                            && row(&outcome.event)
+                                .is_some_and(|row| filter.period.starts_after(row.time)),
+                    );
+                    latest.extend(Some(outcome.event).filter(is_match));
+                    latest.drain(..latest.len().saturating_sub(limit - found.events.len()));
+                }
+            }
+            found.events.extend(latest.into_iter().rev());
+            // A segment may hold nothing but old events that a sidecar shipped late.
+            let is_signed_before = || {
+                let signed = log.signed_ms(segment.number).ok().flatten();
+                signed.is_some_and(|at| filter.period.starts_after(time(at)))
+            };
+            if is_before == Some(true) && is_signed_before() {
+                break;
+            }
+        }
+        found.events.reverse();
+        Ok(found)
+    })
+    .await
+}
+
+fn row(event: &AgentAuditEvent) -> Option<Row<'_>> {
+    Row::new(event, ("", 0), &mut Calls::default(), |_| false)
+}
+
+fn number(call: &AdminCall, name: &str) -> Result<Option<u64>, Failure> {
+    call.query
+        .get(name)
+        .map(|text| {
+            text.parse()
+                .map_err(|_| invalid(format!("`{name}` must be a whole number")))
+        })
+        .transpose()
+}
+
+fn is_trail_file(name: &str) -> bool {
+    parse_name(name).is_some() || ["vkey", kgents_audit::retention::FILE].contains(&name)
+}
+
+/// Lists the trail's files with their lengths. Head files are measured first, so a copy truncated
+/// to these lengths has every record that its heads cover.
+pub(crate) fn files(handles: &Handles) -> Result<Payload, Failure> {
+    let disk = handles.log.disk();
+    let mut names = disk.list().map_err(unavailable)?;
+    names.retain(|name| is_trail_file(name));
+    names.sort_by_key(|name| parse_name(name).map(|(_, part)| part != Part::Heads));
+    let file = |name: &String| {
+        Ok(json!({ "name": name, "bytes": disk.find(name).map_err(unavailable)?.length }))
+    };
+    Ok(Payload::of(
+        &json!({ "files": names.iter().map(file).collect::<Result<Vec<_>, Failure>>()? }),
+    ))
+}
+
+pub(crate) fn read_file(handles: &Handles, call: &AdminCall) -> Result<Payload, Failure> {
+    if !is_trail_file(&call.id) {
+        return Err(invalid("the trail has no such file"));
+    }
+    let offset = number(call, "offset")?.unwrap_or(0);
+    let bytes = Trail::from(handles.context.state.trail())
+        .read_file(&call.id, offset..offset.saturating_add(CHUNK_BYTES))
+        .map_err(unavailable)?;
+    Ok(Payload::of(
+        &json!({ "base64": base64::engine::general_purpose::STANDARD.encode(bytes) }),
+    ))
+}
+
+pub(crate) fn report(handles: &Handles, call: &AdminCall) -> Result<Payload, Failure> {
+    let get = |name: &str, default: Option<&str>| {
+        call.query
+            .get(name)
+            .map(String::as_str)
+            .or(default)
+            .map(str::to_owned)
+            .ok_or_else(|| invalid(format!("`{name}` is required, such as 2025-12-01")))
+    };
+    let settings = Settings {
+        start: get("start", None)?,
+        end: get("end", None)?,
+        time_zone: get("tz", Some("UTC"))?,
+        residency: get("residency", Some("eu"))?,
+    };
+    settings.period().map_err(failure)?;
+    let state = &handles.context.state;
+    let verifies_all = get("verify_all", Some("false"))?.parse::<bool>();
+    let keys = state.documents().folder("identity");
+    let cache = Cache {
+        data_dir: state.data_dir(),
+        keys: &keys,
+        verifies_all: verifies_all.map_err(|_| invalid("`verify_all` must be true or false"))?,
+    };
+    let report = cache.report(&[Trail::from(state.trail())], &settings);
+    let mut report = report.map_err(failure)?;
+    report.sign(&keys).map_err(failure)?;
+    Ok(Payload::of(&report))
+}
+
+fn failure(error: Error) -> Failure {
+    match error {
+        Error::Usage(message) => invalid(message),
+        Error::Audit(error) if error.is_unreachable() => {
+            unavailable("cannot reach the database with the audit trail").hint("try again")
+        }
+        other => Failure::new(FailureKind::Refused, other.to_string())
+            .hint("run `kgents audit verify` on the mesh"),
+    }
+}

@@ -1,0 +1,239 @@
+//! Tails the audit trail, off the request path. Because it reads the trail, it also sees the calls
+//! of sidecars, and recovers recent history after a restart.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use kgents_audit::calls::Calls;
+use kgents_audit::event::read_timestamp;
+use kgents_audit::{AgentAuditEvent, Bookmark, Position, Record};
+use kgents_compliance::{Anomaly, LiveDetector, Row};
+use kgents_ports::lineage::Lineage;
+use kgents_status::{Activity, Metering};
+use kgents_types::{Payload, PheromoneDraft};
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+
+use crate::monitor::{Handles, tool_changes};
+
+const POLL_EVERY: Duration = Duration::from_millis(250);
+/// The delay after the database could not be reached.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// Records per batch; a batch takes tens of milliseconds.
+const BATCH: usize = 4096;
+const RECENT_MAX: usize = 1000;
+/// Maximum calls waiting for their second event; about 10 MB.
+const UNPAIRED_MAX: usize = 1 << 15;
+/// Maximum warning pheromones per batch. Further anomalies are only counted.
+const WARNINGS_MAX: usize = 10;
+
+pub(crate) struct Follower {
+    handles: Arc<Handles>,
+    /// Held during a batch. `state` is not held while reading, which can wait for the database.
+    bookmark: Mutex<Option<Bookmark>>,
+    pub state: Mutex<State>,
+    pub anomalies: Family<[(&'static str, String); 1], Counter>,
+    /// Number of records in the trail at startup. Their anomalies are not reported again.
+    old_records: u64,
+}
+
+pub(crate) struct State {
+    /// The index of the next record.
+    pub next: u64,
+    calls: Calls,
+    detector: LiveDetector,
+    pub activity: Activity,
+    pub metering: Metering,
+    /// The latest events with their indices, oldest first.
+    pub recent: VecDeque<(u64, AgentAuditEvent)>,
+    /// When the end of the trail was last reached.
+    pub current_ms: Option<u64>,
+    pub last_anomaly_ms: Option<u64>,
+    /// The time and the description of the latest change to a tool.
+    pub tool_change: Option<(u64, String)>,
+    /// When the latest request in a loop was found, and its first event.
+    pub last_loop: Option<(u64, String)>,
+    /// When the nucleus last refused a sidecar for lack of a valid join token.
+    pub join_refused_ms: Option<u64>,
+}
+
+/// Converts milliseconds since the Unix epoch to a timestamp.
+pub fn time(ms: u64) -> Timestamp {
+    Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default()
+}
+
+fn is_refused_join(event: &AgentAuditEvent) -> bool {
+    let action = &event.spec.action;
+    action.kind == "CONNECT"
+        && event.metadata.recorded_by.is_none()
+        && action
+            .operation
+            .as_ref()
+            .is_some_and(|why| why.contains("join"))
+}
+
+impl Follower {
+    pub fn new(handles: Arc<Handles>) -> Self {
+        let state = State {
+            next: 0,
+            calls: Calls::limited(UNPAIRED_MAX),
+            detector: LiveDetector::new(time(handles.context.now_ms())),
+            activity: Activity::default(),
+            metering: Metering::default(),
+            recent: VecDeque::new(),
+            current_ms: None,
+            last_anomaly_ms: None,
+            tool_change: None,
+            last_loop: None,
+            join_refused_ms: None,
+        };
+        Self {
+            old_records: handles.log.records(),
+            handles,
+            bookmark: Mutex::default(),
+            state: Mutex::new(state),
+            anomalies: Family::default(),
+        }
+    }
+
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            let follower = Arc::clone(&self);
+            match tokio::task::spawn_blocking(move || follower.read_batch()).await {
+                Ok(Ok(true)) => {}
+                Ok(Err(error)) if error.is_unreachable() => {
+                    tracing::warn!("cannot reach the database, so the status is stale; retrying");
+                    tokio::time::sleep(RETRY_AFTER).await;
+                }
+                Ok(Err(error)) => {
+                    tracing::error!(%error, "cannot read the audit trail, so the status is stale; run `kgents audit verify`");
+                    tokio::time::sleep(Duration::from_secs(60)).await;
+                }
+                _ => tokio::time::sleep(POLL_EVERY).await,
+            }
+        }
+    }
+
+    /// Reads one batch, and returns whether more records remain. Blocks.
+    pub fn read_batch(&self) -> Result<bool, kgents_audit::Error> {
+        let (handles, now_ms) = (&self.handles, self.handles.context.now_ms());
+        let mut bookmark = self.bookmark.lock();
+        let next = self.state.lock().next;
+        let is_old = next < self.old_records;
+        let end = if is_old {
+            self.old_records
+        } else {
+            handles.log.records()
+        };
+        let mut changes = Vec::new();
+        if next < end {
+            let mut records = handles.log.replay(Position::at(next)).resuming(*bookmark);
+            for _ in 0..BATCH {
+                let Some((position, record)) = records
+                    .next()
+                    .transpose()?
+                    .filter(|(position, _)| position.index() < end)
+                else {
+                    self.state.lock().next = end;
+                    break;
+                };
+                let mut state = self.state.lock();
+                (state.next, *bookmark) = (position.index() + 1, records.bookmark());
+                if let Record::Outcome(outcome) = record {
+                    if is_refused_join(&outcome.event) {
+                        state.join_refused_ms = read_timestamp(&outcome.event.spec.timestamp);
+                    }
+                    if let Some(change) = tool_changes::anomaly_of(&outcome.event) {
+                        let at_ms = read_timestamp(&outcome.event.spec.timestamp);
+                        state.tool_change = at_ms.map(|at_ms| (at_ms, change.text.clone()));
+                        changes.push(change);
+                    }
+                    state.add(
+                        outcome.event,
+                        handles.context.cluster(),
+                        position.index(),
+                        now_ms,
+                    );
+                }
+            }
+        }
+        let mut state = self.state.lock();
+        let has_more = state.next < end;
+        if !has_more && !is_old {
+            state.current_ms = Some(now_ms);
+        }
+        let mut found = if is_old && has_more {
+            Vec::new()
+        } else {
+            state.detector.take_new(time(now_ms))
+        };
+        if !is_old && !found.is_empty() {
+            state.last_anomaly_ms = Some(now_ms);
+            if let Some(request) = found.iter().rev().find_map(|one| one.request.clone()) {
+                state.last_loop = Some((now_ms, request));
+            }
+        }
+        drop(state);
+        drop(bookmark);
+        if !is_old {
+            found.append(&mut changes);
+            self.report(&found);
+        }
+        Ok(has_more || is_old)
+    }
+
+    /// Counts the anomalies and emits warning pheromones. These name no caller, because reading
+    /// pheromones needs fewer permissions than reading the trail.
+    fn report(&self, found: &[Anomaly]) {
+        for (number, anomaly) in found.iter().enumerate() {
+            self.anomalies
+                .get_or_create(&[("kind", anomaly.kind.clone())])
+                .inc();
+            if number >= WARNINGS_MAX || !self.handles.warn_of_anomalies {
+                continue;
+            }
+            let payload = Payload::of(
+                &serde_json::json!({ "anomaly": anomaly.kind, "event": anomaly.events.first() }),
+            );
+            let draft = PheromoneDraft {
+                kind: "WARNING".to_owned(),
+                intensity: Some(0.5),
+                half_life_minutes: None,
+                target: None,
+                ttl_seconds: None,
+                payload: Some(payload),
+            };
+            if let Err(failure) = self.handles.pheromones.emit(
+                "n-gent",
+                &draft,
+                (Lineage::default(), None),
+                self.handles.context.now_ms(),
+            ) {
+                tracing::warn!(failure.message, "cannot emit the warning of an anomaly");
+            }
+        }
+    }
+}
+
+impl State {
+    fn add(&mut self, event: AgentAuditEvent, cluster: &str, index: u64, now_ms: u64) {
+        self.metering.add(&event);
+        if let Some(row) = Row::new(&event, (cluster, index), &mut self.calls, |_| false) {
+            self.detector.add(&row);
+            if row.is_interaction {
+                self.activity.add(
+                    (&event, cluster),
+                    row.time.as_millisecond().unsigned_abs(),
+                    now_ms,
+                );
+            }
+        }
+        if self.recent.len() == RECENT_MAX {
+            self.recent.pop_front();
+        }
+        self.recent.push_back((index, event));
+    }
+}

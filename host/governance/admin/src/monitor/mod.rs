@@ -1,0 +1,199 @@
+//! Collects the status of a running mesh, and serves its audit trail.
+//!
+//! Reading order: `follower` (tails the audit trail), `budgets` (burn rates), `breakdown` (model
+//! calls), `database`, `status`, `events` (search, files and reports) and `requests` (trees and
+//! stops). The caller authorizes each operation but a stop; results are filtered here.
+
+mod breakdown;
+mod budgets;
+mod database;
+mod events;
+mod follower;
+mod requests;
+mod status;
+mod tool_changes;
+
+use std::sync::Arc;
+
+use crate::context::AdminContext;
+use kgents_audit::Log;
+use kgents_audit::subjects::Subjects;
+use kgents_authorization::PolicyStore;
+use kgents_compliance::Filter;
+use kgents_exchange::Interaction;
+use kgents_pheromone_store::Pheromones;
+use kgents_ports::principal::Principal;
+use kgents_proposals::Proposals;
+use kgents_records::journal::Journal;
+use kgents_records::store::Store;
+use kgents_reflex_host::reflexes::Reflexes;
+use kgents_registry::registry::Registry;
+use kgents_status::{Status, StatusCollector};
+use kgents_types::{AdminCall, Failure, Payload};
+
+pub use breakdown::{Breakdown, BreakdownRow};
+pub use budgets::BudgetView;
+pub use events::Found;
+pub use follower::time;
+
+use budgets::Budgets;
+use follower::Follower;
+use status::Statuses;
+
+/// The subsystems and settings that the monitor uses.
+pub struct Handles {
+    /// Authorization, the state, the clock and the other clusters.
+    pub context: AdminContext,
+    /// The audit log.
+    pub log: Log,
+    /// Holds the budget ledger.
+    pub journal: Arc<Journal>,
+    /// Keeps the stopped requests.
+    pub store: Arc<Store>,
+    /// The agents and their health.
+    pub registry: Arc<Registry>,
+    /// Read for the `PoliciesInvalid` alert.
+    pub policies: Arc<PolicyStore>,
+    /// Read for the `ReflexesNotInForce` alert.
+    pub reflexes: Arc<Reflexes>,
+    /// Receives anomaly warnings.
+    pub pheromones: Arc<Pheromones>,
+    /// The keys of data subjects, for searches by subject.
+    pub subjects: Subjects,
+    /// Whether an anomaly emits a `WARNING` pheromone.
+    pub warn_of_anomalies: bool,
+}
+
+/// Serves the status, the budget balances and the audit trail.
+pub struct Monitor {
+    handles: Arc<Handles>,
+    follower: Arc<Follower>,
+    budgets: Arc<Budgets>,
+    statuses: Arc<Statuses>,
+}
+
+impl Monitor {
+    /// Creates a monitor. It has no rates until [`Self::run`] has read the audit trail.
+    pub fn new(
+        handles: Handles,
+        proposals: Arc<Proposals>,
+        is_retention_failing: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Self {
+        let handles = Arc::new(handles);
+        let follower = Arc::new(Follower::new(Arc::clone(&handles)));
+        let budgets = Arc::new(Budgets::new(Arc::clone(&handles)));
+        let statuses = Arc::new(Statuses {
+            handles: Arc::clone(&handles),
+            follower: Arc::clone(&follower),
+            is_retention_failing: Box::new(is_retention_failing),
+            budgets: Arc::clone(&budgets),
+            proposals,
+            database: Default::default(),
+            latest: Default::default(),
+        });
+        Self {
+            handles,
+            follower,
+            budgets,
+            statuses,
+        }
+    }
+
+    /// Registers the status gauges and the anomaly counter.
+    pub fn register(&self, metrics: &mut prometheus_client::registry::Registry) {
+        let statuses = Arc::clone(&self.statuses);
+        metrics.register(
+            "kgents_anomalies",
+            "Anomalies found in the audit trail, by kind",
+            self.follower.anomalies.clone(),
+        );
+        metrics.register_collector(Box::new(StatusCollector(Box::new(move || {
+            statuses.local()
+        }))));
+    }
+
+    /// Tails the audit trail and samples the budgets and the database. Never returns.
+    pub async fn run(&self) {
+        tokio::join!(
+            Arc::clone(&self.follower).run(),
+            self.budgets.run(),
+            database::sample(&self.handles, &self.statuses.database)
+        );
+    }
+
+    /// Returns the parts of the status that the caller may see.
+    pub async fn status(
+        &self,
+        interaction: &Interaction,
+        principal: &Principal,
+        include_peers: bool,
+    ) -> Result<Status, Failure> {
+        self.statuses
+            .for_caller(interaction, principal, include_peers)
+            .await
+    }
+
+    /// Lists the accounts whose balance the caller may read.
+    pub fn list_budgets(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+    ) -> Result<Payload, Failure> {
+        self.budgets.list(interaction, principal)
+    }
+
+    /// Searches the audit trail by the request's query parameters.
+    pub async fn search_events(&self, call: &AdminCall) -> Result<Payload, Failure> {
+        events::search(&self.handles, &self.follower, call).await
+    }
+
+    /// Finds the latest `limit` matching events. With an `owner`, finds only that caller's.
+    pub async fn find_events(
+        &self,
+        filter: Filter,
+        owner: Option<String>,
+        limit: usize,
+    ) -> Result<Found, Failure> {
+        events::find(&self.handles, &self.follower, filter, owner, 0, limit).await
+    }
+
+    /// Returns the calls of the request that `event` is part of, from all clusters.
+    pub async fn request_tree(
+        &self,
+        interaction: &Interaction,
+        principal: &Principal,
+        event: &str,
+    ) -> Result<Payload, Failure> {
+        requests::tree(&self.handles, interaction, principal, event).await
+    }
+
+    /// Lists this cluster's records of the calls that the query names, for another cluster's tree.
+    pub async fn list_call_records(&self, call: &AdminCall) -> Result<Payload, Failure> {
+        requests::records(&self.handles, call).await
+    }
+
+    /// Authorizes and stops the request that `event` is part of.
+    pub async fn stop_request(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        event: &str,
+    ) -> Result<Payload, Failure> {
+        requests::stop(&self.handles, interaction, principal, event).await
+    }
+
+    /// Lists the audit trail's files with their lengths.
+    pub fn list_trail_files(&self) -> Result<Payload, Failure> {
+        events::files(&self.handles)
+    }
+
+    /// Reads up to 2 MiB of one audit file. Blocks.
+    pub fn read_trail_file(&self, call: &AdminCall) -> Result<Payload, Failure> {
+        events::read_file(&self.handles, call)
+    }
+
+    /// Computes and signs a compliance report. Blocks while it reads the trail.
+    pub fn report(&self, call: &AdminCall) -> Result<Payload, Failure> {
+        events::report(&self.handles, call)
+    }
+}

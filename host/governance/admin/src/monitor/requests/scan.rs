@@ -1,0 +1,191 @@
+//! Finds this cluster's records of a request. An event's name has its time, so only the segments
+//! from then on are read.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::context::unavailable;
+use kgents_audit::event::read_timestamp;
+use kgents_audit::retention::Segment;
+use kgents_audit::{AgentAuditEvent, Log, Position, Record};
+use kgents_compliance::tree::{CallKind, CallOutcome, Part, Source};
+use kgents_ports::blocking;
+use kgents_ports::delegation::OpenCall;
+use kgents_ports::principal::is_segment;
+use kgents_types::Failure;
+use serde::{Deserialize, Serialize};
+
+use crate::monitor::Handles;
+
+/// The most records of one scan; about 2 MB as JSON.
+const PARTS_MAX: usize = 3000;
+/// Further room for the events that were asked for. A runaway's first call ends last.
+const NAMED_MAX: usize = 500;
+const SCAN_TIME: Duration = Duration::from_secs(5);
+/// How far the clock that named an event may be ahead.
+const SKEW_MS: u64 = 10 * 60 * 1000;
+/// A chain lasts a day at most, and a sidecar may ship its records late.
+const RECORDED_WITHIN_MS: u64 = 2 * 24 * 60 * 60 * 1000;
+
+/// The names of events.
+pub(super) type Names = BTreeSet<String>;
+
+/// The records that one cluster has found.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Found {
+    pub parts: Vec<Part>,
+    /// Whether a limit ended the scan, or left records out.
+    pub truncated: bool,
+}
+
+/// The start of an event by its name, to the second; `None` if it is no event's name.
+pub(super) fn start_ms(name: &str) -> Option<u64> {
+    let rest = name.strip_prefix("evt-").filter(|_| is_segment(name))?;
+    let (date, hour) = (rest.get(..10)?, rest.get(11..13)?);
+    let (minute, second) = (rest.get(13..15)?, rest.get(15..17)?);
+    read_timestamp(&format!("{date}T{hour}:{minute}:{second}Z"))
+}
+
+/// Finds the records that have one of these names, or name one as their sender, parent or request.
+pub(super) async fn find(handles: &Arc<Handles>, names: Names) -> Result<Found, Failure> {
+    let handles = Arc::clone(handles);
+    blocking(move || {
+        // Open calls come first, so that a call that ends meanwhile is not missed.
+        let mut found = Found::default();
+        for call in handles.context.exchange.delegation.calls.all() {
+            let is_named = names.contains(&call.hop.event);
+            if (is_named || names.contains(&call.hop.request)) && !call.has_returned() {
+                found.add(running(&handles, &call), is_named);
+            }
+        }
+        read_trail(&handles, &names, &mut found).map_err(unavailable)?;
+        Ok(found)
+    })
+    .await
+}
+
+impl Found {
+    fn add(&mut self, part: Option<Part>, is_named: bool) {
+        match self.parts.len() < PARTS_MAX + usize::from(is_named) * NAMED_MAX {
+            true => self.parts.extend(part),
+            false => self.truncated |= part.is_some(),
+        }
+    }
+}
+
+fn read_trail(
+    handles: &Handles,
+    names: &Names,
+    found: &mut Found,
+) -> Result<(), kgents_audit::Error> {
+    let (log, began) = (&handles.log, Instant::now());
+    let Some(records) = records_of(log, names) else {
+        return Ok(());
+    };
+    let count = records.end.saturating_sub(records.start) as usize;
+    for item in log.replay(Position::at(records.start)).take(count) {
+        match item?.1 {
+            Record::Intent(intent) if names.contains(&intent.event) => {
+                found.add(Part::of_intent(&intent), true);
+            }
+            Record::Intent(_) => {}
+            Record::Outcome(outcome) => {
+                let event = &outcome.event;
+                let is_named = names.contains(&event.metadata.name)
+                    || Part::caller_event_of(event).is_some_and(|name| names.contains(name));
+                if is_named || follows(event, names) {
+                    let part = Part::of_event(event, handles.context.cluster());
+                    found.add(part.filter(|it| is_named || it.kind.is_some()), is_named);
+                }
+            }
+        }
+        if began.elapsed() > SCAN_TIME {
+            found.truncated = true;
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn follows(event: &AgentAuditEvent, names: &Names) -> bool {
+    event.metadata.chain.as_ref().is_some_and(|chain| {
+        names.contains(&chain.request) || chain.parent.as_ref().is_some_and(|it| names.contains(it))
+    })
+}
+
+/// The indices of the records that can belong to the requests of these events. Blocks.
+fn records_of(log: &Log, names: &Names) -> Option<Range<u64>> {
+    let starts = || names.iter().filter_map(|name| start_ms(name));
+    let from_ms = starts().min()?.saturating_sub(SKEW_MS);
+    let until_ms = starts().max()?.saturating_add(RECORDED_WITHIN_MS);
+    let sealed_ms = |segment: &Segment| {
+        let signed = || log.signed_ms(segment.number).ok().flatten();
+        segment.end.and_then(|_| signed())
+    };
+    let segments = log.segments();
+    let first = segments.partition_point(|it| sealed_ms(it).is_some_and(|at| at < from_ms));
+    let last = segments.partition_point(|it| sealed_ms(it).is_none_or(|at| at <= until_ms));
+    let end = segments.get(last).and_then(|segment| segment.end);
+    Some(segments.get(first)?.first..end.unwrap_or_else(|| log.records()))
+}
+
+fn running(handles: &Handles, call: &OpenCall) -> Option<Part> {
+    let (hop, directory) = (&call.hop, handles.registry.directory());
+    let (caller, earlier) = hop.callers.split_last()?;
+    let agent = directory.agent(&call.callee.name);
+    let homes = hop.callers.iter().filter_map(|one| one.home_cluster());
+    let mut clusters: Vec<String> = homes.map(|home| home.name.clone()).collect();
+    clusters.push(match agent.filter(|agent| agent.is_remote()) {
+        Some(agent) => agent.cluster.to_string(),
+        None => handles.context.cluster().to_owned(),
+    });
+    Some(Part {
+        event: hop.event.clone(),
+        request: hop.request.clone(),
+        parent: hop.parent.clone(),
+        earlier: earlier.iter().map(|one| one.svid().to_owned()).collect(),
+        caller: caller.name().to_owned(),
+        svid: caller.svid().to_owned(),
+        target: call.callee.name.clone(),
+        kind: Some(match agent.is_some_and(|agent| agent.card.is_server()) {
+            true => CallKind::Tool,
+            false => CallKind::Agent,
+        }),
+        source: Source::OpenCall,
+        outcome: match call.is_held() {
+            true => CallOutcome::Held,
+            false => CallOutcome::Running,
+        },
+        start_ms: call.opened_ms,
+        duration_ms: Some(handles.context.now_ms().saturating_sub(call.opened_ms)),
+        clusters,
+        crosses_clusters: call.callee.is_remote || caller.home_cluster().is_some(),
+        ..Part::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_name_of_an_event_has_a_start() {
+        let name = kgents_audit::event_name(1_765_463_452_123, [1; 5]);
+        assert_eq!(start_ms(&name), Some(1_765_463_452_000));
+        for other in ["", "evt-1", "evt-2025-13-11-143052-a", &format!("{name},b")] {
+            assert_eq!(start_ms(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn a_full_result_says_so_and_still_takes_the_named_events() {
+        let mut found = Found::default();
+        (0..PARTS_MAX).for_each(|_| found.add(Some(Part::default()), false));
+        assert!(!found.truncated);
+        found.add(Some(Part::default()), false);
+        found.add(Some(Part::default()), true);
+        assert_eq!((found.parts.len(), found.truncated), (PARTS_MAX + 1, true));
+    }
+}

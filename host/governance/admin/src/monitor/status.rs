@@ -1,0 +1,381 @@
+//! Computes the mesh status, and filters it by the caller's permissions.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::context::sentence;
+use futures_util::future::join_all;
+use kgents_budget::Window;
+use kgents_directory::Status as Health;
+use kgents_exchange::Interaction;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_proposals::{Phase, Proposals};
+use kgents_status::{Agents, Alert, Metering, Missing, OtherBudget, Status, Tokens};
+use kgents_types::{AdminCall, AdminOperation, Failure};
+use parking_lot::Mutex;
+
+use crate::monitor::Handles;
+use crate::monitor::budgets::{BudgetView, Budgets};
+use crate::monitor::database::{self, Sample};
+use crate::monitor::follower::Follower;
+
+/// A status is reused for this long.
+const FRESH_MS: u64 = 500;
+/// Rates are omitted if the follower has not reached the end of the trail for this long.
+const STALE_MS: u64 = 10_000;
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+const AILING_MAX: usize = 20;
+const UNMETERED_MAX: usize = 20;
+const BACKLOG_MAX: u64 = 5;
+const HOUR_MS: u64 = 3_600_000;
+/// How long a refused join raises an alert. Kubernetes restarts a failing container at least this
+/// often.
+const JOIN_REFUSED_MS: u64 = 6 * 60 * 1000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+pub(crate) struct Statuses {
+    pub handles: Arc<Handles>,
+    pub follower: Arc<Follower>,
+    pub is_retention_failing: Box<dyn Fn() -> bool + Send + Sync>,
+    pub budgets: Arc<Budgets>,
+    pub proposals: Arc<Proposals>,
+    pub database: Mutex<Sample>,
+    pub latest: Mutex<Option<Status>>,
+}
+
+impl Statuses {
+    /// Returns this cluster's unfiltered status.
+    pub fn local(&self) -> Status {
+        let (now_ms, mut latest) = (self.handles.context.now_ms(), self.latest.lock());
+        latest.take_if(|status| now_ms.abs_diff(status.at_ms) >= FRESH_MS);
+        latest.get_or_insert_with(|| self.compute(now_ms)).clone()
+    }
+
+    pub async fn for_caller(
+        &self,
+        interaction: &Interaction,
+        principal: &Principal,
+        include_peers: bool,
+    ) -> Result<Status, Failure> {
+        let (handles, mut status) = (&self.handles, self.local());
+        let directory = handles.registry.directory();
+        let may_list = |name: &str| {
+            directory.agent(name).is_some_and(|agent| {
+                handles
+                    .context
+                    .may(
+                        principal,
+                        PolicyRequest::new(Action::List, Resource::Agent(agent)),
+                    )
+                    .unwrap_or(false)
+            })
+        };
+        status.agents.ailing.retain(|(name, _)| may_list(name));
+        status.agents.unmetered.retain(|name| may_list(name));
+        status.other_budgets.retain(|budget| {
+            let request = PolicyRequest::new(Action::Balance, Resource::Account(&budget.account));
+            handles.context.may(principal, request).unwrap_or(false)
+        });
+        if !handles
+            .context
+            .may(principal, PolicyRequest::new(Action::Audit, Resource::Mesh))?
+        {
+            status.calls.clear();
+        } else if let Some(change) = self.recent_tool_change(status.at_ms)
+            && let Some(alert) = status
+                .alerts
+                .iter_mut()
+                .find(|alert| alert.name == "Anomalies")
+        {
+            // Only a reader of the trail may learn the names of servers and tools.
+            alert.message = format!("{}; latest: {change}", alert.message);
+        }
+        if let Some(tokens) = status
+            .tokens
+            .as_mut()
+            .filter(|_| !self.budgets.may_see_all_consumers(principal))
+        {
+            tokens.top_consumers.clear();
+        }
+        let peers = if include_peers {
+            handles.context.peer_names()
+        } else {
+            Vec::new()
+        };
+        let asking = peers.iter().map(|name| {
+            handles.context.call_peer(
+                interaction,
+                principal,
+                name,
+                AdminCall::new(AdminOperation::GetStatus, None),
+                PEER_TIMEOUT,
+            )
+        });
+        for (name, answer) in peers.iter().zip(join_all(asking).await) {
+            match answer
+                .map_err(|failure| sentence(&failure))
+                .and_then(|payload| {
+                    serde_json::from_slice(payload.as_bytes()).map_err(|error| error.to_string())
+                }) {
+                Ok(other) => status.add(name, other),
+                Err(reason) => status.missing.push(Missing {
+                    cluster: name.clone(),
+                    reason,
+                }),
+            }
+        }
+        Ok(status)
+    }
+
+    /// Describes the latest change to a tool, if it was in the last hour.
+    fn recent_tool_change(&self, now_ms: u64) -> Option<String> {
+        let (at_ms, text) = self.follower.state.lock().tool_change.clone()?;
+        (now_ms.saturating_sub(at_ms) < HOUR_MS).then_some(text)
+    }
+
+    /// The alert about the latest request in a loop, which fires for an hour.
+    fn loop_alert(&self, now_ms: u64) -> Option<(&'static str, bool, String)> {
+        let (at_ms, request) = self.follower.state.lock().last_loop.clone()?;
+        let message = format!("a request reached a loop limit; see `kgents audit tree {request}`");
+        Some((
+            "LoopDetected",
+            now_ms.saturating_sub(at_ms) < HOUR_MS,
+            message,
+        ))
+    }
+
+    fn compute(&self, now_ms: u64) -> Status {
+        let (handles, budgets) = (&self.handles, self.budgets.views());
+
+        let mut status = Status {
+            clusters: vec![handles.context.cluster().to_owned()],
+            at_ms: now_ms,
+            agents: self.agents(),
+            tokens: self.tokens(&budgets),
+            other_budgets: other_budgets(&budgets),
+            proposals: self.proposal_counts(now_ms),
+            peers: handles.context.peers(),
+            database: self.database.lock().database(Instant::now()),
+            ..Status::default()
+        };
+        let last_anomaly_ms = {
+            let state = self.follower.state.lock();
+            if state
+                .current_ms
+                .is_some_and(|at| now_ms.saturating_sub(at) < STALE_MS)
+            {
+                state.activity.fill(&mut status);
+                status.agents.unmetered = self.unmetered(&state.metering);
+            }
+            state.last_anomaly_ms
+        };
+        status.alerts = self.alerts(&status, &budgets, last_anomaly_ms);
+        status
+    }
+
+    fn agents(&self) -> Agents {
+        let mut agents = Agents::default();
+        for agent in self
+            .handles
+            .registry
+            .directory()
+            .agents()
+            .filter(|agent| !agent.is_remote())
+        {
+            let health = if agent.is_builtin() {
+                Health::Healthy
+            } else {
+                agent.status()
+            };
+            agents.total += 1;
+            *match health {
+                Health::Healthy => &mut agents.healthy,
+                Health::Degraded => &mut agents.degraded,
+                Health::Failed => &mut agents.failed,
+                Health::Unknown => &mut agents.unknown,
+            } += 1;
+            if matches!(health, Health::Degraded | Health::Failed)
+                && agents.ailing.len() < AILING_MAX
+            {
+                agents
+                    .ailing
+                    .push((agent.name.clone(), health.name().to_owned()));
+            }
+        }
+        agents
+    }
+
+    /// Built-in agents and MCP servers are not expected to report usage.
+    fn unmetered(&self, metering: &Metering) -> Vec<String> {
+        let directory = self.handles.registry.directory();
+        let should_report = |name: &&str| {
+            directory.agent(name).is_some_and(|agent| {
+                !(agent.is_builtin() || agent.is_remote() || agent.card.is_server())
+            })
+        };
+        let names = metering.unmetered().filter(should_report);
+        names.take(UNMETERED_MAX).map(str::to_owned).collect()
+    }
+
+    fn tokens(&self, budgets: &[BudgetView]) -> Option<Tokens> {
+        let daily = budgets
+            .iter()
+            .filter(|view| view.window == Window::Day && view.parent.is_none());
+        let each = daily.map(|view| Tokens {
+            budget: view.limit,
+            used: view.used,
+            burn_per_minute: view.burn_per_minute,
+            projected: view.projected,
+            top_consumers: view.top_consumers.clone(),
+            history: self.budgets.burn.lock().history(&view.account),
+        });
+        each.reduce(|mut sum, more| {
+            sum.add(more);
+            sum
+        })
+    }
+
+    fn proposal_counts(&self, now_ms: u64) -> kgents_status::Proposals {
+        let mut counts = kgents_status::Proposals::default();
+        for proposal in self.proposals.list() {
+            let is_today = proposal.updated_ms() / DAY_MS == now_ms / DAY_MS;
+            counts.pending += u64::from(!proposal.phase.is_terminal());
+            counts.human_queue += u64::from(proposal.phase == Phase::Reviewing);
+            counts.auto_merged_today += u64::from(
+                is_today && proposal.phase == Phase::Merged && proposal.approvers.is_empty(),
+            );
+            counts.rejected_today += u64::from(is_today && proposal.phase == Phase::Rejected);
+        }
+        counts
+    }
+
+    /// Messages hold no names of agents or accounts, which a viewer may not be allowed to see.
+    fn alerts(
+        &self,
+        status: &Status,
+        budgets: &[BudgetView],
+        last_anomaly_ms: Option<u64>,
+    ) -> Vec<Alert> {
+        let handles = &self.handles;
+        let is_spent = |view: &&BudgetView| {
+            (view.used > 0 && view.used >= view.limit)
+                || view.cost_limit.is_some_and(|limit| view.cost_used >= limit)
+        };
+        let spent = budgets.iter().filter(is_spent).count();
+        let heading_over = budgets
+            .iter()
+            .filter(|view| !is_spent(view) && view.projected.is_some_and(|end| end > view.limit))
+            .count();
+        let silent: Vec<&str> = status
+            .peers
+            .iter()
+            .filter(|peer| peer.state != "live")
+            .map(|peer| peer.cluster.as_str())
+            .collect();
+
+        let join_refused_ms = self.follower.state.lock().join_refused_ms;
+        let is_join_refused =
+            join_refused_ms.is_some_and(|at| status.at_ms.saturating_sub(at) < JOIN_REFUSED_MS);
+
+        let is_unusual =
+            last_anomaly_ms.is_some_and(|at| status.at_ms.saturating_sub(at) < HOUR_MS);
+        let has_tool_change = self.recent_tool_change(status.at_ms).is_some();
+        let anomalies = match (is_unusual, has_tool_change) {
+            (true, true) => "unusual access and a tool change in the last hour",
+            (false, true) => "a tool change in the last hour",
+            (_, false) => "unusual access in the last hour",
+        };
+
+        let all = [
+            (
+                "AgentsFailed",
+                status.agents.failed > 0,
+                format!("failed agents: {}", status.agents.failed),
+            ),
+            (
+                "Anomalies",
+                is_unusual || has_tool_change,
+                anomalies.to_owned(),
+            ),
+            (
+                "AuditFailing",
+                handles.log.is_failing(),
+                "the audit log cannot be written".to_owned(),
+            ),
+            (
+                "BudgetExceeded",
+                spent > 0,
+                format!("budgets used up: {spent}"),
+            ),
+            (
+                "BudgetProjectedOver",
+                heading_over > 0,
+                format!("budgets that will run out today: {heading_over}"),
+            ),
+            (
+                "ClusterUnreachable",
+                !silent.is_empty(),
+                format!("not live: {}", silent.join(", ")),
+            ),
+            (
+                "PoliciesInvalid",
+                !handles.policies.status().problems.is_empty(),
+                "the latest policies are not in force".to_owned(),
+            ),
+            (
+                "ProposalBacklog",
+                status.proposals.human_queue > BACKLOG_MAX,
+                format!("{} proposals wait for review", status.proposals.human_queue),
+            ),
+            (
+                "ReflexesNotInForce",
+                handles.reflexes.is_any_unenforced(),
+                "a reflex lacks a permission or cannot run; see `kgents check`".to_owned(),
+            ),
+            (
+                "RetentionFailing",
+                (self.is_retention_failing)(),
+                "archiving or expiry fails; see the log".to_owned(),
+            ),
+            (
+                "SidecarNotJoined",
+                is_join_refused,
+                "a sidecar was refused; restart it with a token from `kgents identity join AGENT`"
+                    .to_owned(),
+            ),
+            (
+                "StatusStale",
+                status.requests.is_none(),
+                "the audit trail is still being read".to_owned(),
+            ),
+        ];
+        let of_database = database::alerts(&self.database.lock(), Instant::now());
+        all.into_iter()
+            .chain(of_database)
+            .chain(self.loop_alert(status.at_ms))
+            .filter(|(_, fires, _)| *fires)
+            .map(|(name, _, message)| Alert {
+                name: name.to_owned(),
+                cluster: handles.context.cluster().to_owned(),
+                message,
+            })
+            .collect()
+    }
+}
+
+/// The budgets that the daily totals leave out, fullest first.
+fn other_budgets(budgets: &[BudgetView]) -> Vec<OtherBudget> {
+    let mut others: Vec<_> = budgets
+        .iter()
+        .filter(|view| view.window != Window::Day && view.parent.is_none())
+        .map(|view| OtherBudget {
+            account: view.account.clone(),
+            window: view.window.name().to_owned(),
+            limit: view.limit,
+            used: view.used,
+        })
+        .collect();
+    others.sort_by_key(|one| std::cmp::Reverse(one.used.saturating_mul(100) / one.limit.max(1)));
+    others
+}

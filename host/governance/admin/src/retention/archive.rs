@@ -1,0 +1,98 @@
+//! Uploads sealed segments to S3-compatible storage, both verbatim (for verification) and as
+//! Parquet.
+
+mod bucket;
+
+use std::sync::Arc;
+
+use crate::context::unavailable;
+use kgents_audit::Trail;
+use kgents_audit::segment::{Part, file_name};
+use kgents_compliance::{Trails, export};
+use kgents_ports::blocking;
+use kgents_types::Failure;
+use object_store::path::Path;
+
+use crate::retention::Handles;
+use bucket::Bucket;
+
+/// The document with the archive's URL, and the index after the last archived record.
+const PROGRESS: &str = "archived";
+
+pub(crate) struct Archive {
+    handles: Arc<Handles>,
+    bucket: Bucket,
+    url: String,
+    /// The key prefix: the configured prefix and the cluster's name.
+    folder: String,
+}
+
+impl Archive {
+    pub fn new(url: &str, handles: Arc<Handles>) -> Result<Self, String> {
+        let invalid = |why: &dyn std::fmt::Display| format!("mesh.yaml: `audit.archive`: {why}");
+        let place = url
+            .strip_prefix("s3://")
+            .ok_or_else(|| invalid(&"write it as s3://BUCKET/PREFIX"))?;
+        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        Ok(Self {
+            folder: format!("{prefix}/{}", handles.context.cluster()),
+            url: url.to_owned(),
+            handles,
+            bucket: Bucket::open(bucket).map_err(|why| invalid(&why))?,
+        })
+    }
+
+    /// Uploads the sealed segments that are missing. Returns the index after the last archived record.
+    pub async fn catch_up(&self) -> Result<u64, Failure> {
+        let (state, log) = (&self.handles.context.state, &self.handles.log);
+        let (trail, documents) = (Trail::from(state.trail()), state.documents());
+        let stored = blocking(move || documents.read(PROGRESS).map_err(unavailable)).await?;
+        let stored: Option<u64> = stored
+            .and_then(|bytes| String::from_utf8(bytes).ok())
+            .and_then(|text| text.strip_prefix(&format!("{}\n", self.url))?.parse().ok());
+        let mut archived = stored.filter(|index| *index <= log.records()).unwrap_or(0);
+        let (mut trails, mut earlier) = (None, 0);
+        for segment in log.segments() {
+            let from = std::mem::replace(&mut earlier, segment.first);
+            let Some(end) = segment.end.filter(|end| *end > archived) else {
+                continue;
+            };
+            let (known, source) = (trails.take(), trail.clone());
+            let (verified, parquet) = blocking(move || {
+                let trails = known
+                    .map_or_else(|| Trails::open(&[source], None), Ok)
+                    .map_err(unavailable)?;
+                export::segment(&trails, from, segment.first..end)
+                    .map(|parquet| (trails, parquet))
+                    .map_err(unavailable)
+            })
+            .await?;
+            trails = Some(verified);
+            for name in [Part::Log, Part::Leaves, Part::Heads]
+                .map(|part| file_name(segment.number, part))
+                .into_iter()
+                .chain(["vkey".to_owned()])
+            {
+                let (source, key) = (trail.clone(), format!("audit/{name}"));
+                let read = move || source.read_file(&name, 0..u64::MAX).map_err(unavailable);
+                self.put(&key, blocking(read).await?).await?;
+            }
+            self.put(&format!("events/{:020}.parquet", segment.number), parquet)
+                .await?;
+            let (documents, progress) = (state.documents(), format!("{}\n{end}", self.url));
+            blocking(move || {
+                documents
+                    .write(PROGRESS, progress.as_bytes())
+                    .map_err(unavailable)
+            })
+            .await?;
+            archived = end;
+        }
+        Ok(archived)
+    }
+
+    async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Failure> {
+        let path = Path::from(format!("{}/{name}", self.folder));
+        self.bucket.create(&path, bytes).await
+    }
+}

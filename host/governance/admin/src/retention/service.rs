@@ -1,0 +1,286 @@
+//! Seals, archives and expires segments, and keeps the legal holds that suspend expiry.
+
+mod erasure;
+
+use crate::retention::expiry_clock::ExpiryClock;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::context::{AdminEvent, body, unavailable};
+use kgents_audit::{Log, Position, Record};
+use kgents_exchange::Interaction;
+use kgents_ports::blocking;
+use kgents_ports::principal::Principal;
+use kgents_types::validate::invalid;
+use kgents_types::{AdminCall, AdminOperation, Failure, Payload};
+
+use serde::{Deserialize, Serialize};
+
+use crate::retention::Handles;
+use crate::retention::archive::Archive;
+
+const METHOD: &str = "Retention";
+/// The document with the legal holds.
+const HOLDS: &str = "holds.json";
+const CHECK_EVERY_MAX: Duration = Duration::from_secs(60);
+/// How often a persistent failure is logged. Its message varies, so it cannot be deduplicated.
+const LOG_EVERY: Duration = Duration::from_secs(600);
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Hold {
+    name: String,
+    reason: String,
+    #[serde(default)]
+    by: String,
+    #[serde(default)]
+    since: String,
+}
+
+/// Applies the retention settings to the audit trail, and serves holds and erasures.
+pub struct Retention {
+    handles: Arc<Handles>,
+    archive: Option<Archive>,
+    /// Held while the holds are changed or relied on, so that nothing expires after one is placed.
+    holding: tokio::sync::Mutex<()>,
+    /// Whether the last round failed.
+    is_failing: AtomicBool,
+}
+
+impl Retention {
+    /// Fails if `audit.archive` or the `AWS_*` variables are invalid.
+    pub fn new(handles: Handles) -> Result<Self, String> {
+        let handles = Arc::new(handles);
+        let archive = handles
+            .audit
+            .archive
+            .as_deref()
+            .map(|url| Archive::new(url, Arc::clone(&handles)))
+            .transpose()?;
+        Ok(Self {
+            handles,
+            archive,
+            holding: Default::default(),
+            is_failing: AtomicBool::new(false),
+        })
+    }
+
+    /// Whether the last attempt to archive or expire segments failed.
+    pub fn is_failing(&self) -> bool {
+        self.is_failing.load(Ordering::Relaxed)
+    }
+
+    /// Erases a data subject on every cluster. Reads the whole audit trail.
+    pub async fn erase(
+        &self,
+        interaction: &Interaction,
+        principal: &Principal,
+        call: &AdminCall,
+    ) -> Result<Payload, Failure> {
+        erasure::erase(&self.handles, interaction, principal, body(call)?).await
+    }
+
+    /// Seals, archives and expires segments periodically. Returns at once if neither retention nor
+    /// an archive is configured.
+    pub async fn run(&self) {
+        let (audit, mut logged) = (&self.handles.audit, None::<Instant>);
+        let mut clock = ExpiryClock::default();
+        while audit.retention.is_some() || self.archive.is_some() {
+            let now_ms = clock.now_ms(self.handles.context.now_ms(), Instant::now());
+            let problem = self
+                .round(now_ms)
+                .await
+                .err()
+                .map(|failure| failure.message);
+            if problem.is_none() {
+                logged = None;
+            } else if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+                logged = Some(Instant::now());
+                tracing::error!(
+                    problem,
+                    "cannot archive or expire the audit trail; retrying"
+                );
+            }
+            self.is_failing.store(problem.is_some(), Ordering::Relaxed);
+            tokio::time::sleep(
+                (audit.seal_after.get() / 2).clamp(Duration::from_millis(100), CHECK_EVERY_MAX),
+            )
+            .await;
+        }
+    }
+
+    async fn round(&self, now_ms: u64) -> Result<(), Failure> {
+        let handles = &self.handles;
+        let (log, audit) = (&handles.log, &handles.audit);
+        let is_older =
+            |at_ms: u64, age: Duration| u128::from(now_ms.saturating_sub(at_ms)) >= age.as_millis();
+        let shared = log.clone();
+        let first_call = blocking(move || first_call_ms(&shared)).await?;
+        if first_call.is_some_and(|at| is_older(at, audit.seal_after.get())) {
+            log.seal();
+            handles
+                .context
+                .record(AdminEvent {
+                    method: METHOD,
+                    kind: "SEAL",
+                    actor: None,
+                    target: "audit",
+                    operation: "began a new segment",
+                })
+                .await?;
+        }
+        let archived = match &self.archive {
+            Some(archive) => archive.catch_up().await?,
+            None => u64::MAX,
+        };
+        let _holding = self.holding.lock().await;
+        let Some(age) = audit.retention else {
+            return Ok(());
+        };
+        let mut until = None;
+        let shared = Arc::clone(handles);
+        let holds = blocking(move || read_holds(&shared)).await?;
+        let limit = if holds.is_empty() {
+            archived.min(handles.journal.checkpointed())
+        } else {
+            0
+        };
+        for (number, end) in log
+            .segments()
+            .iter()
+            .map_while(|segment| Some((segment.number, segment.end.filter(|end| *end <= limit)?)))
+        {
+            let log = log.clone();
+            if !blocking(move || log.signed_ms(number).map_err(unavailable))
+                .await?
+                .is_some_and(|at| is_older(at, age.0))
+            {
+                break;
+            }
+            until = Some(end);
+        }
+        if let Some(index) = until {
+            handles
+                .context
+                .record(AdminEvent {
+                    method: METHOD,
+                    kind: "EXPIRE",
+                    actor: None,
+                    target: "audit",
+                    operation: &format!("the first {index} records"),
+                })
+                .await?;
+            let handles = Arc::clone(handles);
+            blocking(move || expire(&handles, index)).await?;
+        }
+        Ok(())
+    }
+
+    /// Lists, places or releases holds, and returns those that are left.
+    pub async fn holds(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        call: &AdminCall,
+    ) -> Result<Payload, Failure> {
+        let _holding = self.holding.lock().await;
+        let mut holds = read_holds(&self.handles)?;
+        let changed = match call.operation {
+            AdminOperation::PlaceHold => {
+                let hold = Hold {
+                    by: principal.svid().to_owned(),
+                    since: kgents_audit::timestamp(self.handles.context.now_ms()),
+                    ..body(call)?
+                };
+                if !kgents_types::is_label(&hold.name)
+                    || !(1..=2000).contains(&hold.reason.trim().len())
+                {
+                    return Err(invalid(
+                        "`name` must be an RFC 1123 label, and `reason` has 1 to 2000 bytes",
+                    ));
+                }
+                if holds
+                    .get(&hold.name)
+                    .is_some_and(|known| known.reason != hold.reason)
+                {
+                    return Err(invalid(format!(
+                        "`{}` is in place for another reason; use another name",
+                        hold.name
+                    )));
+                }
+                Some(holds.entry(hold.name.clone()).or_insert(hold).name.clone())
+            }
+            AdminOperation::ReleaseHold => Some(
+                holds
+                    .remove(&call.id)
+                    .ok_or_else(|| invalid(format!("no hold is named `{}`", call.id)))?
+                    .name,
+            ),
+            _ => None,
+        };
+        if let Some(name) = changed {
+            interaction.target = format!("hold:{name}");
+            self.handles.context.exchange.intend(interaction).await?;
+            let documents = self.handles.context.state.documents();
+            documents
+                .write(HOLDS, Payload::of(&holds).as_bytes())
+                .map_err(unavailable)?;
+        }
+        Ok(Payload::of(
+            &serde_json::json!({ "holds": holds.values().collect::<Vec<_>>() }),
+        ))
+    }
+}
+
+/// Returns the time of the current segment's first record. Retention's own events are skipped, or
+/// an idle mesh would keep sealing segments forever. Blocks.
+fn first_call_ms(log: &Log) -> Result<Option<u64>, Failure> {
+    let Some(segment) = log.segments().pop() else {
+        return Ok(None);
+    };
+    for item in log.replay(Position::at(segment.first)) {
+        let at_ms = match item.map_err(unavailable)?.1 {
+            Record::Intent(intent) => Some(intent.timestamp_ms),
+            Record::Outcome(outcome) if outcome.event.spec.action.method == METHOD => None,
+            Record::Outcome(outcome) => {
+                let time = outcome.event.spec.timestamp.parse::<jiff::Timestamp>();
+                time.ok().map(|time| time.as_millisecond().unsigned_abs())
+            }
+        };
+        if at_ms.is_some() {
+            return Ok(at_ms);
+        }
+    }
+    Ok(None)
+}
+
+pub(crate) fn read_holds(handles: &Handles) -> Result<BTreeMap<String, Hold>, Failure> {
+    let unreadable =
+        |error: &dyn std::fmt::Display| unavailable(format!("cannot read {HOLDS}: {error}"));
+    match handles.context.state.documents().read(HOLDS) {
+        Ok(None) => Ok(BTreeMap::new()),
+        Ok(Some(bytes)) => serde_json::from_slice(&bytes).map_err(|error| unreadable(&error)),
+        Err(error) => Err(unreadable(&error)),
+    }
+}
+
+/// Deletes the records before `index`. Feedback on data subjects' calls goes first, since an erasure
+/// finds it only through their events. Blocks.
+fn expire(handles: &Handles, index: u64) -> Result<(), Failure> {
+    let mut events = HashSet::new();
+    for item in handles.log.replay(Position::START) {
+        match item.map_err(unavailable)? {
+            (position, _) if position.index() >= index => break,
+            (_, Record::Outcome(outcome)) if outcome.event.spec.processing.subject.is_some() => {
+                events.insert(outcome.event.metadata.name);
+            }
+            _ => {}
+        }
+    }
+    if !events.is_empty() {
+        handles.trainer.erase("", &events)?;
+    }
+    handles.log.expire_before(index).map_err(unavailable)
+}

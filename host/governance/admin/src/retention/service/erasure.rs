@@ -1,0 +1,153 @@
+//! Erases a data subject on this and the other clusters. Sidecars store no subject data.
+//!
+//! A request stays open until every cluster is done. Repeating it continues the same request.
+
+mod destroy;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::context::{AdminEvent, sentence, unavailable};
+use futures_util::future::join_all;
+use kgents_a2a::card::declarations::{SUBJECT_RULE, is_subject};
+use kgents_audit::subjects::Subjects;
+use kgents_compliance::erasures::{DONE, RECEIPT, REQUEST};
+use kgents_exchange::Interaction;
+use kgents_ports::blocking;
+use kgents_ports::principal::{Principal, is_segment};
+use kgents_types::validate::invalid;
+use kgents_types::{AdminCall, AdminOperation, Failure, FailureKind, Payload};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::retention::Handles;
+use destroy::destroy;
+
+const METHOD: &str = "Compliance";
+const PEER_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Request {
+    subject: String,
+    /// The name of the request's audit event in the originating cluster.
+    #[serde(default)]
+    request: Option<String>,
+}
+
+pub(crate) async fn erase(
+    handles: &Arc<Handles>,
+    interaction: &Interaction,
+    principal: &Principal,
+    params: Request,
+) -> Result<Payload, Failure> {
+    let subject = params.subject.trim().to_owned();
+    // Also accept an invalid subject that has a key: cards of earlier releases could set one.
+    let subjects = &handles.subjects;
+    let is_checked = principal.home_cluster().is_some() || is_subject(&subject);
+    if !is_checked && subjects.get(&subject).map_err(unavailable)?.is_none() {
+        return Err(invalid(format!("`subject` {SUBJECT_RULE}")));
+    }
+    if principal.home_cluster().is_some() {
+        let request = params
+            .request
+            .filter(|name| is_segment(name))
+            .unwrap_or_default();
+        return Ok(Payload::of(
+            &erase_here(handles, principal, &subject, &request).await?,
+        ));
+    }
+    let open = handles.context.state.documents().folder("erasures");
+    let document = Subjects::file_name(&subject);
+    let request = match open.read(&document).map_err(unavailable)? {
+        Some(request) => String::from_utf8_lossy(&request).into_owned(),
+        None => {
+            let request = handles
+                .context
+                .record(event(REQUEST, principal, "requested"))
+                .await?;
+            open.write(&document, request.as_bytes())
+                .map_err(unavailable)?;
+            request
+        }
+    };
+    let mut clusters = vec![erase_here(handles, principal, &subject, &request).await?];
+    let (peers, body) = (
+        handles.context.peer_names(),
+        Payload::of(&Request {
+            subject,
+            request: Some(request.clone()),
+        }),
+    );
+    let asking = peers.iter().map(|name| {
+        handles.context.call_peer(
+            interaction,
+            principal,
+            name,
+            AdminCall::new(AdminOperation::EraseSubject, Some(body.clone())),
+            PEER_TIMEOUT,
+        )
+    });
+    for (name, answer) in peers.iter().zip(join_all(asking).await) {
+        let answer = answer
+            .and_then(|payload| serde_json::from_slice(payload.as_bytes()).map_err(unavailable));
+        clusters.push(
+            answer
+                .unwrap_or_else(|failure| json!({ "cluster": name, "error": sentence(&failure) })),
+        );
+    }
+    let mut receipt = None;
+    if clusters.iter().all(|cluster| cluster.get("done").is_some()) {
+        receipt = Some(
+            handles
+                .context
+                .record(event(RECEIPT, principal, &request))
+                .await?,
+        );
+        open.remove(&document).map_err(unavailable)?;
+    }
+    let matched = clusters.iter().any(|cluster| {
+        let is_counted = |name| cluster.get(name).and_then(Value::as_u64) > Some(0);
+        destroy::COUNTS.into_iter().any(is_counted)
+    });
+    Ok(Payload::of(
+        &json!({ "request": request, "receipt": receipt, "matched": matched, "clusters": clusters }),
+    ))
+}
+
+fn event<'a>(kind: &'static str, principal: &'a Principal, operation: &'a str) -> AdminEvent<'a> {
+    AdminEvent {
+        method: METHOD,
+        kind,
+        actor: Some(principal.svid()),
+        target: "subject",
+        operation,
+    }
+}
+
+async fn erase_here(
+    handles: &Arc<Handles>,
+    principal: &Principal,
+    subject: &str,
+    request: &str,
+) -> Result<Value, Failure> {
+    if !super::read_holds(handles)?.is_empty() {
+        return Err(Failure::new(
+            FailureKind::Refused,
+            "a legal hold is in place, so the erasure stays pending",
+        )
+        .hint("repeat it after `kgents compliance hold NAME --release`"));
+    }
+    let (shared, subject) = (Arc::clone(handles), subject.to_owned());
+    let counts = blocking(move || destroy(&shared, &subject)).await?;
+    let done = handles
+        .context
+        .record(event(DONE, principal, request))
+        .await?;
+    let names = [
+        ("cluster", json!(handles.context.cluster())),
+        ("done", json!(done)),
+    ];
+    let counts = destroy::COUNTS.into_iter().zip(counts.map(Value::from));
+    Ok(names.into_iter().chain(counts).collect())
+}

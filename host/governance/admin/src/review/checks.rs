@@ -1,0 +1,119 @@
+//! Proposal checks that are common to file and Kubernetes targets.
+
+use std::time::Duration;
+
+use crate::context::sentence;
+use kgents_a2a::Card;
+use kgents_authorization::PolicyStore;
+use kgents_config::Budget;
+use kgents_config::resources::RoutingExamples;
+use kgents_directory::Status;
+use kgents_proposals::{Check, Kind, Target};
+
+use crate::review::Handles;
+
+/// The name of the check that replays recorded requests.
+pub(crate) const REPLAY: &str = "replay";
+/// How much recent traffic a policy change is replayed against.
+const REPLAY_SECONDS: u64 = 24 * 3600;
+/// An agent gets at least this long, or five probes, to become healthy.
+const HEALTH_WAIT: Duration = Duration::from_secs(60);
+
+pub(crate) fn check(name: &str, result: Result<String, String>) -> Check {
+    Check {
+        name: name.to_owned(),
+        passed: result.is_ok(),
+        detail: result.unwrap_or_else(|detail| detail),
+    }
+}
+
+pub(crate) fn listed<T: ToString>(mistakes: impl IntoIterator<Item = T>) -> String {
+    mistakes
+        .into_iter()
+        .map(|mistake| mistake.to_string())
+        .collect::<Vec<_>>()
+        .join("; ")
+}
+
+pub(crate) fn card(text: &str) -> Result<Card, String> {
+    let json = kgents_config::cards::card_json(text).map_err(listed)?;
+    let payload = kgents_types::Payload::parse(json.into()).map_err(|error| error.to_string())?;
+    Card::parse(payload).map_err(|failure| sentence(&failure))
+}
+
+/// Checks that the text is one valid resource, and the one that the target names. Otherwise a
+/// proposal for one name could change another.
+pub(crate) fn resource(handles: &Handles, target: &Target, text: &str) -> Result<String, String> {
+    let name = match target.kind {
+        Kind::AgentCard => {
+            let card = card(text)?;
+            card.interfaces
+                .iter()
+                .try_for_each(|interface| handles.upstream.admits(&interface.url))
+                .map_err(|failure| sentence(&failure))?;
+            card.label().unwrap_or_default()
+        }
+        Kind::Budget => kgents_config::read::parse::<Budget>(text)
+            .map_err(listed)?
+            .spec
+            .account
+            .into(),
+        Kind::RoutingExamples => kgents_config::read::parse::<RoutingExamples>(text)
+            .map_err(listed)?
+            .spec
+            .agent
+            .into(),
+        Kind::Reflex => {
+            kgents_reflex_compiler::check(text)
+                .map_err(listed)?
+                .manifest
+                .name
+        }
+        Kind::Policy | Kind::Scale | Kind::Image => target.name.clone(),
+    };
+    match name == target.name {
+        true => Ok("valid".to_owned()),
+        false => Err(format!(
+            "the content is about `{name}`, but the target is `{}`",
+            target.name
+        )),
+    }
+}
+
+/// Tells reviewers how many recorded decisions would change.
+pub(crate) fn replay(handles: &Handles, other: &PolicyStore) -> Check {
+    let replayed = crate::review::replay::replay(handles, other, REPLAY_SECONDS)
+        .map_err(|failure| failure.message);
+    check(
+        REPLAY,
+        replayed.map(|found| {
+            format!(
+                "{} of {} decisions of the last day would change; {} others cannot be replayed",
+                found.changed, found.compared, found.not_reproducible
+            )
+        }),
+    )
+}
+
+pub(crate) async fn until_healthy(handles: &Handles, name: &str) -> Result<(), String> {
+    let deadline = tokio::time::Instant::now() + HEALTH_WAIT.max(5 * handles.health.every());
+    loop {
+        let agent = handles
+            .registry
+            .directory()
+            .agent(name)
+            .cloned()
+            .ok_or_else(|| format!("`{name}` was not registered; see the mesh's log"))?;
+        match agent.status() {
+            Status::Healthy => return Ok(()),
+            status if status == Status::Failed || tokio::time::Instant::now() >= deadline => {
+                return Err(format!(
+                    "`{name}` is {}: {}",
+                    status.name(),
+                    handles.health.reason(&agent)
+                ));
+            }
+            _ => tokio::time::sleep(Duration::from_millis(100)).await,
+        }
+    }
+}

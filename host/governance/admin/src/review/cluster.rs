@@ -1,0 +1,375 @@
+//! Reviews, writes and verifies proposal targets that are Kubernetes resources.
+//!
+//! A target's text is its labels and spec as JSON, a Deployment's number of pods, or the image of its
+//! first container. Writes carry the resource version, so a concurrent change is never overwritten.
+
+mod proposer;
+mod resources;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_authorization::{PolicySources, Scope};
+use kgents_config::kubernetes::Kubernetes;
+use kgents_engine::deciders::policy::Source;
+use kgents_kubernetes_api::{Client, Error, kinds, request};
+use kgents_proposals::{Effect, Kind, Proposal, Review, Target, WriteError};
+use kube::Api;
+use kube::api::{ApiResource, DeleteParams, DynamicObject, PostParams, Preconditions};
+use serde_json::{Value, json};
+
+use crate::review::Handles;
+use crate::review::checks::{self, check};
+
+/// How long to wait for a rollout, or for the controller to activate a resource.
+const VERIFY_WAIT: Duration = Duration::from_secs(300);
+const IMAGE: &str = "/spec/template/spec/containers/0/image";
+
+pub(crate) struct Cluster {
+    handles: Arc<Handles>,
+    client: Client,
+    settings: Kubernetes,
+    /// The last failure to read Proposals, so that it is logged once.
+    problem: parking_lot::Mutex<Option<String>>,
+}
+
+impl Cluster {
+    pub async fn connect(handles: &Arc<Handles>) -> Result<Option<Self>, String> {
+        let Some(settings) = handles.kubernetes.clone() else {
+            return Ok(None);
+        };
+        let client = kgents_kubernetes_api::connect(None)
+            .await
+            .map_err(|error| error.message)?;
+        Ok(Some(Self {
+            handles: Arc::clone(handles),
+            client,
+            settings,
+            problem: Default::default(),
+        }))
+    }
+
+    fn api(&self, target: &Target) -> Result<(Api<DynamicObject>, ApiResource), String> {
+        let namespace = target.namespace.as_deref().unwrap_or_default();
+        if !self
+            .settings
+            .proposals
+            .iter()
+            .any(|known| known.get() == namespace)
+        {
+            return Err(format!(
+                "proposals are off in `{namespace}`; add it to the chart's `proposals.namespaces`"
+            ));
+        }
+        let own = kinds::ALL
+            .into_iter()
+            .map(kinds::resource)
+            .find(|resource| resource.kind == format!("{:?}", target.kind));
+        let resource = own.unwrap_or_else(kinds::deployments);
+        Ok((
+            Api::namespaced_with(self.client.clone(), namespace, &resource),
+            resource,
+        ))
+    }
+
+    async fn get(&self, target: &Target) -> Result<Option<DynamicObject>, String> {
+        request(
+            &format!("read {target}"),
+            self.api(target)?.0.get_opt(&target.name),
+        )
+        .await
+        .map_err(|error| error.message)
+    }
+
+    /// Updates `current` to the text `to`, and returns the resulting object.
+    async fn apply(
+        &self,
+        target: &Target,
+        current: Option<DynamicObject>,
+        to: Option<&str>,
+        dry_run: bool,
+    ) -> Result<Option<DynamicObject>, String> {
+        let ((api, resource), what) = (self.api(target)?, format!("change {target}"));
+        let parameters = PostParams {
+            dry_run,
+            field_manager: Some("kgents-proposals".to_owned()),
+        };
+        let is_deployment = matches!(target.kind, Kind::Scale | Kind::Image);
+        let result: Result<_, Error> = match (current, to) {
+            (None, _) | (_, None) if is_deployment => {
+                return Err(format!(
+                    "{target} needs an existing Deployment, and content"
+                ));
+            }
+            (None, None) => Ok(None),
+            (Some(current), None) => {
+                let preconditions = Some(Preconditions {
+                    resource_version: current.metadata.resource_version,
+                    uid: None,
+                });
+                request(
+                    &what,
+                    api.delete(
+                        &target.name,
+                        &DeleteParams {
+                            dry_run,
+                            preconditions,
+                            ..DeleteParams::default()
+                        },
+                    ),
+                )
+                .await
+                .map(|_| None)
+            }
+            (None, Some(text)) => request(
+                &what,
+                api.create(
+                    &parameters,
+                    &with_text(
+                        DynamicObject::new(&target.name, &resource),
+                        target.kind,
+                        text,
+                    )?,
+                ),
+            )
+            .await
+            .map(Some),
+            (Some(current), Some(text)) => request(
+                &what,
+                api.replace(
+                    &target.name,
+                    &parameters,
+                    &with_text(current, target.kind, text)?,
+                ),
+            )
+            .await
+            .map(Some),
+        };
+        result.map_err(|error| error.message)
+    }
+
+    pub async fn review(&self, proposal: &Proposal) -> Result<Review, String> {
+        let (target, content) = (&proposal.target, proposal.content.as_deref());
+        if proposal.tests.is_some() {
+            return Err("policies in Kubernetes have no tests".to_owned());
+        }
+        let current = self.get(target).await?;
+        crate::review::origin::require_own(&self.handles, target, None, current.is_some())?;
+        let examples_before = reflex_examples(current.as_ref(), target.kind);
+        let before = current.as_ref().map(|object| text_of(object, target.kind));
+        let mut checks: Vec<_> = content
+            .iter()
+            .map(|text| check("resource", checks::resource(&self.handles, target, text)))
+            .collect();
+        let wanted = content
+            .map(|text| wanted_text(target.kind, text))
+            .transpose()?;
+        let applied = self.apply(target, current, wanted.as_deref(), true).await;
+        checks.push(check(
+            "server-side dry run",
+            applied
+                .as_ref()
+                .map(|_| "accepted".to_owned())
+                .map_err(String::clone),
+        ));
+        if target.kind == Kind::Policy {
+            let (handles, changed) = (Arc::clone(&self.handles), self.policy_set(target, content));
+            let checking = tokio::task::spawn_blocking(move || {
+                match crate::review::replay::candidate(&handles, changed) {
+                    Ok(policies) => checks::replay(&handles, &policies),
+                    Err(problems) => check("policies", Err(problems)),
+                }
+            });
+            checks.push(checking.await.map_err(|error| error.to_string())?);
+        }
+        let applied = applied.ok().flatten();
+        // A reflex's examples run only after the merge, so added ones do not lower the risk.
+        let removed =
+            examples_before.saturating_sub(reflex_examples(applied.as_ref(), target.kind));
+        Ok(Review {
+            before,
+            after: applied.map(|object| text_of(&object, target.kind)),
+            checks,
+            effect: Effect {
+                tests: crate::review::coverage::net(0, removed),
+                ..Effect::default()
+            },
+        })
+    }
+
+    /// The policies of the target's namespace, after the change.
+    fn policy_set(&self, target: &Target, content: Option<&str>) -> PolicySources {
+        let name = target.namespace.clone().unwrap_or_default();
+        let namespace = Some((
+            if name == self.settings.namespace.get() {
+                Scope::Mesh
+            } else {
+                Scope::Tenant(name.clone())
+            },
+            name,
+        ));
+        let others = self
+            .handles
+            .policies
+            .sources()
+            .into_iter()
+            .filter(|set| set.namespace == namespace)
+            .flat_map(|set| set.sources);
+        let own = content.map(|text| Source {
+            name: target.name.clone(),
+            text: text.to_owned(),
+        });
+        PolicySources {
+            sources: others
+                .filter(|source| source.name != target.name)
+                .chain(own)
+                .collect(),
+            namespace,
+        }
+    }
+
+    pub async fn write(
+        &self,
+        target: &Target,
+        from: Option<&str>,
+        to: Option<&str>,
+    ) -> Result<(), WriteError> {
+        let mut failure = String::new();
+        // Retry, since a controller's status update also causes a conflict.
+        for _ in 0..3 {
+            let current = self.get(target).await.map_err(WriteError::Failed)?;
+            match current
+                .as_ref()
+                .map(|object| text_of(object, target.kind))
+                .as_deref()
+            {
+                now if now == to => return Ok(()),
+                now if now != from => return Err(WriteError::Changed),
+                _ => match self.apply(target, current, to, false).await {
+                    Ok(_) => return Ok(()),
+                    Err(why) => failure = why,
+                },
+            }
+        }
+        Err(WriteError::Failed(failure))
+    }
+
+    pub async fn verify(&self, proposal: &Proposal) -> Result<(), String> {
+        let deadline = tokio::time::Instant::now() + VERIFY_WAIT;
+        while proposal.after.is_some() {
+            let verdict = self
+                .get(&proposal.target)
+                .await
+                .ok()
+                .flatten()
+                .and_then(|object| verdict(&object));
+            if let Some(verdict) = verdict {
+                return verdict;
+            }
+            if tokio::time::Instant::now() >= deadline {
+                return Err(format!(
+                    "{} was not ready within {} s",
+                    proposal.target,
+                    VERIFY_WAIT.as_secs()
+                ));
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        Ok(())
+    }
+}
+
+fn reflex_examples(object: Option<&DynamicObject>, kind: Kind) -> usize {
+    object
+        .filter(|_| kind == Kind::Reflex)
+        .and_then(|object| object.data.pointer("/spec/examples")?.as_array())
+        .map_or(0, Vec::len)
+}
+
+/// A proposal's content in the form of [`text_of`].
+fn wanted_text(kind: Kind, content: &str) -> Result<String, String> {
+    let resource: Value = match kind {
+        Kind::Scale | Kind::Image => return Ok(content.to_owned()),
+        Kind::Policy => json!({ "spec": { "cedar": content } }),
+        _ => kgents_config::read::parse(content).map_err(checks::listed)?,
+    };
+    Ok(
+        json!({ "labels": resource.pointer("/metadata/labels"), "spec": resource.get("spec") })
+            .to_string(),
+    )
+}
+
+fn text_of(object: &DynamicObject, kind: Kind) -> String {
+    match kind {
+        Kind::Scale => format!(
+            "{}\n",
+            object
+                .data
+                .pointer("/spec/replicas")
+                .unwrap_or(&Value::Null)
+        ),
+        Kind::Image => format!(
+            "{}\n",
+            object
+                .data
+                .pointer(IMAGE)
+                .and_then(Value::as_str)
+                .unwrap_or_default()
+        ),
+        _ => format!(
+            "{:#}\n",
+            json!({ "labels": object.metadata.labels, "spec": object.data.get("spec") })
+        ),
+    }
+}
+
+fn with_text(mut object: DynamicObject, kind: Kind, text: &str) -> Result<DynamicObject, String> {
+    let (pointer, value) = match kind {
+        Kind::Scale => (
+            "/spec/replicas",
+            text.trim()
+                .parse::<u16>()
+                .map_err(|_| "the content must be a number of pods")?
+                .into(),
+        ),
+        Kind::Image => (IMAGE, text.trim().into()),
+        _ => {
+            let parts: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+            object.metadata.labels = parts
+                .get("labels")
+                .and_then(|labels| serde_json::from_value(labels.clone()).ok());
+            ("", json!({ "spec": parts.get("spec") }))
+        }
+    };
+    *object
+        .data
+        .pointer_mut(pointer)
+        .ok_or("the Deployment has no such field")? = value;
+    Ok(object)
+}
+
+/// Whether an object's current generation is in force; `None` while that is undecided.
+fn verdict(object: &DynamicObject) -> Option<Result<(), String>> {
+    let number = |pointer: &str| object.data.pointer(pointer).and_then(Value::as_i64);
+    if number("/status/observedGeneration") != object.metadata.generation {
+        return None;
+    }
+    for condition in object.data.pointer("/status/conditions")?.as_array()? {
+        let text = |name: &str| {
+            condition
+                .get(name)
+                .and_then(Value::as_str)
+                .unwrap_or_default()
+        };
+        match (text("type"), text("status")) {
+            ("Valid" | "Progressing", "False") => return Some(Err(text("message").to_owned())),
+            ("InForce", "True") => return Some(Ok(())),
+            _ => {}
+        }
+    }
+    let wanted = number("/spec/replicas")?;
+    ["replicas", "updatedReplicas", "availableReplicas"]
+        .iter()
+        .all(|name| number(&format!("/status/{name}")).unwrap_or(0) == wanted)
+        .then_some(Ok(()))
+}

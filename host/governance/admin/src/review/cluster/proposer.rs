@@ -1,0 +1,130 @@
+//! Applies `forbid` policies to the creator of a Proposal resource, with the same groups as if the
+//! creator had called the mesh directly.
+
+use kgents_authorization::Scope;
+use kgents_identity::kubernetes::{PREFIX, user_path};
+use kgents_kubernetes_api::login::{ADMINS, is_admin};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyDecision, PolicyRequest};
+use kgents_proposals::Target;
+
+use super::Cluster;
+use crate::review::groups::{self, NAMESPACE_PREFIX};
+
+impl Cluster {
+    /// The principal of a Kubernetes user, unless a policy forbids it to propose for the target.
+    pub(super) async fn proposer(
+        &self,
+        user: &str,
+        declared: Option<Vec<String>>,
+        target: &Target,
+    ) -> Result<Principal, String> {
+        let account = user.strip_prefix("system:serviceaccount:");
+        let (path, groups) = match (
+            account.and_then(|account| account.split_once(':')),
+            declared,
+        ) {
+            (Some((namespace, name)), _) => (
+                format!("/agents/{name}.{namespace}"),
+                Some(vec![format!("{NAMESPACE_PREFIX}{namespace}")]),
+            ),
+            (None, Some(declared)) => {
+                let is_admin = is_admin(
+                    &self.client,
+                    (user, &declared),
+                    self.settings.namespace.get(),
+                );
+                let admins = is_admin
+                    .await
+                    .map_err(|error| error.message)?
+                    .then(|| ADMINS.to_owned());
+                let groups = declared.iter().map(|group| format!("{PREFIX}{group}"));
+                (user_path(user), Some(groups.chain(admins).collect()))
+            }
+            (None, None) => (user_path(user), None),
+        };
+        let home = self.handles.context.trust_domain();
+        let principal = Principal::parse(&format!("spiffe://{home}{path}"), home)
+            .map_err(|error| error.to_string())?;
+        let (target, sets) = (target.to_string(), self.handles.policies.sources());
+        // A tenant's policies do not apply to `propose`.
+        let operators = sets
+            .iter()
+            .filter(|set| !matches!(set.namespace, Some((Scope::Tenant(_), _))));
+        let texts = operators
+            .flat_map(|set| &set.sources)
+            .map(|source| source.text.as_str());
+        require_unforbidden(groups, texts, |groups| {
+            let ask = PolicyRequest::for_target(Action::Propose, &target);
+            let decided = self
+                .handles
+                .context
+                .exchange
+                .evaluate_all(&principal.clone().in_groups(groups), &[ask]);
+            decided.map_err(|failure| failure.message)
+        })?;
+        Ok(principal)
+    }
+}
+
+/// Fails if a policy forbids the caller. If its groups are unknown, fails if any group membership
+/// that the policies distinguish is forbidden.
+fn require_unforbidden<'a>(
+    groups: Option<Vec<String>>,
+    policies: impl Iterator<Item = &'a str>,
+    decide: impl Fn(Vec<String>) -> Result<Vec<PolicyDecision>, String>,
+) -> Result<(), String> {
+    const UNKNOWN: &str = "; set `spec.groups` to your groups, as `kubectl auth whoami` shows them";
+    let (memberships, hint) = match groups {
+        Some(groups) => (vec![groups], ""),
+        None => {
+            let of_users = |group: &str| group.starts_with(PREFIX) || group == ADMINS;
+            let possible = groups::memberships(policies, of_users);
+            (
+                possible.ok_or_else(|| format!("the policies depend on groups{UNKNOWN}"))?,
+                UNKNOWN,
+            )
+        }
+    };
+    for groups in memberships {
+        let decisions = decide(groups)?;
+        if let Some(refusal) = decisions
+            .iter()
+            .find(|one| !one.allowed && &*one.policy != "default-deny")
+        {
+            return Err(format!("the policy `{}` forbids it{hint}", refusal.policy));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forbidden_group_cannot_be_left_out() {
+        for (forbidden, groups, expected) in [
+            ("k8s.interns", Some("k8s.interns"), Err(false)),
+            ("k8s.interns", Some("k8s.staff"), Ok(())),
+            ("k8s.interns", None, Err(true)),
+            ("oauth.interns", None, Ok(())),
+        ] {
+            let policy = format!("forbid (principal in Group::\"{forbidden}\", action, resource);");
+            let decide = |groups: Vec<String>| {
+                let mut decision = PolicyDecision::none();
+                if groups.iter().any(|group| group == forbidden) {
+                    decision.policy = "no-interns".into();
+                }
+                Ok(vec![decision])
+            };
+            let groups = groups.map(|group| vec![group.to_owned()]);
+            let found = require_unforbidden(groups, [policy.as_str()].into_iter(), decide);
+            assert_eq!(
+                found.map_err(|why| why.contains("spec.groups")),
+                expected,
+                "{policy}"
+            );
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Reviews, applies and verifies proposed changes to a mesh, and explains and replays its policies.
+//! `kgents-proposals` has the life cycle of a proposal; this crate implements its `World`.
+//!
+//! Reading order: `service` (operations), `reviewer`, `checks`, `effect`, `coverage`, `origin`; the
+//! two kinds of target, `folder` and `cluster`; then [`policies`], `explanation`, `item`, `groups`,
+//! `replay`, `sources` and [`unknown_tools`].
+
+mod checks;
+mod cluster;
+mod coverage;
+mod effect;
+mod explanation;
+mod folder;
+mod groups;
+mod item;
+mod origin;
+pub mod policies;
+mod replay;
+mod reviewer;
+mod service;
+mod sources;
+pub mod unknown_tools;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::context::AdminContext;
+use kgents_audit::Log;
+use kgents_authorization::PolicyStore;
+use kgents_config::kubernetes::Kubernetes;
+use kgents_learning::learning::Trainer;
+use kgents_ports::Upstream;
+use kgents_records::journal::Journal;
+use kgents_reflex_compiler::Example;
+use kgents_reflex_host::reflexes::Reflexes;
+use kgents_registry::health::Health;
+use kgents_registry::registry::Registry;
+
+pub use service::ReviewService;
+
+/// The mesh folder, and the process that loads it. All methods block.
+pub trait MeshFolder: Send + Sync {
+    /// Returns the folder's path.
+    fn dir(&self) -> &Path;
+
+    /// Compiles a reflex and runs its examples. Returns which of `others` it passes.
+    fn try_reflex(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, String>;
+
+    /// Reloads the folder. Returns the problems of its reflexes.
+    fn reload(&self) -> Vec<String>;
+}
+
+/// The subsystems and settings that a review uses.
+pub struct Handles {
+    /// Authorization, audit events, the state and the clock.
+    pub context: AdminContext,
+    /// The audit log, whose requests are replayed.
+    pub log: Log,
+    /// The active policies.
+    pub policies: Arc<PolicyStore>,
+    /// The agents.
+    pub registry: Arc<Registry>,
+    /// Probes an agent after its card is merged.
+    pub health: Arc<Health>,
+    /// Holds the budget ledger.
+    pub journal: Arc<Journal>,
+    /// The deployed reflexes.
+    pub reflexes: Arc<Reflexes>,
+    /// Holds the routing examples and feedback.
+    pub trainer: Arc<Trainer>,
+    /// Checks a proposed card's URLs against the allowlist.
+    pub upstream: Arc<dyn Upstream>,
+    /// Scores the risk of a change.
+    pub risk_decider: kgents_engine::Agents,
+    /// `kubernetes` of mesh.yaml.
+    pub kubernetes: Option<Kubernetes>,
+    /// The mesh folder, if there is one.
+    pub folder: Option<Arc<dyn MeshFolder>>,
+}
+
+impl Handles {
+    /// Returns the namespace if it is a tenant's: `None` for the mesh's, and outside Kubernetes.
+    fn tenant(&self, namespace: &str) -> Option<String> {
+        let mesh_namespace = self.kubernetes.as_ref()?.namespace.get();
+        (namespace != mesh_namespace).then(|| namespace.to_owned())
+    }
+}

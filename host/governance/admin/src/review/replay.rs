@@ -1,0 +1,140 @@
+//! Evaluates recorded requests under other policies.
+//!
+//! A request is compared on every action that it needed, and only if the active policies still
+//! give the recorded verdict. It counts as unchanged only if the result cannot depend on data that
+//! its event lacks, such as the caller's groups or a tool's arguments. Otherwise it is not
+//! reproducible.
+
+mod compare;
+mod needs;
+mod recorded;
+mod usage;
+
+use crate::context::body;
+use kgents_authorization::{PolicySources, PolicyStore};
+use kgents_engine::LoadError;
+use kgents_engine::deciders::policy::Source;
+use kgents_types::validate::invalid;
+use kgents_types::{AdminCall, Failure, Payload};
+use serde::{Deserialize, Serialize};
+
+use crate::review::Handles;
+use compare::{Comparison, Finding};
+
+const LISTED_MAX: usize = 1000;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Request {
+    sources: Vec<Source>,
+    since_seconds: u64,
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct Replayed {
+    /// The recorded decisions that were compared.
+    pub compared: u64,
+    pub changed: u64,
+    pub not_reproducible: u64,
+    pub changes: Vec<Change>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Change {
+    caller: String,
+    /// The original caller of a delegated call.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on_behalf_of: Option<String>,
+    action: String,
+    resource: String,
+    /// The tool, prompt or resource of an MCP server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    item: Option<String>,
+    /// The new verdict and deciding policy.
+    allowed: bool,
+    /// Whether the call would wait for approval.
+    approval: bool,
+    policy: String,
+    count: u64,
+    event: String,
+}
+
+pub(crate) fn run(handles: &Handles, call: &AdminCall) -> Result<Payload, Failure> {
+    let Request {
+        sources,
+        since_seconds,
+    } = body(call)?;
+    let other = candidate(
+        handles,
+        PolicySources {
+            namespace: None,
+            sources,
+        },
+    )
+    .map_err(invalid)?;
+    Ok(Payload::of(&replay(handles, &other, since_seconds)?))
+}
+
+/// The policies in force, with one set replaced.
+pub(crate) fn candidate(handles: &Handles, changed: PolicySources) -> Result<PolicyStore, String> {
+    handles
+        .policies
+        .with_changed(&[changed])
+        .map_err(|error| match error {
+            LoadError::Problems(problems) => problems
+                .iter()
+                .map(kgents_authorization::describe)
+                .collect::<Vec<_>>()
+                .join("; "),
+            LoadError::Engine(error) => error.to_string(),
+        })
+}
+
+pub(crate) fn replay(
+    handles: &Handles,
+    other: &PolicyStore,
+    since_seconds: u64,
+) -> Result<Replayed, Failure> {
+    let mut replayed = Replayed::default();
+    let since_ms = handles
+        .context
+        .now_ms()
+        .saturating_sub(since_seconds.saturating_mul(1000));
+    let requests = recorded::since(handles, since_ms, &mut replayed.not_reproducible)?;
+    let mut comparison = Comparison::new(handles, other);
+    for (request, count, event) in requests {
+        match comparison.of(&request) {
+            Finding::Unknown => replayed.not_reproducible += count,
+            Finding::Unchanged => replayed.compared += count,
+            Finding::Changed((action, resource), decision) => {
+                replayed.compared += count;
+                replayed.changed += count;
+                let name = |svid: &String| match svid.is_empty() {
+                    true => "anonymous".to_owned(),
+                    false => svid.clone(),
+                };
+                replayed.changes.push(Change {
+                    caller: name(&request.caller),
+                    on_behalf_of: request.earlier.first().map(name),
+                    action: action.name().to_owned(),
+                    resource,
+                    item: request
+                        .usage
+                        .item()
+                        .as_ref()
+                        .map(crate::review::item::describe),
+                    allowed: decision.allowed,
+                    approval: decision.approval.is_some(),
+                    policy: decision.policy.to_string(),
+                    count,
+                    event,
+                });
+            }
+        }
+    }
+    replayed
+        .changes
+        .sort_by_key(|change| std::cmp::Reverse(change.count));
+    replayed.changes.truncate(LISTED_MAX);
+    Ok(replayed)
+}

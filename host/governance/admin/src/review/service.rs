@@ -1,0 +1,263 @@
+//! Authorizes and serves the operations on proposals, and drives their periodic work.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::context::body;
+use kgents_exchange::Interaction;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest};
+use kgents_proposals::{Author, Draft, Phase, Proposal, Proposals};
+use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload};
+use serde::Deserialize;
+
+use crate::review::cluster::Cluster;
+use crate::review::reviewer::Reviewer;
+use crate::review::{Handles, checks, groups, policies, replay, sources};
+
+/// How long a response waits for a proposal's checks or merge. They continue after that.
+const SETTLE_WAIT: Duration = Duration::from_secs(10);
+const POLL_EVERY: Duration = Duration::from_secs(2);
+
+/// Serves proposals, policy explanations and policy replays.
+pub struct ReviewService {
+    handles: Arc<Handles>,
+    proposals: Arc<Proposals>,
+    cluster: Option<Arc<Cluster>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Comment {
+    #[serde(default)]
+    comment: String,
+}
+
+impl ReviewService {
+    /// Loads the stored proposals, and connects to Kubernetes if the mesh runs there.
+    pub async fn open(handles: Handles) -> Result<Self, String> {
+        let handles = Arc::new(handles);
+        let cluster = Cluster::connect(&handles).await?.map(Arc::new);
+        let reviewer = Reviewer {
+            handles: Arc::clone(&handles),
+            cluster: cluster.clone(),
+        };
+        let folder = handles.context.state.documents().folder("proposals");
+        let proposals =
+            Proposals::open(folder, Box::new(reviewer)).map_err(|error| error.to_string())?;
+        Ok(Self {
+            handles,
+            proposals,
+            cluster,
+        })
+    }
+
+    /// Returns all proposals, without authorization.
+    pub fn proposals(&self) -> Arc<Proposals> {
+        Arc::clone(&self.proposals)
+    }
+
+    /// Advances open proposals, and syncs the Proposal resources in Kubernetes. Never returns.
+    pub async fn run(&self) {
+        loop {
+            self.proposals.run_maintenance();
+            if let Some(cluster) = &self.cluster {
+                cluster.sync(&self.proposals).await;
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    /// Returns the active policies and agents, to explain decisions with.
+    pub fn policy_context(&self) -> policies::Context<'_> {
+        policies::Context {
+            exchange: Some(&self.handles.context.exchange),
+            ..policies::Context::of(&self.handles, &self.handles.policies)
+        }
+    }
+
+    /// Lists the policies in force, with the text of those that the caller may approve changes to.
+    pub fn list_policies(&self, principal: &Principal) -> Result<Payload, Failure> {
+        sources::list(&self.handles, principal)
+    }
+
+    /// Replays recorded requests under the policies in the request's body. Blocks.
+    pub fn replay_policies(&self, call: &AdminCall) -> Result<Payload, Failure> {
+        replay::run(&self.handles, call)
+    }
+
+    /// Returns a proposal to its proposer, a possible approver, or a caller with `observe`.
+    pub fn get_proposal(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        id: &str,
+    ) -> Result<Payload, Failure> {
+        let proposal = self.proposals.get(id)?;
+        if !self.may_see(interaction, principal, &proposal)? {
+            self.handles
+                .context
+                .authorize(interaction, principal, Action::Observe)?;
+        }
+        self.redacted(principal, &proposal)
+    }
+
+    /// Whether the caller made a proposal, or may decide on it.
+    fn may_see(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        proposal: &Proposal,
+    ) -> Result<bool, Failure> {
+        let target = proposal.target.to_string();
+        Ok(proposal.proposer == principal.svid()
+            || self.handles.context.exchange.judge(
+                interaction,
+                principal,
+                PolicyRequest::for_target(Action::Approve, &target),
+            )?)
+    }
+
+    /// Redacts a proposal for the caller. The target's current text can hold secrets, so only
+    /// possible approvers see it. The same rule covers the replay of a tenant's proposal, which
+    /// counts other tenants' calls.
+    fn redacted(&self, principal: &Principal, proposal: &Proposal) -> Result<Payload, Failure> {
+        let target = proposal.target.to_string();
+        if self.handles.context.may(
+            principal,
+            PolicyRequest::for_target(Action::Approve, &target),
+        )? {
+            return Ok(Payload::of(proposal));
+        }
+        let mut redacted = proposal.clone();
+        if redacted.before.take().is_some() {
+            redacted.after = None;
+            "The diff is shown only to those who may approve it.".clone_into(&mut redacted.diff);
+        }
+        if redacted.tenant.is_some() {
+            redacted.checks.retain(|check| check.name != checks::REPLAY);
+        }
+        Ok(Payload::of(&redacted))
+    }
+
+    /// Lists the proposals that the caller may see, without their long fields.
+    pub fn list_proposals(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+    ) -> Result<Payload, Failure> {
+        let (sees_all, mut listed) = (
+            self.handles
+                .context
+                .authorize(interaction, principal, Action::Observe)
+                .is_ok(),
+            Vec::new(),
+        );
+        for proposal in self.proposals.list() {
+            if sees_all || self.may_see(interaction, principal, &proposal)? {
+                let long = ["content", "tests", "before", "after", "diff"].map(|name| (name, None));
+                listed.push(self.redacted(principal, &proposal)?.amended(&long));
+            }
+        }
+        Ok(Payload::EMPTY.amended(&[("proposals", Some(Payload::of(&listed)))]))
+    }
+
+    /// Creates a proposal, and waits up to 10 s for its checks and merge.
+    pub async fn propose(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        mut draft: Draft,
+    ) -> Result<Payload, Failure> {
+        if let Some(kubernetes) = &self.handles.kubernetes {
+            draft
+                .target
+                .namespace
+                .get_or_insert_with(|| kubernetes.namespace.get().to_owned());
+        }
+        interaction.target = draft.target.to_string();
+        self.authorize_change(interaction, principal, Action::Propose)?;
+        let id = format!(
+            "p-{}",
+            interaction.event.rsplit('-').next().unwrap_or_default()
+        );
+        interaction.operation = Some(id.clone());
+        let author = Author {
+            proposer: principal.svid().to_owned(),
+            tenant: groups::namespace_of(principal)
+                .and_then(|namespace| self.handles.tenant(namespace)),
+            source: None,
+        };
+        self.proposals.create(id.clone(), draft, author).await?;
+        self.settled(principal, &id).await
+    }
+
+    /// Approves or rejects a proposal, and waits up to 10 s for its merge.
+    pub async fn decide(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        call: &AdminCall,
+    ) -> Result<Payload, Failure> {
+        let (proposal, Comment { comment }) = (self.proposals.get(&call.id)?, body(call)?);
+        (interaction.target, interaction.operation) =
+            (proposal.target.to_string(), Some(call.id.clone()));
+        if call.operation == O::ApproveProposal {
+            self.authorize_change(interaction, principal, Action::Approve)?;
+            self.proposals
+                .approve(&call.id, principal.svid(), &comment)
+                .await?;
+        } else {
+            self.authorize_change(
+                interaction,
+                principal,
+                if proposal.proposer == principal.svid() {
+                    Action::Propose
+                } else {
+                    Action::Approve
+                },
+            )?;
+            self.proposals
+                .reject(&call.id, principal.svid(), &comment)
+                .await?;
+        }
+        self.settled(principal, &call.id).await
+    }
+
+    fn authorize_change(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        action: Action,
+    ) -> Result<(), Failure> {
+        if !principal.is_identified() {
+            return Err(Failure::new(
+                FailureKind::Denied,
+                "proposals need a caller with an identity",
+            ));
+        }
+        let target = interaction.target.clone();
+        self.handles.context.exchange.authorize(
+            interaction,
+            principal,
+            PolicyRequest::for_target(action, &target),
+            &target,
+        )
+    }
+
+    /// Waits until a proposal ends or needs approvals, for at most `SETTLE_WAIT`, and returns it.
+    async fn settled(&self, principal: &Principal, id: &str) -> Result<Payload, Failure> {
+        let deadline = tokio::time::Instant::now() + SETTLE_WAIT;
+        tokio::spawn(Arc::clone(&self.proposals).advance(id.to_owned()));
+        loop {
+            let proposal = self.proposals.get(id)?;
+            if proposal.phase.is_terminal()
+                || proposal.phase == Phase::Reviewing
+                || tokio::time::Instant::now() >= deadline
+            {
+                return self.redacted(principal, &proposal);
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+}

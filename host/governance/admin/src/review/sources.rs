@@ -1,0 +1,69 @@
+//! Lists the text of the policies in force. As in a proposal's diff, the text can hold secrets, so
+//! only a caller who may approve a change to it sees it.
+
+use kgents_authorization::PolicySources;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyRequest};
+use kgents_types::{Failure, Payload, is_label};
+use serde::Serialize;
+
+use crate::review::Handles;
+
+/// The target that is authorized for text that no single target names.
+const ANY_POLICY: &str = "Policy/*";
+
+#[derive(Serialize)]
+struct Listing {
+    policies: Vec<Listed>,
+    problems: Vec<String>,
+}
+
+/// A file of the mesh folder, or a Policy resource.
+#[derive(Serialize)]
+struct Listed {
+    name: String,
+    namespace: Option<String>,
+    /// The target of a proposal that replaces it, if there is one.
+    target: Option<String>,
+    text: Option<String>,
+}
+
+pub(crate) fn list(handles: &Handles, principal: &Principal) -> Result<Payload, Failure> {
+    let may_read = |target: &str| {
+        let request = PolicyRequest::for_target(Action::Approve, target);
+        handles.context.may(principal, request)
+    };
+    // In Kubernetes, a proposal changes resources and never the mesh folder.
+    let is_folder_writable = handles.kubernetes.is_none() && handles.folder.is_some();
+    let mut policies = Vec::new();
+    for PolicySources { namespace, sources } in handles.policies.sources() {
+        let namespace = namespace.map(|(_, name)| name);
+        for source in sources {
+            let target = match &namespace {
+                Some(namespace) => {
+                    is_label(&source.name).then(|| format!("Policy/{namespace}/{}", source.name))
+                }
+                None => source
+                    .name
+                    .strip_suffix(".cedar")
+                    .filter(|stem| is_folder_writable && is_label(stem))
+                    .map(|stem| format!("Policy/{stem}")),
+            };
+            let is_readable = may_read(target.as_deref().unwrap_or(ANY_POLICY))?;
+            policies.push(Listed {
+                name: source.name,
+                namespace: namespace.clone(),
+                target,
+                text: is_readable.then_some(source.text),
+            });
+        }
+    }
+    let mut problems = handles.policies.status().problems;
+    // A problem can quote any file.
+    if !problems.is_empty() && !may_read(ANY_POLICY)? {
+        problems = vec![format!(
+            "the details need the action `approve` on `{ANY_POLICY}`"
+        )];
+    }
+    Ok(Payload::of(&Listing { policies, problems }))
+}
