@@ -56,12 +56,14 @@ jobs:
           for formula in gnu-tar coreutils; do
             echo "$(brew --prefix "$formula")/libexec/gnubin" >>"$GITHUB_PATH"
           done
-      - run: cargo xtask dist
+      - run: cargo xtask dist --lto
       - run: cargo xtask dist --verify
       - uses: actions/upload-artifact@v4
         with:
           name: dist-${{ matrix.runner }}
-          path: target/dist/kgents*
+          path: |
+            target/dist/*.tar.gz
+            target/dist/*.deb
           if-no-files-found: error
 
   images:
@@ -87,8 +89,8 @@ jobs:
       - name: Install the toolchain of rust-toolchain.toml
         run: rustup toolchain install --no-self-update
       - run: sudo apt-get update -q && sudo apt-get install -y -q skopeo
-      - run: cargo xtask build
-      - run: cargo xtask image
+      - run: cargo xtask build --lto
+      - run: cargo xtask image --lto
       - name: Push the images of this architecture
         env:
           TOKEN: ${{ github.token }}
@@ -99,7 +101,7 @@ jobs:
           done
       - name: Push the Spin application, which runs on every architecture
         if: matrix.arch == 'amd64'
-        run: target/release/kgents app push -f . "$REGISTRY/suite:$VERSION"
+        run: target/dist/kgents app push -f . "$REGISTRY/suite:$VERSION"
 
   publish:
     needs: [names, dist, images]

@@ -51,6 +51,7 @@ pub struct Arguments {
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
     build::components(workspace, build::Scope::Tests)?;
     let mut programs = workspace.cargo_native("build");
+    programs.args(["-p", "kgents-tests", "--no-default-features"]);
     programs.args([
         "--bin",
         "kgents",

@@ -14,7 +14,7 @@ use wit_component::ComponentEncoder;
 
 use crate::faces;
 use crate::prerequisites::{self, DECIDER_TARGET, SPIN_TARGET};
-use crate::workspace::{Profile, Workspace, headline, read, step, write};
+use crate::workspace::{Workspace, headline, read, step, write};
 
 /// The five deciders: names of their folders, worlds and components.
 const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
@@ -52,31 +52,17 @@ impl Scope {
     }
 }
 
-/// Builds the components of `scope`, then the binaries.
-///
-/// # Errors
-/// A missing prerequisite, or the first step that failed.
-pub fn run(workspace: &Workspace, scope: Scope) -> Result<()> {
-    components(workspace, scope)?;
-    binary(workspace)
-}
-
-/// Builds `kgents` and `kgents-sidecar`. The embedded components must exist.
+/// Builds `kgents` and `kgents-sidecar`, as the tests run them. The embedded components must exist.
 ///
 /// # Errors
 /// When it does not build.
-pub fn binary(workspace: &Workspace) -> Result<()> {
-    step(
-        "binary",
-        workspace
-            .cargo_native("build")
-            .args(["--bin", "kgents", "--bin", "kgents-sidecar"]),
-    )?;
-    println!("{}", workspace.binary("kgents").display());
-    Ok(())
+pub fn binaries(workspace: &Workspace) -> Result<()> {
+    let mut build = workspace.cargo_native("build");
+    build.args(["--bin", "kgents", "--bin", "kgents-sidecar"]);
+    step("binaries", &mut build)
 }
 
-/// Builds the components of `scope`, then `kgents` alone, which saves linking the sidecar.
+/// Builds the components of `scope`, then `kgents`.
 ///
 /// # Errors
 /// A missing prerequisite, or the first step that failed.
@@ -85,18 +71,20 @@ pub fn cli(workspace: &Workspace, scope: Scope) -> Result<()> {
     step(
         "binary",
         workspace.cargo_native("build").args(["--bin", "kgents"]),
-    )
+    )?;
+    eprintln!("built {}", workspace.binary("kgents").display());
+    Ok(())
 }
 
-/// Builds `target/release/kgents-sidecar` for shipping. It is selected alone, because the
-/// features of the whole workspace would link Cranelift into it.
+/// Builds `kgents-sidecar` for shipping. It is selected alone, because the features of `kgents`
+/// would link Cranelift into it.
 ///
 /// # Errors
 /// A missing prerequisite, or the first step that failed.
 pub fn sidecar(workspace: &Workspace) -> Result<()> {
     components(workspace, Scope::Embedded)?;
-    let mut build = workspace.cargo("build");
-    step("sidecar", build.args(["--release", "-p", "kgents-sidecar"]))?;
+    let mut build = workspace.cargo_in_profile("build");
+    step("sidecar", build.args(["-p", "kgents-sidecar"]))?;
     println!("{}", workspace.binary("kgents-sidecar").display());
     Ok(())
 }
@@ -132,11 +120,10 @@ pub fn components(workspace: &Workspace, scope: Scope) -> Result<()> {
         Scope::Embedded => &[DECIDER_TARGET],
         Scope::Spin | Scope::Tests => &[DECIDER_TARGET, SPIN_TARGET],
     })?;
-    // The tools run once, so they are not worth a release build.
-    // INVARIANT: `--workspace` gives wasmtime the features that it has in the binary, which
-    // would otherwise refuse the machine code.
-    let mut tools = workspace.cargo("build");
-    tools.args(["--workspace", "--bin", "precompile", "--bin", "reflexes"]);
+    // INVARIANT: the tools share the binary's build of wasmtime. Cranelift then compiles once, and
+    // the binary accepts the machine code, which it would refuse with other features.
+    let mut tools = workspace.cargo_native("build");
+    tools.args(["--bin", "precompile", "--bin", "reflexes"]);
     thread::scope(|threads| {
         let native = threads.spawn(move || step("native tools", &mut tools));
         let wasm = deciders(workspace).and_then(|()| spin_components(workspace, scope));
@@ -144,7 +131,7 @@ pub fn components(workspace: &Workspace, scope: Scope) -> Result<()> {
         wasm?;
         native.unwrap_or_else(|_| bail!("a build thread panicked"))
     })?;
-    let tool = |name| Command::new(workspace.program(Profile::Dev.folder(), name));
+    let tool = |name| Command::new(workspace.binary(name));
     step(
         "machine code",
         tool("precompile").arg(&workspace.components),

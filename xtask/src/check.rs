@@ -10,7 +10,9 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result};
 use serde_json::Value;
 
+use crate::nextest::Nextest;
 use crate::test::{self, FEATURE_ANCHORS};
+use crate::test_report::TestReport;
 use crate::workspace::{Workspace, output, succeeds};
 use crate::{build, model};
 
@@ -47,7 +49,7 @@ pub fn run(workspace: &Workspace, base: Option<&str>) -> Result<ExitCode> {
         .iter()
         .filter(|package| changed.contains(&*package.name))
         .collect();
-    let code = test::run_and_report(workspace, prepare(workspace, &selected))?;
+    let code = test::finish(lint_and_test(workspace, &selected))?;
 
     let untested = dependents(&packages, &changed);
     let unowned: BTreeSet<&str> = files
@@ -65,24 +67,21 @@ pub fn run(workspace: &Workspace, base: Option<&str>) -> Result<ExitCode> {
     Ok(code)
 }
 
-/// Lints, compiles the tests of these packages, and returns the commands that run them.
-fn prepare(workspace: &Workspace, packages: &[&Package]) -> Result<Vec<Command>> {
+/// Lints everything, and runs the tests of these packages.
+fn lint_and_test(workspace: &Workspace, packages: &[&Package]) -> Result<TestReport> {
     test::lint(workspace)?;
     if packages.iter().any(|package| package.name == END_TO_END) {
-        build::binary(workspace)?;
+        build::binaries(workspace)?;
         model::fetch(workspace);
     }
-    let mut commands = Vec::new();
+    let nextest = Nextest::install(workspace)?;
+    let mut report = TestReport::default();
     for selection in selections(packages) {
-        let cargo_test = || {
-            let mut command = workspace.cargo("test");
-            command.args(&selection);
-            command
-        };
-        test::compile_tests(&mut cargo_test())?;
-        commands.push(test::reporting(cargo_test()));
+        let mut command = nextest.command("default");
+        command.args(selection).arg("--no-tests=pass");
+        report.add(nextest.run("default", command)?);
     }
-    Ok(commands)
+    Ok(report)
 }
 
 /// Cargo's arguments for the unit tests of the libraries, and for all other test targets.

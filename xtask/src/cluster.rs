@@ -1,43 +1,61 @@
 //! `test cluster` runs the scenarios of `tests/cluster` with real pods, and `manifests`
 //! regenerates the files that are derived from the Rust types and the chart.
 
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::build::{self, Scope};
-use crate::image;
-use crate::workspace::{Workspace, output, read, step, write};
+use crate::test_report::TestReport;
+use crate::workspace::{Workspace, headline, output, read, shell_line, step, write};
+use crate::{image, model};
 
 const EXAMPLE: &str = "cluster";
 /// Tells the scenarios to use the cluster of `KUBECONFIG` instead of starting one.
 const EXISTING: &str = "--existing";
 
-/// Builds everything, and returns the command that runs these scenarios, or the default ones.
+/// Packs the already built binaries into images, and runs these scenarios, or the default ones.
+/// With `existing` they use the cluster of `KUBECONFIG`, and otherwise a new one.
 ///
 /// # Errors
-/// The first step that failed.
-pub fn prepare(workspace: &Workspace, scenarios: &[String]) -> Result<Command> {
-    build::run(workspace, Scope::Spin)?;
-    let mut command = command(workspace)?;
-    command.args(std::env::var_os("KUBECONFIG").map(|_| EXISTING));
-    command.args(scenarios);
-    Ok(command)
-}
-
-/// Packs the already built binary into an image, and returns the command that runs scenarios in a
-/// new cluster.
-///
-/// # Errors
-/// The first step that failed.
-pub fn command(workspace: &Workspace) -> Result<Command> {
+/// The first step of the build that failed.
+pub fn run(workspace: &Workspace, scenarios: &[String], existing: bool) -> Result<TestReport> {
+    let mut report = TestReport::default();
+    if !cfg!(target_os = "linux") {
+        report.record_skip("cluster: it needs Linux");
+        return Ok(report);
+    }
+    if !model::is_installed(workspace) {
+        report.record_skip(
+            "cluster: its image needs the sentence encoder; run `kgents encoder install`",
+        );
+        return Ok(report);
+    }
     let mut build = workspace.cargo_native("build");
     step("cluster tests", build.args(["--example", EXAMPLE]))?;
     let mut command = Command::new(workspace.example(EXAMPLE));
     command.arg("--image").arg(image::pack(workspace)?);
     command.arg("--kgents").arg(workspace.binary("kgents"));
-    Ok(command)
+    command.args(existing.then_some(EXISTING)).args(scenarios);
+    headline("cluster scenarios");
+    let mut child = (command.stdout(Stdio::piped()).spawn())
+        .with_context(|| format!("cannot start `{}`", shell_line(&command)))?;
+    let stdout = child
+        .stdout
+        .take()
+        .context("the scenarios have no output")?;
+    for line in BufReader::new(stdout).split(b'\n') {
+        let line = line?;
+        let line = String::from_utf8_lossy(&line);
+        println!("{line}");
+        report.read_scenario_line(&line);
+    }
+    if !child.wait()?.success() && !report.has_failed() {
+        report.record_failure(shell_line(&command));
+    }
+    Ok(report)
 }
 
 /// Writes the chart's CRDs and values schema, and the kustomize bases.
@@ -45,7 +63,7 @@ pub fn command(workspace: &Workspace) -> Result<Command> {
 /// # Errors
 /// When the binary does not build, or `helm` is missing.
 pub fn manifests(workspace: &Workspace) -> Result<()> {
-    build::run(workspace, Scope::Embedded)?;
+    build::cli(workspace, Scope::Embedded)?;
     let crds = output(Command::new(workspace.binary("kgents")).args(["schema", "crds"]))?;
     write(
         &workspace.root.join("spinkube/chart/files/crds.json"),

@@ -14,7 +14,7 @@ use crate::workspace::{Workspace, shell_line};
 /// # Errors
 /// When it does not build or start.
 pub fn run(workspace: &Workspace, subcommand: &str, arguments: &[String]) -> Result<ExitCode> {
-    build::run(workspace, Scope::Embedded)?;
+    build::cli(workspace, Scope::Embedded)?;
     model::fetch(workspace);
     let mut command = Command::new(workspace.binary("kgents"));
     command.arg(subcommand).args(arguments);

@@ -1,14 +1,16 @@
 //! `cargo xtask COMMAND`: builds, tests, runs and packages the project. A step that fails prints
 //! the command that repeats it.
 //!
-//! In reading order: [`workspace`] (paths, running commands), [`prerequisites`], [`build`] (with
-//! [`faces`]), then one module per command. [`test_report`] counts the results of tests.
+//! In reading order: [`workspace`] (paths, running commands), [`prerequisites`], [`disk`], [`build`] (with
+//! [`faces`]), then one module per command. [`nextest`] runs tests, and [`test_report`] counts
+//! their results.
 
 mod bench;
 mod build;
 mod check;
 mod cluster;
 mod conformance;
+mod disk;
 mod dist;
 mod faces;
 mod fuzz;
@@ -16,6 +18,7 @@ mod image;
 mod install;
 mod launch;
 mod model;
+mod nextest;
 mod postgres;
 mod prerequisites;
 mod test;
@@ -36,6 +39,9 @@ use crate::workspace::{Profile, Workspace};
 struct Arguments {
     #[command(subcommand)]
     command: Command,
+    /// Use Cargo's `dist` profile instead of `release`, as published packages do.
+    #[arg(long, global = true)]
+    lto: bool,
 }
 
 #[derive(Subcommand)]
@@ -69,16 +75,16 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Format check, lints (native and WebAssembly), build, all tests. The last
+    /// Format check, lints (native and WebAssembly), build, all but the long tests. The last
     /// line is `N passed, N failed, N skipped`.
     #[command(
-        after_help = "Examples:\n  cargo xtask test\n  cargo xtask test a_silent_trail   (only tests whose name contains this)\n  cargo xtask test --spin ~/bin/spin\n  cargo xtask test cluster   (with real pods; uses KUBECONFIG if it is set)\n  cargo xtask test cluster tenancy faults"
+        after_help = "Examples:\n  cargo xtask test\n  cargo xtask test a_silent_trail   (only tests whose name contains this)\n  cargo xtask test --spin ~/bin/spin\n  cargo xtask test all   (also the long suites)\n  cargo xtask test cluster   (with real pods; uses KUBECONFIG if it is set)\n  cargo xtask test cluster tenancy faults"
     )]
     Test {
-        /// Run only tests whose name contains this; the other steps run too. `cluster` runs
-        /// the Kubernetes scenarios instead, `replicas` the long tests with PostgreSQL, and
-        /// `third-party` the tests with llama.cpp, SeaweedFS, Keycloak, the OpenTelemetry Collector
-        /// and the conformance suites.
+        /// Run only tests whose name contains this; the other steps run too. `all` adds the long
+        /// suites, each of which also runs alone: `random` (chaos and differential runs), `replicas`
+        /// (with PostgreSQL), `third-party` (llama.cpp, SeaweedFS, Keycloak, the OpenTelemetry
+        /// Collector and the conformance suites) and `cluster` (Kubernetes).
         filter: Option<String>,
         /// After `cluster`: run only these scenarios.
         scenarios: Vec<String>,
@@ -133,21 +139,40 @@ enum Command {
     Fuzz(fuzz::Arguments),
 }
 
+impl Arguments {
+    fn profile(&self) -> anyhow::Result<Profile> {
+        let is_optimised = matches!(
+            self.command,
+            Command::Build { .. }
+                | Command::Dist(_)
+                | Command::Image(_)
+                | Command::Bench(_)
+                | Command::Install { .. }
+        );
+        match (is_optimised, self.lto) {
+            (true, true) => Ok(Profile::Dist),
+            (true, false) => Ok(Profile::Release),
+            (false, false) => Ok(Profile::Dev),
+            (false, true) => {
+                anyhow::bail!("only `build`, `install`, `dist`, `image` and `bench` take `--lto`")
+            }
+        }
+    }
+}
+
 impl Command {
-    fn profile(&self) -> Profile {
+    /// The disk space of a first run, in GB.
+    fn disk_gb(&self) -> u64 {
         match self {
-            Self::Build { .. }
-            | Self::Dist(_)
-            | Self::Image(_)
-            | Self::Bench(_)
-            | Self::Install { .. } => Profile::Release,
-            _ => Profile::Dev,
+            Self::Dist(arguments) if !arguments.builds() => 0,
+            Self::Test { .. } | Self::Check { .. } | Self::Fuzz(_) => disk::TESTS_GB,
+            _ => disk::BINARY_GB,
         }
     }
 }
 
 fn main() -> ExitCode {
-    match run(Arguments::parse().command) {
+    match run(Arguments::parse()) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -156,15 +181,16 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(command: Command) -> anyhow::Result<ExitCode> {
-    let workspace = Workspace::find(command.profile())?;
+fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+    let workspace = Workspace::find(arguments.profile()?)?;
+    disk::ensure(&workspace, arguments.command.disk_gb())?;
     let success = |()| ExitCode::SUCCESS;
-    match command {
+    match arguments.command {
         Command::Build { sidecar: true, .. } => build::sidecar(&workspace).map(success),
         Command::Build {
             components: true, ..
         } => build::components(&workspace, Scope::Spin).map(success),
-        Command::Build { .. } => build::run(&workspace, Scope::Spin).map(success),
+        Command::Build { .. } => build::cli(&workspace, Scope::Spin).map(success),
         Command::Bootstrap => build::components(&workspace, Scope::Embedded).map(success),
         Command::Up { arguments } => launch::run(&workspace, "up", &arguments),
         Command::Demo { arguments } => launch::run(&workspace, "demo", &arguments),
@@ -173,23 +199,14 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Image(arguments) => image::run(&workspace, &arguments).map(success),
         Command::Manifests => cluster::manifests(&workspace).map(success),
         Command::Test {
-            filter, scenarios, ..
-        } if filter.as_deref() == Some("cluster") => {
-            let command = cluster::prepare(&workspace, &scenarios);
-            test::run_and_report(&workspace, command.map(|command| vec![command]))
-        }
-        Command::Test { filter, .. } if filter.as_deref() == Some("third-party") => {
-            test::third_party(&workspace)
-        }
-        Command::Test { filter, .. } if filter.as_deref() == Some("replicas") => {
-            test::replicas(&workspace)
-        }
-        Command::Test { scenarios, .. } if !scenarios.is_empty() => {
-            anyhow::bail!("`test` takes one filter; only `test cluster` takes scenarios")
-        }
-        Command::Test { filter, spin, .. } => {
-            test::run(&workspace, filter.as_deref(), spin.as_deref())
-        }
+            filter,
+            scenarios,
+            spin,
+        } => test::run(
+            &workspace,
+            &test::suites(filter, scenarios)?,
+            spin.as_deref(),
+        ),
         Command::Bench(arguments) => bench::run(&workspace, &arguments),
         Command::Conformance(arguments) => conformance::run(&workspace, &arguments),
         Command::Install { root } => install::run(&workspace, root.as_deref()).map(success),

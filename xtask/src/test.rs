@@ -1,17 +1,17 @@
-//! `test`: format check, build, lints (WebAssembly and native), all tests. Stops at the first
-//! step that fails and prints the command that repeats it. The last line counts the results.
+//! `test`: format check, build, lints (WebAssembly and native), then suites of tests. A failed
+//! build or lint stops the command, and a failed test does not. The output ends with the command
+//! that repeats each failure, and the counts.
 
-use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
-use std::thread;
+use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, bail};
 
 use crate::build::{self, Scope};
-use crate::model;
-use crate::test_report::{TestReport, failed_binary};
-use crate::workspace::{Failed, Workspace, headline, shell_line, step};
+use crate::nextest::Nextest;
+use crate::test_report::TestReport;
+use crate::workspace::{Failed, Workspace, headline, step};
+use crate::{cluster, model, postgres};
 
 /// Prefixes of the skips that CI allows: tests that need special privileges, or a program that no
 /// package manager has.
@@ -34,122 +34,135 @@ const SPIN: &str = "KGENTS_SPIN";
 /// Environment variable that moves the state of the tests' meshes to a database.
 const TEST_STATE: &str = "KGENTS_TEST_STATE";
 
-/// Check and test everything, or only the tests whose name contains `filter`.
+/// A selection of tests.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Suite {
+    /// All tests that no other suite has.
+    Default,
+    /// The tests whose name contains this, also long ones that are not ignored.
+    Named(String),
+    /// Chaos and differential runs.
+    Random,
+    /// The long tests with PostgreSQL.
+    Replicas,
+    /// The end-to-end tests with their meshes on PostgreSQL.
+    OnPostgres,
+    /// The tests with other projects' servers and conformance suites.
+    ThirdParty,
+    /// The first Kubernetes scenario, always in a new cluster.
+    ClusterSmoke,
+    /// These Kubernetes scenarios, or all.
+    Cluster(Vec<String>),
+}
+
+/// The suites that the command line selects.
+///
+/// # Errors
+/// When scenarios follow another word than `cluster`.
+pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suite>> {
+    use Suite::{Cluster, ClusterSmoke, Default, Named, OnPostgres, Random, Replicas, ThirdParty};
+    Ok(match filter.as_deref() {
+        Some("cluster") => vec![Cluster(scenarios)],
+        _ if !scenarios.is_empty() => {
+            bail!("`test` takes one filter; only `test cluster` takes scenarios")
+        }
+        None => vec![Default, ClusterSmoke],
+        Some("all") => vec![
+            Default,
+            Random,
+            Replicas,
+            OnPostgres,
+            ThirdParty,
+            Cluster(scenarios),
+        ],
+        Some("random") => vec![Random],
+        Some("replicas") => vec![Replicas, OnPostgres],
+        Some("third-party") => vec![ThirdParty],
+        Some(name) => vec![Named(name.to_owned())],
+    })
+}
+
+/// Builds and lints, runs these suites, and prints the counts.
 ///
 /// # Errors
 /// When a program cannot be started or a prerequisite is missing.
-pub fn run(workspace: &Workspace, filter: Option<&str>, spin: Option<&Path>) -> Result<ExitCode> {
-    let mut report = TestReport::default();
-    let commands = prepare(workspace).and_then(|()| {
-        let mut command = test_command(workspace, filter);
-        if let Some(spin) = spin {
-            command.env(SPIN, std::path::absolute(spin)?);
+pub fn run(workspace: &Workspace, suites: &[Suite], spin: Option<&Path>) -> Result<ExitCode> {
+    let run_all = || {
+        lint(workspace)?;
+        build::binaries(workspace)?;
+        model::fetch(workspace);
+        postgres::install(workspace);
+        let mut report = TestReport::default();
+        for suite in suites {
+            // A step that fails in one suite must not hide the results of the others.
+            report.add(count_failed_step(run_suite(workspace, suite, spin))?);
         }
-        let mut commands = vec![command];
-        if filter.is_some() {
-            return Ok(commands);
-        }
-        if !cfg!(target_os = "linux") {
-            report.record_skip("cluster: it needs Linux");
-        } else if !model::is_installed(workspace) {
-            report.record_skip(
-                "cluster: its image needs the sentence encoder; run `kgents encoder install`",
+        Ok(report)
+    };
+    finish(run_all())
+}
+
+fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Result<TestReport> {
+    let (profile, arguments): (&str, &[&str]) = match suite {
+        Suite::Default => ("default", &[]),
+        Suite::Named(name) => ("default", &["--ignore-default-filter", name]),
+        Suite::Random => ("random", &[]),
+        Suite::Replicas => ("replicas", &["--run-ignored=only", "--test-threads=1"]),
+        Suite::OnPostgres => ("on-postgres", &[]),
+        Suite::ThirdParty => ("third-party", &["--run-ignored=only"]),
+        Suite::ClusterSmoke => return cluster::run(workspace, &["smoke".to_owned()], false),
+        Suite::Cluster(scenarios) => {
+            return cluster::run(
+                workspace,
+                scenarios,
+                std::env::var_os("KUBECONFIG").is_some(),
             );
-        } else {
-            let mut smoke = crate::cluster::command(workspace)?;
-            smoke.arg("smoke");
-            commands.push(smoke);
-        }
-        Ok(commands)
-    });
-    finish_report(workspace, commands, report)
-}
-
-/// Runs the tests that `run` ignores because they take long to install or to run.
-///
-/// # Errors
-/// When a program cannot be started.
-pub fn third_party(workspace: &Workspace) -> Result<ExitCode> {
-    let mut command = test_command(workspace, Some("third_party::"));
-    command.arg("--ignored");
-    run_and_report(workspace, prepare(workspace).map(|()| vec![command]))
-}
-
-/// Runs the long tests with PostgreSQL, and then the end-to-end tests with their meshes on it.
-///
-/// # Errors
-/// When a program cannot be started.
-pub fn replicas(workspace: &Workspace) -> Result<ExitCode> {
-    let end_to_end = || {
-        let mut command = workspace.cargo_native("test");
-        command.args(["--test", "end-to-end"]);
-        reporting(command)
-    };
-    let (mut long, mut suite) = (end_to_end(), end_to_end());
-    // One at a time, since a starved leader loses its lease.
-    long.args([
-        "--ignored",
-        "--test-threads=1",
-        "database::",
-        "compatibility::",
-    ]);
-    // The manual starts its own meshes.
-    suite
-        .args(["--skip", "tutorial::"])
-        .env(TEST_STATE, "postgres");
-    run_and_report(workspace, prepare(workspace).map(|()| vec![long, suite]))
-}
-
-/// Runs these test commands, or reports the step that failed before them, and prints the counts.
-///
-/// # Errors
-/// When a program cannot be started or a prerequisite is missing.
-pub fn run_and_report(workspace: &Workspace, commands: Result<Vec<Command>>) -> Result<ExitCode> {
-    finish_report(workspace, commands, TestReport::default())
-}
-
-/// Like [`run_and_report`], for a report that has skips already.
-fn finish_report(
-    workspace: &Workspace,
-    commands: Result<Vec<Command>>,
-    mut report: TestReport,
-) -> Result<ExitCode> {
-    let mut repeat = match commands {
-        Ok(commands) => {
-            let mut repeat = None;
-            for command in commands {
-                repeat = run_tests(workspace, command, &mut report, |line| println!("{line}"))?;
-                if repeat.is_some() {
-                    break;
-                }
-            }
-            repeat
-        }
-        Err(error) => {
-            let failed: Failed = error.downcast()?;
-            report.record_failure();
-            Some(failed.repeat)
         }
     };
-    for skip in report.skipped() {
+    let nextest = Nextest::install(workspace)?;
+    let mut command = nextest.command(profile);
+    command.args(["--workspace", "--tests"]).args(arguments);
+    if *suite == Suite::OnPostgres {
+        command.env(TEST_STATE, "postgres");
+    }
+    if let Some(spin) = spin {
+        command.env(SPIN, std::path::absolute(spin)?);
+    }
+    nextest.run(profile, command)
+}
+
+/// Turns a step that failed into a report of one failure.
+fn count_failed_step(result: Result<TestReport>) -> Result<TestReport> {
+    result.or_else(|error| {
+        let failed: Failed = error.downcast()?;
+        let mut report = TestReport::default();
+        report.record_failure(failed.repeat);
+        Ok(report)
+    })
+}
+
+/// Prints the skips, the failures and the counts.
+///
+/// # Errors
+/// The error of `result`, unless it is a step that failed.
+pub fn finish(result: Result<TestReport>) -> Result<ExitCode> {
+    let mut report = count_failed_step(result)?;
+    headline("results");
+    for skip in report.skips() {
         println!("skipped: {skip}");
     }
-    let missed = forbidden_skips(report.skipped());
-    if std::env::var_os("CI").is_some() && repeat.is_none() && !missed.is_empty() {
-        println!(
-            "CI does not allow skips that a package manager can avoid: {}",
-            missed.join(", ")
-        );
-        report.record_failure();
-        repeat = Some("cargo xtask test".to_owned());
+    let missed = forbidden_skips(report.skips()).join(", ");
+    if std::env::var_os("CI").is_some() && !missed.is_empty() {
+        println!("CI does not allow skips that a package manager can avoid: {missed}");
+        report.record_failure(".ci/run".to_owned());
     }
-    if let Some(repeat) = &repeat {
+    for repeat in report.failures() {
         println!("failed; rerun it with\n  {repeat}");
     }
     println!("{report}");
-    Ok(match repeat {
-        None => ExitCode::SUCCESS,
-        Some(_) => ExitCode::FAILURE,
+    Ok(match report.has_failed() {
+        false => ExitCode::SUCCESS,
+        true => ExitCode::FAILURE,
     })
 }
 
@@ -158,15 +171,6 @@ fn forbidden_skips<'a>(skipped: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     skipped
         .filter(|skip| !MAY_SKIP.iter().any(|name| skip.starts_with(name)))
         .collect()
-}
-
-/// Runs the steps that precede the tests.
-fn prepare(workspace: &Workspace) -> Result<()> {
-    lint(workspace)?;
-    build::binary(workspace)?;
-    model::fetch(workspace);
-    crate::postgres::install(workspace);
-    compile_tests(workspace.cargo_native("test").arg("--tests"))
 }
 
 /// Checks the format, builds all components, and lints the whole workspace.
@@ -190,131 +194,9 @@ pub fn lint(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// Compiles the test binaries that this `cargo test` selects.
-///
-/// # Errors
-/// When they do not compile.
-pub fn compile_tests(cargo_test: &mut Command) -> Result<()> {
-    step("test binaries", cargo_test.arg("--no-run"))
-}
-
-/// Makes this `cargo test` print what [`TestReport`] reads.
-pub fn reporting(mut cargo_test: Command) -> Command {
-    cargo_test.args(["--no-fail-fast", "--", "--show-output"]);
-    cargo_test
-}
-
-/// The command that runs all tests, or those whose name contains `filter`.
-fn test_command(workspace: &Workspace, filter: Option<&str>) -> Command {
-    let mut command = workspace.cargo_native("test");
-    command.arg("--tests");
-    let mut command = reporting(command);
-    command.args(filter);
-    command
-}
-
-/// Runs the tests and prints their filtered output. Returns the command that repeats the first
-/// failure, if there is one.
-fn run_tests(
-    workspace: &Workspace,
-    mut command: Command,
-    report: &mut TestReport,
-    show: impl Fn(&str),
-) -> Result<Option<String>> {
-    headline("tests");
-    let mut child = command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .with_context(|| format!("cannot start `{}`", shell_line(&command)))?;
-    let forwarder = child
-        .stderr
-        .take()
-        .map(|pipe| thread::spawn(|| forward_stderr(pipe)));
-    if let Some(pipe) = child.stdout.take() {
-        for line in lines(pipe) {
-            if report.read(&line) {
-                show(&line);
-            }
-        }
-    }
-    let binaries = forwarder
-        .and_then(|thread| thread.join().ok())
-        .unwrap_or_default();
-    if child.wait()?.success() && !report.has_failed() {
-        return Ok(None);
-    }
-    let repeat = match report.first_failure(&binaries) {
-        Some((binary, test)) => {
-            let mut repeat = repeat_command(workspace, binary, test);
-            if test.is_some() && command.get_args().any(|it| it == "--ignored") {
-                repeat.push_str(" --ignored");
-            }
-            if command.get_envs().any(|(name, _)| name == TEST_STATE) {
-                repeat.insert_str(0, &format!("{TEST_STATE}=postgres "));
-            }
-            repeat
-        }
-        None => shell_line(&command),
-    };
-    report.record_failure();
-    Ok(Some(repeat))
-}
-
-/// The command for one binary, or one test of it, with the features that it was built with.
-fn repeat_command(workspace: &Workspace, binary: &str, test: Option<&str>) -> String {
-    let mut command = workspace.cargo("test");
-    match binary.split_whitespace().collect::<Vec<_>>()[..] {
-        ["-p", package, "--lib"] => command.args(["-p", package, "--lib"]).args(FEATURE_ANCHORS),
-        ["-p", _, kind, name] => command.args(["--workspace", kind, name]),
-        ref words => command.args(words),
-    };
-    if let Some(test) = test {
-        command.args(["--", test]);
-    }
-    shell_line(&command)
-}
-
-/// Forwards cargo's stderr, and returns the binaries that failed.
-fn forward_stderr(pipe: impl Read) -> Vec<String> {
-    let mut binaries = Vec::new();
-    for line in lines(pipe) {
-        binaries.extend(failed_binary(&line).map(str::to_owned));
-        eprintln!("{line}");
-    }
-    binaries
-}
-
-/// Streams lines, replacing invalid UTF-8.
-fn lines(pipe: impl Read) -> impl Iterator<Item = String> {
-    BufReader::new(pipe)
-        .split(b'\n')
-        .map_while(Result::ok)
-        .map(|line| String::from_utf8_lossy(&line).trim_end().to_owned())
-}
-
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
-
-    /// A project with nothing but these tests.
-    fn project(tests: &str) -> (tempfile::TempDir, Workspace) {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().to_owned();
-        let manifest = "[package]\nname = \"small\"\nedition = \"2024\"\n[workspace]\n";
-        fs::write(root.join("Cargo.toml"), manifest).unwrap();
-        fs::create_dir(root.join("src")).unwrap();
-        fs::write(root.join("src/lib.rs"), tests).unwrap();
-        let workspace = Workspace {
-            profile: crate::workspace::Profile::Dev,
-            target: root.join("built"),
-            components: root.join("components"),
-            root,
-        };
-        (folder, workspace)
-    }
 
     #[test]
     fn ci_allows_only_the_skips_that_it_knows() {
@@ -326,87 +208,15 @@ mod tests {
     }
 
     #[test]
-    fn the_command_to_repeat_keeps_the_features_of_the_workspace() {
-        let (_folder, workspace) = project("");
-        for (binary, expected) in [
-            ("-p a --lib", "-p a --lib -p kgents -p xtask -- t"),
-            ("-p a --test b", "--workspace --test b -- t"),
-        ] {
-            let repeat = repeat_command(&workspace, binary, Some("t"));
-            assert!(repeat.ends_with(expected), "{repeat}");
+    fn all_has_every_suite_that_runs_alone() {
+        let suites = |word: &str| suites(Some(word.to_owned()), Vec::new()).unwrap();
+        let all = suites("all");
+        assert!(all.contains(&Suite::Default));
+        for word in ["random", "replicas", "third-party", "cluster"] {
+            assert!(
+                suites(word).iter().all(|suite| all.contains(suite)),
+                "{word}"
+            );
         }
-    }
-
-    #[test]
-    fn the_first_failed_test_is_the_one_to_repeat() {
-        let (_folder, workspace) = project(
-            "#[test] fn fine() {}
-             #[test] fn broken() { assert!(false) }
-             #[test] fn absent() { println!(\"skipped: kind: not installed\") }",
-        );
-        let mut report = TestReport::default();
-        let repeat = run_tests(
-            &workspace,
-            test_command(&workspace, None),
-            &mut report,
-            |_| {},
-        )
-        .unwrap()
-        .unwrap();
-        assert!(
-            repeat.ends_with("cargo test --locked --lib -- broken"),
-            "{repeat}"
-        );
-        assert_eq!(report.to_string(), "1 passed, 1 failed, 1 skipped");
-        let skipped: Vec<_> = report.skipped().collect();
-        assert_eq!(skipped, ["kind: not installed"]);
-    }
-
-    #[test]
-    fn a_test_binary_that_dies_is_a_failure_to_repeat() {
-        let (_folder, workspace) = project("#[test] fn dies() { std::process::abort() }");
-        let mut report = TestReport::default();
-        let repeat = run_tests(
-            &workspace,
-            test_command(&workspace, None),
-            &mut report,
-            |_| {},
-        )
-        .unwrap()
-        .unwrap();
-        assert!(repeat.ends_with("--lib"), "{repeat}");
-        assert_eq!(report.to_string(), "0 passed, 1 failed, 0 skipped");
-    }
-
-    #[test]
-    fn tests_that_do_not_compile_are_a_failure_to_repeat() {
-        let (_folder, workspace) = project("#[test] fn wrong() { missing() }");
-        let mut report = TestReport::default();
-        let repeat = run_tests(
-            &workspace,
-            test_command(&workspace, None),
-            &mut report,
-            |_| {},
-        )
-        .unwrap()
-        .unwrap();
-        assert!(repeat.contains("cargo test"), "{repeat}");
-        assert_eq!(report.to_string(), "0 passed, 1 failed, 0 skipped");
-    }
-
-    #[test]
-    fn a_filter_chooses_tests_by_name() {
-        let (_folder, workspace) =
-            project("#[test] fn fine() {} #[test] fn broken() { assert!(false) }");
-        let mut report = TestReport::default();
-        let repeat = run_tests(
-            &workspace,
-            test_command(&workspace, Some("fine")),
-            &mut report,
-            |_| {},
-        )
-        .unwrap();
-        assert_eq!(repeat, None);
-        assert_eq!(report.to_string(), "1 passed, 0 failed, 0 skipped");
     }
 }

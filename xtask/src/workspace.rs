@@ -5,8 +5,18 @@ use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+use std::time::Instant;
 
 use anyhow::{Context, Result};
+
+/// The packages of the binary, the sidecar and the two build tools.
+const OPTIMISED_PACKAGES: [&str; 4] = [
+    "kgents",
+    "kgents-sidecar",
+    "kgents-engine",
+    "kgents-reflex-compiler",
+];
 
 /// The URL of the repository that GitHub Actions is building, if it is.
 pub fn source_url() -> Option<String> {
@@ -27,12 +37,14 @@ pub struct Workspace {
 }
 
 /// A Cargo profile for native code.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
     /// Compiles quickly. For the demo and the tests.
     Dev,
-    /// Fully optimised. For packages, images and benchmarks.
+    /// Optimised, as under `cargo install`.
     Release,
+    /// Optimised with LTO. For published packages and images.
+    Dist,
 }
 
 impl Profile {
@@ -41,6 +53,7 @@ impl Profile {
         match self {
             Self::Dev => "debug",
             Self::Release => "release",
+            Self::Dist => "dist",
         }
     }
 }
@@ -87,10 +100,17 @@ impl Workspace {
     /// `cargo SUBCOMMAND`, in the root, with what the build scripts need.
     pub fn cargo(&self, subcommand: &str) -> Command {
         let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        command
-            .current_dir(&self.root)
-            .arg(subcommand)
-            .env("KGENTS_COMPONENTS", &self.components);
+        command.arg(subcommand);
+        if subcommand != "fmt" && self.root.join("Cargo.lock").exists() {
+            command.arg("--locked");
+        }
+        self.prepare(command)
+    }
+
+    /// Gives cargo, or a program that calls cargo, the environment of a direct run in the root, so
+    /// that both share their artifacts.
+    pub fn prepare(&self, mut command: Command) -> Command {
+        command.current_dir(&self.root);
         // `cargo run` sets these variables. ring's build script watches them, so inheriting them
         // would rebuild ring and its dependents after every direct cargo run.
         for (name, _) in env::vars_os() {
@@ -101,38 +121,42 @@ impl Workspace {
         }
         if self.target != self.root.join("target") {
             command.env("CARGO_TARGET_DIR", &self.target);
-        }
-        if subcommand != "fmt" && self.root.join("Cargo.lock").exists() {
-            command.arg("--locked");
+            command.env("KGENTS_COMPONENTS", &self.components);
         }
         command
     }
 
-    /// `cargo SUBCOMMAND --workspace` in the profile. Every native step selects the whole workspace
-    /// and narrows it by target, so that dependencies keep their features and compile once.
-    pub fn cargo_native(&self, subcommand: &str) -> Command {
+    /// `cargo SUBCOMMAND` in the profile, with no package selected.
+    pub fn cargo_in_profile(&self, subcommand: &str) -> Command {
         let mut command = self.cargo(subcommand);
-        if let Profile::Release = self.profile {
-            command.arg("--release");
+        if self.profile != Profile::Dev {
+            command.args(["--profile", self.profile.folder()]);
         }
-        command.arg("--workspace");
+        command
+    }
+
+    /// `cargo SUBCOMMAND` in the profile, for the caller to narrow by target. Every step selects the
+    /// same packages, so that dependencies keep their features and compile once. An optimised build
+    /// has the features of `cargo install`, and none that only tests need.
+    pub fn cargo_native(&self, subcommand: &str) -> Command {
+        let mut command = self.cargo_in_profile(subcommand);
+        if self.profile == Profile::Dev {
+            command.arg("--workspace");
+        } else {
+            command.args(OPTIMISED_PACKAGES.iter().flat_map(|name| ["-p", name]));
+        }
         command
     }
 
     /// A binary of the profile.
     pub fn binary(&self, name: &str) -> PathBuf {
-        self.program(self.profile.folder(), name)
-    }
-
-    /// A program in a folder under `target`.
-    pub fn program(&self, folder: &str, name: &str) -> PathBuf {
         let file = format!("{name}{}", env::consts::EXE_SUFFIX);
-        self.target.join(folder).join(file)
+        self.target.join(self.profile.folder()).join(file)
     }
 
     /// An example of the profile.
     pub fn example(&self, name: &str) -> PathBuf {
-        self.program(&format!("{}/examples", self.profile.folder()), name)
+        self.binary(&format!("examples/{name}"))
     }
 }
 
@@ -172,9 +196,11 @@ pub fn succeeds(command: &mut Command) -> bool {
         .is_ok_and(|status| status.success())
 }
 
-/// Announces the next step.
+/// Announces the next step, with the minutes and seconds since the first.
 pub fn headline(title: &str) {
-    eprintln!("== {title}");
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let seconds = START.elapsed().as_secs();
+    eprintln!("== {:02}:{:02} {title}", seconds / 60, seconds % 60);
 }
 
 /// Reads a file.

@@ -40,6 +40,13 @@ pub struct Arguments {
     binary: Option<PathBuf>,
 }
 
+impl Arguments {
+    /// Whether the command compiles.
+    pub fn builds(&self) -> bool {
+        !self.verify && self.binary.is_none()
+    }
+}
+
 /// Writes the packages, or verifies them.
 ///
 /// # Errors
@@ -63,10 +70,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     let tree = staging.path().join(&name);
     stage(&workspace.root, &binary, &tree)?;
 
-    if dist.exists() {
-        fs::remove_dir_all(&dist).with_context(|| format!("cannot remove `{}`", dist.display()))?;
-    }
-    fs::create_dir(&dist).with_context(|| format!("cannot create `{}`", dist.display()))?;
+    remove_packages(&dist).with_context(|| format!("cannot clear `{}`", dist.display()))?;
     let tarball = format!("{name}.tar.gz");
     let mut tar = Command::new("tar");
     tar.current_dir(staging.path());
@@ -82,6 +86,21 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     write(&dist.join(CHECKSUMS), sums.as_bytes())?;
     for file in files.iter().map(String::as_str).chain([CHECKSUMS]) {
         println!("{}", dist.join(file).display());
+    }
+    Ok(())
+}
+
+/// Removes earlier packages, and leaves the rest: Cargo's `dist` profile builds in the same folder.
+fn remove_packages(dist: &Path) -> std::io::Result<()> {
+    fs::create_dir_all(dist)?;
+    for entry in fs::read_dir(dist)? {
+        let path = entry?.path();
+        if path
+            .extension()
+            .is_some_and(|end| end == "gz" || end == "deb")
+        {
+            fs::remove_file(path)?;
+        }
     }
     Ok(())
 }
