@@ -4,6 +4,7 @@
 // `println!` panics on a closed pipe, as with `| head`. `output` does not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+pub mod audit;
 pub mod client;
 pub mod clock;
 mod context;

@@ -5,11 +5,11 @@ use std::time::Instant;
 
 use serde::Serialize;
 
+use kgents_agent_commands::route::Route;
+use kgents_cli_base::audit::{Entry, Latest};
 use kgents_cli_base::client::Head;
 use kgents_cli_base::exit::Failure;
 use kgents_cli_base::output::{Format, Output, Style, safe};
-use kgents_core_commands::audit::{Entry, Latest};
-use kgents_core_commands::route::Route;
 
 /// The indentation of a step's output.
 const INDENT: &str = "    ";

@@ -5,12 +5,12 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::reporter::{Outcome, Reporter, Step, ensure, milliseconds};
+use kgents_agent_commands::ask::StreamPrinter;
+use kgents_agent_commands::route::{Route, explanation};
 use kgents_cli_base::client::{Answer, Error, Head, Mesh, Message, MessageId, exit_of};
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::Failure;
 use kgents_cli_base::output::{Content, attribution, content_of};
-use kgents_core_commands::ask::StreamPrinter;
-use kgents_core_commands::route::{Route, explanation};
 
 /// How often a routed question is sent before it must hit the route cache. The mesh is still
 /// training on the new cards, and each new model clears the cache.

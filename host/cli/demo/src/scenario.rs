@@ -15,16 +15,16 @@ use super::folder::Folder;
 use super::process::MeshProcess;
 use super::reporter::{Outcome, Reporter, ensure, milliseconds};
 use super::requests::{self, Caller, DirectCall, RoutedRequest};
+use kgents_agent_commands::agents;
+use kgents_agent_commands::agents::Added;
+use kgents_agent_commands::allow;
+use kgents_agent_commands::model;
 use kgents_cli_base::Context;
+use kgents_cli_base::audit;
 use kgents_cli_base::client::{Error, Mesh};
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::{Exit, Failure};
 use kgents_config::run::Run;
-use kgents_core_commands::agents;
-use kgents_core_commands::agents::Added;
-use kgents_core_commands::allow;
-use kgents_core_commands::audit;
-use kgents_core_commands::model;
 
 /// Facts about the mesh and the run, for the report.
 #[derive(Debug, Default, Serialize)]

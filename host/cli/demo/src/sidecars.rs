@@ -17,12 +17,12 @@ use super::process::MeshProcess;
 use super::reporter::{Outcome, Reporter, Step, ensure};
 use super::scenario::RunInfo;
 use kgents_cli_base::Context;
+use kgents_cli_base::audit;
 use kgents_cli_base::client::chain;
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::Failure;
 use kgents_cli_base::output::content_of;
 use kgents_config::templates;
-use kgents_core_commands::audit;
 
 const POLICY: &str =
     "@id(\"agents\")\npermit (principal is Agent, action in Action::\"use\", resource);\n";

@@ -8,10 +8,10 @@ use super::Callers;
 use crate::folder::Folder;
 use crate::reporter::{Outcome, Reporter, Step, ensure};
 use kgents_cli_base::Context;
+use kgents_cli_base::audit::{self, Latest, line, verdict};
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::Failure;
 use kgents_cli_base::output::safe;
-use kgents_core_commands::audit::{self, Latest, line, verdict};
 
 /// How many events `tail` shows.
 const SHOWN: usize = 8;

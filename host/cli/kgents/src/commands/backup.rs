@@ -7,10 +7,10 @@ use std::path::Path;
 
 use kgents_audit::timestamp;
 use kgents_backup::{Contents, Restore, RevertedChanges};
-use kgents_core_commands::state::failure as failed;
 use serde_json::json;
 
 use super::Context;
+use super::state::failure as failed;
 use crate::cli::{BackupArgs, RestoreArgs};
 use crate::clock;
 use crate::exit::{Exit, Failure};

@@ -84,7 +84,7 @@ async fn verify(
     context: &Context,
 ) -> Result<(), Failure> {
     let key = key
-        .map(|key| super::audit::key(&context.environment.current_dir.join(key)))
+        .map(|key| kgents_cli_base::audit::key(&context.environment.current_dir.join(key)))
         .transpose()?;
     let given = read(&context.environment.current_dir.join(file)).map_err(|why| {
         Failure::new(

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use kgents_core_commands::model;
+use kgents_agent_commands::model;
 use serde::Serialize;
 
 use super::Context;

@@ -3,12 +3,14 @@
 
 pub mod app;
 mod approvals;
+mod audit;
 mod backup;
 mod budget;
 mod card;
 mod check;
 mod compliance;
 pub mod controller;
+mod federation;
 mod identity;
 pub mod init;
 mod inject;
@@ -17,6 +19,8 @@ mod mcp;
 mod pheromones;
 mod policy;
 mod proposals;
+mod requests;
+mod state;
 mod status;
 mod ui;
 
@@ -30,12 +34,10 @@ mod token;
 
 use std::path::Path;
 
+use kgents_agent_commands::{agents, ask, language_model, model, route, tasks};
 pub use kgents_cli_base::Context;
 use kgents_cli_base::client::with_query;
 pub use kgents_cli_base::exit::failure_of;
-use kgents_core_commands::{
-    agents, ask, audit, federation, language_model, model, requests, route, state, tasks,
-};
 
 use crate::cli::Command;
 use crate::config::Problems;

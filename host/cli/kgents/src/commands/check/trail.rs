@@ -1,9 +1,9 @@
 //! Checks the audit trail, in the data folder or in its database.
 
+use kgents_cli_base::audit;
 use kgents_storage_backend::State;
 
 use super::Finding;
-use crate::commands::audit;
 
 /// Verifies the audit trail.
 pub fn verify(state: &State) -> Finding {

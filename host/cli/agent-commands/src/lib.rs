@@ -1,6 +1,6 @@
-//! The everyday commands, which the demo also builds on: add and call agents, explain routes,
-//! read the audit trail and install the sentence encoder. Each takes parsed arguments, prints a
-//! result and returns an exit code.
+//! The commands that register agents, route to them and call them, including the one that
+//! installs the router's sentence encoder. Each takes parsed arguments, prints a result and
+//! returns an exit code. They are a library because the demo builds on them.
 
 // `println!` panics on a closed pipe, as with `| head`. `output` does not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -8,13 +8,9 @@
 pub mod agents;
 pub mod allow;
 pub mod ask;
-pub mod audit;
-pub mod federation;
 pub mod language_model;
 pub mod model;
-pub mod requests;
 pub mod route;
-pub mod state;
 pub use ask::tasks;
 mod tool_arguments;
 

@@ -6,7 +6,7 @@ use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::{AgentAuditEvent, Cursor, DecisionOutcome, Error, Record, Trail, timestamp};
 use serde::Serialize;
 
-use kgents_cli_base::output::{Style, ago, parse_rfc3339, percent, safe};
+use crate::output::{Style, ago, parse_rfc3339, percent, safe};
 
 /// A finished event, or a request that started and has no recorded outcome.
 #[derive(Clone, Debug, Serialize)]

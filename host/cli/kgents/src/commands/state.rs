@@ -10,7 +10,7 @@ use kgents_cli_base::output::one_line;
 use kgents_storage_backend::postgres::Settings;
 use serde_json::json;
 
-use crate::Context;
+use super::Context;
 
 /// Runs `kgents state`.
 pub fn run(command: StateCommand, context: &Context) -> Result<Exit, Failure> {

@@ -10,6 +10,7 @@ use super::Context;
 use kgents_cli_args::FederationCommand;
 use kgents_cli_base::clock;
 use kgents_cli_base::exit::{Exit, Failure};
+use kgents_cli_base::input::message_text;
 use kgents_cli_base::output::{Style, ago, safe, table};
 
 /// Runs `kgents federation`.
@@ -32,8 +33,7 @@ pub async fn run(command: FederationCommand, context: &Context) -> Result<Exit, 
             )
         }
         FederationCommand::Join { token } => {
-            let cluster: String =
-                send(&Command::Join(super::message_text(&token)?), context).await?;
+            let cluster: String = send(&Command::Join(message_text(&token)?), context).await?;
             (
                 json!({ "joined": cluster }),
                 format!("joined the federation of `{cluster}`; see: kgents federation status"),

@@ -1,0 +1,150 @@
+//! `kgents audit`: reads and verifies the audit trail in the data folder or its database. Most of its
+//! commands need no running mesh.
+
+mod copy;
+pub mod query;
+mod witnesses;
+
+use std::path::Path;
+use std::time::Duration;
+
+use kgents_audit::{Report, Trail};
+use kgents_federation::operator::Command;
+use serde::Serialize;
+
+use super::Context;
+use kgents_cli_args::{AuditCommand, TailArgs, VerifyArgs};
+use kgents_cli_base::audit::{Entry, Latest, dir, failure, line, report, verdict};
+use kgents_cli_base::clock;
+use kgents_cli_base::exit::{Exit, Failure};
+
+/// The polling interval of `tail --follow`.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(300);
+
+/// Returns the trail of a data folder: its own, or that in its database.
+fn own_trail(data_dir: &Path) -> Result<Trail, Failure> {
+    Ok(kgents_cli_base::state::open(data_dir)?.trail().into())
+}
+
+/// Runs `kgents audit`.
+pub async fn run(command: AuditCommand, context: &Context) -> Result<Exit, Failure> {
+    match command {
+        AuditCommand::Tail(args) => tail(&args, context).await,
+        AuditCommand::Verify(args) => verify(&args, context).await,
+        AuditCommand::Search(args) => query::search(&args, context).await,
+        AuditCommand::Tree { event } => super::requests::tree(&event, context).await,
+        AuditCommand::Export(args) => query::export(&args, context).await,
+        AuditCommand::Copy { dir, cluster } => {
+            let copied = copy::trail(
+                cluster.as_ref().map(|name| name.get()),
+                &context.environment.current_dir.join(dir),
+                context,
+            )
+            .await?;
+            context
+                .output
+                .show(&serde_json::json!({ "dir": copied }), |_| {
+                    format!("copied the trail to {}", copied.display())
+                });
+            Ok(Exit::Done)
+        }
+        AuditCommand::Prove { event } => query::prove(&event, context).await,
+    }
+}
+
+/// The result of `verify`.
+#[derive(Serialize)]
+struct Verified {
+    #[serde(flatten)]
+    report: Report,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    witnesses: Option<Vec<witnesses::Verdict>>,
+}
+
+async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
+    let key_file = args
+        .key
+        .as_ref()
+        .map(|file| context.environment.current_dir.join(file));
+    let trail = own_trail(&context.data_dir)?;
+    // Fetch the checkpoints first, so that verification covers every record they include.
+    let witnessed: Option<Vec<_>> = match args.witnesses {
+        true => Some(super::federation::send(&Command::Witnessed, context).await?),
+        false => None,
+    };
+    let mut report = report(&trail, key_file.as_deref())?;
+    let compare = |all: Vec<_>| {
+        all.into_iter()
+            .map(|one| witnesses::compare(&trail, one))
+            .collect::<Result<Vec<_>, _>>()
+    };
+    let witnesses = witnessed
+        .filter(|_| report.ok)
+        .map(compare)
+        .transpose()
+        .map_err(failure)?;
+    report.ok &= witnesses.as_deref().is_none_or(witnesses::is_confirmed);
+    let shown = Verified { report, witnesses };
+    context.output.show(&shown, |style| match &shown.witnesses {
+        Some(all) if shown.report.ok => format!(
+            "{}
+{}",
+            verdict(&shown.report, style),
+            witnesses::text(all, style)
+        ),
+        Some(all) => witnesses::text(all, style),
+        None => verdict(&shown.report, style),
+    });
+    Ok(if shown.report.ok {
+        Exit::Done
+    } else {
+        Exit::Failed
+    })
+}
+
+/// The result of `tail`.
+#[derive(Serialize)]
+struct Tail<'a> {
+    events: Vec<&'a Entry>,
+}
+
+async fn tail(args: &TailArgs, context: &Context) -> Result<Exit, Failure> {
+    let trail = own_trail(&context.data_dir)?;
+    trail.require().map_err(failure)?;
+    let mut latest = Latest::new(args.count);
+    latest.read(&trail).map_err(failure)?;
+    let now_ms = clock::now_ms();
+    let entries = latest.take();
+    if !args.follow {
+        let tail = Tail {
+            events: entries.iter().collect(),
+        };
+        context
+            .output
+            .show(&tail, |style| match entries.as_slice() {
+                [] => "no audit events yet".to_owned(),
+                some => {
+                    let lines: Vec<String> = some
+                        .iter()
+                        .map(|entry| line(entry, Some(now_ms), style))
+                        .collect();
+                    lines.join("\n")
+                }
+            });
+        return Ok(Exit::Done);
+    }
+    let show = |entries: &[Entry]| {
+        for entry in entries {
+            context
+                .output
+                .show_next(entry, |style| line(entry, None, style));
+        }
+    };
+    show(&entries);
+    latest.follow();
+    loop {
+        tokio::time::sleep(FOLLOW_INTERVAL).await;
+        latest.read(&trail).map_err(failure)?;
+        show(&latest.take());
+    }
+}
