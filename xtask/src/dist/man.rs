@@ -27,11 +27,13 @@ pub fn pages(kgents: &dyn Fn(&[&str]) -> Result<String>) -> Result<Vec<(String, 
     Ok(pages)
 }
 
+/// The names under every heading such as "Commands:" or "Agent commands:".
 fn subcommands(help: &str) -> impl Iterator<Item = &str> {
-    help.lines()
-        .skip_while(|line| *line != "Commands:")
-        .skip(1)
-        .take_while(|line| !line.is_empty())
+    help.split("\n\n")
+        .skip_while(|section| !section.starts_with("Usage: "))
+        .filter_map(|section| section.split_once(":\n"))
+        .filter(|(title, _)| title.to_uppercase().ends_with("COMMANDS"))
+        .flat_map(|(_, entries)| entries.lines())
         .filter(|line| indent(line) <= ENTRY_INDENT_MAX)
         .filter_map(|line| line.split_whitespace().next())
         .filter(|name| *name != "help")
@@ -133,7 +135,10 @@ mod tests {
 
 Usage: kgents <COMMAND>
 
-Commands:
+Setup commands:
+  init    Create a mesh
+
+Agent commands:
   agents  Register agents, with a description that
           wraps
   help    Print this message
@@ -158,12 +163,12 @@ Examples:
     fn every_subcommand_but_help_gets_a_page() {
         let pages = pages(&|arguments| match arguments {
             ["--help"] => Ok(ROOT.to_owned()),
-            ["agents", "--help"] => Ok(AGENTS.to_owned()),
+            ["agents" | "init", "--help"] => Ok(AGENTS.to_owned()),
             other => panic!("{other:?}"),
         })
         .unwrap();
         let names: Vec<_> = pages.iter().map(|(name, _)| name).collect();
-        assert_eq!(names, ["kgents", "kgents-agents"]);
+        assert_eq!(names, ["kgents", "kgents-agents", "kgents-init"]);
     }
 
     #[test]
@@ -175,7 +180,10 @@ Examples:
                 "\\fBagents\\fR\nRegister agents, with a description that\nwraps\n",
             ),
             (ROOT, ".SH NOTES\n.nf\nExit codes: 0 done\n"),
-            (ROOT, ".SH SEE ALSO\n\\fBkgents\\-agents\\fR(1)\n"),
+            (
+                ROOT,
+                ".SH SEE ALSO\n\\fBkgents\\-init\\fR(1),\n\\fBkgents\\-agents\\fR(1)\n",
+            ),
             (
                 AGENTS,
                 ".TP\n\\fB\\-\\-data <DIR>\\fR\nThe data folder\n.IP\n[default: none]\n",

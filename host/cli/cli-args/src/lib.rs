@@ -11,6 +11,7 @@ mod cluster;
 mod compliance;
 mod federation;
 mod governance;
+mod help;
 mod keys;
 mod reflex;
 mod router;
@@ -21,7 +22,8 @@ mod tasks;
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Parser, Subcommand};
+use clap::error::ErrorKind;
+use clap::{Args, CommandFactory as _, Parser, Subcommand};
 
 pub use add::*;
 pub use approvals::*;
@@ -77,6 +79,20 @@ pub struct Cli {
 }
 
 impl Cli {
+    /// Parses the arguments of this process.
+    ///
+    /// # Errors
+    /// If they are invalid, or ask for help or the version. The help groups the commands by task.
+    pub fn from_args() -> Result<Self, clap::Error> {
+        Self::try_parse().map_err(|error| match error.kind() {
+            ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                let grouped = help::grouped(Self::command());
+                grouped.try_get_matches().err().unwrap_or(error)
+            }
+            _ => error,
+        })
+    }
+
     /// The data folder, if the command line gives one. For `router eval` and `router fit`,
     /// `--data` names a file of questions instead, so they take the data folder from the
     /// environment.
@@ -346,7 +362,6 @@ pub enum Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
     use proptest::prelude::*;
 
     #[test]

@@ -1,7 +1,7 @@
 //! The `kgents` binary: parses the arguments, runs a command and sets the exit code.
 //!
 //! The arguments are defined in `kgents-cli-args`. Commands are implemented in `commands`,
-//! `kgents-core-commands` and `kgents-demo`, and all of them build on `kgents-cli-base`.
+//! `kgents-agent-commands` and `kgents-demo`, and all of them build on `kgents-cli-base`.
 
 // `println!` panics on a closed pipe, as with `| head`. `output` does not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -12,8 +12,8 @@ mod up;
 use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
+use clap::CommandFactory as _;
 use clap::error::{ContextKind, ContextValue};
-use clap::{CommandFactory as _, Parser as _};
 use kgents_cli_args as cli;
 use kgents_cli_base::{client, clock, exit, output, remote};
 use kgents_config::{self as config, templates};
@@ -33,7 +33,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let environment = Environment::read();
-    let cli = match Cli::try_parse() {
+    let cli = match Cli::from_args() {
         Ok(cli) => cli,
         Err(error) => return usage(&truncate_argument(error), &environment).into(),
     };
@@ -199,6 +199,7 @@ fn command_line() -> clap::Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use clap::Parser as _;
 
     #[test]
     fn an_example_that_is_too_long_is_not_repeated_in_full() {
