@@ -1,10 +1,13 @@
 //! API keys: rights, audit, revocation, crashes and restores.
 
+use std::time::Duration;
+
 use kgents_tests::http::message;
 use kgents_tests::{Agent, Client, Mesh, until};
 use serde_json::{Value, json};
 
 use crate::governance::{assert_has, is_stored, setup};
+use crate::in_process::TestClock;
 
 const PARROT: &str = "/agents/parrot";
 const POLICIES: &str = r#"
@@ -126,13 +129,14 @@ fn revoking_a_key_ends_its_streams() {
 
 #[test]
 fn an_expired_key_ends_its_stream() {
-    let (mesh, agent) = (start(), Agent::start());
+    let clock = TestClock::new();
+    let (mesh, agent) = (clock.start(setup("", &[])), Agent::start());
     mesh.add(&agent);
-    let mut stream = until("a stream that opens before its key expires", || {
-        let client = Key::create(&mesh, &["--user", "sam", "--ttl", "3s"]).client(&mesh);
-        let request = client.rpc_request(PARROT, "SendStreamingMessage", &message("stream"));
-        Some(request.open()).filter(|stream| stream.status == 200)
-    });
+    let client = Key::create(&mesh, &["--user", "sam", "--ttl", "10m"]).client(&mesh);
+    let request = client.rpc_request(PARROT, "SendStreamingMessage", &message("stream"));
+    let mut stream = request.open();
+    assert_eq!(stream.status, 200);
+    clock.advance(Duration::from_secs(600));
     let last = std::iter::from_fn(|| stream.event()).last().unwrap();
     assert_has(last.to_string(), "has expired");
 }

@@ -33,6 +33,7 @@ mod folder;
 mod framework_guides;
 mod frameworks;
 mod governance;
+mod in_process;
 mod keys;
 mod lifecycle;
 mod linked_folder;

@@ -1,5 +1,6 @@
 //! Runs the real binary in temporary folders and drives it by its CLI and over HTTP.
 
+use std::any::Any;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -45,8 +46,9 @@ pub struct Mesh {
     folder: TempDir,
     setup: Setup,
     child: Option<Child>,
+    /// The server, while it runs in the test process.
+    in_process: Option<Box<dyn Any + Send + Sync>>,
     run: Value,
-    /// The database that `KGENTS_TEST_STATE` asks for, from the first start on.
     database: OnceLock<Option<Postgres>>,
 }
 
@@ -74,6 +76,7 @@ impl Mesh {
             folder: tempfile::tempdir().unwrap(),
             setup,
             child: None,
+            in_process: None,
             run: Value::Null,
             database: OnceLock::new(),
         };
@@ -112,6 +115,13 @@ impl Mesh {
         });
     }
 
+    /// Starts the mesh in the test process. Dropping the value that `start` returns must stop it.
+    pub fn up_with<T: Any + Send + Sync>(&mut self, start: impl FnOnce(&Self, &Setup) -> T) {
+        self.in_process = Some(Box::new(start(self, &self.setup)));
+        self.run =
+            serde_json::from_slice(&fs::read(self.data().join("run.json")).unwrap()).unwrap();
+    }
+
     /// Starts the process and expects it to exit.
     #[track_caller]
     pub fn refuses_to_start(&self) -> CommandOutput {
@@ -144,11 +154,16 @@ impl Mesh {
             .args(&self.setup.args)
             .envs(self.setup.env.iter().map(|(name, value)| (name, value)));
         if !self.setup.args.iter().any(|it| it == "--state")
-            && let Some(server) = self.database.get_or_init(Postgres::if_requested)
+            && let Some(server) = self.database()
         {
             command.args(server.arguments(&server.url()));
         }
         command
+    }
+
+    /// The database that `KGENTS_TEST_STATE` asks for.
+    pub fn database(&self) -> Option<&Postgres> {
+        self.database.get_or_init(Postgres::if_requested).as_ref()
     }
 
     /// The mesh folder.
@@ -319,14 +334,22 @@ impl Mesh {
         until("the mesh to end", || child.try_wait().unwrap())
     }
 
-    /// Stops the mesh with SIGTERM, and starts it again.
+    /// Stops the mesh in order, a process with SIGTERM, and waits.
+    pub fn stop(&mut self) {
+        if self.in_process.take().is_none() {
+            self.terminate();
+            assert!(self.ended().success(), "{}", self.log());
+        }
+    }
+
+    /// Stops the mesh, and starts it again as a process.
     pub fn restart(&mut self) {
-        self.terminate();
-        assert!(self.ended().success(), "{}", self.log());
+        self.stop();
         self.up();
     }
 
-    fn log_path(&self) -> PathBuf {
+    /// The file that holds the mesh's log.
+    pub fn log_path(&self) -> PathBuf {
         self.folder.path().join("log")
     }
 
@@ -362,6 +385,7 @@ pub fn leads(replica: &Mesh) -> bool {
 
 impl Drop for Mesh {
     fn drop(&mut self) {
+        self.in_process = None;
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
             let _ = child.wait();

@@ -2,14 +2,18 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use kgents_tests::http::message;
 use kgents_tests::{Agent, Mesh, until};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{
-    agent_of, answered, cluster, federation, invite, join, until_gone, until_health, until_peer,
+    agent_of, answered, cluster, federation, invite, join, setup, until_gone, until_health,
+    until_peer,
 };
+use crate::in_process::TestClock;
+use crate::sidecars::identity::now_ms;
 
 #[test]
 fn an_invitation_works_once_and_nothing_is_shared_by_default() {
@@ -51,13 +55,16 @@ fn an_invitation_works_once_and_nothing_is_shared_by_default() {
 
 #[test]
 fn a_cluster_joins_by_a_file_and_keeps_its_peers_over_restarts_and_rotations() {
+    // Behind by the period of reading the file, so that the restart does not set the time back.
+    let eu_clock = TestClock::at(now_ms() - 5000);
     let (mut us, mut eu, agent) = (
         cluster("us", "expire_after: 6s"),
-        cluster("eu", "join_file: token"),
+        eu_clock.start(setup("eu", "join_file: token")),
         Agent::start(),
     );
     eu.add(&agent);
     eu.write("token", &format!("\u{feff}{}\r\n", invite(&us)));
+    eu_clock.advance(Duration::from_secs(5));
     let key = until_peer(&us, "eu", "imported", "1")["key"].clone();
 
     us.restart();
@@ -71,7 +78,13 @@ fn a_cluster_joins_by_a_file_and_keeps_its_peers_over_restarts_and_rotations() {
     let rotated = eu.json(&["federation", "rotate-key"])["key"].clone();
     assert_ne!(key, rotated);
     eu.kill();
-    us.up();
+    let us_clock = TestClock::new();
+    us_clock.up(&mut us);
+    // A longer step would count as a pause of `us`, and not as silence of `eu`.
+    for _ in 0..6 {
+        us_clock.advance(Duration::from_secs(1));
+        us.json(&["federation", "status"]);
+    }
     until_peer(&us, "eu", "state", "expired");
     until_gone(&us, "parrot--eu");
     eu.up();

@@ -126,6 +126,7 @@ impl Federation {
         let gateway = Principal::parse(&format!("spiffe://{home}/gateways/federation"), home)
             .map_err(unavailable)?;
         Ok(Self {
+            uptime: Mutex::new((services.clock.instant(), Duration::ZERO)),
             services,
             settings,
             folder,
@@ -139,14 +140,13 @@ impl Federation {
             offers: Default::default(),
             problems: Mutex::default(),
             shares: Shares::default(),
-            uptime: Mutex::new((Instant::now(), Duration::ZERO)),
         })
     }
 
     /// The monotonic clock of the state machine. It stops while this process is paused, so that a
     /// pause does not count as a peer's silence.
     pub(crate) fn now_ms(&self) -> u64 {
-        let (mut uptime, now) = (self.uptime.lock(), Instant::now());
+        let (mut uptime, now) = (self.uptime.lock(), self.services.clock.instant());
         *uptime = (now, uptime.1 + (now - uptime.0).min(TICK_MAX));
         u64::try_from(uptime.1.as_millis()).unwrap_or(u64::MAX)
     }

@@ -255,7 +255,7 @@ impl Federation {
                 )
             });
             self.note(Topic::Join, problem);
-            tokio::time::sleep(5 * ROUND).await;
+            self.services.clock.sleep(5 * ROUND).await;
         }
     }
 

@@ -107,7 +107,7 @@ impl Federation {
                 Topic::Refresh,
                 refreshed.err().map(|failure| failure.message),
             );
-            tokio::time::sleep(ROUND / 4).await;
+            self.services.clock.sleep(ROUND / 4).await;
         }
     }
 
@@ -136,7 +136,7 @@ impl Federation {
                     member.id
                 });
             }
-            tokio::time::sleep(ROUND).await;
+            self.services.clock.sleep(ROUND).await;
         }
     }
 

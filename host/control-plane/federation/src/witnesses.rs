@@ -39,10 +39,8 @@ impl Federation {
         // The log size that each witness has cosigned.
         let mut sizes: HashMap<Id, u64> = HashMap::new();
         loop {
-            tokio::time::sleep(Duration::from_millis(
-                self.settings.timing.stale_ms.min(10_000),
-            ))
-            .await;
+            let period = Duration::from_millis(self.settings.timing.stale_ms.min(10_000));
+            self.services.clock.sleep(period).await;
             let Some((head, note, _)) = self.services.log.checkpoint() else {
                 continue;
             };

@@ -180,12 +180,10 @@ impl Cards {
                     "failed to rotate the card signing key; keeping the current one"
                 );
             }
-            tokio::time::sleep(if is_complete {
-                REFRESH_INTERVAL
-            } else {
-                RETRY_INTERVAL
-            })
-            .await;
+            match is_complete {
+                true => clock.sleep(REFRESH_INTERVAL).await,
+                false => clock.sleep(RETRY_INTERVAL).await,
+            }
         }
     }
 

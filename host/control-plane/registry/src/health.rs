@@ -213,12 +213,12 @@ impl Health {
             .map(|agent| agent.name.clone())
             .collect();
         drop(directory);
-        let (began, count) = (tokio::time::Instant::now(), names.len());
+        let (began, count) = (self.clock.instant(), names.len());
         futures_util::stream::iter(names.into_iter().enumerate())
             .map(|(index, name)| async move {
                 let due = began + probe_offset(index, count, self.every);
-                if due > tokio::time::Instant::now() {
-                    tokio::time::sleep_until(due).await;
+                if due > self.clock.instant() {
+                    self.clock.sleep_until(due).await;
                 }
                 // The agent may have been replaced or removed since the round began.
                 let agent = self.registry.directory().agent(&name).cloned();

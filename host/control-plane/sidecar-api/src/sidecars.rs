@@ -159,7 +159,7 @@ impl Sidecars {
         };
         let maintenance = async {
             loop {
-                tokio::time::sleep(MAINTAIN_EVERY).await;
+                self.services.clock.sleep(MAINTAIN_EVERY).await;
                 let _ = spawn(Self::maintain).await;
             }
         };

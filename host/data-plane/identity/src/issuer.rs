@@ -13,6 +13,7 @@ use jsonwebtoken::jwk::{Jwk, JwkSet, KeyAlgorithm};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
 use kgents_a2a::passthrough;
 use kgents_ports::Upstream;
+use kgents_ports::clock::Clock;
 use kgents_ports::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 use serde::Deserialize;
@@ -307,7 +308,7 @@ impl Issuer {
     }
 
     /// Refreshes the issuer's keys from their URL, forever. Returns at once if they are static.
-    pub async fn refresh_keys_loop(&self, upstream: &dyn Upstream) {
+    pub async fn refresh_keys_loop(&self, upstream: &dyn Upstream, clock: &dyn Clock) {
         let (url, protected) = match &self.settings.keys {
             IssuerKeys::Known(_) => return,
             IssuerKeys::At(url) => (url, None),
@@ -330,12 +331,14 @@ impl Issuer {
                         why,
                         "failed to load the keys for verifying `oauth` tokens"
                     );
-                    tokio::time::sleep(RETRY_DELAY).await;
+                    clock.sleep(RETRY_DELAY).await;
                     continue;
                 }
             }
-            tokio::time::sleep(REFRESH_INTERVAL_MIN).await;
-            let _ = tokio::time::timeout(REFRESH_INTERVAL, self.missed.notified()).await;
+            clock.sleep(REFRESH_INTERVAL_MIN).await;
+            clock
+                .timeout(REFRESH_INTERVAL, self.missed.notified())
+                .await;
         }
     }
 

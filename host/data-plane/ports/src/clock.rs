@@ -1,11 +1,69 @@
-//! The wall clock, as a port that tests can replace, and the detection of its steps.
+//! Time and timers, as a port that tests can replace, and the detection of clock steps.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use futures_util::future::BoxFuture;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A source of wall-clock time.
+/// A source of wall-clock time, and of the timers of background work. The timers are Tokio's by
+/// default, which a step of the wall clock does not affect. I/O timeouts always use Tokio's.
 pub trait Clock: Send + Sync {
     /// Milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
+
+    /// The monotonic time.
+    fn instant(&self) -> Instant {
+        tokio::time::Instant::now().into_std()
+    }
+
+    /// Waits until [`Self::instant`] reaches `deadline`.
+    fn sleep_until(&self, deadline: Instant) -> BoxFuture<'_, ()> {
+        Box::pin(tokio::time::sleep_until(deadline.into()))
+    }
+}
+
+impl dyn Clock + '_ {
+    /// Waits for `duration`.
+    pub fn sleep(&self, duration: Duration) -> BoxFuture<'_, ()> {
+        self.sleep_until(self.instant() + duration)
+    }
+
+    /// Waits for `event`, or returns `None` after `duration`.
+    pub async fn timeout<T>(
+        &self,
+        duration: Duration,
+        event: impl Future<Output = T>,
+    ) -> Option<T> {
+        tokio::select! {
+            biased;
+            value = event => Some(value),
+            () = self.sleep(duration) => None,
+        }
+    }
+}
+
+/// A tick that is later than this counts as missed, as in Tokio.
+const TICK_LATE_MAX: Duration = Duration::from_millis(5);
+
+/// Ticks at once, and then periodically. It does not catch up on missed ticks.
+pub struct Interval<'a> {
+    clock: &'a dyn Clock,
+    period: Duration,
+    due: Instant,
+}
+
+impl<'a> Interval<'a> {
+    /// Creates an interval on this clock.
+    pub fn new(clock: &'a dyn Clock, period: Duration) -> Self {
+        let due = clock.instant();
+        Self { clock, period, due }
+    }
+
+    /// Waits for the next tick. Cancel safe.
+    pub async fn tick(&mut self) {
+        self.clock.sleep_until(self.due).await;
+        let now = self.clock.instant();
+        let is_missed = now > self.due + TICK_LATE_MAX;
+        self.due = if is_missed { now } else { self.due } + self.period;
+    }
 }
 
 /// The machine's clock.
@@ -40,7 +98,20 @@ impl StepDetector {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_interval_keeps_its_period_and_skips_missed_ticks() {
+        let clock: &dyn Clock = &SystemClock;
+        let (mut ticks, start) = (
+            Interval::new(clock, Duration::from_secs(10)),
+            clock.instant(),
+        );
+        for (work_s, tick_s) in [(0, 0), (3, 10), (25, 35), (0, 45)] {
+            clock.sleep(Duration::from_secs(work_s)).await;
+            ticks.tick().await;
+            assert_eq!((clock.instant() - start).as_secs(), tick_s);
+        }
+    }
 
     #[test]
     fn a_step_is_reported_once_and_a_pause_is_not_a_step() {

@@ -9,6 +9,7 @@ use kgents_audit::DecisionOutcome;
 use kgents_exchange::{Exchange, Interaction, Notice};
 use kgents_ports::affinity::Affinity;
 use kgents_ports::bug;
+use kgents_ports::clock::Clock;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Answer, CallContext, Effects, PolicyRequest, Resource};
 use kgents_storage_backend::State;
@@ -76,6 +77,11 @@ impl AdminContext {
     /// Returns the mesh's time, in milliseconds since the Unix epoch.
     pub fn now_ms(&self) -> u64 {
         self.exchange.clock.now_ms()
+    }
+
+    /// Returns the mesh's clock.
+    pub fn clock(&self) -> &dyn Clock {
+        &*self.exchange.clock
     }
 
     /// Returns this cluster's name.

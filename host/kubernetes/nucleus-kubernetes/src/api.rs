@@ -120,6 +120,7 @@ impl Cluster {
     /// Refreshes the token keys, probes SpinApps, expires pods and publishes the mesh key until the
     /// future is dropped.
     pub async fn run(&self, mesh_key: &str) {
+        let clock = &self.services.clock;
         let probe = async {
             loop {
                 let resources = Arc::clone(&self.resources);
@@ -128,12 +129,12 @@ impl Cluster {
                     offloaded.iter().for_each(|one| one.probe());
                 })
                 .await;
-                tokio::time::sleep(PROBE_EVERY).await;
+                clock.sleep(PROBE_EVERY).await;
             }
         };
         let expire = async {
             loop {
-                tokio::time::sleep(EXPIRE_EVERY).await;
+                clock.sleep(EXPIRE_EVERY).await;
                 let pods = Arc::clone(&self.pods);
                 let _ = tokio::task::spawn_blocking(move || pods.refresh()).await;
             }
@@ -146,12 +147,9 @@ impl Cluster {
                 if let Err(error) = &published {
                     tracing::warn!(error.message, "sidecars cannot be injected");
                 }
-                tokio::time::sleep(if published.is_ok() {
-                    PUBLISH_EVERY
-                } else {
-                    PROBE_EVERY
-                })
-                .await;
+                clock
+                    .sleep(published.map_or(PROBE_EVERY, |_| PUBLISH_EVERY))
+                    .await;
             }
         };
         tokio::join!(

@@ -49,11 +49,11 @@ impl Keys {
     /// Reads them periodically, and when a token names an unknown key.
     pub async fn refresh_loop(&self, client: &Client, services: &Services) {
         loop {
-            tokio::time::sleep(PAUSE).await;
+            services.clock.sleep(PAUSE).await;
             match self.refresh(client, services).await {
                 Ok(()) => {
                     let unknown = services.service_accounts.unknown_key();
-                    let _ = tokio::time::timeout(EVERY, unknown).await;
+                    services.clock.timeout(EVERY, unknown).await;
                 }
                 Err(why) => tracing::warn!(why, "keeping the known keys of ServiceAccount tokens"),
             }

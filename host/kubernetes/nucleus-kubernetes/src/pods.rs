@@ -77,7 +77,7 @@ impl Pods {
             let left = time_left(&saved, services.clock.now_ms())?;
             Some(State {
                 cards: saved.cards,
-                expires: Some(Instant::now() + left),
+                expires: Some(services.clock.instant() + left),
                 ..State::default()
             })
         };
@@ -112,7 +112,7 @@ impl Pods {
     /// Replaces all pods with the controller's list. Blocks.
     pub fn confirm(&self, cards: CardPods) {
         let mut state = self.state.lock();
-        state.expires = (!cards.is_empty()).then(|| Instant::now() + TRUSTED_FOR);
+        state.expires = (!cards.is_empty()).then(|| self.services.clock.instant() + TRUSTED_FOR);
         state.cards = cards;
         self.install(&mut state);
         self.confirmed.notify_one();
@@ -122,7 +122,7 @@ impl Pods {
     /// Applies expiry, and changes of the registered agents. Blocks.
     pub fn refresh(&self) {
         let mut state = self.state.lock();
-        if state.expire(Instant::now()) {
+        if state.expire(self.services.clock.instant()) {
             tracing::warn!(
                 "the controller has not confirmed the agents' pods for {} s, so calls go to \
                  Services; see the Events of the Deployment `kgents-controller`",

@@ -4,6 +4,7 @@ use kgents_config::Card;
 use kgents_directory::BUILTIN_AGENTS;
 use kgents_nucleus::admin::{fetch_card, parse_remote_card};
 use kgents_ports::Upstream;
+use kgents_ports::clock::Clock;
 use kgents_registry::cards::Cards;
 use kgents_registry::registrar::Registrar;
 use kgents_registry::registry::{Entry, Registry};
@@ -63,7 +64,7 @@ impl CardLoader {
     }
 
     /// Fetches and registers the cards that are given as URLs, retrying until all succeed.
-    pub async fn fetch_urls(self, cards: Vec<Card>) {
+    pub async fn fetch_urls(self, cards: Vec<Card>, clock: Arc<dyn Clock>) {
         let mut pending: Vec<String> = cards
             .into_iter()
             .filter_map(|card| match card {
@@ -79,7 +80,7 @@ impl CardLoader {
                 }
             }
             if !pending.is_empty() {
-                tokio::time::sleep(RETRY_DELAY).await;
+                clock.sleep(RETRY_DELAY).await;
             }
         }
     }

@@ -127,7 +127,8 @@ impl Layers {
         tasks.spawn(async move { nucleus.run().await });
         tasks.spawn(async move { governance.run().await });
         tasks.spawn(Arc::clone(&self.sidecars).run());
-        tasks.spawn(self.card_loader.clone().fetch_urls(config.cards.clone()));
+        let (loader, clock) = (self.card_loader.clone(), &self.nucleus.exchange.clock);
+        tasks.spawn(loader.fetch_urls(config.cards.clone(), Arc::clone(clock)));
         if let Some(cluster) = self.cluster.clone() {
             let mesh_key = self.sidecars.mesh_key().to_string();
             tasks.spawn(async move { cluster.run(&mesh_key).await });

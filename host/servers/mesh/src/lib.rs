@@ -7,8 +7,8 @@
 //!
 //! Invariants:
 //! - Meshes in one process share no state, apart from the trace exporter.
-//! - Timestamps, expiry and budget windows follow [`Options::clock`]. Timeouts and intervals,
-//!   including those of gossip, use the monotonic clock.
+//! - Timestamps, expiry, budget windows and periodic work follow [`Options::clock`]. I/O timeouts
+//!   use the system's monotonic clock.
 
 mod admin;
 mod agents;

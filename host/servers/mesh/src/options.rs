@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// The settings of a mesh that are not in its mesh folder.
 #[derive(Clone)]
 pub struct Options {
-    /// The wall clock. The default is the system's.
+    /// The source of time and timers. The default is the system's clock.
     pub clock: Arc<dyn Clock>,
     /// Whether the listener serves only gateways.
     pub gateway_only: bool,

@@ -6,6 +6,7 @@ use super::Registry;
 use super::embed::{BACKGROUND_TIMEOUT, LOCAL_BATCH};
 use kgents_directory::Embeddings;
 use kgents_directory::{Agent, all_texts};
+use kgents_ports::clock::Clock;
 use kgents_search::AgentKey;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashSet};
@@ -117,12 +118,10 @@ impl Registry {
     }
 
     /// Runs forever, computing missing embeddings. Cancel safe.
-    pub async fn catch_up(self: &Arc<Self>) {
+    pub async fn catch_up(self: &Arc<Self>, clock: &dyn Clock) {
         loop {
-            if tokio::time::timeout(RETRY_REFUSED, self.waiting.wakeup.notified())
-                .await
-                .is_err()
-            {
+            let wakeup = self.waiting.wakeup.notified();
+            if clock.timeout(RETRY_REFUSED, wakeup).await.is_none() {
                 self.retry_refused();
                 continue;
             }
@@ -143,7 +142,7 @@ impl Registry {
                     Step::Done => break,
                     Step::More => wait = BACKOFF_MIN,
                     Step::Failed => {
-                        tokio::time::sleep(wait).await;
+                        clock.sleep(wait).await;
                         wait = (wait * 2).min(BACKOFF_MAX);
                     }
                 }

@@ -52,7 +52,7 @@ impl Webhook {
                 }
             }
             match has_failed {
-                true => tokio::time::sleep(RETRY_DELAY).await,
+                true => service.context.clock().sleep(RETRY_DELAY).await,
                 false => drop(changes.changed().await),
             }
         }

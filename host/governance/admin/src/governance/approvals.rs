@@ -187,7 +187,7 @@ impl ApprovalService {
     /// Expires approvals, and audits that. Never returns.
     pub async fn sweep(&self) {
         loop {
-            tokio::time::sleep(SWEEP_INTERVAL).await;
+            self.context.clock().sleep(SWEEP_INTERVAL).await;
             let (store, now_ms) = (Arc::clone(&self.store), self.context.now_ms());
             // The store and the journal log their failures.
             for approval in blocking(move || store.sweep(now_ms))

@@ -76,7 +76,8 @@ impl Budgets {
                 .map(|(name, account)| (name, account.spent))
                 .collect();
             self.burn.lock().sample(now_ms, spent);
-            tokio::time::sleep(Duration::from_millis(Burn::EVERY_MS)).await;
+            let period = Duration::from_millis(Burn::EVERY_MS);
+            self.handles.context.clock().sleep(period).await;
         }
     }
 

@@ -100,19 +100,20 @@ impl Follower {
     }
 
     pub async fn run(self: Arc<Self>) {
+        let clock = self.handles.context.clock();
         loop {
             let follower = Arc::clone(&self);
             match tokio::task::spawn_blocking(move || follower.read_batch()).await {
                 Ok(Ok(true)) => {}
                 Ok(Err(error)) if error.is_unreachable() => {
                     tracing::warn!("cannot reach the database, so the status is stale; retrying");
-                    tokio::time::sleep(RETRY_AFTER).await;
+                    clock.sleep(RETRY_AFTER).await;
                 }
                 Ok(Err(error)) => {
                     tracing::error!(%error, "cannot read the audit trail, so the status is stale; run `kgents audit verify`");
-                    tokio::time::sleep(Duration::from_secs(60)).await;
+                    clock.sleep(Duration::from_secs(60)).await;
                 }
-                _ => tokio::time::sleep(POLL_EVERY).await,
+                _ => clock.sleep(POLL_EVERY).await,
             }
         }
     }

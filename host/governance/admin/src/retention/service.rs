@@ -86,9 +86,9 @@ impl Retention {
     /// an archive is configured.
     pub async fn run(&self) {
         let (audit, mut logged) = (&self.handles.audit, None::<Instant>);
-        let mut clock = ExpiryClock::default();
+        let (clock, mut expiry) = (self.handles.context.clock(), ExpiryClock::default());
         while audit.retention.is_some() || self.archive.is_some() {
-            let now_ms = clock.now_ms(self.handles.context.now_ms(), Instant::now());
+            let now_ms = expiry.now_ms(clock.now_ms(), clock.instant());
             let problem = self
                 .round(now_ms)
                 .await
@@ -104,10 +104,9 @@ impl Retention {
                 );
             }
             self.is_failing.store(problem.is_some(), Ordering::Relaxed);
-            tokio::time::sleep(
-                (audit.seal_after.get() / 2).clamp(Duration::from_millis(100), CHECK_EVERY_MAX),
-            )
-            .await;
+            let period =
+                (audit.seal_after.get() / 2).clamp(Duration::from_millis(100), CHECK_EVERY_MAX);
+            clock.sleep(period).await;
         }
     }
 

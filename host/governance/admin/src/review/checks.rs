@@ -96,7 +96,8 @@ pub(crate) fn replay(handles: &Handles, other: &PolicyStore) -> Check {
 }
 
 pub(crate) async fn until_healthy(handles: &Handles, name: &str) -> Result<(), String> {
-    let deadline = tokio::time::Instant::now() + HEALTH_WAIT.max(5 * handles.health.every());
+    let clock = handles.context.clock();
+    let deadline = clock.instant() + HEALTH_WAIT.max(5 * handles.health.every());
     loop {
         let agent = handles
             .registry
@@ -106,14 +107,14 @@ pub(crate) async fn until_healthy(handles: &Handles, name: &str) -> Result<(), S
             .ok_or_else(|| format!("`{name}` was not registered; see the mesh's log"))?;
         match agent.status() {
             Status::Healthy => return Ok(()),
-            status if status == Status::Failed || tokio::time::Instant::now() >= deadline => {
+            status if status == Status::Failed || clock.instant() >= deadline => {
                 return Err(format!(
                     "`{name}` is {}: {}",
                     status.name(),
                     handles.health.reason(&agent)
                 ));
             }
-            _ => tokio::time::sleep(Duration::from_millis(100)).await,
+            _ => clock.sleep(Duration::from_millis(100)).await,
         }
     }
 }

@@ -64,7 +64,7 @@ impl ReviewService {
             if let Some(cluster) = &self.cluster {
                 cluster.sync(&self.proposals).await;
             }
-            tokio::time::sleep(POLL_EVERY).await;
+            self.handles.context.clock().sleep(POLL_EVERY).await;
         }
     }
 

@@ -4,6 +4,7 @@
 use super::Admin;
 use kgents_exchange::ReplyBody;
 use kgents_ports::blocking;
+use kgents_ports::clock::Interval;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::principal::Principal;
 use kgents_ports::task_page::task_progress;
@@ -17,7 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 /// How often finished watches are deleted.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60 * 60);
@@ -39,7 +39,7 @@ impl Admin {
             return;
         };
         let mut watches = JoinSet::new();
-        let mut cleanup = tokio::time::interval(CLEANUP_INTERVAL);
+        let mut cleanup = Interval::new(&*self.clock, CLEANUP_INTERVAL);
         loop {
             self.services.push.metrics.count_watched(watches.len());
             tokio::select! {
@@ -70,23 +70,23 @@ impl Admin {
         // Whether subscribers have the full task, including updates from before the webhook was set.
         let mut is_complete = false;
         // After a failed fetch of the task, events are forwarded unchanged until this time.
-        let mut next_fetch = Instant::now();
+        let mut next_fetch = self.clock.instant();
         // Delays the next fetch if the agent sent more events during the last one.
         let mut pause = Duration::ZERO;
         loop {
-            let waiting = match tokio::time::timeout(wait, events.recv()).await {
-                Ok(None) => return,
-                Ok(Some(update)) => {
+            let waiting = match self.clock.timeout(wait, events.recv()).await {
+                Some(None) => return,
+                Some(Some(update)) => {
                     if update.is_task() || (is_complete && !deliveries.wants_task()) {
                         // The agent pushes updates, so polling only has to catch lost ones.
                         wait = pace.ask_max;
                         is_complete = true;
                         update
-                    } else if Instant::now() < next_fetch {
+                    } else if self.clock.instant() < next_fetch {
                         is_complete = false;
                         update
                     } else {
-                        tokio::time::sleep(pause).await;
+                        self.clock.sleep(pause).await;
                         let current_task = self.current_task(&key, &mut events).await;
                         // Events that arrived during the fetch may be missing from the task. Only
                         // another fetch is sure to include them.
@@ -100,12 +100,12 @@ impl Admin {
                             };
                         } else {
                             wait = (wait * 2).min(pace.ask_max * FAILURE_BACKOFF_FACTOR);
-                            next_fetch = Instant::now() + wait;
+                            next_fetch = self.clock.instant() + wait;
                         }
                         current_task.unwrap_or(update)
                     }
                 }
-                Err(_) => {
+                None => {
                     let polled = self.poll_task(&key).await;
                     // Back off further if the agent fails or the poll is denied.
                     let factor = if polled.is_ok() {
@@ -200,7 +200,7 @@ impl Admin {
     async fn final_task(&self, key: &Key, events: &mut mpsc::Receiver<Waiting>) -> Option<Waiting> {
         let mut wait = self.services.push.pace().ask;
         for _ in 0..FINAL_FETCH_ATTEMPTS {
-            tokio::time::sleep(wait).await;
+            self.clock.sleep(wait).await;
             let task = self.current_task(key, events).await;
             // An agent may send the final event before it updates the task.
             let ended = task.filter(|task| ResultMetadata::of(&task.event).terminal);

@@ -2,6 +2,7 @@
 
 use super::Nucleus;
 use kgents_ports::blocking;
+use kgents_ports::clock::Interval;
 use kgents_records::chains;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ impl Nucleus {
             self.probe(),
             self.invalidate_routes(),
             self.checkpoint_periodically(),
-            self.registry.catch_up(),
+            self.registry.catch_up(&*self.exchange.clock),
             self.cards
                 .run_key_refresh(&self.registry, &self.exchange.clock),
             admin.run_reflex_calls(),
@@ -49,13 +50,13 @@ impl Nucleus {
     async fn refresh_issuer_keys(&self) {
         if let Some(issuer) = &self.issuer {
             issuer
-                .refresh_keys_loop(self.exchange.upstream.as_ref())
+                .refresh_keys_loop(self.exchange.upstream.as_ref(), &*self.exchange.clock)
                 .await;
         }
     }
 
     async fn maintain_api_keys_periodically(&self) {
-        let mut ticks = interval(API_KEYS_INTERVAL);
+        let mut ticks = self.interval(API_KEYS_INTERVAL);
         loop {
             ticks.tick().await;
             self.maintain_api_keys().await;
@@ -69,7 +70,7 @@ impl Nucleus {
     }
 
     async fn probe(&self) {
-        let mut rounds = interval(self.health.every());
+        let mut rounds = self.interval(self.health.every());
         loop {
             rounds.tick().await;
             self.health.round().await;
@@ -85,7 +86,7 @@ impl Nucleus {
     }
 
     async fn checkpoint_periodically(&self) {
-        let mut ticks = interval(CHECKPOINT_INTERVAL);
+        let mut ticks = self.interval(CHECKPOINT_INTERVAL);
         loop {
             ticks.tick().await;
             let interrupted = self.journal.expire_standbys(STANDBY_SILENT_CHECKS);
@@ -108,12 +109,9 @@ impl Nucleus {
             tracing::warn!(code = error.code(), %error, "failed to store the chains of open tasks");
         }
     }
-}
 
-/// Returns an interval that does not catch up on missed ticks.
-pub(super) fn interval(every: Duration) -> tokio::time::Interval {
-    // Tokio panics on a zero period.
-    let mut interval = tokio::time::interval(every.max(Duration::from_millis(100)));
-    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    interval
+    /// Returns an interval on the mesh's clock, with a period of at least 100 ms.
+    pub(super) fn interval(&self, every: Duration) -> Interval<'_> {
+        Interval::new(&*self.exchange.clock, every.max(Duration::from_millis(100)))
+    }
 }

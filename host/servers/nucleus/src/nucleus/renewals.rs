@@ -3,7 +3,6 @@
 //! logged and changes nothing.
 
 use super::Nucleus;
-use super::background::interval;
 use crate::admin::parse_remote_card;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -13,7 +12,7 @@ use kgents_directory::{Agent, Freshness};
 use kgents_types::{Failure, FailureKind, Payload};
 use kgents_upstream::endpoint;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How often cards are checked for staleness.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,14 +21,14 @@ const CONCURRENT_FETCHES_MAX: usize = 64;
 impl Nucleus {
     /// Refreshes stale cards until the future is dropped.
     pub(super) async fn refresh_cards(&self) {
-        let mut ticks = interval(CHECK_INTERVAL);
+        let mut ticks = self.interval(CHECK_INTERVAL);
         let mut fetches: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
                 Some(()) = fetches.next() => continue,
             }
-            let (directory, now) = (self.registry.directory(), Instant::now());
+            let (directory, now) = (self.registry.directory(), self.exchange.clock.instant());
             // MCP servers are refreshed in `servers`.
             let mut agents = directory.agents().filter(|agent| !agent.card.is_server());
             while fetches.len() < CONCURRENT_FETCHES_MAX
@@ -58,7 +57,10 @@ impl Nucleus {
             Err(failure) => (previous, Err(failure)),
         };
         let why = result.err().map(|failure| failure.message);
-        if agent.renewal.end(Instant::now(), freshness, why.clone()) {
+        if agent
+            .renewal
+            .end(self.exchange.clock.instant(), freshness, why.clone())
+        {
             let (agent, why) = (&agent.name, why.unwrap_or_default());
             tracing::warn!(
                 agent,

@@ -4,7 +4,6 @@
 //! list.
 
 use super::Nucleus;
-use super::background::interval;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kgents_directory::Agent;
@@ -22,7 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 impl Nucleus {
     /// Refreshes all servers until the future is dropped.
     pub(super) async fn refresh_servers(&self) {
-        let mut ticks = interval(CHECK_INTERVAL);
+        let mut ticks = self.interval(CHECK_INTERVAL);
         let mut tasks = RefreshTasks::new();
         let (mut revision, mut servers) = (None, Vec::new());
         loop {
@@ -66,7 +65,7 @@ impl Nucleus {
         match result {
             Ok(()) if has_changed => {}
             Ok(()) => {
-                let _ = tokio::time::timeout(REFRESH_INTERVAL, changed).await;
+                self.exchange.clock.timeout(REFRESH_INTERVAL, changed).await;
             }
             Err(failure) => {
                 tracing::warn!(
@@ -77,7 +76,7 @@ impl Nucleus {
                 );
                 // The subscription is not polled during the sleep, and may hold a lock that others need.
                 drop(changed);
-                tokio::time::sleep(RETRY_DELAY).await;
+                self.exchange.clock.sleep(RETRY_DELAY).await;
             }
         }
         server.name.clone()

@@ -29,9 +29,11 @@ impl Nucleus {
         let mut recorded: HashMap<String, (Arc<Agent>, Option<Payload>)> = HashMap::new();
         let mut revisions = None;
         loop {
-            let is_decided = tokio::time::timeout(CHECK_INTERVAL, decisions.changed())
-                .await
-                .is_ok();
+            let decided = self
+                .exchange
+                .clock
+                .timeout(CHECK_INTERVAL, decisions.changed());
+            let is_decided = decided.await.is_some();
             let directory = self.registry.directory();
             let current = Some((directory.revision, self.upstream.offers()));
             if std::mem::replace(&mut revisions, current) == current && !is_decided {

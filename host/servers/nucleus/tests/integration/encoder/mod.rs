@@ -470,7 +470,8 @@ async fn missing_vectors_are_computed_in_the_background() {
     assert_eq!(registry.waiting(), 1);
     fake.behavior(Behavior::Vectors(300));
     let backfill = Arc::clone(&registry);
-    let backfill = tokio::spawn(async move { backfill.catch_up().await });
+    let backfill =
+        tokio::spawn(async move { backfill.catch_up(&kgents_ports::clock::SystemClock).await });
     let finished = async {
         while registry.waiting() > 0 {
             tokio::task::yield_now().await;
