@@ -5,6 +5,7 @@
 
 use super::shares::share_account;
 use super::{Account, Error, Ledger, MESH_ACCOUNT};
+use kgents_ports::Available;
 use serde::{Deserialize, Serialize};
 
 /// The maximum length of the chain from an account to its root. It also bounds a cycle.
@@ -41,15 +42,6 @@ impl Role {
     pub(super) fn counts_tokens(self) -> bool {
         self != Self::Source
     }
-}
-
-/// The amounts that an account can reserve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Available {
-    /// Tokens.
-    pub tokens: u64,
-    /// Money in millionths; `None` without a limit.
-    pub cost_micros: Option<u64>,
 }
 
 impl Ledger {

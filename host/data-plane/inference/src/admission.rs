@@ -1,348 +1,229 @@
-//! Decides which providers may get a request, at what price, and with how much input. Pure.
+//! A model call's part of the exchange's admission sequence: its models, their policies and its
+//! reservation.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use kgents_budget::Available;
-use kgents_types::json::clip;
-use kgents_types::{Failure, FailureKind};
+use kgents_directory::Agent;
+use kgents_exchange::{Admission, Admitted, Callee, Interaction, Refusal};
+use kgents_ports::ownership::StoredState;
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, PolicyDecision, PolicyRequest, RouteOverride, blocking, bug};
+use kgents_types::{Failure, FailureKind, InferenceCall};
 
-use crate::catalog::Target;
-use crate::features::{CACHE_WRITES, Gap};
-use crate::price::{Ceiling, Price};
+use crate::call::Call;
+use crate::candidates::{Candidate, Offer};
+use crate::catalog::{Catalog, Target};
 use crate::provider::Provider;
 use crate::request::Request;
+use crate::reservation::Reservations;
+use crate::stored;
 
-/// The most characters of caller-supplied text to quote in an error.
-const NAME_CHARS_MAX: usize = 100;
+/// The ids in a request that one provider issued to the caller.
+type Owned = BTreeMap<String, Option<Box<StoredState>>>;
 
-/// A target, and those ids in the request that its provider issued to the caller.
-pub(crate) struct Offer {
-    pub target: Target,
-    /// Each id, with the tokens that it stands for if those are known.
-    pub owned: BTreeMap<String, Option<u64>>,
+/// A model call that is not admitted yet.
+pub(crate) struct ModelCall<'a> {
+    pub catalog: &'a Catalog,
+    pub reservations: &'a Reservations,
+    pub principal: &'a Principal,
+    pub request: &'a InferenceCall,
 }
 
-/// The account that pays.
-#[derive(Clone, Copy)]
-pub(crate) struct Payer<'a> {
-    pub account: &'a str,
-    /// What it has left, apart from the reservations of calls in flight.
-    pub unspent: Available,
+/// The models that may get a request.
+pub(crate) struct Models {
+    request: Request,
+    /// The model or alias that the caller asked for.
+    name: String,
+    offers: Vec<Offer>,
 }
 
-/// A target that may get the request.
-pub(crate) struct Candidate {
-    pub target: Target,
-    /// The price, including the surcharges for the request's features.
-    pub price: Option<Price>,
-    pub ceiling: Ceiling,
-    /// The upper bound on the input tokens.
-    pub input: u64,
-    /// The tokens that are reserved beyond that, for features of unknown effect.
-    pub allowance: u64,
-    /// Ids that the caller does not own. They label self-contained items, so they are stripped.
-    pub foreign_ids: BTreeSet<String>,
-}
-
-/// Returns the targets that may receive the request, in order of preference. The provider that
-/// issued the request's reasoning is first, since another may be unable to decrypt it.
-///
-/// # Errors
-/// The first target's refusal, if all refuse.
-pub(crate) fn candidates(
-    request: &Request,
-    offers: &[Offer],
-    payer: Payer<'_>,
-) -> Result<Vec<Candidate>, Failure> {
-    let (mut admitted, mut refusal) = (Vec::new(), None);
-    for offer in offers {
-        match candidate(request, offer, payer) {
-            Ok(candidate) => admitted.push(candidate),
-            Err(failure) => refusal = refusal.or(Some(failure)),
-        }
-    }
-    admitted.sort_by_cached_key(|candidate: &Candidate| {
-        let bound = request.references.iter().filter(|it| it.prefers_issuer);
-        bound
-            .filter(|it| candidate.foreign_ids.contains(&it.id))
-            .count()
-    });
-    match refusal {
-        Some(failure) if admitted.is_empty() => Err(failure),
-        _ => Ok(admitted),
-    }
-}
-
-fn candidate(request: &Request, offer: &Offer, payer: Payer<'_>) -> Result<Candidate, Failure> {
-    let mut candidate = Candidate {
-        target: offer.target.clone(),
-        price: None,
-        ceiling: Ceiling::default(),
-        input: 0,
-        allowance: 0,
-        foreign_ids: foreign_ids(request, offer)?,
-    };
-    if request.is_charged() {
-        candidate.input = input(request, offer, &candidate.foreign_ids);
-        price(request, &mut candidate, payer)?;
-    }
-    Ok(candidate)
-}
-
-/// Bounds the input. A follow-up adds the recorded size of what it refers to.
-fn input(request: &Request, offer: &Offer, foreign_ids: &BTreeSet<String>) -> u64 {
-    let Target {
-        provider, model, ..
-    } = &offer.target;
-    let (mut tokens, mut is_open_ended) = (
-        request.input.bound(provider, model),
-        request.input.is_open_ended,
-    );
-    for reference in request.references.iter().filter(|it| !it.has_content) {
-        match offer.owned.get(&reference.id).copied().flatten() {
-            Some(stored) => tokens = tokens.saturating_add(stored),
-            None if foreign_ids.contains(&reference.id) => {}
-            None => is_open_ended |= !is_own_field(request, provider, &reference.path),
-        }
-    }
-    tokens.saturating_add(if is_open_ended {
-        provider.context_tokens
-    } else {
-        0
-    })
-}
-
-/// Prices the model and the request's features, and refuses what a limit cannot cover.
-fn price(request: &Request, candidate: &mut Candidate, payer: Payer<'_>) -> Result<(), Failure> {
-    let Target {
-        provider, model, ..
-    } = &candidate.target;
-    let (account, has_cost_limit) = (payer.account, payer.unspent.cost_micros.is_some());
-    let mut price = provider.price(model);
-    if has_cost_limit && price.is_none() {
-        let message = format!("`{account}` has a cost limit, and `{model}` has no price");
-        return Err(Failure::new(FailureKind::Refused, message)
-            .hint("add it to `prices` of each of its providers in mesh.yaml"));
-    }
-    for (name, gap) in &request.features.gaps {
-        if price.as_ref().is_some_and(|price| covers(price, name)) {
-            continue;
-        }
-        if let Some(surcharge) = provider.feature(name) {
-            price.iter_mut().for_each(|price| price.add(surcharge));
-            continue;
-        }
-        let allowance = provider.context_tokens;
-        let (limit, verb) = match gap {
-            _ if has_cost_limit => ("cost", "price"),
-            Gap::Unpriced => continue,
-            Gap::Unknown if payer.unspent.tokens <= candidate.input.saturating_add(allowance) => {
-                ("token", "bound")
-            }
-            Gap::Unknown => {
-                candidate.allowance = allowance;
-                continue;
-            }
-        };
-        let name = clip(name, NAME_CHARS_MAX);
-        let message =
-            format!("`{account}` has a {limit} limit, and the mesh cannot {verb} `{name}`");
-        return Err(Failure::new(FailureKind::Refused, message).hint(format!(
-            "leave it out, or have the operator add `{name}` to `providers.{}.features` in \
-             mesh.yaml, with its `price_factor` or `fee` if it has one",
-            provider.name
-        )));
-    }
-    let ceiling = price
-        .as_ref()
-        .map(|price| price.ceiling(request.features.caches_for_an_hour));
-    (candidate.price, candidate.ceiling) = (price, ceiling.unwrap_or_default());
-    Ok(())
-}
-
-/// Whether a model's prices include a feature.
-fn covers(price: &Price, feature: &str) -> bool {
-    match feature.strip_prefix("service_tier=") {
-        Some(tier) => price.service_tiers.contains_key(tier),
-        None => {
-            price.cache_write.is_some()
-                && (CACHE_WRITES.contains(&feature) || feature == "prompt_cache_options")
-        }
-    }
-}
-
-/// Whether the operator allows a provider-specific field, such as `thread_id`, by listing it.
-fn is_own_field(request: &Request, provider: &Provider, path: &str) -> bool {
-    request.features.gaps.get(path) == Some(&Gap::Unknown) && provider.lists_feature(path)
-}
-
-/// Returns the ids to strip from the request. Any other id that the caller does not own is refused,
-/// with the same error whether it is unknown or another caller's.
-fn foreign_ids(request: &Request, offer: &Offer) -> Result<BTreeSet<String>, Failure> {
-    let provider = &offer.target.provider;
-    let mut foreign = BTreeSet::new();
-    for reference in &request.references {
-        if offer.owned.contains_key(&reference.id)
-            || provider.shares(&reference.id)
-            || is_own_field(request, provider, &reference.path)
+impl ModelCall<'_> {
+    /// Runs the admission sequence, and records a refusal.
+    pub async fn admit(
+        mut self,
+        interaction: &mut Interaction,
+        call: &kgents_types::Call,
+    ) -> Result<Call, Failure> {
+        let exchange = interaction.exchange().clone();
+        match exchange
+            .admit(interaction, self.principal, call, &mut self)
+            .await
         {
-            continue;
+            Ok(Admission::Admitted(Admitted {
+                target,
+                reserved: Some((candidates, limit)),
+                ..
+            })) => Ok(Call {
+                request: target.request,
+                name: target.name,
+                candidates,
+                limit,
+            }),
+            // A model call is never held for approval, or exempt from the budget.
+            Ok(_) => Err(bug()),
+            Err(refusal) => Err(interaction.refuse(refusal)),
         }
-        if !reference.is_optional {
-            let path = clip(&reference.path, NAME_CHARS_MAX);
-            let message = format!("`{path}` has an id that no response to you has named");
-            return Err(
-                Failure::new(FailureKind::InvalidParams, message).hint(format!(
-                    "send the content instead; the operator can add an id for all callers to \
-                 `providers.{}.shared_ids` in mesh.yaml",
-                    provider.name
-                )),
-            );
-        }
-        foreign.insert(reference.id.clone());
     }
-    Ok(foreign)
+
+    /// Looks up which ids in the request each provider issued to the caller.
+    async fn owned(
+        &self,
+        interaction: &Interaction,
+        request: &Request,
+    ) -> Result<BTreeMap<String, Owned>, Failure> {
+        if request.references.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let ids: Vec<_> = request.references.iter().map(|it| it.id.clone()).collect();
+        let providers: Vec<Arc<Provider>> = self.catalog.providers.clone();
+        let (records, principal) = (
+            Arc::clone(&interaction.exchange().catalog),
+            self.principal.clone(),
+        );
+        blocking(move || {
+            let mut all = BTreeMap::new();
+            for provider in providers {
+                let mut owned = Owned::new();
+                for key in ids
+                    .iter()
+                    .filter_map(|id| stored::owner(&principal, &provider, id))
+                {
+                    let found = records.records(&key.caller, &key.task)?.into_iter();
+                    owned.extend(
+                        found
+                            .filter(|it| it.is_same(&key) && it.is_visible_to(&principal, None))
+                            .map(|it| (it.task, it.stored)),
+                    );
+                }
+                all.insert(provider.name.clone(), owned);
+            }
+            Ok(all)
+        })
+        .await
+    }
 }
 
-#[cfg(test)]
-pub(crate) mod tests {
-    use super::*;
-    use crate::price::Surcharge;
-    use crate::provider::tests::provider;
-    use crate::request::tests::request;
-    use kgents_types::InferenceApi;
-    use serde_json::{Value, json};
+impl Callee for ModelCall<'_> {
+    type Target = Models;
+    /// The candidates, and the budget's limit on the output.
+    type Reserved = (Vec<Candidate>, Option<u64>);
 
-    pub const fn limit(tokens: u64, cost_micros: Option<u64>) -> Available {
-        Available {
-            tokens,
-            cost_micros,
+    fn is_failover(&self) -> bool {
+        false
+    }
+
+    fn agent(_models: &Models) -> Option<&Arc<Agent>> {
+        None
+    }
+
+    async fn resolve(
+        &mut self,
+        interaction: &mut Interaction,
+        _route_override: Option<&RouteOverride>,
+    ) -> Result<Models, Refusal> {
+        let request = Request::parse(self.request.clone())?;
+        let owned = self.owned(interaction, &request).await?;
+        let name = if request.call.api.is_stored_response() {
+            let state = owned.values().flat_map(Owned::values).flatten().next();
+            state.map(|state| state.model.clone()).ok_or_else(|| {
+                let message = "no response to you has this id";
+                Refusal::by_rule(
+                    "ownership",
+                    Failure::new(FailureKind::TaskNotFound, message),
+                )
+            })?
+        } else {
+            self.catalog.canonical(&request.model).to_owned()
+        };
+        let targets = self.catalog.targets(&name);
+        // An unknown model name is arbitrary caller text, so it stays out of the audit trail.
+        if let Some(first) = targets.first() {
+            interaction.set_target(format!("model:{name}"));
+            interaction.set_inference(kgents_audit::Inference {
+                model: first.model.clone(),
+                alias: first.is_aliased.then(|| name.clone()),
+                ..Default::default()
+            });
         }
-    }
-
-    const NO_LIMIT: Available = limit(u64::MAX, None);
-    const TOKENS: Available = limit(1000, None);
-    const COST: Available = limit(1000, Some(1000));
-
-    fn offer(provider: Provider) -> Offer {
-        let target = Target {
-            provider: provider.into(),
-            model: "m".into(),
-            is_aliased: false,
-        };
-        Offer {
-            target,
-            owned: BTreeMap::new(),
-        }
-    }
-
-    pub fn only(request: &Request, provider: Provider) -> Candidate {
-        let payer = Payer {
-            account: "ada",
-            unspent: NO_LIMIT,
-        };
-        candidate(request, &offer(provider), payer).unwrap()
-    }
-
-    fn admit(body: Value, offers: &[Offer], unspent: Available) -> Result<Vec<Candidate>, String> {
-        let payer = Payer {
-            account: "ada",
-            unspent,
-        };
-        candidates(&request(InferenceApi::Responses, body), offers, payer)
-            .map_err(|failure| failure.message)
-    }
-
-    #[test]
-    fn a_limit_refuses_only_features_that_it_cannot_meter() {
-        let offers = [offer(provider("p"))];
-        for (body, expected) in [
-            (json!({"temperature": 1}), [true, true, true, true]),
-            (
-                json!({"service_tier": "priority"}),
-                [true, true, true, false],
-            ),
-            (json!({"plugins": []}), [true, true, false, false]),
-        ] {
-            let limits = [NO_LIMIT, limit(10_000, None), TOKENS, COST];
-            let found = limits.map(|limit| admit(body.clone(), &offers, limit).is_ok());
-            assert_eq!(found, expected, "{body}");
-        }
-    }
-
-    #[test]
-    fn a_feature_goes_only_to_providers_that_price_it() {
-        let mut priced = provider("priced");
-        priced.prices[0]
-            .1
-            .service_tiers
-            .insert("priority".into(), 2.0);
-        let fee = Surcharge {
-            fee_micros: 500,
-            ..Surcharge::default()
-        };
-        priced.features = vec![("tools=web_search*".into(), fee)];
-        let offers = [provider("plain"), priced].map(offer);
-        let body = json!({"service_tier": "priority", "tools": [{"type": "web_search"}]});
-        let found = admit(body, &offers, COST).unwrap();
-        assert_eq!((found.len(), found[0].ceiling.micros(10, 0)), (1, 520));
-    }
-
-    #[test]
-    fn an_id_goes_only_to_its_provider_and_reserves_its_recorded_size() {
-        let mut sharing = provider("sharing");
-        sharing.shared_ids = vec!["vs_*".into()];
-        sharing.features = vec![("*".into(), Surcharge::default())];
-        let owned = [("mine".to_owned(), Some(2000))].into();
-        let offers = [
-            offer(sharing),
+        let offer = |target: Target| {
+            let ids = owned.get(&target.provider.name).into_iter().flatten();
+            let owned =
+                ids.map(|(id, state)| (id.clone(), state.as_ref().and_then(|state| state.tokens)));
             Offer {
-                owned,
-                ..offer(provider("origin"))
-            },
-        ];
-        let ask = |field: &str, id: &str| {
-            let named = |it: &Candidate| format!("{} {}", it.target.provider.name, it.input / 1000);
-            admit(json!({ field: id }), &offers, TOKENS)
-                .map(|all| all.iter().map(named).collect::<String>())
+                owned: owned.collect(),
+                target,
+            }
         };
-        assert_eq!(ask("previous_response_id", "mine").unwrap(), "origin 2");
-        assert_eq!(ask("previous_response_id", "vs_1").unwrap(), "sharing 9");
-        for field in ["previous_response_id", "thread_id", "Thread_ID"] {
-            assert!(ask(field, "other").unwrap_err().contains(field));
-        }
+        let offers = targets.into_iter().map(offer).collect();
+        Ok(Models {
+            request,
+            name,
+            offers,
+        })
     }
 
-    #[test]
-    fn a_stateless_history_prefers_its_provider_and_goes_to_others_without_its_ids() {
-        let origin = Offer {
-            owned: [("mine".to_owned(), Some(2000))].into(),
-            ..offer(provider("origin"))
+    /// Keeps the models that the caller may use. The permission for an alias covers its models,
+    /// except those that a policy forbids.
+    fn authorize(
+        &self,
+        interaction: &Interaction,
+        models: &mut Models,
+    ) -> Result<PolicyDecision, Refusal> {
+        let (exchange, api) = (interaction.exchange(), self.request.api);
+        let Models { name, offers, .. } = models;
+        let check = |model: &str| {
+            let request = PolicyRequest::for_target(Action::Infer, model);
+            exchange.check_policy(interaction, self.principal, request, model)
         };
-        let offers = [offer(provider("first")), origin];
-        let bare = |id: &str| json!({"type": "reasoning", "id": id, "summary": []});
-        let sealed = |id: &str| json!({"type": "reasoning", "id": id, "encrypted_content": "e"});
-        let search = json!({"type": "web_search_call", "id": "other", "action": {}});
-        let message = json!({"id": "mine", "role": "assistant", "content": "hi"});
-        // Each provider, with its removed ids and its thousands of input tokens.
-        let cases = [
-            (sealed("mine"), false, "origin 0 0, first 1 0"),
-            (sealed("other"), true, "first 1 0, origin 1 0"),
-            (bare("mine"), false, "origin 0 2, first 1 0"),
-            (bare("mine"), true, "origin 0 2"),
-            (bare("other"), true, ""),
-            (search, false, "first 1 0, origin 1 0"),
-            (message, false, "first 1 0, origin 0 0"),
-        ];
-        let named = |it: &Candidate| {
-            let name = &it.target.provider.name;
-            format!("{name} {} {}", it.foreign_ids.len(), it.input / 1000)
+        let mut decision = check(name)?;
+        let is_served = !offers.is_empty();
+        offers.retain(|offer| offer.target.provider.is_anthropic == api.is_anthropic());
+        let Some(first) = offers.first().map(|offer| offer.target.clone()) else {
+            return Err(Refusal::new(decision, unserved(name, is_served)));
         };
-        for (item, store, expected) in cases {
-            let body = json!({"store": store, "input": [item]});
-            let found = admit(body.clone(), &offers, TOKENS).unwrap_or_default();
-            let found: Vec<_> = found.iter().map(named).collect();
-            assert_eq!(found.join(", "), expected, "{body}");
+        if first.is_aliased {
+            let requests: Vec<_> = offers
+                .iter()
+                .map(|offer| PolicyRequest::for_target(Action::Infer, &offer.target.model))
+                .collect();
+            let decisions = exchange.evaluate_all(self.principal, &requests);
+            let decisions = decisions.map_err(|failure| Refusal::new(decision.clone(), failure))?;
+            let mut decisions = decisions.into_iter();
+            offers.retain(|_| {
+                decisions
+                    .next()
+                    .is_some_and(|it| it.allowed || &*it.policy == "default-deny")
+            });
+            if offers.is_empty() {
+                decision = check(&first.model)?;
+            }
         }
+        // `shared_ids` lets a caller continue a response, but not read or delete it.
+        offers.retain(|offer| !api.is_stored_response() || !offer.owned.is_empty());
+        Ok(decision)
     }
+
+    fn reserve(
+        &self,
+        interaction: &mut Interaction,
+        models: &Models,
+    ) -> impl Future<Output = Result<Self::Reserved, Refusal>> + Send {
+        (self.reservations).reserve(interaction, self.principal, &models.request, &models.offers)
+    }
+}
+
+fn unserved(model: &str, is_in_other_api: bool) -> Failure {
+    if is_in_other_api {
+        let message = format!("no provider serves the model `{model}` in this API");
+        return Failure::new(FailureKind::UnknownAgent, message).hint(
+            "the mesh does not translate: /v1/messages goes to providers with `api: anthropic`, \
+             and other routes to the rest",
+        );
+    }
+    Failure::new(
+        FailureKind::UnknownAgent,
+        format!("no provider serves the model `{model}`"),
+    )
+    .hint("add it to `providers` in mesh.yaml")
 }

@@ -13,9 +13,9 @@ use reqwest::Response;
 use serde_json::Value;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::admission::Candidate;
 use crate::body::Additions;
 use crate::caller::Caller;
+use crate::candidates::Candidate;
 use crate::client::{self, BODY_BYTES_MAX, BodyError, Client};
 use crate::fault::{self, Fault};
 use crate::meter::{Event, Meter};
@@ -93,18 +93,27 @@ impl Attempt<'_> {
         result.unwrap_or_else(|_| Err(Fault::late(&provider.name, provider.timeout, "timeout")))
     }
 
-    /// Sends the events that were held back for a failover.
-    pub async fn commit(&mut self, interaction: &Interaction, caller: &mut Caller) {
+    /// Sends the events that were held back for a failover, through the response steps.
+    pub async fn commit(
+        &mut self,
+        interaction: &Interaction,
+        caller: &mut Caller,
+    ) -> Result<(), Fault> {
         self.progress.is_committed |= !self.progress.held.is_empty();
         caller.begin_stream(interaction);
         for event in std::mem::take(&mut self.progress.held) {
-            caller.send(event).await;
+            let event = interaction.run_response_steps(event);
+            caller.send(event.map_err(Fault::refused)?).await;
         }
+        Ok(())
     }
 
     /// Records the caller as the owner of an id. `tokens` is what a reference to it adds.
     pub fn own(&self, interaction: &mut Interaction, id: &str, tokens: Option<u64>) {
-        let (provider, who) = (&self.candidate.target.provider, interaction.who.as_ref());
+        let (provider, who) = (
+            &self.candidate.target.provider,
+            interaction.context().who.as_ref(),
+        );
         if let Some(owner) = who.and_then(|who| stored::owner(who, provider, id)) {
             let stored = Some(Box::new(StoredState {
                 model: self.name.to_owned(),
@@ -122,12 +131,14 @@ impl Attempt<'_> {
     ) -> Result<Response, Fault> {
         let mut retries = 0;
         loop {
-            let start = interaction.start_step();
+            let start = interaction.context().start_step();
             let response = self.send_once(client, interaction).await?;
-            interaction.end_step("provider.request", start);
+            interaction.context().end_step("provider.request", start);
             let key = self.progress.key.as_deref();
-            interaction.reply_headers = fault::passed_headers(response.headers(), key);
-            self.add_notes(&mut interaction.reply_headers);
+            let mut headers = fault::passed_headers(response.headers(), key);
+            self.additions
+                .add_notes(&self.candidate.target, &mut headers);
+            interaction.set_reply_headers(headers);
             let (status, retry_after) = (response.status(), fault::retry_after(response.headers()));
             if status.is_success() {
                 return Ok(response);
@@ -178,6 +189,7 @@ impl Attempt<'_> {
                 })?;
         // Baggage may identify the caller, who must stay hidden from the provider.
         for (name, value) in interaction
+            .context()
             .trace
             .headers()
             .filter(|(name, _)| *name != "baggage")
@@ -199,27 +211,6 @@ impl Attempt<'_> {
             };
             Fault::down(FailureKind::Unreachable, &target.provider.name, why)
         })
-    }
-
-    /// Adds the headers that say what the mesh did.
-    fn add_notes(&self, headers: &mut Vec<(String, String)>) {
-        let target = &self.candidate.target;
-        let notes = [
-            ("kgents-provider", Some(target.provider.name.clone())),
-            (
-                "kgents-model",
-                target.is_aliased.then(|| target.model.clone()),
-            ),
-            (
-                "kgents-output-cap",
-                self.additions.cap.map(|cap| cap.to_string()),
-            ),
-        ];
-        headers.extend(
-            notes
-                .into_iter()
-                .filter_map(|(name, value)| Some((name.to_owned(), value?))),
-        );
     }
 
     /// Reads a response that is one JSON document.
@@ -306,7 +297,7 @@ impl Attempt<'_> {
             });
             for event in arrived {
                 if let Some(last) = self.forward(&event, interaction, caller).await? {
-                    self.commit(interaction, caller).await;
+                    self.commit(interaction, caller).await?;
                     return Ok(Some(last));
                 }
             }
@@ -349,7 +340,7 @@ impl Attempt<'_> {
             || !self.has_successor
             || self.progress.held.len() > HELD_EVENTS_MAX
         {
-            self.commit(interaction, caller).await;
+            self.commit(interaction, caller).await?;
         }
         Ok(None)
     }

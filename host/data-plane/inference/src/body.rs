@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use kgents_types::{InferenceApi, Payload};
 
-use crate::admission::Candidate;
+use crate::candidates::Candidate;
+use crate::catalog::Target;
 use crate::request::{CAP_FIELDS, Request};
 use crate::{cap, stored};
 
@@ -108,6 +109,23 @@ impl Additions {
         body.amended(&changes).as_bytes().clone()
     }
 
+    /// Adds the response headers that say what the mesh did.
+    pub fn add_notes(self, target: &Target, headers: &mut Vec<(String, String)>) {
+        let notes = [
+            ("kgents-provider", Some(target.provider.name.clone())),
+            (
+                "kgents-model",
+                target.is_aliased.then(|| target.model.clone()),
+            ),
+            ("kgents-output-cap", self.cap.map(|cap| cap.to_string())),
+        ];
+        headers.extend(
+            notes
+                .into_iter()
+                .filter_map(|(name, value)| Some((name.to_owned(), value?))),
+        );
+    }
+
     fn caps(
         self,
         request: &Request,
@@ -143,7 +161,7 @@ impl Additions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admission::tests::only;
+    use crate::candidates::tests::only;
     use crate::provider::{Provider, tests::provider};
     use crate::request::tests::request;
     use kgents_types::InferenceCall;

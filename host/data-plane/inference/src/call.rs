@@ -9,10 +9,10 @@ use kgents_types::{Failure, Payload};
 use kgents_upstream::balancer::{Failover, Verdict};
 use tracing::Instrument as _;
 
-use crate::admission::Candidate;
 use crate::attempt::{Attempt, Progress};
 use crate::body::Additions;
-use crate::caller::{Caller, finish};
+use crate::caller::Caller;
+use crate::candidates::Candidate;
 use crate::cap;
 use crate::client::Client;
 use crate::fault::Fault;
@@ -60,7 +60,7 @@ impl Call {
                 .metrics
                 .count(&interaction, matches!(result, Some(Ok(_))));
             let reply = match result {
-                Some(result) => Some(finish(&mut interaction, result).await),
+                Some(result) => Some(interaction.finish(result).await),
                 None => None,
             };
             // An interaction that is still open records a cancellation.
@@ -125,14 +125,16 @@ impl Call {
             let has_begun = attempt.progress.is_committed || attempt.progress.meter.has_output;
             if fault.may_fail_over && attempt.has_successor && !has_begun {
                 if status.is_some_and(|status| status != 200) {
-                    explained = Some((fault.failure, interaction.reply_headers.clone()));
+                    explained = Some((fault.failure, interaction.context().reply_headers.clone()));
                 }
                 continue;
             }
             if self.request.call.stream && (has_begun || status == Some(200)) {
-                attempt.commit(interaction, caller).await;
+                if let Err(fault) = attempt.commit(interaction, caller).await {
+                    return Some(Err(fault.failure));
+                }
             } else if let Some((failure, headers)) = explained.filter(|_| status.is_none()) {
-                interaction.reply_headers = headers;
+                interaction.set_reply_headers(headers);
                 return Some(Err(failure));
             }
             return Some(Err(fault.failure));
@@ -181,10 +183,9 @@ impl Call {
         let first_token = progress
             .first_token
             .filter(|_| bound.is_stream)
-            .map(|at| at - interaction.started);
+            .map(|at| at - interaction.context().started);
         interaction.used(usage.total());
-        interaction.processing.sent = true;
-        interaction.processing.inference = Some(kgents_audit::Inference {
+        interaction.set_inference(kgents_audit::Inference {
             model: candidate.target.model.clone(),
             alias: candidate.target.is_aliased.then(|| self.name.clone()),
             provider: Some(candidate.target.provider.name.clone()),
@@ -227,13 +228,13 @@ async fn watch(
     interaction: &mut Interaction,
     caller: &mut Caller,
 ) -> Outcome {
-    interaction.reply_headers.clear();
+    interaction.set_reply_headers(Vec::new());
     let (left, stopped) = (caller.left(), interaction.exchange().stopped());
     let reauthorization = interaction.reauthorization.clone();
     tokio::select! {
         result = attempt.run(client, interaction, caller) => result.map_or_else(Outcome::Failed, Outcome::Answered),
         () = left => Outcome::Cancelled(None),
         () = stopped => Outcome::Cancelled(Some(stopping())),
-        revocation = reauthorization.revoked() => Outcome::Cancelled(Some(interaction.revoke(revocation))),
+        refusal = reauthorization.revoked() => Outcome::Cancelled(Some(interaction.revoke(refusal))),
     }
 }

@@ -92,9 +92,7 @@ impl Caller {
     /// Sends the head of a stream, unless it is sent already.
     pub fn begin_stream(&mut self, interaction: &Interaction) {
         if let Some(start) = self.start.take() {
-            let _ = start.send(Start::Stream(
-                interaction.head(&interaction.exchange().cluster),
-            ));
+            let _ = start.send(Start::Stream(interaction.head()));
         }
     }
 
@@ -115,19 +113,4 @@ impl Caller {
             }
         }
     }
-}
-
-/// Records the outcome, and returns the reply once the record is durable.
-pub(crate) async fn finish(
-    interaction: &mut Interaction,
-    result: Result<Payload, Failure>,
-) -> Reply {
-    let recorded = match &result {
-        Ok(_) => interaction.succeed(),
-        Err(failure) => interaction.fail(failure),
-    };
-    interaction
-        .exchange()
-        .answered(interaction, recorded, result)
-        .await
 }

@@ -1,8 +1,8 @@
 //! Decides whether a call needs an output cap, or must wait for other calls' reservations. Pure.
 
-use kgents_budget::Available;
+use kgents_ports::{Available, Balance};
 
-use crate::admission::Candidate;
+use crate::candidates::Candidate;
 use crate::request::Request;
 
 /// A cap that the mesh adds is at least this, if the budget has it. Few answers are longer, and
@@ -11,24 +11,13 @@ const ADDED_CAP_MIN: u64 = 16_384;
 /// Above that, it takes this fraction of what is free, so that other calls can run meanwhile.
 const ADDED_CAP_DIVISOR: u64 = 4;
 
-/// The state of the paying account.
-#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
-pub struct Balance {
-    /// What can be reserved now.
-    pub free: Available,
-    /// What could be reserved if the calls in flight cost nothing.
-    pub unspent: Available,
-}
-
-impl Balance {
-    /// The balance of a call whose own callers hold reservations in it. Those cannot end before it
-    /// does. So it waits for tokens only while most are reserved, and only if it `may_wait`.
-    pub(crate) fn below_callers(mut self, may_wait: bool) -> Self {
-        if !may_wait || self.free.tokens >= self.unspent.tokens / 2 {
-            self.unspent.tokens = self.free.tokens;
-        }
-        self
+/// The balance of a call whose own callers hold reservations in it. Those cannot end before it
+/// does. So it waits for tokens only while most are reserved, and only if it `may_wait`.
+pub(crate) fn below_callers(mut balance: Balance, may_wait: bool) -> Balance {
+    if !may_wait || balance.free.tokens >= balance.unspent.tokens / 2 {
+        balance.unspent.tokens = balance.free.tokens;
     }
+    balance
 }
 
 /// What to reserve.
@@ -122,7 +111,7 @@ fn affordable(request: &Request, candidate: &Candidate, available: Available) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admission::tests::{limit, only};
+    use crate::candidates::tests::{limit, only};
     use crate::provider::tests::provider;
     use crate::request::tests::request;
     use kgents_types::InferenceApi;

@@ -42,6 +42,15 @@ pub(crate) struct Fault {
 }
 
 impl Fault {
+    /// The mesh refuses what the provider sent, so no other provider is tried.
+    pub const fn refused(failure: Failure) -> Self {
+        Self {
+            failure,
+            verdict: Verdict::Answered,
+            may_fail_over: false,
+        }
+    }
+
     /// The provider gave no usable response. `why` continues a sentence about it.
     pub fn down(kind: FailureKind, provider: &str, why: &str) -> Self {
         Self {

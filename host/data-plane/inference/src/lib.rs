@@ -12,14 +12,15 @@
 //! - Keys and prompts reach no log, span or audit event.
 //!
 //! Reading order: the settings in `provider`, `price` and `catalog`; the pure `features`, `stored`,
-//! `input`, `request`, `admission`, `cap`, `body`, `usage`, `meter` and `fault`; then `client`,
-//! `gateway`, `reservation`, `call`, `attempt`, `caller`, `listing` and `metrics`.
+//! `input`, `request`, `candidates`, `cap`, `body`, `usage`, `meter` and `fault`; then `client`,
+//! `gateway`, `admission`, `reservation`, `call`, `attempt`, `caller`, `listing` and `metrics`.
 
 mod admission;
 mod attempt;
 mod body;
 mod call;
 mod caller;
+mod candidates;
 mod cap;
 mod catalog;
 mod client;
@@ -37,9 +38,7 @@ mod reservation;
 mod stored;
 mod usage;
 
-pub use cap::Balance;
 pub use catalog::Catalog;
 pub use gateway::Gateway;
 pub use price::{Price, Surcharge};
 pub use provider::Provider;
-pub use reservation::Accounts;

@@ -37,13 +37,15 @@ impl Listing<'_> {
             .headers
             .iter()
             .any(|(name, _)| name == ANTHROPIC_VERSION.0);
-        let all = self.models(is_anthropic, &mut interaction.missing).await;
+        let mut missing = Vec::new();
+        let all = self.models(is_anthropic, &mut missing).await;
+        interaction.set_missing(missing);
         let requests: Vec<_> = all
             .keys()
             .map(|name| PolicyRequest::for_target(Action::Infer, name))
             .collect();
         let decisions = interaction.exchange().evaluate_all(principal, &requests)?;
-        interaction.judgement = decisions.iter().find(|one| one.allowed).cloned();
+        interaction.set_decision(decisions.iter().find(|one| one.allowed).cloned());
         let allowed = all
             .iter()
             .zip(&decisions)

@@ -91,10 +91,11 @@ impl Metrics {
     /// Counts a call that has ended, from the facts of its audit event.
     pub fn count(&self, interaction: &Interaction, has_succeeded: bool) {
         let Some((call, who)) = interaction
+            .context()
             .processing
             .inference
             .as_ref()
-            .zip(interaction.who.as_ref())
+            .zip(interaction.context().who.as_ref())
         else {
             return;
         };

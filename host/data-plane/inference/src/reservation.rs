@@ -3,21 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, ready};
 use kgents_a2a::reply::RETRY_AFTER_FACT;
-use kgents_budget::Available;
-use kgents_exchange::Interaction;
-use kgents_ports::Reservation;
-use kgents_ports::bug;
+use kgents_exchange::{Interaction, Refusal};
 use kgents_ports::delegation::Amount;
 use kgents_ports::principal::Principal;
-use kgents_records::journal::Journal;
+use kgents_ports::{Accounts, Available, Balance, Reservation, bug};
 use kgents_types::{Failure, FailureKind};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use crate::admission::{self, Candidate, Offer, Payer};
-use crate::cap::{self, Balance};
+use crate::candidates::{self, Candidate, Offer, Payer};
+use crate::cap;
 use crate::request::Request;
 
 /// How long a call waits for other calls. The official clients then retry twice more.
@@ -28,31 +24,6 @@ const UNCAPPED_WAIT: Duration = Duration::from_secs(2);
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// Concurrent calls can take tokens between reading the ledger and reserving.
 const RESERVE_ATTEMPTS: usize = 8;
-
-/// Reads the ledger, which may be in another process.
-pub trait Accounts: Send + Sync {
-    /// An empty reservation on the account that pays for a caller, and that account's balance.
-    fn balance<'a>(
-        &'a self,
-        principal: &'a Principal,
-        now_ms: u64,
-    ) -> BoxFuture<'a, Result<(Reservation, Balance), Failure>>;
-}
-
-impl Accounts for Journal {
-    fn balance<'a>(
-        &'a self,
-        principal: &'a Principal,
-        now_ms: u64,
-    ) -> BoxFuture<'a, Result<(Reservation, Balance), Failure>> {
-        let empty = self.payer(principal);
-        let balance = Balance {
-            free: self.ledger(|ledger| ledger.available(&empty.account, now_ms)),
-            unspent: self.available_after_calls(&empty.account, now_ms),
-        };
-        Box::pin(ready(Ok((empty, balance))))
-    }
-}
 
 pub(crate) struct Reservations {
     accounts: Arc<dyn Accounts>,
@@ -80,7 +51,7 @@ impl Reservations {
         principal: &Principal,
         request: &Request,
         offers: &[Offer],
-    ) -> Result<(Vec<Candidate>, Option<u64>), Failure> {
+    ) -> Result<(Vec<Candidate>, Option<u64>), Refusal> {
         let (exchange, started, mut attempts) = (interaction.exchange().clone(), Instant::now(), 0);
         loop {
             let settled = self.settled.notified();
@@ -88,18 +59,18 @@ impl Reservations {
             let paying = exchange.payer(principal);
             let (empty, balance) = self.accounts.balance(paying, now_ms).await?;
             let (mut balance, waited) = (under_cap(balance, interaction), started.elapsed());
-            let hop = interaction.trace.hop.as_ref();
+            let hop = interaction.context().trace.hop.as_ref();
             let has_cap = hop.is_some_and(|hop| hop.account.is_some());
             let shares_account = has_cap || exchange.delegation.settings.charges_origin;
             if shares_account && principal.chain().is_some() {
-                balance = balance.below_callers(waited < WAIT_MAX);
+                balance = cap::below_callers(balance, waited < WAIT_MAX);
             }
             let account = empty.account.as_str();
             let payer = Payer {
                 account,
                 unspent: balance.unspent,
             };
-            let candidates = admission::candidates(request, offers, payer)?;
+            let candidates = candidates::candidates(request, offers, payer)?;
             if !request.is_charged() {
                 exchange.intend(interaction).await?;
                 return Ok((candidates, None));
@@ -107,32 +78,28 @@ impl Reservations {
             let plan = cap::plan(request, &candidates, balance, waited >= UNCAPPED_WAIT);
             if plan.must_wait {
                 if waited >= WAIT_MAX {
-                    return Err(crowded(account, has_cap));
+                    return Err(crowded(account, has_cap).into());
                 }
                 let _ = timeout(POLL_EVERY, settled).await;
                 continue;
             }
             let reservation = dearest(request, &candidates, plan.limit, empty).ok_or_else(bug)?;
-            let tokens = reservation.tokens;
-            exchange.reserve_under_cap(interaction, tokens, reservation.cost_micros)?;
+            exchange.reserve_under_cap(interaction, reservation.tokens, reservation.cost_micros)?;
             attempts += 1;
-            let intent = interaction.intent();
             let reserving = async {
-                let position = exchange.audit.intend(intent, Some(reservation))?;
-                interaction.reserved = Some(tokens);
+                let position = interaction.reserve(reservation)?;
                 exchange.intended(interaction, position).await
             };
             match reserving.await {
                 Ok(()) => return Ok((candidates, plan.limit)),
                 // A standby learns of the refusal only while it waits for the record.
                 Err(failure) if failure.kind == FailureKind::BudgetExhausted => {
-                    interaction.reserved = None;
-                    interaction.release_cap();
+                    interaction.release_reservation();
                     if attempts >= RESERVE_ATTEMPTS {
-                        return Err(failure);
+                        return Err(failure.into());
                     }
                 }
-                Err(failure) => return Err(failure),
+                Err(failure) => return Err(failure.into()),
             }
         }
     }
@@ -140,7 +107,7 @@ impl Reservations {
 
 /// Lowers a balance to what the request's cap leaves.
 fn under_cap(balance: Balance, interaction: &Interaction) -> Balance {
-    let hop = interaction.trace.hop.as_ref();
+    let hop = interaction.context().trace.hop.as_ref();
     let Some(left) = hop.and_then(|hop| Some(hop.account.as_ref()?.left())) else {
         return balance;
     };

@@ -166,7 +166,7 @@ impl AdminContext {
             .as_ref()
             .ok_or_else(|| Failure::new(FailureKind::Refused, "this mesh is in no federation"))?;
         let context = CallContext {
-            trace: &interaction.trace,
+            trace: &interaction.context().trace,
             extensions: None,
             activated: None,
             who: Some(principal),

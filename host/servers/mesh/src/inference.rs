@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use kgents_config::Config;
 use kgents_config::providers::{self, Api, CapField, Feature, KeyHeader};
-use kgents_inference::{Accounts, Catalog, Gateway, Price, Provider, Surcharge};
+use kgents_inference::{Catalog, Gateway, Price, Provider, Surcharge};
+use kgents_ports::Accounts;
 use prometheus_client::registry::Registry;
 
 /// The context window of most hosted models, and the longest answer of the largest ones.

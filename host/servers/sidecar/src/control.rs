@@ -34,7 +34,7 @@ impl Control {
         call: &Call,
     ) -> Result<Done, Failure> {
         let outbound = self.outbound.as_ref().ok_or_else(unsupported)?;
-        interaction.judgement = Some(PolicyDecision {
+        interaction.set_decision(PolicyDecision {
             allowed: true,
             policy: "nucleus".into(),
             ..PolicyDecision::none()
@@ -42,16 +42,16 @@ impl Control {
         exchange.intend(interaction).await?;
         let reply_headers = OnceLock::new();
         let about = CallContext {
-            trace: &interaction.trace,
+            trace: &interaction.context().trace,
             extensions: call.extensions.as_deref(),
             activated: None,
             who: None,
             deadline: exchange.deadline(interaction),
-            activity: interaction.activity.as_ref(),
+            activity: interaction.context().activity.as_ref(),
             is_routed: false,
             origin: Some(CallOrigin {
                 reply_headers: Some(&reply_headers),
-                event: &interaction.event,
+                event: &interaction.context().event,
                 headers: &call.headers,
             }),
             affinity: Affinity::default(),
@@ -59,7 +59,7 @@ impl Control {
         let answer = outbound
             .relay(call.target.clone(), &call.operation, &about)
             .await;
-        interaction.reply_headers = reply_headers.into_inner().unwrap_or_default();
+        interaction.set_reply_headers(reply_headers.into_inner().unwrap_or_default());
         Ok(match answer? {
             Answer::Once(payload) => Done::Once(payload),
             Answer::Events(events) => Done::Events(events),

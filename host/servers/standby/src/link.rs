@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use kgents_http_client::Roots;
-use kgents_inference::{Accounts, Balance};
 use kgents_listener::forward::no_leader;
 use kgents_listener::http_handler::peers::STANDBY_PATH;
-use kgents_ports::Reservation;
 use kgents_ports::principal::Principal;
+use kgents_ports::{Accounts, Balance, Reservation};
 use kgents_types::Failure;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;

@@ -5,7 +5,7 @@ use kgents_audit::{AgentAuditEvent, Intent, Outcome, Record};
 use kgents_budget::Entry;
 use kgents_directory::Agent;
 use kgents_ports::principal::Principal;
-use kgents_ports::{Audit, Effects, LogPosition, Reservation};
+use kgents_ports::{Audit, Balance, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
 
 use super::Journal;
@@ -129,6 +129,21 @@ impl Audit for Journal {
 
     fn input_hash(&self, input: &[u8]) -> String {
         self.log.input_hash(input)
+    }
+}
+
+impl kgents_ports::Accounts for Journal {
+    fn balance<'a>(
+        &'a self,
+        principal: &'a Principal,
+        now_ms: u64,
+    ) -> BoxFuture<'a, Result<(Reservation, Balance), Failure>> {
+        let empty = self.payer(principal);
+        let balance = Balance {
+            free: self.ledger(|ledger| ledger.available(&empty.account, now_ms)),
+            unspent: self.available_after_calls(&empty.account, now_ms),
+        };
+        Box::pin(std::future::ready(Ok((empty, balance))))
     }
 }
 

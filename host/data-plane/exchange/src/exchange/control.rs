@@ -37,14 +37,15 @@ pub struct ChangeCounts {
 
 /// Calls language models.
 pub trait Inference: Send + Sync {
-    /// Authorizes, reserves, forwards and settles. It takes ownership of the interaction, because
-    /// it must record the usage even after the caller has disconnected.
-    fn serve(
+    /// Admits, forwards and settles `call`, whose operation is `request`. It takes ownership of the
+    /// interaction, because it must record the usage even after the caller has disconnected.
+    fn serve<'a>(
         self: Arc<Self>,
         interaction: Interaction,
         principal: Principal,
-        call: InferenceCall,
-    ) -> BoxFuture<'static, Reply>;
+        call: &'a Call,
+        request: &'a InferenceCall,
+    ) -> BoxFuture<'a, Reply>;
 }
 
 /// Serves cards, the REST API, built-in agents and push notifications.

@@ -99,7 +99,7 @@ impl Exchange {
             self.metrics.refused.get_or_create(&Refused { code }).inc();
             return;
         };
-        let reason = super::audit_context::with_count(reason, left_out);
+        let reason = super::interaction::audit_context::with_count(reason, left_out);
         let event = self.event(Notice {
             kind: "CONNECT",
             svid,

@@ -1,73 +1,92 @@
 //! The action type and the hashed input of each operation, for its audit event.
 
-use kgents_types::Operation;
+use kgents_types::{AdminOperation, Operation};
 
-/// The action type of a call that waits for approval.
-pub(super) const HOLD_CALL: &str = "HOLD_CALL";
+macro_rules! action_types {
+    ($($variant:ident $name:literal $doc:literal,)*) => {
+        /// The action type of a call in its audit event.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum ActionType {
+            $(#[doc = $doc] $variant,)*
+            /// An admin operation, whose route has its name.
+            Admin(AdminOperation),
+        }
 
-/// The action types of calls, except those of admin operations.
-const KINDS: [&str; 19] = [
-    HOLD_CALL,
-    "INVOKE",
-    "GET_TASK",
-    "CANCEL_TASK",
-    "SUBSCRIBE",
-    "LIST_TASKS",
-    "PUSH_CONFIG",
-    "NOTIFY",
-    "CARD",
-    "ROUTE",
-    "DESCRIBE",
-    "LIST",
-    "REGISTER",
-    "REMOVE",
-    "EMIT",
-    "SENSE",
-    "TEACH",
-    "OBSERVE",
-    "INFER",
-];
+        impl ActionType {
+            const NAMES: &[&str] = &[$($name),*];
+
+            /// Its name in audit events.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                    Self::Admin(operation) => operation.route().kind,
+                }
+            }
+        }
+    };
+}
+
+action_types! {
+    HoldCall "HOLD_CALL" "A call that waits for approval.",
+    Invoke "INVOKE" "A message or a tool call.",
+    GetTask "GET_TASK" "A read of a task.",
+    CancelTask "CANCEL_TASK" "A cancellation of a task.",
+    Subscribe "SUBSCRIBE" "A subscription to a task.",
+    ListTasks "LIST_TASKS" "A list of tasks.",
+    PushConfig "PUSH_CONFIG" "An operation on a push notification config.",
+    Notify "NOTIFY" "An agent's push notification.",
+    Card "CARD" "A read of a card or a public document.",
+    Route "ROUTE" "A routing decision without a call.",
+    Describe "DESCRIBE" "A description of an agent, or an MCP request that calls no tool.",
+    List "LIST" "A list of agents, rights or models.",
+    Register "REGISTER" "A registration of an agent.",
+    Remove "REMOVE" "A removal of an agent or a reflex.",
+    Emit "EMIT" "An emission of a pheromone.",
+    Sense "SENSE" "A read of pheromones.",
+    Teach "TEACH" "An operation on routing feedback.",
+    Observe "OBSERVE" "A read of reflexes.",
+    Infer "INFER" "A model call.",
+}
 
 /// Whether a call can have this action type, as opposed to a notice such as `GAP`.
 pub fn is_call_kind(kind: &str) -> bool {
-    let mut admin = kgents_types::AdminOperation::ALL.iter();
-    KINDS.contains(&kind) || admin.any(|operation| operation.route().kind == kind)
+    let mut admin = AdminOperation::ALL.iter();
+    ActionType::NAMES.contains(&kind) || admin.any(|operation| operation.route().kind == kind)
 }
 
 /// Returns the action type of `operation` in audit events.
-// INVARIANT: `is_call_kind` accepts each of them.
-pub(super) fn kind(operation: &Operation) -> &'static str {
+pub(super) fn kind(operation: &Operation) -> ActionType {
     match operation {
-        Operation::SendMessage(_) | Operation::StreamMessage(_) => "INVOKE",
-        Operation::GetTask(_) => "GET_TASK",
-        Operation::CancelTask(_) => "CANCEL_TASK",
-        Operation::SubscribeToTask(_) => "SUBSCRIBE",
-        Operation::ListTasks(_) => "LIST_TASKS",
-        Operation::PushConfig(_) => "PUSH_CONFIG",
-        Operation::Notify(_) => "NOTIFY",
+        Operation::SendMessage(_) | Operation::StreamMessage(_) => ActionType::Invoke,
+        Operation::GetTask(_) => ActionType::GetTask,
+        Operation::CancelTask(_) => ActionType::CancelTask,
+        Operation::SubscribeToTask(_) => ActionType::Subscribe,
+        Operation::ListTasks(_) => ActionType::ListTasks,
+        Operation::PushConfig(_) => ActionType::PushConfig,
+        Operation::Notify(_) => ActionType::Notify,
         Operation::ExtendedCard
         | Operation::Card
         | Operation::OriginalCard
         | Operation::CardKeys
         | Operation::NotificationKeys
         | Operation::SvidKeys
-        | Operation::OpenApi => "CARD",
-        Operation::Route(_) => "ROUTE",
-        Operation::Mcp(call) if call.acts() => "INVOKE",
-        Operation::Mcp(_) => "DESCRIBE",
-        Operation::ListAgents | Operation::Rights => "LIST",
-        Operation::DescribeAgent => "DESCRIBE",
-        Operation::RegisterAgent(_) => "REGISTER",
-        Operation::RemoveAgent | Operation::ForgetReflex { .. } => "REMOVE",
-        Operation::Emit(_) => "EMIT",
-        Operation::Sense(_) => "SENSE",
+        | Operation::OpenApi => ActionType::Card,
+        Operation::Route(_) => ActionType::Route,
+        Operation::Mcp(call) if call.acts() => ActionType::Invoke,
+        Operation::Mcp(_) => ActionType::Describe,
+        Operation::ListAgents | Operation::Rights => ActionType::List,
+        Operation::DescribeAgent => ActionType::Describe,
+        Operation::RegisterAgent(_) => ActionType::Register,
+        Operation::RemoveAgent | Operation::ForgetReflex { .. } => ActionType::Remove,
+        Operation::Emit(_) => ActionType::Emit,
+        Operation::Sense(_) => ActionType::Sense,
         Operation::GiveFeedback(_) | Operation::ListFeedback | Operation::UndoFeedback { .. } => {
-            "TEACH"
+            ActionType::Teach
         }
-        Operation::ListReflexes | Operation::DescribeReflex { .. } => "OBSERVE",
-        Operation::Admin(call) => call.operation.route().kind,
-        Operation::Infer(call) if call.api.is_listing() => "LIST",
-        Operation::Infer(_) => "INFER",
+        Operation::ListReflexes | Operation::DescribeReflex { .. } => ActionType::Observe,
+        Operation::Admin(call) => ActionType::Admin(call.operation),
+        Operation::Infer(call) if call.api.is_listing() => ActionType::List,
+        Operation::Infer(_) => ActionType::Infer,
     }
 }
 

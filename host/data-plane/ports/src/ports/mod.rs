@@ -4,12 +4,14 @@
 //! [`Catalog`], [`Policy`], [`Budget`], [`Audit`] and [`Upstream`]. The nucleus implements them
 //! over its own state, and a sidecar over replicas.
 
+mod accounts;
 mod interceptor;
 mod item;
 mod policy;
 mod router;
 mod upstream;
 
+pub use accounts::{Accounts, Available, Balance};
 pub use interceptor::{
     InterceptedCall, Interceptor, RouteOverride, RuleDenial, Throttled, Verdict,
 };

@@ -62,7 +62,7 @@ impl ApprovalService {
             policy: "mesh".into(),
             ..PolicyDecision::none()
         };
-        interaction.judgement = Some(
+        interaction.set_decision(
             decisions
                 .iter()
                 .find(|decision| decision.allowed)
@@ -119,12 +119,12 @@ impl ApprovalService {
             Failure::new(FailureKind::Refused, message)
                 .hint("`kgents approvals list` shows your own, and those that the action `approve` lets you decide")
         })?;
-        interaction.target.clone_from(&approval.agent);
-        interaction.action.tool = approval
+        interaction.set_target(&approval.agent);
+        let tool = approval
             .tool
             .as_deref()
             .map(|tool| kgents_types::json::clip(tool, 256));
-        interaction.action.approval = Some(approval.id.clone());
+        interaction.set_approval(approval.id.clone(), tool);
         Ok(approval)
     }
 
@@ -162,7 +162,11 @@ impl ApprovalService {
         let exchange = &self.context.exchange;
         exchange
             .audit
-            .durable(exchange.audit.intend(interaction.intent(), None)?)
+            .durable(
+                exchange
+                    .audit
+                    .intend(interaction.context().intent(), None)?,
+            )
             .await?;
         let (store, id, by, now_ms) = (
             Arc::clone(&self.store),

@@ -34,7 +34,7 @@ impl Governance {
                 action,
                 resource,
             }) => {
-                interaction.operation = Some("explain".to_owned());
+                interaction.set_operation("explain".to_owned());
                 self.context
                     .authorize(interaction, principal, Action::Explain)?;
                 let context = self.review.policy_context();
@@ -67,7 +67,7 @@ impl Governance {
                 },
             ),
         };
-        interaction.operation = Some("audit".to_owned());
+        interaction.set_operation("audit".to_owned());
         let owner = self.events_owner(principal)?;
         let scope = if owner.is_some() {
             " among your own"

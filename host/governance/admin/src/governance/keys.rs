@@ -40,14 +40,14 @@ impl KeyService {
         let decision = self.administrator_decision(principal)?;
         let is_administrator = decision.allowed;
         if call.operation == O::CreateKey {
-            interaction.judgement = Some(decision);
+            interaction.set_decision(decision);
             if !is_administrator {
                 return Err(Failure::new(FailureKind::Denied, "only an administrator can create keys")
                     .hint("it takes a user with the actions `audit`, `erase` and `overrule`, and `approve` for `Policy/*`"));
             }
             return self.create(interaction, principal, call).await;
         }
-        interaction.judgement = Some(match is_administrator {
+        interaction.set_decision(match is_administrator {
             true => decision,
             false => mesh_decision(true),
         });
@@ -96,7 +96,7 @@ impl KeyService {
     ) -> Result<Payload, Failure> {
         // Otherwise a leaked key could leave successors that survive its revocation.
         if principal.api_key().is_some() {
-            interaction.judgement = Some(mesh_decision(false));
+            interaction.set_decision(mesh_decision(false));
             return Err(
                 Failure::new(FailureKind::Denied, "an API key cannot create keys")
                     .hint("log in with a token, such as that of `kgents token`"),
@@ -115,14 +115,14 @@ impl KeyService {
         interaction: &mut Interaction,
         key: &ApiKey,
     ) -> Result<(), Failure> {
-        interaction.target.clone_from(&key.id);
-        interaction.operation = Some(match key.groups.is_empty() {
+        interaction.set_target(&key.id);
+        interaction.set_operation(match key.groups.is_empty() {
             true => key.subject.clone(),
             false => format!("{} in {}", key.subject, key.groups.join(" ")),
         });
         let audit = &self.context.exchange.audit;
         audit
-            .durable(audit.intend(interaction.intent(), None)?)
+            .durable(audit.intend(interaction.context().intent(), None)?)
             .await
     }
 }

@@ -160,7 +160,7 @@ impl Budgets {
             .context
             .exchange
             .evaluate_all(principal, &asks)?;
-        interaction.judgement = decisions.iter().find(|decision| decision.allowed).cloned();
+        interaction.set_decision(decisions.iter().find(|decision| decision.allowed).cloned());
         let readable = accounts
             .into_iter()
             .zip(decisions)

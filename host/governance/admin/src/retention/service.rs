@@ -220,7 +220,7 @@ impl Retention {
             _ => None,
         };
         if let Some(name) = changed {
-            interaction.target = format!("hold:{name}");
+            interaction.set_target(format!("hold:{name}"));
             self.handles.context.exchange.intend(interaction).await?;
             let documents = self.handles.context.state.documents();
             documents

@@ -175,13 +175,18 @@ impl ReviewService {
                 .namespace
                 .get_or_insert_with(|| kubernetes.namespace.get().to_owned());
         }
-        interaction.target = draft.target.to_string();
+        interaction.set_target(draft.target.to_string());
         self.authorize_change(interaction, principal, Action::Propose)?;
         let id = format!(
             "p-{}",
-            interaction.event.rsplit('-').next().unwrap_or_default()
+            interaction
+                .context()
+                .event
+                .rsplit('-')
+                .next()
+                .unwrap_or_default()
         );
-        interaction.operation = Some(id.clone());
+        interaction.set_operation(id.clone());
         let author = Author {
             proposer: principal.svid().to_owned(),
             tenant: groups::namespace_of(principal)
@@ -200,8 +205,8 @@ impl ReviewService {
         call: &AdminCall,
     ) -> Result<Payload, Failure> {
         let (proposal, Comment { comment }) = (self.proposals.get(&call.id)?, body(call)?);
-        (interaction.target, interaction.operation) =
-            (proposal.target.to_string(), Some(call.id.clone()));
+        interaction.set_target(proposal.target.to_string());
+        interaction.set_operation(call.id.clone());
         if call.operation == O::ApproveProposal {
             self.authorize_change(interaction, principal, Action::Approve)?;
             self.proposals
@@ -236,7 +241,7 @@ impl ReviewService {
                 "proposals need a caller with an identity",
             ));
         }
-        let target = interaction.target.clone();
+        let target = interaction.context().target.clone();
         self.handles.context.exchange.authorize(
             interaction,
             principal,

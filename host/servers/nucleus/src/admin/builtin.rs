@@ -22,7 +22,7 @@ impl Admin {
         agent: &str,
         message: &Message,
     ) -> Result<Done, Failure> {
-        let event = interaction.event.clone();
+        let event = interaction.context().event.clone();
         let reply_to = ReplyTo {
             event: &event,
             message,
@@ -59,13 +59,13 @@ impl Admin {
         };
         if let Some(request) = policy_request(operation) {
             let action = request.action;
-            interaction.operation = Some(format!("{} {}", action.name(), subject(operation)));
+            interaction.set_operation(format!("{} {}", action.name(), subject(operation)));
             if !self.judge(interaction, principal, request)? {
                 let failure = denied(
                     principal,
                     action,
                     subject(operation),
-                    interaction.judgement.as_ref(),
+                    interaction.context().judgement.as_ref(),
                 );
                 return Err(match operation {
                     Operation::Allocate(_) => failure.hint(
@@ -104,7 +104,11 @@ impl Admin {
                 self.services.builtin_agents.phrase(&found, reply_to)?,
             ));
         }
-        let outcome = || interaction.outcome(&self.cluster, DecisionOutcome::Allowed, None);
+        let outcome = || {
+            interaction
+                .context()
+                .outcome(&self.cluster, DecisionOutcome::Allowed, None)
+        };
         let now_ms = self.clock.now_ms();
         match self
             .services

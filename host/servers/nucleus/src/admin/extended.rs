@@ -31,7 +31,7 @@ impl Admin {
         }
         self.intend(interaction).await?;
         let context = CallContext {
-            trace: &interaction.trace,
+            trace: &interaction.context().trace,
             extensions: call.extensions.as_deref(),
             activated: None,
             who: Some(principal),

@@ -29,18 +29,21 @@ impl Admin {
             .collect();
         for (name, is_visible) in named.iter().zip(self.are_visible(principal, &named)?) {
             if !is_visible {
-                interaction.hidden = self.catalog.directory().agent(name).is_some();
+                interaction.set_hidden(self.catalog.directory().agent(name).is_some());
                 return Err(unknown(name));
             }
         }
         let draft = self.replace_deprecated(principal, draft.clone())?;
         // The audit target is the agent that the feedback concerns.
         if let Some(name) = draft.should_be.as_ref().or(draft.agent.as_ref()) {
-            interaction.target.clone_from(name);
+            interaction.set_target(name);
         }
         self.intend(interaction).await?;
         let trainer = Arc::clone(&self.services.trainer);
-        let (event, principal) = (interaction.event.clone(), principal.svid().to_owned());
+        let (event, principal) = (
+            interaction.context().event.clone(),
+            principal.svid().to_owned(),
+        );
         let now_ms = self.clock.now_ms();
         let entry = blocking(move || {
             let context = FeedbackContext {

@@ -21,8 +21,8 @@ impl Admin {
         let directory = self.services.registry.directory();
         let agent = directory.agent(name).ok_or_else(|| unknown(name))?;
         let policy_request = kubernetes_request(operation, Resource::Agent(agent));
-        interaction.target.clone_from(&agent.name);
-        interaction.operation = Some(format!("{} {name}", policy_request.action.name()));
+        interaction.set_target(&agent.name);
+        interaction.set_operation(format!("{} {name}", policy_request.action.name()));
         self.authorize(interaction, principal, policy_request, name)?;
         let cluster = self.services.extensions.cluster.as_ref();
         let Some((cluster, namespace)) = cluster.zip(agent.origin.namespace()) else {

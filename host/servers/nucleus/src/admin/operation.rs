@@ -132,7 +132,7 @@ impl Admin {
     ) -> Result<Payload, Failure> {
         if principal.kind() == PrincipalKind::Reflex && draft.kind == kubernetes::PROPOSE {
             let call = AdminCall::new(AdminOperation::CreateProposal, draft.payload.clone());
-            interaction.kind = call.operation.route().kind;
+            interaction.set_action_type(kgents_exchange::ActionType::Admin(call.operation));
             return self
                 .governance()?
                 .perform(interaction, principal, &call)
@@ -158,9 +158,9 @@ impl Admin {
         let (source, now) = (principal.name().to_owned(), self.clock.now_ms());
         let origin = kgents_pheromone_store::Origin {
             caller: principal.svid().to_owned(),
-            subject: interaction.processing.subject.clone(),
+            subject: interaction.context().processing.subject.clone(),
         };
-        let cause = (interaction.lineage.clone(), Some(origin));
+        let cause = (interaction.context().lineage.clone(), Some(origin));
         blocking(move || pheromones.emit(&source, &draft, cause, now)).await
     }
 
@@ -194,10 +194,12 @@ impl Admin {
             let policy_request = PolicyRequest::new(Action::Sense, Resource::Pheromone(EVERY_KIND));
             self.authorize(interaction, principal, policy_request, EVERY_KIND)?;
         } else {
-            interaction.judgement = decisions
-                .iter()
-                .find(|judgement| judgement.allowed)
-                .cloned();
+            interaction.set_decision(
+                decisions
+                    .iter()
+                    .find(|judgement| judgement.allowed)
+                    .cloned(),
+            );
         }
         self.services.pheromones.sense(filter, &forbidden, now)
     }
@@ -269,7 +271,7 @@ impl Admin {
             context: query.context_id.as_deref(),
             rule: route_override.as_ref().map(rule),
             explain: query.explain,
-            event: &interaction.event,
+            event: &interaction.context().event,
             without: None,
         };
         let started = tokio::time::Instant::now();
@@ -283,12 +285,13 @@ impl Admin {
         );
         // If no agent was found, the audit record keeps the decision for `ask`.
         if let Some(agent) = &routed.decision.agent {
-            interaction.judgement = Some(routed.judgement.clone());
-            interaction.target.clone_from(agent);
-            self.run_post_route_rules(interaction, principal, call, agent)
-                .await?;
+            interaction.set_decision(routed.judgement.clone());
+            interaction.set_target(agent);
+            self.check_target_reflexes(interaction, principal, call)
+                .await
+                .map_err(|refusal| interaction.refuse(refusal))?;
         }
-        Ok(Payload::of(&routed.shown(&interaction.event)))
+        Ok(Payload::of(&routed.shown(&interaction.context().event)))
     }
 
     fn list(
@@ -319,12 +322,14 @@ impl Admin {
             .collect();
         let decisions = self.evaluate_all(principal, &requests)?;
         // The audit record names a permitting policy, if there is one.
-        interaction.judgement = decisions
-            .iter()
-            .find(|judgement| judgement.allowed)
-            .or_else(|| decisions.first())
-            .cloned()
-            .or_else(|| Some(PolicyDecision::none()));
+        interaction.set_decision(
+            decisions
+                .iter()
+                .find(|judgement| judgement.allowed)
+                .or_else(|| decisions.first())
+                .cloned()
+                .or_else(|| Some(PolicyDecision::none())),
+        );
         let visible_agents = agents
             .into_iter()
             .zip(&decisions)

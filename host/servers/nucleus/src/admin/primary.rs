@@ -19,7 +19,7 @@ impl Admin {
         operation: Operation,
     ) -> Result<Payload, Failure> {
         let context = CallContext {
-            trace: &interaction.trace,
+            trace: &interaction.context().trace,
             extensions: None,
             activated: None,
             who: Some(principal),

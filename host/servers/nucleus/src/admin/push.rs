@@ -49,7 +49,7 @@ impl Admin {
                     who: principal,
                     agent: &agent,
                     config: &config,
-                    trace: &interaction.trace,
+                    trace: &interaction.context().trace,
                 };
                 let task_id = task.to_owned();
                 let params = Payload::of(&json!({ "id": task }));
@@ -105,15 +105,16 @@ impl Admin {
             operation,
             ..call.clone()
         };
-        let done = self
-            .message(interaction, principal, &call, &message)
-            .await?;
-        let name = interaction.agent.as_deref().unwrap_or_default();
+        let done = self.invoke(interaction, principal, &call).await?;
+        let name = interaction.context().agent.as_deref().unwrap_or_default();
         let Some(agent) = self.catalog.directory().agent(name).cloned() else {
             return Ok(done);
         };
-        let (principal, config, trace) =
-            (principal.clone(), config.clone(), interaction.trace.clone());
+        let (principal, config, trace) = (
+            principal.clone(),
+            config.clone(),
+            interaction.context().trace.clone(),
+        );
         let events = match done {
             Done::Events(events) => events,
             Done::Once(answer) => {
@@ -246,9 +247,9 @@ impl Admin {
         let agent = directory
             .agent(&key.agent)
             .ok_or_else(|| unknown(&key.agent))?;
-        interaction.target.clone_from(&agent.name);
+        interaction.set_target(&agent.name);
         self.authorize_agent(interaction, principal, agent, Action::ReadTask)?;
-        interaction.agent = Some(agent.name.clone());
+        interaction.set_agent(&agent.name);
         if ResultMetadata::of(&notice.event).task_id.as_ref() != Some(&key.task) {
             let message = "the notification is for a different task than this URL";
             return Err(Failure::new(FailureKind::InvalidParams, message));

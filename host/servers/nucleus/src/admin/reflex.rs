@@ -44,7 +44,7 @@ impl Admin {
         self.authorize(interaction, principal, policy_request, "reflexes")?;
         // Keeps arbitrary caller input out of the audit trail.
         if kgents_types::is_label(name) {
-            interaction.target = format!("reflex:{name}");
+            interaction.set_target(format!("reflex:{name}"));
         }
         self.intend(interaction).await?;
         let (reflexes, name) = (Arc::clone(&self.services.reflexes), name.to_owned());

@@ -43,7 +43,7 @@ impl Admin {
                 PolicyRequest::new(Action::Register, Resource::AgentName(&entry.name));
             self.authorize(interaction, principal, policy_request, &entry.name)?;
         }
-        interaction.target.clone_from(&entry.name);
+        interaction.set_target(&entry.name);
         self.services.registry.check_api_managed(&entry.name)?;
         let (registry, name) = (Arc::clone(&self.services.registry), entry.name.clone());
         let (revision, created) = blocking(move || registry.put(vec![entry])).await?;
@@ -133,7 +133,7 @@ impl Admin {
             PolicyRequest::new(Action::Remove, Resource::Agent(&agent)),
             &name,
         )?;
-        interaction.target.clone_from(&name);
+        interaction.set_target(&name);
         self.intend(interaction).await?;
         if let Some(primary) = &self.services.extensions.primary
             && agent.is_remote()

@@ -33,12 +33,14 @@ impl Admin {
             })
             .collect();
         let decisions = self.evaluate_all(principal, &requests)?;
-        interaction.judgement = decisions
-            .iter()
-            .find(|judgement| judgement.allowed)
-            .or_else(|| decisions.first())
-            .cloned()
-            .or_else(|| Some(PolicyDecision::none()));
+        interaction.set_decision(
+            decisions
+                .iter()
+                .find(|judgement| judgement.allowed)
+                .or_else(|| decisions.first())
+                .cloned()
+                .or_else(|| Some(PolicyDecision::none())),
+        );
         let allowed =
             |judgement: Option<&PolicyDecision>| judgement.is_some_and(|decision| decision.allowed);
         let shown: Vec<_> = agents

@@ -29,7 +29,7 @@ pub(crate) async fn stop(
     let (context, event) = (&handles.context, checked(event)?);
     let (mut names, mut is_assumed) = (Vec::new(), false);
     if is_own(context, principal, &event) {
-        interaction.judgement = Some(PolicyDecision {
+        interaction.set_decision(PolicyDecision {
             allowed: true,
             policy: "mesh".into(),
             ..PolicyDecision::none()
@@ -56,9 +56,9 @@ pub(crate) async fn stop(
         }
     }
     let request = names.last().cloned().unwrap_or_default();
-    interaction.target.clone_from(&request);
+    interaction.set_target(&request);
     let audit = &context.exchange.audit;
-    let intent = audit.intend(interaction.intent(), None)?;
+    let intent = audit.intend(interaction.context().intent(), None)?;
     audit.durable(intent).await?;
     let handles = Arc::clone(handles);
     blocking(move || {

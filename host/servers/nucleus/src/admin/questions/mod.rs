@@ -212,7 +212,7 @@ impl Admin {
                 None => return Ok(None),
             },
         };
-        interaction.operation = Some(skill.to_owned());
+        interaction.set_operation(skill.to_owned());
         if let Some(data) = answer.data.as_object_mut() {
             data.insert("operation".to_owned(), skill.into());
             data.insert("command".to_owned(), answer.command.as_str().into());

@@ -218,7 +218,7 @@ impl Admin {
         interaction: &mut Interaction,
         question: Question<'_>,
     ) -> Result<Answer, Failure> {
-        interaction.operation = Some(Action::Explain.name().to_owned());
+        interaction.set_operation(Action::Explain.name().to_owned());
         let call = AdminCall::new(AdminOperation::ListPolicies, None);
         let files: PolicyFiles = self
             .fetch_as(interaction, question.principal, &call)

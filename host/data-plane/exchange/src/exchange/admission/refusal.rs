@@ -1,0 +1,55 @@
+//! The result of a step that refuses a call, or ends its stream.
+
+use kgents_ports::PolicyDecision;
+use kgents_types::{Failure, FailureKind};
+
+/// The caller's failure, and the decision for the audit event.
+/// [`Interaction::refuse`](crate::Interaction::refuse) records it.
+pub struct Refusal {
+    pub(crate) failure: Failure,
+    /// The decision, and whether it hides the target from the caller.
+    pub(crate) decision: Option<Box<(PolicyDecision, bool)>>,
+}
+
+impl Refusal {
+    /// A refusal whose audit event has this decision.
+    pub fn new(decision: PolicyDecision, failure: Failure) -> Self {
+        let decision = Some(Box::new((decision, false)));
+        Self { failure, decision }
+    }
+
+    /// A refusal by one of the mesh's own rules, which the audit event names in place of a policy.
+    pub fn by_rule(rule: &str, failure: Failure) -> Self {
+        let decision = PolicyDecision {
+            policy: rule.into(),
+            ..PolicyDecision::none()
+        };
+        Self::new(decision, failure)
+    }
+
+    /// Reports an agent that the caller may not list as unknown.
+    pub(crate) fn hiding(decision: PolicyDecision, agent: &str) -> Self {
+        Self {
+            failure: kgents_directory::unknown(agent),
+            decision: Some(Box::new((decision, true))),
+        }
+    }
+
+    /// Marks an outage that occurs before forwarding as undelivered, so that the previous hop does
+    /// not charge the call.
+    pub(crate) fn not_forwarded(refusal: impl Into<Self>) -> Self {
+        let mut refusal = refusal.into();
+        refusal.failure.is_undelivered |= refusal.failure.kind == FailureKind::Unavailable;
+        refusal
+    }
+}
+
+impl From<Failure> for Refusal {
+    /// The audit event keeps the decision that it has.
+    fn from(failure: Failure) -> Self {
+        Self {
+            failure,
+            decision: None,
+        }
+    }
+}

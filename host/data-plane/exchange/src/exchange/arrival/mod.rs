@@ -1,0 +1,189 @@
+//! Authenticates the caller of a request, finds its chain, and opens its interaction.
+
+pub(crate) mod chain;
+pub(crate) mod declared;
+mod unauthenticated;
+pub(crate) mod unauthenticated_limit;
+
+use crate::exchange::response::reauthorize::Credential;
+use crate::exchange::{
+    AuditContext, Exchange, InboundCall, Interaction, Peer, Reauthorization, Refusal, Reply, input,
+};
+use kgents_a2a::Address;
+use kgents_ports::delegation::{Hop, Invalid};
+use kgents_ports::lineage::Lineage;
+use kgents_ports::principal::Principal;
+use kgents_types::{Call, Failure, FailureKind, Operation};
+use std::sync::Arc;
+use tracing::Instrument;
+
+impl Exchange {
+    /// Runs a request, from its authentication to its response.
+    pub(super) async fn serve(&self, inbound: InboundCall) -> Reply {
+        let InboundCall {
+            call,
+            token,
+            peer,
+            base_url,
+        } = inbound;
+        if let Some(public) = call
+            .as_ref()
+            .ok()
+            .and_then(|call| self.control.public(call, &base_url))
+        {
+            return Reply::plain(Ok(public));
+        }
+        let now_ms = self.clock.now_ms();
+        let identified = {
+            let _span = tracing::debug_span!("identity.verify").entered();
+            match call.as_ref().map(|call| &call.operation) {
+                // A push notification acts as the task's owner, for that task only.
+                Ok(Operation::Notify(notice)) => self
+                    .control
+                    .webhook_owner(&notice.secret)
+                    .ok_or_else(unknown_webhook),
+                _ => self.identify(peer.as_ref(), token.as_deref()),
+            }
+        };
+        let identified = match &call {
+            Ok(call) => identified.and_then(|principal| declared::with_data_class(principal, call)),
+            Err(_) => identified,
+        };
+        match (call, identified) {
+            (Ok(call), Ok(principal)) => {
+                let caller_event = peer.as_ref().and_then(|peer| peer.event.clone());
+                let credential = Credential {
+                    peer,
+                    token,
+                    resumed: None,
+                };
+                let lineage = Lineage::default();
+                self.interact(
+                    principal,
+                    credential,
+                    &call,
+                    lineage,
+                    caller_event,
+                    &base_url,
+                )
+                .await
+            }
+            (Ok(call), Err(failure)) => self.refuse_unauthenticated(&call, failure, now_ms).await,
+            // An unauthenticated caller gets the authentication failure, not the decoding one.
+            (Err(_), Err(failure)) | (Err(failure), Ok(_)) => self.refuse(failure),
+        }
+    }
+
+    /// Authenticates the caller by its connection's certificate, or else by its token.
+    pub fn identify(&self, peer: Option<&Peer>, token: Option<&str>) -> Result<Principal, Failure> {
+        match peer {
+            Some(peer) => peer.revocation.check().map(|()| peer.who.clone()),
+            None => self.identity.identify(token, self.clock.now_ms()),
+        }
+    }
+
+    /// Serves a request from a caller that is already authenticated.
+    pub async fn open_interaction(
+        &self,
+        principal: Principal,
+        call: &Call,
+        lineage: Lineage,
+        base_url: &Address,
+    ) -> Reply {
+        self.resume(principal, None, call, lineage, base_url).await
+    }
+
+    /// Like [`Self::open_interaction`], for a call that may have waited with its chain.
+    pub(super) async fn resume(
+        &self,
+        principal: Principal,
+        resumed: Option<Arc<Hop>>,
+        call: &Call,
+        lineage: Lineage,
+        base_url: &Address,
+    ) -> Reply {
+        if let Err(failure) = self.check_api_key(&principal) {
+            let now_ms = self.clock.now_ms();
+            // Boxed, so that it does not enlarge every call's future.
+            return Box::pin(self.refuse_unauthenticated(call, failure, now_ms)).await;
+        }
+        let credential = Credential {
+            resumed,
+            ..Credential::default()
+        };
+        self.interact(principal, credential, call, lineage, None, base_url)
+            .await
+    }
+
+    async fn interact(
+        &self,
+        principal: Principal,
+        credential: Credential,
+        call: &Call,
+        lineage: Lineage,
+        caller_event: Option<String>,
+        base_url: &Address,
+    ) -> Reply {
+        let (mut hop, presented) = self.find_chain(&principal, &credential, call).await;
+        let constrained = self.constrain(&mut hop, &principal, call);
+        let (caller, principal) = (principal.clone(), self.acting(principal, &hop));
+        let input_hash = self.audit.input_hash(input(&call.operation));
+        let now_ms = self.clock.now_ms();
+        let mut audit_context = AuditContext::open(
+            call,
+            Some(principal.clone()),
+            input_hash,
+            now_ms,
+            self.random.as_ref(),
+        );
+        (audit_context.lineage, audit_context.caller_event) = (lineage, caller_event);
+        self.join(&mut audit_context, (hop, caller), presented);
+        if let Some(activity) = &mut audit_context.activity
+            && let Some(forwarded) = credential
+                .peer
+                .as_ref()
+                .and_then(|peer| peer.activity.as_ref())
+        {
+            activity.clone_from(forwarded);
+        }
+        let span = audit_context.log_span();
+        let mut interaction = Interaction::begin(self, audit_context);
+        interaction.reauthorization =
+            Reauthorization::of(self, &interaction.context, call, credential);
+        let mut ready = constrained;
+        if interaction.context.presented.invalid == Some(Invalid::Changed) {
+            let refusal = Refusal::by_rule("invalid-chain", Invalid::Changed.failure());
+            ready = Err(interaction.refuse(refusal));
+        }
+        if let Some(subject) = principal.subject() {
+            ready = ready.and(
+                self.note_subject(&mut interaction.context, subject, call)
+                    .await,
+            );
+        }
+        if let Err(failure) = ready {
+            return interaction.finish(Err(failure)).await;
+        }
+        if let Operation::Infer(request) = &call.operation
+            && !self.control.performs_all(self, &interaction.context, call)
+            && let Some(inference) = self.control.inference()
+        {
+            return inference
+                .serve(interaction, principal, call, request)
+                .instrument(span)
+                .await;
+        }
+        self.with_deadline(interaction, call, base_url)
+            .instrument(span)
+            .await
+    }
+}
+
+/// The failure for a push notification whose secret matches no task.
+pub fn unknown_webhook() -> Failure {
+    let message = "unknown notification URL";
+    Failure::new(FailureKind::Unauthenticated, message).hint(
+        "a notification URL is valid for one task, and only while that task has a push \
+             notification config",
+    )
+}

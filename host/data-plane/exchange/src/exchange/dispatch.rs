@@ -1,0 +1,148 @@
+//! Passes a request to the code for its operation, and enforces its deadline.
+
+use super::response::stream::{Relay, StreamOptions};
+use super::{
+    ActionType, AuditContext, Done, EventStream, Exchange, Interaction, Reply, ReplyBody,
+    changes_the_mesh,
+};
+use futures_util::FutureExt;
+use kgents_a2a::Address;
+use kgents_ports::activity::until_idle;
+use kgents_ports::{Action, bug, stopping};
+use kgents_types::{Call, Failure, FailureKind, Operation};
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+use tokio::time::Instant;
+
+impl Exchange {
+    pub(super) async fn with_deadline(
+        &self,
+        mut interaction: Interaction,
+        call: &Call,
+        base_url: &Address,
+    ) -> Reply {
+        let deadline = self.deadline(&interaction);
+        let idle = self.limits.idle.max(timeout_min(&interaction.context));
+        let (activity, reauthorization) = (
+            interaction.context.activity.clone(),
+            interaction.reauthorization.clone(),
+        );
+        // Boxed, since each wrapper below would hold and copy several kilobytes.
+        let dispatching = Box::pin(self.dispatch(&mut interaction, call, base_url));
+        let performing = AssertUnwindSafe(dispatching).catch_unwind();
+        let performed = if changes_the_mesh(call) {
+            performing.await
+        } else {
+            tokio::select! {
+                biased;
+                performed = until_idle(activity.as_ref(), deadline, idle, performing) => {
+                    performed.unwrap_or_else(|_| Ok(Err(self.timed_out())))
+                }
+                () = self.stopped() => Ok(Err(stopping())),
+                refusal = reauthorization.revoked() => Ok(Err(interaction.revoke(refusal))),
+            }
+        };
+        match performed.unwrap_or_else(|_| Err(bug())) {
+            Ok(Done::Events(events)) => {
+                let head = interaction.head();
+                let events = EventStream::relayed(Relay::new(
+                    interaction,
+                    events,
+                    StreamOptions::of(call, idle),
+                ));
+                let body = ReplyBody::Events(events);
+                Reply { head, body }
+            }
+            Ok(Done::Once(payload)) => interaction.finish(Ok(payload)).await,
+            Ok(Done::Recorded(payload)) => Reply {
+                head: interaction.head(),
+                body: ReplyBody::Once(Ok(payload)),
+            },
+            // A change whose audit record was lost has been rolled back.
+            Err(failure) if !interaction.is_open() => Reply {
+                head: interaction.head(),
+                body: ReplyBody::Once(Err(failure)),
+            },
+            Err(failure) => interaction.finish(Err(failure)).await,
+        }
+    }
+
+    async fn dispatch(
+        &self,
+        interaction: &mut Interaction,
+        call: &Call,
+        base_url: &Address,
+    ) -> Result<Done, Failure> {
+        let Some(principal) = interaction.context.who.clone() else {
+            return Err(bug());
+        };
+        if let Some(tenant) = &call.tenant {
+            let agent = self.visible(interaction, &principal, &call.target)?;
+            agent.card.check_tenant(tenant)?;
+        }
+        match &call.operation {
+            _ if self.control.performs_all(self, &interaction.context, call) => {
+                self.control
+                    .perform(self, interaction, &principal, call, base_url)
+                    .await
+            }
+            Operation::SendMessage(message) | Operation::StreamMessage(message)
+                if message.push.is_none() =>
+            {
+                self.invoke(interaction, &principal, call).await
+            }
+            Operation::Mcp(_) => self.invoke(interaction, &principal, call).await,
+            Operation::GetTask(task) | Operation::SubscribeToTask(task) => {
+                self.task(
+                    interaction,
+                    &principal,
+                    call,
+                    &task.task_id,
+                    Action::ReadTask,
+                )
+                .await
+            }
+            Operation::CancelTask(task) => {
+                self.task(
+                    interaction,
+                    &principal,
+                    call,
+                    &task.task_id,
+                    Action::CancelTask,
+                )
+                .await
+            }
+            // Boxed, so that rare operations do not enlarge every call's future.
+            Operation::ListTasks(list) => {
+                Box::pin(self.list_tasks(interaction, &principal, call, list)).await
+            }
+            _ => {
+                self.control
+                    .perform(self, interaction, &principal, call, base_url)
+                    .await
+            }
+        }
+    }
+
+    /// The time at which the request times out.
+    pub fn deadline(&self, interaction: &Interaction) -> Instant {
+        let context = &interaction.context;
+        context.started + self.limits.answer.max(timeout_min(context))
+    }
+
+    fn timed_out(&self) -> Failure {
+        let seconds = self.limits.answer.as_secs_f32();
+        let message = format!("timed out after {seconds} s waiting for a response");
+        Failure::new(FailureKind::TimedOut, message)
+            .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
+    }
+}
+
+/// The lower limit of a request's timeouts. A sidecar leaves the timeout of a model call to the
+/// nucleus, which knows the provider's, and only waits for a few of the nucleus's heartbeats.
+fn timeout_min(audit_context: &AuditContext) -> Duration {
+    match audit_context.kind {
+        ActionType::Infer => kgents_a2a::ingress::HEARTBEAT_AFTER * 4,
+        _ => Duration::ZERO,
+    }
+}

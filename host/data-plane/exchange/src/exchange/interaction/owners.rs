@@ -1,0 +1,99 @@
+//! Records the caller as the owner of the tasks, conversations and stored state of its call.
+
+use crate::exchange::{ActionType, Interaction};
+use kgents_ports::affinity::ReplicaId;
+use kgents_ports::ownership::{TaskOwner, caller, on_behalf_of};
+use kgents_types::ResultMetadata;
+
+impl Interaction {
+    /// Records the owner of an id of provider-side state. It becomes durable with the outcome.
+    pub fn record_state_owner(&mut self, owner: TaskOwner) {
+        if self.exchange.catalog.own(&owner) {
+            owner.insert_into(&mut self.conversations);
+        }
+    }
+
+    /// Records the caller as the owner of `task`.
+    pub fn own(&mut self, task: &str) {
+        if self.has_task {
+            return;
+        }
+        if let (Some(principal), Some(agent)) = (&self.context.who, &self.context.agent) {
+            self.has_task = true;
+            self.context.processing.task = Some(task.to_owned());
+            let caller = caller(principal);
+            let owner = TaskOwner {
+                replica: self.replica,
+                on_behalf_of: self.begun_for(),
+                ..TaskOwner::new(agent.clone(), task.to_owned(), caller)
+            };
+            self.task = self.exchange.catalog.own(&owner).then_some(owner);
+        }
+    }
+
+    /// Records the caller as an owner of the conversation `context`, which must be unowned or
+    /// come from the agent.
+    pub fn own_conversation(&mut self, context: &str) {
+        if let (Some(principal), Some(agent)) = (&self.context.who, &self.context.agent) {
+            let owner = TaskOwner::of_conversation(agent, context, caller(principal));
+            let owner = owner.map(|owner| TaskOwner {
+                replica: self.replica,
+                on_behalf_of: self.begun_for(),
+                ..owner
+            });
+            if let Some(owner) = owner
+                && self.exchange.catalog.own(&owner)
+            {
+                owner.insert_into(&mut self.conversations);
+            }
+        }
+    }
+
+    /// The original caller of a delegated message or tool call. A read changes no record's caller.
+    fn begun_for(&self) -> Option<String> {
+        let principal = self
+            .context
+            .who
+            .as_ref()
+            .filter(|_| self.context.kind == ActionType::Invoke);
+        principal.and_then(on_behalf_of)
+    }
+
+    /// Records the replica that responded, and pins the call's conversation or session to it.
+    pub(crate) fn served_by(&mut self, replica: Option<ReplicaId>, conversation: Option<&str>) {
+        self.replica = replica;
+        if let Some(conversation) = conversation.filter(|_| replica.is_some()) {
+            self.own_conversation(conversation);
+        }
+    }
+
+    /// Remembers which agent answered in a conversation, so that follow-ups are routed to it.
+    /// Uses the request's `contextId` until a response names one. A fallback agent is not
+    /// remembered, so the next message is routed afresh.
+    pub fn record_conversation(&mut self, facts: &ResultMetadata) {
+        let is_fallback = self
+            .context
+            .routing
+            .as_ref()
+            .is_some_and(|routing| routing.fallback);
+        if self.has_context || is_fallback {
+            return;
+        }
+        let context = facts
+            .context_id
+            .as_ref()
+            .or(self.context.conversation.as_ref());
+        if let (Some(context), Some(principal), Some(agent)) =
+            (context, &self.context.who, &self.context.agent)
+        {
+            self.has_context = facts.context_id.is_some();
+            let caller = caller(principal);
+            self.exchange.catalog.answered(&caller, context, agent);
+        }
+    }
+
+    /// Whether it has recorded a new owner of a task or conversation.
+    pub(crate) const fn has_new_owner(&self) -> bool {
+        self.task.is_some() || !self.conversations.is_empty()
+    }
+}

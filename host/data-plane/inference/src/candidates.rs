@@ -1,0 +1,348 @@
+//! Decides which providers may get a request, at what price, and with how much input. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kgents_ports::Available;
+use kgents_types::json::clip;
+use kgents_types::{Failure, FailureKind};
+
+use crate::catalog::Target;
+use crate::features::{CACHE_WRITES, Gap};
+use crate::price::{Ceiling, Price};
+use crate::provider::Provider;
+use crate::request::Request;
+
+/// The most characters of caller-supplied text to quote in an error.
+const NAME_CHARS_MAX: usize = 100;
+
+/// A target, and those ids in the request that its provider issued to the caller.
+pub(crate) struct Offer {
+    pub target: Target,
+    /// Each id, with the tokens that it stands for if those are known.
+    pub owned: BTreeMap<String, Option<u64>>,
+}
+
+/// The account that pays.
+#[derive(Clone, Copy)]
+pub(crate) struct Payer<'a> {
+    pub account: &'a str,
+    /// What it has left, apart from the reservations of calls in flight.
+    pub unspent: Available,
+}
+
+/// A target that may get the request.
+pub(crate) struct Candidate {
+    pub target: Target,
+    /// The price, including the surcharges for the request's features.
+    pub price: Option<Price>,
+    pub ceiling: Ceiling,
+    /// The upper bound on the input tokens.
+    pub input: u64,
+    /// The tokens that are reserved beyond that, for features of unknown effect.
+    pub allowance: u64,
+    /// Ids that the caller does not own. They label self-contained items, so they are stripped.
+    pub foreign_ids: BTreeSet<String>,
+}
+
+/// Returns the targets that may receive the request, in order of preference. The provider that
+/// issued the request's reasoning is first, since another may be unable to decrypt it.
+///
+/// # Errors
+/// The first target's refusal, if all refuse.
+pub(crate) fn candidates(
+    request: &Request,
+    offers: &[Offer],
+    payer: Payer<'_>,
+) -> Result<Vec<Candidate>, Failure> {
+    let (mut admitted, mut refusal) = (Vec::new(), None);
+    for offer in offers {
+        match candidate(request, offer, payer) {
+            Ok(candidate) => admitted.push(candidate),
+            Err(failure) => refusal = refusal.or(Some(failure)),
+        }
+    }
+    admitted.sort_by_cached_key(|candidate: &Candidate| {
+        let bound = request.references.iter().filter(|it| it.prefers_issuer);
+        bound
+            .filter(|it| candidate.foreign_ids.contains(&it.id))
+            .count()
+    });
+    match refusal {
+        Some(failure) if admitted.is_empty() => Err(failure),
+        _ => Ok(admitted),
+    }
+}
+
+fn candidate(request: &Request, offer: &Offer, payer: Payer<'_>) -> Result<Candidate, Failure> {
+    let mut candidate = Candidate {
+        target: offer.target.clone(),
+        price: None,
+        ceiling: Ceiling::default(),
+        input: 0,
+        allowance: 0,
+        foreign_ids: foreign_ids(request, offer)?,
+    };
+    if request.is_charged() {
+        candidate.input = input(request, offer, &candidate.foreign_ids);
+        price(request, &mut candidate, payer)?;
+    }
+    Ok(candidate)
+}
+
+/// Bounds the input. A follow-up adds the recorded size of what it refers to.
+fn input(request: &Request, offer: &Offer, foreign_ids: &BTreeSet<String>) -> u64 {
+    let Target {
+        provider, model, ..
+    } = &offer.target;
+    let (mut tokens, mut is_open_ended) = (
+        request.input.bound(provider, model),
+        request.input.is_open_ended,
+    );
+    for reference in request.references.iter().filter(|it| !it.has_content) {
+        match offer.owned.get(&reference.id).copied().flatten() {
+            Some(stored) => tokens = tokens.saturating_add(stored),
+            None if foreign_ids.contains(&reference.id) => {}
+            None => is_open_ended |= !is_own_field(request, provider, &reference.path),
+        }
+    }
+    tokens.saturating_add(if is_open_ended {
+        provider.context_tokens
+    } else {
+        0
+    })
+}
+
+/// Prices the model and the request's features, and refuses what a limit cannot cover.
+fn price(request: &Request, candidate: &mut Candidate, payer: Payer<'_>) -> Result<(), Failure> {
+    let Target {
+        provider, model, ..
+    } = &candidate.target;
+    let (account, has_cost_limit) = (payer.account, payer.unspent.cost_micros.is_some());
+    let mut price = provider.price(model);
+    if has_cost_limit && price.is_none() {
+        let message = format!("`{account}` has a cost limit, and `{model}` has no price");
+        return Err(Failure::new(FailureKind::Refused, message)
+            .hint("add it to `prices` of each of its providers in mesh.yaml"));
+    }
+    for (name, gap) in &request.features.gaps {
+        if price.as_ref().is_some_and(|price| covers(price, name)) {
+            continue;
+        }
+        if let Some(surcharge) = provider.feature(name) {
+            price.iter_mut().for_each(|price| price.add(surcharge));
+            continue;
+        }
+        let allowance = provider.context_tokens;
+        let (limit, verb) = match gap {
+            _ if has_cost_limit => ("cost", "price"),
+            Gap::Unpriced => continue,
+            Gap::Unknown if payer.unspent.tokens <= candidate.input.saturating_add(allowance) => {
+                ("token", "bound")
+            }
+            Gap::Unknown => {
+                candidate.allowance = allowance;
+                continue;
+            }
+        };
+        let name = clip(name, NAME_CHARS_MAX);
+        let message =
+            format!("`{account}` has a {limit} limit, and the mesh cannot {verb} `{name}`");
+        return Err(Failure::new(FailureKind::Refused, message).hint(format!(
+            "leave it out, or have the operator add `{name}` to `providers.{}.features` in \
+             mesh.yaml, with its `price_factor` or `fee` if it has one",
+            provider.name
+        )));
+    }
+    let ceiling = price
+        .as_ref()
+        .map(|price| price.ceiling(request.features.caches_for_an_hour));
+    (candidate.price, candidate.ceiling) = (price, ceiling.unwrap_or_default());
+    Ok(())
+}
+
+/// Whether a model's prices include a feature.
+fn covers(price: &Price, feature: &str) -> bool {
+    match feature.strip_prefix("service_tier=") {
+        Some(tier) => price.service_tiers.contains_key(tier),
+        None => {
+            price.cache_write.is_some()
+                && (CACHE_WRITES.contains(&feature) || feature == "prompt_cache_options")
+        }
+    }
+}
+
+/// Whether the operator allows a provider-specific field, such as `thread_id`, by listing it.
+fn is_own_field(request: &Request, provider: &Provider, path: &str) -> bool {
+    request.features.gaps.get(path) == Some(&Gap::Unknown) && provider.lists_feature(path)
+}
+
+/// Returns the ids to strip from the request. Any other id that the caller does not own is refused,
+/// with the same error whether it is unknown or another caller's.
+fn foreign_ids(request: &Request, offer: &Offer) -> Result<BTreeSet<String>, Failure> {
+    let provider = &offer.target.provider;
+    let mut foreign = BTreeSet::new();
+    for reference in &request.references {
+        if offer.owned.contains_key(&reference.id)
+            || provider.shares(&reference.id)
+            || is_own_field(request, provider, &reference.path)
+        {
+            continue;
+        }
+        if !reference.is_optional {
+            let path = clip(&reference.path, NAME_CHARS_MAX);
+            let message = format!("`{path}` has an id that no response to you has named");
+            return Err(
+                Failure::new(FailureKind::InvalidParams, message).hint(format!(
+                    "send the content instead; the operator can add an id for all callers to \
+                 `providers.{}.shared_ids` in mesh.yaml",
+                    provider.name
+                )),
+            );
+        }
+        foreign.insert(reference.id.clone());
+    }
+    Ok(foreign)
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::price::Surcharge;
+    use crate::provider::tests::provider;
+    use crate::request::tests::request;
+    use kgents_types::InferenceApi;
+    use serde_json::{Value, json};
+
+    pub const fn limit(tokens: u64, cost_micros: Option<u64>) -> Available {
+        Available {
+            tokens,
+            cost_micros,
+        }
+    }
+
+    const NO_LIMIT: Available = limit(u64::MAX, None);
+    const TOKENS: Available = limit(1000, None);
+    const COST: Available = limit(1000, Some(1000));
+
+    fn offer(provider: Provider) -> Offer {
+        let target = Target {
+            provider: provider.into(),
+            model: "m".into(),
+            is_aliased: false,
+        };
+        Offer {
+            target,
+            owned: BTreeMap::new(),
+        }
+    }
+
+    pub fn only(request: &Request, provider: Provider) -> Candidate {
+        let payer = Payer {
+            account: "ada",
+            unspent: NO_LIMIT,
+        };
+        candidate(request, &offer(provider), payer).unwrap()
+    }
+
+    fn admit(body: Value, offers: &[Offer], unspent: Available) -> Result<Vec<Candidate>, String> {
+        let payer = Payer {
+            account: "ada",
+            unspent,
+        };
+        candidates(&request(InferenceApi::Responses, body), offers, payer)
+            .map_err(|failure| failure.message)
+    }
+
+    #[test]
+    fn a_limit_refuses_only_features_that_it_cannot_meter() {
+        let offers = [offer(provider("p"))];
+        for (body, expected) in [
+            (json!({"temperature": 1}), [true, true, true, true]),
+            (
+                json!({"service_tier": "priority"}),
+                [true, true, true, false],
+            ),
+            (json!({"plugins": []}), [true, true, false, false]),
+        ] {
+            let limits = [NO_LIMIT, limit(10_000, None), TOKENS, COST];
+            let found = limits.map(|limit| admit(body.clone(), &offers, limit).is_ok());
+            assert_eq!(found, expected, "{body}");
+        }
+    }
+
+    #[test]
+    fn a_feature_goes_only_to_providers_that_price_it() {
+        let mut priced = provider("priced");
+        priced.prices[0]
+            .1
+            .service_tiers
+            .insert("priority".into(), 2.0);
+        let fee = Surcharge {
+            fee_micros: 500,
+            ..Surcharge::default()
+        };
+        priced.features = vec![("tools=web_search*".into(), fee)];
+        let offers = [provider("plain"), priced].map(offer);
+        let body = json!({"service_tier": "priority", "tools": [{"type": "web_search"}]});
+        let found = admit(body, &offers, COST).unwrap();
+        assert_eq!((found.len(), found[0].ceiling.micros(10, 0)), (1, 520));
+    }
+
+    #[test]
+    fn an_id_goes_only_to_its_provider_and_reserves_its_recorded_size() {
+        let mut sharing = provider("sharing");
+        sharing.shared_ids = vec!["vs_*".into()];
+        sharing.features = vec![("*".into(), Surcharge::default())];
+        let owned = [("mine".to_owned(), Some(2000))].into();
+        let offers = [
+            offer(sharing),
+            Offer {
+                owned,
+                ..offer(provider("origin"))
+            },
+        ];
+        let ask = |field: &str, id: &str| {
+            let named = |it: &Candidate| format!("{} {}", it.target.provider.name, it.input / 1000);
+            admit(json!({ field: id }), &offers, TOKENS)
+                .map(|all| all.iter().map(named).collect::<String>())
+        };
+        assert_eq!(ask("previous_response_id", "mine").unwrap(), "origin 2");
+        assert_eq!(ask("previous_response_id", "vs_1").unwrap(), "sharing 9");
+        for field in ["previous_response_id", "thread_id", "Thread_ID"] {
+            assert!(ask(field, "other").unwrap_err().contains(field));
+        }
+    }
+
+    #[test]
+    fn a_stateless_history_prefers_its_provider_and_goes_to_others_without_its_ids() {
+        let origin = Offer {
+            owned: [("mine".to_owned(), Some(2000))].into(),
+            ..offer(provider("origin"))
+        };
+        let offers = [offer(provider("first")), origin];
+        let bare = |id: &str| json!({"type": "reasoning", "id": id, "summary": []});
+        let sealed = |id: &str| json!({"type": "reasoning", "id": id, "encrypted_content": "e"});
+        let search = json!({"type": "web_search_call", "id": "other", "action": {}});
+        let message = json!({"id": "mine", "role": "assistant", "content": "hi"});
+        // Each provider, with its removed ids and its thousands of input tokens.
+        let cases = [
+            (sealed("mine"), false, "origin 0 0, first 1 0"),
+            (sealed("other"), true, "first 1 0, origin 1 0"),
+            (bare("mine"), false, "origin 0 2, first 1 0"),
+            (bare("mine"), true, "origin 0 2"),
+            (bare("other"), true, ""),
+            (search, false, "first 1 0, origin 1 0"),
+            (message, false, "first 1 0, origin 0 0"),
+        ];
+        let named = |it: &Candidate| {
+            let name = &it.target.provider.name;
+            format!("{name} {} {}", it.foreign_ids.len(), it.input / 1000)
+        };
+        for (item, store, expected) in cases {
+            let body = json!({"store": store, "input": [item]});
+            let found = admit(body.clone(), &offers, TOKENS).unwrap_or_default();
+            let found: Vec<_> = found.iter().map(named).collect();
+            assert_eq!(found.join(", "), expected, "{body}");
+        }
+    }
+}
