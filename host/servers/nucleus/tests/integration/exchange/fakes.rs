@@ -16,7 +16,7 @@ use kgents_types::{AgentError, Failure, FailureKind, Operation, Payload, PushTar
 use kgents_upstream::Probe;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{Notify, oneshot};
 
 /// A clock that never advances.
@@ -149,6 +149,8 @@ pub struct FakeAgent {
     pub behavior: Mutex<Option<ResponsePicker>>,
     pub script: Mutex<VecDeque<AgentBehavior>>,
     pub calls: AtomicUsize,
+    /// The lists of every MCP server.
+    pub offer: OnceLock<Payload>,
     /// Number of calls and streams that the mesh dropped.
     pub hung_up: Arc<AtomicUsize>,
     /// Unblocks a card fetch.
@@ -244,7 +246,7 @@ impl Upstream for FakeAgent {
     }
 
     fn offer(&self, _: &Agent) -> Option<Payload> {
-        None
+        self.offer.get().cloned()
     }
 
     fn offers(&self) -> u64 {

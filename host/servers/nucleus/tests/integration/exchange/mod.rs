@@ -2,8 +2,10 @@
 //! Every interaction must be recorded once, and its reservation settled.
 //!
 //! Reading order: `fakes`, `world` (a mesh over them), `calls`, `cancelled`, `late`, `streams`, `disk`,
-//! `tasks`, `lists`, `push`, `hidden`, `own`, `changes`, `feedback`, `reflexes`, `described`.
+//! `tasks`, `lists`, `push`, `hidden`, `own`, `changes`, `feedback`, `reflexes`, `described`,
+//! `admission`.
 
+mod admission;
 mod calls;
 mod cancelled;
 mod changes;
