@@ -62,7 +62,9 @@ fn the_original_caller_pays_only_if_the_operator_says_so_and_then_once() {
 fn model_calls_end_at_the_tokens_or_the_money_of_their_request() {
     let (mesh, provider) = with_model("{}");
     let planner = Relay::join(&mesh, "planner");
-    for (index, cap, calls_max) in [(0, "tokens=400", 20), (1, "cost=0.2", 6)] {
+    // A call reserves 147 tokens for 0.157, and is charged 20 tokens for 0.03. The calls end when
+    // the next reservation does not fit.
+    for (index, cap, expected) in [(0, "tokens=400", 13), (1, "cost=0.2", 2)] {
         let before = provider.received().len();
         say(
             &mesh.client_of("ada").with("x-kgents-cap", cap),
@@ -80,7 +82,7 @@ fn model_calls_end_at_the_tokens_or_the_money_of_their_request() {
             refused.text()
         );
         let calls = provider.received().len() - before;
-        assert!((2..=calls_max).contains(&calls), "{cap}: {calls}");
+        assert_eq!(calls, expected, "{cap}");
     }
 }
 
