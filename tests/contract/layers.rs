@@ -29,9 +29,13 @@ fn crates() -> BTreeMap<String, Crate> {
     let read = |path: PathBuf| {
         let manifest = fs::read_to_string(path.join("Cargo.toml")).unwrap();
         let manifest: toml::Table = manifest.parse().unwrap();
-        let dependencies = manifest.get("dependencies").and_then(toml::Value::as_table);
-        let dependencies = dependencies
-            .into_iter()
+        let targets = manifest.get("target").and_then(toml::Value::as_table);
+        let targets = targets.into_iter().flat_map(toml::Table::values);
+        let dependencies = targets
+            .filter_map(toml::Value::as_table)
+            .chain([&manifest])
+            .flat_map(|table| [table.get("dependencies"), table.get("build-dependencies")])
+            .filter_map(|table| table?.as_table())
             .flat_map(toml::Table::keys)
             .filter_map(|package| names.get(package.strip_prefix("kgents-")?).cloned())
             .collect();
@@ -48,37 +52,63 @@ fn crates() -> BTreeMap<String, Crate> {
     paths.into_iter().map(read).collect()
 }
 
-#[test]
-fn the_map_lists_every_crate_in_its_folder() {
+/// The rows of the map: each folder with its crates, from the lowest layer up.
+fn map() -> Vec<(String, Vec<String>)> {
     let page = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
     let rows = page
         .lines()
         .skip_while(|line| !line.starts_with("| In `host/` |"));
-    let mut listed = BTreeSet::new();
-    for row in rows.take_while(|line| line.starts_with('|')).skip(2) {
-        let mut names = row.split('`').skip(1).step_by(2);
-        let folder = names.next().unwrap();
-        listed.extend(names.map(|name| format!("{folder}{name}")));
-    }
+    let read = |row: &str| {
+        let mut names = row.split('`').skip(1).step_by(2).map(str::to_owned);
+        let folder = names.next().unwrap().trim_end_matches('/').to_owned();
+        (folder, names.collect())
+    };
+    let rows = rows.take_while(|line| line.starts_with('|')).skip(2);
+    rows.map(read).collect()
+}
+
+#[test]
+fn the_map_lists_every_crate_in_its_folder() {
+    let listed: BTreeSet<_> = map()
+        .iter()
+        .flat_map(|(folder, names)| names.iter().map(move |name| format!("{folder}/{name}")))
+        .collect();
     let found = crates()
         .into_iter()
         .map(|(name, krate)| format!("{}/{name}", krate.folder));
     assert_eq!(listed, found.collect());
 }
 
+/// One order for all folders leaves no room for a cycle between them.
 #[test]
-fn dependencies_point_towards_the_protocols() {
-    let crates = crates();
+fn a_folder_depends_only_on_earlier_folders() {
+    let (crates, map) = (crates(), map());
+    let layer = |krate: &Crate| {
+        let layer = map.iter().position(|(folder, _)| *folder == krate.folder);
+        layer.unwrap_or_else(|| panic!("the map lacks `{}`", krate.folder))
+    };
     for (name, krate) in &crates {
         for dependency in &krate.dependencies {
-            let is_allowed = match (&*krate.folder, &*crates[dependency].folder) {
-                ("protocols", folder) => folder == "protocols",
-                (folder, "cli") => folder == "cli",
-                ("data-plane" | "wasm", _) => dependency != "nucleus",
-                _ => true,
-            };
-            assert!(is_allowed, "`{name}` depends on `{dependency}`");
+            let used = &crates[dependency];
+            assert!(
+                layer(used) <= layer(krate),
+                "`{}/{name}` depends on `{}/{dependency}`, which is in a later layer",
+                krate.folder,
+                used.folder,
+            );
         }
+    }
+}
+
+#[test]
+fn no_crate_in_host_has_more_than_one_integration_test_binary() {
+    for (name, krate) in crates() {
+        let tests = fs::read_dir(krate.path.join("tests")).into_iter().flatten();
+        let binaries = tests.map(|entry| entry.unwrap().path()).filter(|path| {
+            path.extension().is_some_and(|end| end == "rs") || path.join("main.rs").exists()
+        });
+        let binaries: Vec<_> = binaries.collect();
+        assert!(binaries.len() <= 1, "`{name}` has {binaries:?}");
     }
 }
 

@@ -5,11 +5,10 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 
 use kgents_tests::process::{Killed, free_address, has, run};
 use kgents_tests::scripted::Scripted;
-use kgents_tests::{Agent, Client, Mesh, Sidecar, root, target, until};
+use kgents_tests::{Agent, Client, Mesh, Sidecar, lock, root, target, until};
 use serde_json::{Value, json};
 
 use crate::federation;
@@ -21,19 +20,16 @@ fn folder() -> PathBuf {
 }
 
 fn conda(program: &str) -> Command {
-    static PREFIX: OnceLock<PathBuf> = OnceLock::new();
-    let prefix = PREFIX.get_or_init(|| {
-        let prefix = target().join("third-party/conda");
-        if !prefix.join("bin/weed").exists() {
-            let packages = ["llama.cpp=9222=cpu*", "seaweedfs=4.18"];
-            run(Command::new("micromamba")
-                .args(["create", "-qy", "-c", "conda-forge", "-p"])
-                .arg(&prefix)
-                .args(packages))
-            .unwrap();
-        }
-        prefix
-    });
+    let _installing = lock("conda");
+    let prefix = target().join("third-party/conda");
+    if !prefix.join("bin/weed").exists() {
+        let packages = ["llama.cpp=9222=cpu*", "seaweedfs=4.18"];
+        run(Command::new("micromamba")
+            .args(["create", "-qy", "-c", "conda-forge", "-p"])
+            .arg(&prefix)
+            .args(packages))
+        .unwrap();
+    }
     Command::new(prefix.join("bin").join(program))
 }
 
@@ -55,14 +51,12 @@ fn python() -> Command {
 /// Starts llama.cpp with deterministic answers, and a mesh that lists it for both of its APIs.
 /// Also returns the server's URL.
 fn llama() -> (Mesh, Killed, String) {
-    static MODEL: OnceLock<PathBuf> = OnceLock::new();
-    let model = MODEL.get_or_init(|| {
-        let model = target().join("third-party/smol.gguf");
-        if !model.exists() {
-            run(python().arg(folder().join("model.py")).arg(&model)).unwrap();
-        }
-        model
-    });
+    let model = target().join("third-party/smol.gguf");
+    let converting = lock("llama-model");
+    if !model.exists() {
+        run(python().arg(folder().join("model.py")).arg(&model)).unwrap();
+    }
+    drop(converting);
     let (address, mut server) = (free_address(), conda("llama-server"));
     let url = format!("http://{address}");
     let providers = json!({

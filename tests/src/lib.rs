@@ -26,6 +26,7 @@ pub mod scripted;
 pub mod sidecar;
 
 use std::env;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 pub use agent::{Agent, AgentOptions, ReceivedRequest};
@@ -50,6 +51,16 @@ pub fn root() -> PathBuf {
 pub fn target() -> PathBuf {
     let target = env::var_os("CARGO_TARGET_DIR");
     target.map_or_else(|| root().join("target"), PathBuf::from)
+}
+
+/// Waits for the lock of this name, and holds it until the file is dropped. Each test is a process
+/// of its own, so a mutex would not keep two from installing the same program.
+pub fn lock(name: &str) -> File {
+    let folder = target().join("locks");
+    fs::create_dir_all(&folder).unwrap();
+    let file = File::create(folder.join(name)).unwrap();
+    file.lock().unwrap();
+    file
 }
 
 /// Folder of the built components: `KGENTS_COMPONENTS`, as `cargo xtask` sets

@@ -3,15 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, anyhow};
 
 use crate::process::run;
-use crate::{root, target};
-
-/// Serializes installation among parallel tests.
-static INSTALLER: Mutex<()> = Mutex::new(());
+use crate::{lock, root, target};
 
 /// Installs and caches the packages of `tests/SUITE/package.json`, and returns their folder.
 ///
@@ -22,7 +18,7 @@ pub fn installed(suite: &str) -> Result<PathBuf> {
     let folder = target().join("node").join(suite);
     let manifest = folder.join("package.json");
     let ready = folder.join("ready");
-    let _installing = INSTALLER.lock().unwrap_or_else(PoisonError::into_inner);
+    let _installing = lock(&format!("node-{suite}"));
     if ready.is_file() && fs::read_to_string(&manifest).is_ok_and(|text| text == wanted) {
         return Ok(folder);
     }

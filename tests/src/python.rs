@@ -3,12 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
-use crate::target;
-
-/// Serializes installation among parallel tests.
-static INSTALLER: Mutex<()> = Mutex::new(());
+use crate::{lock, target};
 
 /// The interpreter of a cached virtual environment with these requirements. Fails if `python3` or
 /// `venv` is missing, or the installation fails.
@@ -24,7 +20,7 @@ pub fn python(requirements: &Path) -> Result<PathBuf, String> {
         .join(format!("{digest:016x}"));
     let python = folder.join("bin/python");
     let ready = folder.join("ready");
-    let _installing = INSTALLER.lock().unwrap_or_else(PoisonError::into_inner);
+    let _installing = lock(&format!("python-{digest:016x}"));
     if ready.is_file() {
         return Ok(python);
     }

@@ -20,7 +20,6 @@ use std::collections::BTreeMap;
 use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
@@ -29,13 +28,12 @@ use kgents_spin_app::{
     App, Component, Digest, HttpTrigger, Limits, Route, RuntimeConfig, Target, Template,
 };
 use kgents_spin_runtime::{Engine, EngineSettings, Runner, RunnerBody, RunnerSettings};
-use tempfile::TempDir;
 
 /// The client that all requests come from.
 const CLIENT: &str = "192.0.2.1:4711";
 
-/// Compile cache shared by the tests of this process.
-static CACHE: LazyLock<TempDir> = LazyLock::new(|| tempfile::tempdir().unwrap());
+/// The compile cache that all tests share.
+const CACHE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/spin-runtime");
 
 /// A built guest.
 fn guest(name: &str) -> Bytes {
@@ -55,7 +53,7 @@ fn guest(name: &str) -> Bytes {
 fn engine(instances_max: u32) -> Engine {
     Engine::new(&EngineSettings {
         instances_max,
-        cache: Some(CACHE.path().to_owned()),
+        cache: Some(CACHE.into()),
     })
     .unwrap()
 }
