@@ -1,4 +1,5 @@
-//! The interface to a mesh's durable state, which a data folder and PostgreSQL both implement.
+//! Traits for storing bytes durably, so that the same code runs on a data folder and on PostgreSQL.
+//! `kgents-storage-backend` chooses between those two, and `kgents-records` defines the rows.
 //!
 //! State has three forms: [`Documents`] that are replaced whole, rows in [`Tables`] that change in
 //! atomic batches, and the audit trail's append-only files, whose trait is in the audit crate.

@@ -1,6 +1,10 @@
-//! Durable state of the nucleus. [`store`] is the redb database. [`journal`] appends audit
-//! records and applies their effects on budgets and [`tasks`]; the audit log is the source of
-//! truth for both.
+//! The records that the nucleus stores. [`store`] has its typed tables, and [`chains`] the
+//! delegation chains of open tasks. [`journal`] appends audit records and applies their effects on
+//! budgets and [`tasks`]; the audit log is the source of truth for both.
+//!
+//! This crate defines what is stored, over the traits of `kgents-storage-api`.
+//! `kgents-storage-backend` decides where: in PostgreSQL, or in the data folder, whose tables are
+//! the redb file of [`store::FileTables`].
 //!
 //! Design:
 //! - redb is one file, pure Rust and crash-safe, with no compaction thread. It is never on the

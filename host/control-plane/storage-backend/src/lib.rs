@@ -1,5 +1,6 @@
-//! Where a mesh keeps its state: in its data folder, or in PostgreSQL. [`State`] gives the same
-//! interface to both, and [`postgres`] also elects the one replica that may write.
+//! Opens a mesh's storage, in its data folder or in PostgreSQL. [`State`] offers either through the
+//! traits of `kgents-storage-api`. [`postgres`] implements them for the database, and elects the
+//! one replica that may write. `kgents-records` defines what the rows hold.
 //!
 //! Invariants:
 //! - A data folder that uses a database says so in [`LINK_FILE`], so no command mistakes it for an

@@ -26,7 +26,7 @@ pub struct Callee {
 }
 
 impl Callee {
-    /// The callee that `agent` is.
+    /// Builds a `Callee` from an agent's name, namespace and origin.
     pub fn of(agent: &Agent) -> Self {
         Self {
             name: agent.name.clone(),

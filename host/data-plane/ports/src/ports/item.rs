@@ -68,14 +68,14 @@ impl Annotations {
     }
 }
 
-/// The most that the policies in a decision's scope read of a call.
+/// The most specific part of a call that any applicable policy reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DependsOn {
-    /// Nothing but the agent.
+    /// Only the agent.
     #[default]
     Agent,
     /// The tool, prompt or resource.
     Item,
-    /// Its arguments too.
+    /// The call's arguments.
     Arguments,
 }

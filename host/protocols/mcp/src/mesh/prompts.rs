@@ -26,37 +26,37 @@ struct Prompt {
 const PROMPTS: [Prompt; 3] = [
     Prompt {
         name: "mesh_health",
-        title: "How is the mesh doing?",
-        description: "Looks at agents and signals, and says what needs attention",
+        title: "Check the mesh's health",
+        description: "Reviews the agents' health and the active pheromones, and lists problems",
         argument: None,
-        text: "These are the state of an agent mesh and the signals between its agents. Say in a few \
-               sentences how it is doing. Then list what needs attention, the most urgent first, each with \
-               the agent's name, the likely cause and the next step. Where all is well, say just that.",
+        text: "The attached resources are the status of an agent mesh and the signals between its agents. \
+               Summarize its health in a few sentences. Then list the problems, most urgent first, each \
+               with the agent's name, the likely cause and the next step. If there are none, say so.",
         reads: &["kgents://cluster_status", "kgents://pheromones"],
     },
     Prompt {
         name: "delegate",
-        title: "Have agents do it",
+        title: "Delegate a task to agents",
         description: "Splits a task among the agents of the mesh and carries it out",
-        argument: Some(("task", "What is to be done", true)),
-        text: "Do this with the agents of the mesh below: {}\n\nSplit it into steps, each for the one agent \
-               that fits. Ask with kgents_route where you are not sure who does. Call them with kgents_call, \
-               steps that do not wait for each other together. Tell at the end what each contributed, and \
-               what nobody could do.",
+        argument: Some(("task", "The task to carry out", true)),
+        text: "Carry out this task with the agents listed below: {}\n\nSplit it into steps, and assign each \
+               step to one agent. Use kgents_route if you are unsure which agent fits. Call the agents with \
+               kgents_call, and run independent steps in parallel. Finally, report what each agent \
+               contributed, and any step that no agent could do.",
         reads: &["kgents://agents"],
     },
     Prompt {
         name: "budget_review",
         title: "Review a token budget",
-        description: "Reads an account and says whether its tokens last",
+        description: "Reads an account's balance and estimates whether it will last",
         argument: Some((
             "account",
-            "Name of the account; the whole mesh where it is left out",
+            "The account's name; defaults to the whole mesh",
             false,
         )),
-        text: "Read the token budget of the account `{}` with kgents_check_balance. Say what is left, what \
-               was spent and what is reserved, and whether it lasts for the window at this rate. If it does \
-               not, propose how many tokens to allocate; allocate only when told to.",
+        text: "Read the token budget of the account `{}` with kgents_check_balance. Report the tokens \
+               remaining, spent and reserved, and whether the budget lasts until the end of its window at \
+               the current rate. If not, propose an amount to allocate. Do not allocate unless asked to.",
         reads: &[],
     },
 ];
