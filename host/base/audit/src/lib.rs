@@ -22,6 +22,10 @@
 //! crash at that position. Every head covers only durable records.
 //!
 //! Design:
+//! - An auditor must be able to verify and cosign the log without kgents. So it is plain files in
+//!   standard formats.
+//! - A plain hash of a short text can be guessed, so inputs are recorded as keyed hashes.
+//! - Routing history is a separate log: it needs scores, may lose a moment, and expires.
 //! - Records are JSON: a sync costs far more than encoding, and a damaged file stays readable
 //!   with `jq`.
 //! - An intent waits up to 2 ms to share the sync of its outcome. A group wakes one waiter,

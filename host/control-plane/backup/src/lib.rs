@@ -9,8 +9,9 @@
 //!
 //! INVARIANT: a restore deletes nothing, and a mesh never starts on a partial restore.
 //!
-//! A backup signals a running mesh through files in its data folder, not through its API. So only a
-//! process that can already read the keys can get a backup.
+//! An archive holds every key, so no API serves it. A backup signals a running mesh through files in
+//! its data folder, so only a process that can already read the keys can get one. Only the databases
+//! need the mesh's help: the trail is append-only, and other files are replaced by renaming.
 
 mod archive;
 mod create;

@@ -10,6 +10,13 @@
 //! - A cluster may forward calls only for callers of its own trust domain, which is unique.
 //! - A call from another cluster goes only to an exported agent of this one, so none is relayed.
 //! - Nothing on the local request path waits for another cluster.
+//!
+//! Design:
+//! - A sidecar's replication cursor means something only to its own nucleus, so it cannot be relayed.
+//!   Clusters instead exchange signed summaries of their state (heads), and fetch cards by digest.
+//!   Signing, cards, mutual TLS and the call protocol are shared with sidecars.
+//! - Heartbeats would have to be spread, and their clocks compared. So a cluster judges another's
+//!   liveness only by its own failed exchanges with it.
 
 mod calls;
 mod chains;

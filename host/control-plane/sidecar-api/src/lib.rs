@@ -8,7 +8,12 @@
 //!
 //! Invariant: any pod can get an identity, so a request is trusted only for that identity's own data.
 //!
-//! Design: sidecars use the main listener, so a mesh needs no extra port or setting.
+//! Design:
+//! - Sidecars use the main listener, so a mesh needs no extra port or setting.
+//! - Leaving a `forbid` out of a sidecar's subset would allow calls. So the selection reads only a
+//!   policy's scope, and keeps whatever it does not understand.
+//! - Renewing an SVID must not escape a revocation, and a new token should need no new name. So an
+//!   SVID carries the time of the token that it was issued for, and revocations compare with that.
 
 mod accounting;
 mod certificates;

@@ -6,6 +6,8 @@
 //! resolution.
 //!
 //! Design:
+//! - A task must return to the replica that has it, and callers must see the agent's own ids. So the
+//!   record of a task's owner also names the replica, and affinity is as durable as the audit log.
 //! - A call drives its own HTTP/1.1 connection, so a response wakes one task instead of two.
 //! - An agent is called in the caller's encoding if it supports that, which saves two
 //!   translations.

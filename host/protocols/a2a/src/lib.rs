@@ -12,6 +12,9 @@
 //! meaning in the bytes that it forwards. The bytes forwarded are the bytes received.
 //!
 //! Design:
+//! - Typed models drop the fields that they do not know. So a message is parsed once for the fields
+//!   that policy needs and forwarded as it came, and versions and bindings are translated by tables
+//!   over the JSON text.
 //! - Protobuf is converted with tables read from `a2a.proto`; `protobuf` says why no library does
 //!   it. Unknown JSON fields travel in one protobuf field of the mesh, not in `metadata`, which not
 //!   every message has.

@@ -14,6 +14,10 @@
 //! vectors give a bit-identical model on every processor.
 //!
 //! Design:
+//! - Raw cosine similarity is a poor confidence: a threshold of 0.8 rejects most good questions. So
+//!   confidence is a calibrated probability.
+//! - A second implementation of the calibration's features could drift. So the router decider
+//!   computes them, also during training.
 //! - A softmax picks the route. The nearest examples decide whether a request is in scope, since
 //!   a softmax can be confident on any input.
 //! - The probabilities of being in scope and of being correct are calibrated separately. Held-out

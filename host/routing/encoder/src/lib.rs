@@ -14,8 +14,8 @@
 //! routing decisions can be replayed anywhere.
 //!
 //! Design:
-//! - The forward pass is our own: the lightest inference library adds 21 crates or a 35 MB
-//!   shared object.
+//! - No inference library gives the same bits on every processor, and the lightest adds 21 crates
+//!   or a 35 MB shared object. So the forward pass is our own.
 //! - The model comes from its authors' repository at one commit, and is accepted by digest
 //!   only.
 

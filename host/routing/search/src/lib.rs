@@ -14,8 +14,9 @@
 //! of updates, so routing decisions can be replayed.
 //!
 //! Design:
-//! - The index is exact. A full-text engine would add files and merges for data that fits in
-//!   memory, and no approximate index is faster up to 100,000 vectors.
+//! - The results of an approximate index depend on the order of its updates, which would break
+//!   replay. So the index is exact. A full-text engine would add files and merges for data that
+//!   fits in memory, and no approximate index is faster up to 100,000 vectors.
 //! - Only the plural `s` is stemmed; more stemming gains nothing.
 
 mod block;

@@ -14,6 +14,9 @@
 //! - Every call ends, with a result or with an [`Error`] that names the decider.
 //!
 //! Design:
+//! - Compiling or instantiating for each call would cost more than the decision. So deciders are
+//!   precompiled and run on the calling thread, with one instance per thread and a spare.
+//! - wasmtime is at 48, the long-term release that fits the pinned Rust version.
 //! - Deciders are precompiled for x86-64-v2 and reflexes for the baseline, so the binary runs
 //!   on other machines. Below v2 a vector shuffle is a call into the engine, and AVX2 gains
 //!   nothing. An older processor compiles them at start.

@@ -31,6 +31,8 @@
 //! are prefixed with the application and the label.
 //!
 //! Design:
+//! - Components use WASI 0.2, the one version that Spin 3.6, Spin 4, the containerd shim and this
+//!   runtime all run.
 //! - Each request gets a new instance unless the manifest says `reuse`, as in Spin.
 //! - A guest that computes for long moves to low-priority threads, so it does not delay others.
 
