@@ -1,7 +1,8 @@
 //! Scenarios on a Kubernetes cluster with real pods: `cargo xtask test cluster [SCENARIO]...`.
 //!
-//! They share one installation of the chart and run in order. The output has the form of a Rust
-//! test binary's, so that `cargo xtask test` counts it.
+//! They share one installation of the chart and run in order. A failure may leave it broken, so
+//! the remaining scenarios get a new cluster. The output has the form of a Rust test binary's, so
+//! that `cargo xtask test` counts it.
 
 #![allow(
     clippy::unwrap_used,
@@ -27,7 +28,10 @@ mod smoke;
 mod spinkube;
 mod tenancy;
 
+use std::collections::BTreeMap;
+use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
@@ -36,7 +40,11 @@ use kgents_tests::process::is_installed;
 use kgents_tests::root;
 
 type Scenario = (&'static str, fn(&Cluster));
+/// Whether each scenario that has started has passed.
+type Results = BTreeMap<String, bool>;
 
+/// Runs first in every cluster.
+const INSTALL: Scenario = ("install", smoke::install);
 const SCENARIOS: [Scenario; 16] = [
     ("smoke", smoke::run),
     ("resources", resources::run),
@@ -59,6 +67,8 @@ const SCENARIOS: [Scenario; 16] = [
 ];
 /// How node.sh says that this machine cannot run a cluster.
 const UNSUPPORTED: i32 = 77;
+/// Names the file of [`Results`] for this program's second process, which runs inside the cluster.
+const RESULTS_FILE: &str = "CLUSTER_RESULTS";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -76,73 +86,110 @@ fn main() -> ExitCode {
         eprintln!("no scenario `{unknown}`; there are {}", names.join(", "));
         return ExitCode::FAILURE;
     }
-    let is_chosen = |name| named.contains(&name) || (named.is_empty() && name != "bench");
-    let mut chosen: Vec<Scenario> = SCENARIOS
-        .into_iter()
-        .filter(|(name, _)| is_chosen(*name))
-        .collect();
-    let is_inside = std::env::var_os("NODE_DIR").is_some();
+    let results_file = std::env::var_os(RESULTS_FILE);
+    let runs_all = named.is_empty() && results_file.is_none();
+    let mut chosen = SCENARIOS.to_vec();
+    chosen.retain(|(name, _)| named.contains(name) || (runs_all && *name != "bench"));
+    if let Some(file) = results_file {
+        run_until_failure(&Cluster::new(kgents.into()), &chosen, file.as_ref());
+        return ExitCode::SUCCESS;
+    }
+    if !is_existing && let Some(why) = why_unsupported() {
+        return summary(&Results::new(), &[format!("cluster: {why}")]);
+    }
     let mut skipped = Vec::new();
-    let spinkube_lacks = match is_existing {
-        true => Some("spinkube: it needs the registry and operator of our own cluster"),
-        false if !is_installed("go") => Some("spinkube: go is not installed"),
-        false if !is_installed("docker-registry") => {
-            Some("spinkube: docker-registry is not installed")
+    chosen.retain(|(name, _)| {
+        let prepared = prepare(name, is_existing);
+        prepared.map_err(|why| skipped.push(why)).is_ok()
+    });
+    let (file, mut results) = (tempfile::NamedTempFile::new().unwrap(), Results::new());
+    let why_stopped = loop {
+        // The installation has failed if the cluster does not even start.
+        results.insert(INSTALL.0.to_owned(), false);
+        write_results(file.path(), &results);
+        if is_existing {
+            let cluster = Cluster::new(kgents.into());
+            cluster.adopt(image);
+            run_until_failure(&cluster, &chosen, file.path());
+            cluster.remove();
+        } else {
+            let mut node = node_script();
+            node.arg(image).arg(std::env::current_exe().unwrap());
+            node.args(["--image", image, "--kgents", kgents]);
+            node.args(chosen.iter().map(|(name, _)| name));
+            node.env(RESULTS_FILE, file.path()).status().unwrap();
         }
-        false => None,
+        results = read_results(file.path());
+        chosen.retain(|(name, _)| !results.contains_key(*name));
+        if !results[INSTALL.0] {
+            break "the cluster did not start, or the chart did not install";
+        }
+        if is_existing || chosen.is_empty() {
+            break "an earlier scenario failed in the cluster of KUBECONFIG";
+        }
+        println!("cluster: starting a new one for {} scenarios", chosen.len());
     };
-    if let Some(why) = spinkube_lacks.filter(|_| is_chosen("spinkube")) {
-        chosen.retain(|(name, _)| *name != "spinkube");
-        skipped.push(why.to_owned());
-    }
-    if is_chosen("replicas") {
-        let prepared = match is_existing {
-            true => Err("it mounts folders of the node of our own cluster".to_owned()),
-            false => replicas::packages(),
-        };
-        if let Err(why) = prepared {
-            chosen.retain(|(name, _)| *name != "replicas");
-            skipped.push(format!("replicas: {why}"));
+    skipped.extend(
+        chosen
+            .iter()
+            .map(|(name, _)| format!("{name}: {why_stopped}")),
+    );
+    summary(&results, &skipped)
+}
+
+/// Gets what a scenario needs from outside the cluster. Fails with `NAME: reason` if it cannot run.
+fn prepare(name: &str, is_existing: bool) -> Result<(), String> {
+    let why = match name {
+        "spinkube" if is_existing => "it needs the registry and operator of our own cluster",
+        "spinkube" if !is_installed("go") => "go is not installed",
+        "spinkube" if !is_installed("docker-registry") => "docker-registry is not installed",
+        "spinkube" => {
+            let script = root().join("tests/cluster/spin-operator.sh");
+            process::succeed(Command::new(script).arg("build"));
+            return Ok(());
         }
-    }
-    if is_chosen("database") && (is_existing || kgents_tests::Postgres::start().is_none()) {
-        chosen.retain(|(name, _)| *name != "database");
-        skipped.push("cluster: `database` needs PostgreSQL, and our own cluster".to_owned());
-    }
-    if !is_inside && !is_existing {
-        if let Some(why) = why_unsupported() {
-            return summary(0, 0, &[format!("cluster: {why}")]);
+        "replicas" if is_existing => "it mounts folders of the node of our own cluster",
+        "replicas" => {
+            return replicas::packages()
+                .map(drop)
+                .map_err(|why| format!("{name}: {why}"));
         }
-        if is_chosen("spinkube") && spinkube_lacks.is_none() {
-            process::succeed(
-                Command::new(root().join("tests/cluster/spin-operator.sh")).arg("build"),
-            );
+        "database" if is_existing || kgents_tests::Postgres::start().is_none() => {
+            return Err("cluster: `database` needs PostgreSQL, and our own cluster".to_owned());
         }
-        return start_node(image, &arguments);
-    }
-    let cluster = Cluster::new(kgents.into());
-    if is_existing {
-        cluster.adopt(image);
-    }
-    chosen.insert(0, ("install", smoke::install));
-    let (mut passed, mut failed) = (0, 0);
-    for (name, scenario) in chosen {
+        _ => return Ok(()),
+    };
+    Err(format!("{name}: {why}"))
+}
+
+/// Installs the chart, runs scenarios up to the first that fails, and adds their results to `file`.
+fn run_until_failure(cluster: &Cluster, scenarios: &[Scenario], file: &Path) {
+    let mut results = read_results(file);
+    let mut record = |name: &str, has_passed| {
+        results.insert(name.to_owned(), has_passed);
+        write_results(file, &results);
+    };
+    for (name, scenario) in [INSTALL].iter().chain(scenarios) {
+        println!("{name}: started");
+        // A scenario that kills this process has failed too.
+        record(name, false);
         let began = Instant::now();
-        if catch_unwind(AssertUnwindSafe(|| scenario(&cluster))).is_ok() {
-            println!("{name}: ok in {} s", began.elapsed().as_secs());
-            passed += 1;
-            continue;
+        let has_passed = catch_unwind(AssertUnwindSafe(|| scenario(cluster))).is_ok();
+        record(name, has_passed);
+        let result = verdict(has_passed);
+        println!("{name}: {result} in {} s", began.elapsed().as_secs());
+        if !has_passed {
+            return cluster.dump();
         }
-        cluster.dump();
-        println!("test {name} ... FAILED");
-        failed += 1;
-        // It may have left the shared installation broken.
-        break;
     }
-    if is_existing {
-        cluster.remove();
-    }
-    summary(passed, failed, &skipped)
+}
+
+fn read_results(file: &Path) -> Results {
+    serde_json::from_slice(&fs::read(file).unwrap()).unwrap()
+}
+
+fn write_results(file: &Path, results: &Results) {
+    fs::write(file, serde_json::to_vec(results).unwrap()).unwrap();
 }
 
 fn node_script() -> Command {
@@ -156,21 +203,21 @@ fn why_unsupported() -> Option<String> {
     (checked.status.code() == Some(UNSUPPORTED)).then_some(why)
 }
 
-/// Runs this program again, inside a new cluster.
-fn start_node(image: &str, arguments: &[String]) -> ExitCode {
-    let mut node = node_script();
-    node.arg(image)
-        .arg(std::env::current_exe().unwrap())
-        .args(arguments);
-    ExitCode::from(u8::from(!node.status().unwrap().success()))
+/// Prints one line for each scenario, and the counts.
+fn summary(results: &Results, skipped: &[String]) -> ExitCode {
+    for (name, has_passed) in results {
+        println!("test {name} ... {}", verdict(*has_passed));
+    }
+    for why in skipped {
+        println!("skipped: {why}");
+    }
+    let passed = results.values().filter(|has_passed| **has_passed).count();
+    let (failed, ignored) = (results.len() - passed, skipped.len());
+    let result = verdict(failed == 0);
+    println!("test result: {result}. {passed} passed; {failed} failed; {ignored} ignored");
+    ExitCode::from(u8::from(failed > 0))
 }
 
-fn summary(passed: usize, failed: usize, skipped: &[String]) -> ExitCode {
-    for (number, why) in skipped.iter().enumerate() {
-        println!("successes:\n---- {number} stdout ----\nskipped: {why}");
-    }
-    let result = if failed == 0 { "ok" } else { "FAILED" };
-    let passed = passed + skipped.len();
-    println!("test result: {result}. {passed} passed; {failed} failed; 0 ignored");
-    ExitCode::from(u8::from(failed > 0))
+fn verdict(has_passed: bool) -> &'static str {
+    if has_passed { "ok" } else { "FAILED" }
 }
