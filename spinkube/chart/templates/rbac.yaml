@@ -107,11 +107,11 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [kgents-sidecar]
-    verbs: [patch]
+    verbs: [list, watch, patch]
   - apiGroups: [injection.kgents.io]
     resources: [meshkeys]
     resourceNames: [kgents-sidecar]
-    verbs: [create, patch]
+    verbs: [list, watch, create, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -539,11 +539,11 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [kgents-sidecar]
-    verbs: [patch]
+    verbs: [list, watch, patch]
   - apiGroups: [injection.kgents.io]
     resources: [meshkeys]
     resourceNames: [kgents-sidecar]
-    verbs: [create, patch]
+    verbs: [list, watch, create, patch]
 ---
 # Source: kgents/templates/rbac.yaml
 # Reaches the nucleus through the API server.

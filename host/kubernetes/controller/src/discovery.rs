@@ -14,7 +14,7 @@ use kgents_types::{Binding, Payload};
 use serde_json::{Value, json};
 use url::Url;
 
-use crate::cache::{DISCOVERED, Name, ServiceItem};
+use crate::cache::{Cache, DISCOVERED, Item, Name, ServiceItem, digest};
 use crate::endpoint;
 use crate::pace::Backoff;
 use crate::shared::{Shared, paced};
@@ -34,6 +34,8 @@ struct Attempt {
     /// After a failure: its cause, and how long to wait.
     failure: Option<(String, Duration)>,
     backoff: Backoff,
+    /// After a success: the result of [`discover`].
+    fingerprint: Option<String>,
 }
 
 pub(crate) async fn run(shared: &Shared) {
@@ -45,15 +47,14 @@ pub(crate) async fn run(shared: &Shared) {
         let (due, orphans) = paced(|| work(shared, &mut attempts))
             .await
             .unwrap_or_default();
+        let known = &attempts;
         let results = futures_util::stream::iter(due).map(|(name, service)| async move {
-            let result = discover(shared, &name, &service).await;
+            let last = known.get(&name).and_then(|it| it.fingerprint.as_ref());
+            let result = discover(shared, &name, &service, last).await;
             (name, service, result)
         });
-        for (name, service, result) in results
-            .buffer_unordered(CONCURRENCY_MAX)
-            .collect::<Vec<_>>()
-            .await
-        {
+        let results: Vec<_> = results.buffer_unordered(CONCURRENCY_MAX).collect().await;
+        for (name, service, result) in results {
             let attempt = conclude(shared, &name, service, result, attempts.remove(&name));
             attempts.insert(name, attempt);
         }
@@ -117,7 +118,7 @@ fn conclude(
     shared: &Shared,
     (namespace, name): &Name,
     service: Arc<ServiceItem>,
-    result: Result<(), String>,
+    result: Result<String, String>,
     before: Option<Attempt>,
 ) -> Attempt {
     let before = before.and_then(|one| Some((one.failure?.0, one.backoff)));
@@ -135,12 +136,20 @@ fn conclude(
     Attempt {
         service,
         at: Instant::now(),
+        fingerprint: result.clone().ok(),
         failure: result.err().map(|message| (message, backoff.next())),
         backoff,
     }
 }
 
-async fn discover(shared: &Shared, key: &Name, service: &ServiceItem) -> Result<(), String> {
+/// Applies the Service's card, and returns a fingerprint of the desired and the stored card.
+/// If that is still `last`, neither has changed and nothing is written.
+async fn discover(
+    shared: &Shared,
+    key: &Name,
+    service: &ServiceItem,
+    last: Option<&String>,
+) -> Result<String, String> {
     let (namespace, name) = key;
     let is_mcp = match service.annotations.get("agent").map(String::as_str) {
         Some("a2a" | "true") => false,
@@ -167,8 +176,16 @@ async fn discover(shared: &Shared, key: &Name, service: &ServiceItem) -> Result<
         "metadata": { "name": name, "labels": labels, "ownerReferences": [owner] },
         "spec": spec,
     });
+    // The API server adds defaults, so the two cards cannot be compared with each other.
+    let fingerprint = |stored: &Item| digest(&format!("{}{card}", stored.digest));
+    let cached = |cache: &Cache| Some(fingerprint(cache.current(Kind::AgentCard)?.get(key)?));
+    let current = cached(&shared.cache.lock());
+    if let Some(unchanged) = current.filter(|current| Some(current) == last) {
+        return Ok(unchanged);
+    }
     let applied = shared.apply(&cards, namespace, &card).await;
-    applied.map(drop).map_err(|error| error.message)
+    let applied = applied.map_err(|error| error.message)?;
+    Ok(fingerprint(&Item::of(Kind::AgentCard, applied)))
 }
 
 /// Reads the A2A card below a Service's URL. Redirects are not followed.
@@ -223,4 +240,85 @@ fn spec(card: &Card, service_url: &str) -> Result<Value, String> {
         "skills": card.skills,
         "interfaces": [{ "url": url.as_str(), "binding": interface.binding, "version": interface.version }],
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+    use std::net::TcpListener;
+    use std::sync::mpsc;
+
+    use super::*;
+    use crate::problems::Problems;
+    use crate::settings::Settings;
+
+    fn stored(description: &str) -> Value {
+        json!({ "metadata": { "name": "files" }, "spec": { "description": description } })
+    }
+
+    /// A controller whose mock API server answers every request with one card, and reports it.
+    fn controller(requests: mpsc::Sender<()>) -> Shared {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                BufReader::new(&stream).lines().next();
+                requests.send(()).unwrap();
+                let body = stored("applied").to_string();
+                let head = format!("connection: close\r\ncontent-length: {}", body.len());
+                write!(stream, "HTTP/1.1 200 OK\r\n{head}\r\n\r\n{body}").unwrap();
+                // Closing with unread input would reset the connection.
+                std::thread::spawn(move || stream.read_to_end(&mut Vec::new()));
+            }
+        });
+        let client = kube::Client::try_from(kube::Config::new(url.parse().unwrap())).unwrap();
+        let settings = Settings {
+            namespace: "kgents".to_owned(),
+            domain: "cluster.local".to_owned(),
+            nucleus: url,
+            token_file: "token".into(),
+            identity: "test".to_owned(),
+            cache_dir: "cache".into(),
+            spinkube: None,
+            adapters: &[],
+        };
+        let problems = Arc::new(Problems::new(client.clone(), "kgents"));
+        Shared::new(client, settings, problems).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_discovered_card_is_applied_again_only_after_a_change() {
+        let (sender, requests) = mpsc::channel();
+        let (shared, mut last) = (controller(sender), None);
+        let name = ("kgents".to_owned(), "files".to_owned());
+        // The Service's port, the stored card's description, and the number of writes.
+        for (port, description, writes) in [
+            (80, "applied", 1),
+            (80, "applied", 0),
+            (80, "edited", 1),
+            (81, "applied", 1),
+            (81, "applied", 0),
+        ] {
+            let card = Item::of(
+                Kind::AgentCard,
+                serde_json::from_value(stored(description)).unwrap(),
+            );
+            let cards = crate::cache::Watched {
+                items: [(name.clone(), Arc::new(card))].into(),
+                is_current: true,
+            };
+            shared.cache.lock().kinds.insert(Kind::AgentCard, cards);
+            let service = ServiceItem {
+                ports: vec![("mcp".to_owned(), port)],
+                annotations: [("agent".to_owned(), "mcp".to_owned())].into(),
+                ..ServiceItem::default()
+            };
+            last = Some(
+                discover(&shared, &name, &service, last.as_ref())
+                    .await
+                    .unwrap(),
+            );
+            assert_eq!(requests.try_iter().count(), writes, "{port} {description}");
+        }
+    }
 }

@@ -119,17 +119,7 @@ async fn follow<K, T>(
 }
 
 fn describe(what: &str, error: &watcher::Error) -> Error {
-    use watcher::Error as E;
-    let error = match error {
-        E::InitialListFailed(error) | E::WatchStartFailed(error) | E::WatchFailed(error) => {
-            Error::new(what, error)
-        }
-        E::WatchError(status) => Error::of_status(what, status),
-        E::NoResourceVersion => Error {
-            reason: Error::UNAVAILABLE,
-            message: format!("cannot {what}: {error}"),
-        },
-    };
+    let error = Error::of_watch(what, error);
     match error.reason {
         Error::NOT_FOUND => Error {
             reason: "CRDMissing",

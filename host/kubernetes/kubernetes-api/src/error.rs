@@ -1,6 +1,7 @@
 //! Failures of the Kubernetes API, in words for Events, conditions and the command line.
 
 use kube::core::Status;
+use kube::runtime::watcher;
 
 /// A request to the API server failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,6 +18,8 @@ impl Error {
     pub const NOT_FOUND: &str = "NotFound";
     /// The reason for missing permissions.
     pub const FORBIDDEN: &str = "Forbidden";
+    /// The reason for a watch that must start again with a list.
+    pub const EXPIRED: &str = "ResourceVersionExpired";
     /// The reason for an API server that cannot be reached or fails.
     pub const UNAVAILABLE: &str = "APIServerUnavailable";
 
@@ -31,6 +34,21 @@ impl Error {
         }
     }
 
+    /// Creates the error from a failed watch.
+    pub fn of_watch(what: &str, error: &watcher::Error) -> Self {
+        use watcher::Error as E;
+        match error {
+            E::InitialListFailed(error) | E::WatchStartFailed(error) | E::WatchFailed(error) => {
+                Self::new(what, error)
+            }
+            E::WatchError(status) => Self::of_status(what, status),
+            E::NoResourceVersion => Self {
+                reason: Self::UNAVAILABLE,
+                message: format!("cannot {what}: {error}"),
+            },
+        }
+    }
+
     /// Creates the error from a response of the API server.
     pub fn of_status(what: &str, status: &Status) -> Self {
         let reason = match status.code {
@@ -38,7 +56,7 @@ impl Error {
             403 => Self::FORBIDDEN,
             404 => Self::NOT_FOUND,
             409 => "Conflict",
-            410 => "ResourceVersionExpired",
+            410 => Self::EXPIRED,
             429 => "TooManyRequests",
             400..500 => "Rejected",
             _ => Self::UNAVAILABLE,

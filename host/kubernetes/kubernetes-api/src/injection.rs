@@ -1,39 +1,104 @@
 //! The ConfigMap with what pods need for their sidecar. The chart writes the container and its
 //! volumes, and the nucleus adds the mesh key, there and as the admission policy's parameter.
 
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::future::join;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{DynamicObject, Patch, PatchParams, PostParams};
+use kube::runtime::watcher::watch_object;
 use kube::{Api, Client};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{Error, kinds, request};
 
 const NAME: &str = "kgents-sidecar";
+/// How long after a failed watch or write the next attempt starts.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// Limits the rate of writes if another client keeps undoing them.
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Adds the mesh key, unless it is there.
-///
-/// # Errors
-/// When the ConfigMap is missing, or it or the parameter may not be changed.
-pub async fn publish_key(client: &Client, namespace: &str, mesh_key: &str) -> Result<(), Error> {
-    let api = Api::<ConfigMap>::namespaced(client.clone(), namespace);
-    let (patch, params) = (
-        Patch::Merge(json!({ "data": { "meshKey": mesh_key } })),
-        PatchParams::default(),
-    );
-    request(
-        "update the ConfigMap `kgents-sidecar`",
-        api.patch(NAME, &params, &patch),
-    )
-    .await?;
-    let kind = kinds::named("injection.kgents.io", "v1", "MeshKey", "meshkeys");
-    let api = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &kind);
-    let key = DynamicObject::new(NAME, &kind).data(json!({ "spec": { "key": mesh_key } }));
-    let (patch, params) = (Patch::Apply(key), PatchParams::apply("kgents").force());
-    let applied = api.patch(NAME, &params, &patch);
-    match request("update the MeshKey `kgents-sidecar`", applied).await {
-        // The chart defines the kind only together with the admission policy.
-        Err(error) if error.reason == Error::NOT_FOUND => Ok(()),
-        result => result.map(drop),
+/// Keeps the mesh key in the ConfigMap and the MeshKey, which a deployment tool may replace.
+/// Watches both, and writes one only when its key differs. Runs until the future is dropped.
+pub async fn publish_key(client: &Client, namespace: &str, mesh_key: &str, report: impl Fn(Error)) {
+    let keep = async |holder: KeyHolder| loop {
+        match holder.reconcile(mesh_key).await {
+            // The chart defines the kind MeshKey only together with the admission policy.
+            Err(error) if error.reason == Error::NOT_FOUND && holder.is_optional => {}
+            Err(error) => report(error),
+            Ok(()) => {}
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    };
+    let [config_map, parameter] = KeyHolder::both(client, namespace, mesh_key);
+    join(keep(config_map), keep(parameter)).await;
+}
+
+/// An object that holds the mesh key.
+struct KeyHolder {
+    api: Api<DynamicObject>,
+    kind: &'static str,
+    is_optional: bool,
+    /// The JSON pointer of the key.
+    pointer: &'static str,
+    patch: Patch<Value>,
+    params: PatchParams,
+}
+
+impl KeyHolder {
+    /// The ConfigMap and the MeshKey.
+    fn both(client: &Client, namespace: &str, mesh_key: &str) -> [Self; 2] {
+        let api = |kind| Api::namespaced_with(client.clone(), namespace, kind);
+        let config_maps = kinds::named("", "v1", "ConfigMap", "configmaps");
+        let keys = kinds::named("injection.kgents.io", "v1", "MeshKey", "meshkeys");
+        let key = DynamicObject::new(NAME, &keys).data(json!({ "spec": { "key": mesh_key } }));
+        [
+            Self {
+                api: api(&config_maps),
+                kind: "ConfigMap",
+                is_optional: false,
+                pointer: "/data/meshKey",
+                patch: Patch::Merge(json!({ "data": { "meshKey": mesh_key } })),
+                params: PatchParams::default(),
+            },
+            Self {
+                api: api(&keys),
+                kind: "MeshKey",
+                is_optional: true,
+                pointer: "/spec/key",
+                patch: Patch::Apply(json!(key)),
+                params: PatchParams::apply("kgents").force(),
+            },
+        ]
+    }
+
+    /// Writes the key whenever the object lacks it, until the watch or a write fails.
+    async fn reconcile(&self, mesh_key: &str) -> Result<(), Error> {
+        let mut states = pin!(watch_object(self.api.clone(), NAME));
+        while let Some(state) = states.next().await {
+            let what = format!("watch the {} `{NAME}`", self.kind);
+            let object = match state.map_err(|error| Error::of_watch(&what, &error)) {
+                Ok(object) => object,
+                // A role that is not the chart's may allow only writes.
+                Err(error) if error.reason == Error::FORBIDDEN => return self.write().await,
+                Err(error) if error.reason == Error::EXPIRED => break,
+                Err(error) => return Err(error),
+            };
+            let key = object.as_ref().and_then(|it| it.data.pointer(self.pointer));
+            if key.and_then(Value::as_str) != Some(mesh_key) {
+                self.write().await?;
+                tokio::time::sleep(WRITE_PAUSE).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn write(&self) -> Result<(), Error> {
+        let what = format!("update the {} `{NAME}`", self.kind);
+        let written = self.api.patch(NAME, &self.params, &self.patch);
+        request(&what, written).await.map(drop)
     }
 }
 
@@ -63,10 +128,7 @@ pub async fn dry_run(client: &Client, namespace: &str) -> Result<bool, Error> {
     let what = format!("create a pod in `{namespace}` (dry run)");
     let pod = request(&what, api.create(&params, &pod)).await?;
     let containers = pod.data.pointer("/spec/initContainers");
-    let mut containers = containers
-        .and_then(serde_json::Value::as_array)
-        .into_iter()
-        .flatten();
+    let mut containers = containers.and_then(Value::as_array).into_iter().flatten();
     Ok(containers.any(|one| one.get("name").is_some_and(|name| name == NAME)))
 }
 
@@ -74,9 +136,74 @@ pub async fn dry_run(client: &Client, namespace: &str) -> Result<bool, Error> {
 ///
 /// # Errors
 /// When it is missing or may not be read.
-pub async fn read(client: &Client, namespace: &str) -> Result<serde_json::Value, Error> {
+pub async fn read(client: &Client, namespace: &str) -> Result<Value, Error> {
     let api = Api::<ConfigMap>::namespaced(client.clone(), namespace);
     Ok(json!(
         request("read the ConfigMap `kgents-sidecar`", api.get(NAME)).await?
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+    use std::net::TcpListener;
+    use std::sync::mpsc;
+
+    use super::*;
+
+    /// Reconciles both objects with the key `ours`, and counts the writes. The mock API server lists
+    /// an object with the key `listed`, reports a change to each of `changes`, and expires the watch.
+    async fn writes(list_status: u16, listed: Option<&str>, changes: &[&str]) -> usize {
+        let object = |key: &str| {
+            json!({ "metadata": { "name": NAME, "resourceVersion": "1" },
+                "data": { "meshKey": key }, "spec": { "key": key } })
+        };
+        let failure = |code: u16| json!({ "kind": "Status", "status": "Failure", "code": code });
+        let items = Vec::from_iter(listed.map(object));
+        let list = match list_status {
+            200 => json!({ "metadata": { "resourceVersion": "1" }, "items": items }),
+            code => failure(code),
+        };
+        let event = |kind, object| format!("{}\n", json!({ "type": kind, "object": object }));
+        let events = changes.iter().map(|key| event("MODIFIED", object(key)));
+        let events: String = events.chain([event("ERROR", failure(410))]).collect();
+        let (listener, (written, writes)) =
+            (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                let request = BufReader::new(&stream).lines().next().unwrap().unwrap();
+                let (status, body) = if request.starts_with("PATCH") {
+                    written.send(()).unwrap();
+                    (200, object("ours").to_string())
+                } else if request.contains("watch=true") {
+                    (200, events.clone())
+                } else {
+                    (list_status, list.to_string())
+                };
+                let head = format!("connection: close\r\ncontent-length: {}", body.len());
+                write!(stream, "HTTP/1.1 {status} X\r\n{head}\r\n\r\n{body}").unwrap();
+                // Closing with unread input would reset the connection.
+                std::thread::spawn(move || stream.read_to_end(&mut Vec::new()));
+            }
+        });
+        let client = Client::try_from(kube::Config::new(url.parse().unwrap())).unwrap();
+        let [config_map, parameter] = KeyHolder::both(&client, "kgents", "ours");
+        let results = join(config_map.reconcile("ours"), parameter.reconcile("ours")).await;
+        assert_eq!(results, (Ok(()), Ok(())));
+        writes.try_iter().count()
+    }
+
+    #[tokio::test]
+    async fn the_mesh_key_is_written_only_when_it_differs() {
+        assert_eq!(writes(200, Some("ours"), &["ours"]).await, 0);
+        assert_eq!(writes(200, None, &["ours"]).await, 2);
+        assert_eq!(writes(200, Some("other"), &["ours"]).await, 2);
+        assert_eq!(writes(200, Some("ours"), &["other", "ours"]).await, 2);
+    }
+
+    #[tokio::test]
+    async fn the_mesh_key_is_written_if_it_may_not_be_read() {
+        assert_eq!(writes(403, None, &[]).await, 2);
+    }
 }

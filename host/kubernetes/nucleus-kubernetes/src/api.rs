@@ -37,8 +37,6 @@ const LOGIN_BYTES_MAX: usize = 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often SpinApps are probed, and the state of reflexes is reported.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
-/// How often the mesh key is written to its ConfigMap, which a deployment tool may replace.
-const PUBLISH_EVERY: Duration = Duration::from_secs(15);
 /// How soon after their expiry pods are dropped.
 const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 
@@ -139,19 +137,13 @@ impl Cluster {
                 let _ = tokio::task::spawn_blocking(move || pods.refresh()).await;
             }
         };
-        let publish = async {
-            loop {
-                let published =
-                    injection::publish_key(&self.client, self.settings.namespace.get(), mesh_key)
-                        .await;
-                if let Err(error) = &published {
-                    tracing::warn!(error.message, "sidecars cannot be injected");
-                }
-                clock
-                    .sleep(published.map_or(PROBE_EVERY, |_| PUBLISH_EVERY))
-                    .await;
-            }
-        };
+        let namespace = self.settings.namespace.get();
+        let publish = injection::publish_key(&self.client, namespace, mesh_key, |error| {
+            tracing::warn!(
+                error.message,
+                "cannot publish the mesh key for injected sidecars"
+            );
+        });
         tokio::join!(
             self.keys.refresh_loop(&self.client, &self.services),
             probe,
