@@ -10,7 +10,7 @@
 )]
 
 #[allow(dead_code, reason = "no account is needed here")]
-#[path = "../../host/wasm/oci/tests/support/docker.rs"]
+#[path = "../../host/wasm/oci/tests/integration/support/docker.rs"]
 mod docker;
 mod pods;
 

@@ -1,19 +1,13 @@
 //! Adds, changes and removes thousands of agents with full-size blocks. The index must match
 //! both a freshly built one and the reference implementation.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test that cannot go on fails"
-)]
-
 use kgents_search::{AgentDoc, AgentKey, Hit, Index, SkillDoc, words};
 use reference::Agents;
 use texts::{Numbers, VECTORS};
 
+#[path = "../reference/mod.rs"]
 mod reference;
-#[path = "reference/texts.rs"]
+#[path = "../reference/texts.rs"]
 mod texts;
 
 const SEED: u64 = 20_260_101;

@@ -3,9 +3,6 @@
 //! A workspace build turns `compile` on, so run this crate alone, after `cargo xtask build`:
 //! `cargo test -p kgents-engine`.
 
-#![cfg(not(feature = "compile"))]
-#![allow(clippy::unwrap_used, reason = "tests may panic on failure")]
-
 use std::path::{Path, PathBuf};
 
 use kgents_engine::deciders::{policy, router};

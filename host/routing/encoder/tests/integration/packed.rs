@@ -1,11 +1,5 @@
 //! Packing and loading on a small made-up model: one layer, few words, the real width.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "the functions that tests share are not tests to the lint"
-)]
-
 use std::collections::BTreeMap;
 
 use kgents_encoder::{DIMENSIONS, Encoder, Kernel, pack, pack_pinned};

@@ -1,14 +1,5 @@
 //! Pushed artefacts have Spin's layout, and artefacts in Spin's layout can be pulled.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "tests may panic on failure"
-)]
-
-mod support;
-
 use std::io::Write;
 use std::str::FromStr;
 
@@ -18,7 +9,10 @@ use flate2::write::GzEncoder;
 use kgents_oci::{Settings, pull, push};
 use kgents_spin_app::Digest;
 use serde_json::{Value, json};
-use support::{APPLICATION, ARCHIVE, CONFIG, DATA, FakeRegistry, MANIFEST, WASM, as_pulled, shop};
+
+use crate::support::{
+    APPLICATION, ARCHIVE, CONFIG, DATA, FakeRegistry, MANIFEST, WASM, as_pulled, shop,
+};
 
 fn digest(bytes: &[u8]) -> String {
     Digest::of(bytes).to_string()

@@ -1,20 +1,13 @@
 //! Guests that loop, exhaust memory, trap, return invalid data or import the network. Each
 //! fails one call and does not affect the next.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "tests may panic on failure"
-)]
-
 mod code;
 mod component_cache;
 mod health;
 mod policy;
 mod reflex;
 mod router;
-mod wat_component;
+pub mod wat_component;
 
 use std::num::NonZeroUsize;
 use std::sync::mpsc;

@@ -1,21 +1,13 @@
 //! Tests against a real registry (Debian's `docker-registry`), started for each test.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "tests may panic on failure"
-)]
-
-mod support;
-
 use std::fs;
 
 use kgents_oci::{Reference, Settings, pull, push};
 use kgents_spin_app::Digest;
 use serde_json::json;
-use support::docker::Registry;
-use support::{as_pulled, logged_in, shop};
+
+use crate::support::docker::Registry;
+use crate::support::{as_pulled, logged_in, shop};
 
 fn named(registry: &Registry, rest: &str) -> Reference {
     format!("{}/{rest}", registry.host).parse().unwrap()

@@ -1,17 +1,13 @@
 //! Remote deciders: request encoding, response decoding and errors.
 
-#![expect(clippy::unwrap_used, reason = "test helpers may panic on failure")]
-
-#[path = "hostile/wat_component.rs"]
-mod wat_component;
-
 use std::sync::{Arc, LazyLock, Mutex};
 
 use kgents_engine::deciders::{health, pheromone, policy, router};
 use kgents_engine::{
     Engine, EngineConfig, Error, Health, LoadError, Origin, Pheromones, Policy, Remote, Router,
 };
-use wat_component::{artifact, component};
+
+use crate::hostile::wat_component::{artifact, component};
 
 const URL: &str = "http://decide.example";
 

@@ -1,13 +1,5 @@
 //! A sample application, and an in-process registry with fault injection.
 
-#![allow(
-    dead_code,
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "each test binary uses only some of these items; tests may panic on failure"
-)]
-
 pub mod docker;
 
 use std::collections::BTreeMap;

@@ -1,12 +1,5 @@
 //! Tests with edge-case input: empty, long, unusual and identical.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test that cannot go on fails"
-)]
-
 use kgents_encoder::{DIMENSIONS, Embedding};
 use kgents_search::{AgentDoc, Error, Index, SKILLS_MAX, SkillDoc};
 use std::sync::Arc;

@@ -1,15 +1,6 @@
 //! Faulty registries and invalid artefacts. Each must end in an error that says what failed and
 //! where.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "tests may panic on failure"
-)]
-
-mod support;
-
 use std::time::Duration;
 
 use base64::Engine;
@@ -18,7 +9,8 @@ use bytes::Bytes;
 use kgents_oci::{OciError, Settings, Timeouts, pull, push};
 use kgents_spin_app::Digest;
 use serde_json::{Value, json};
-use support::{
+
+use crate::support::{
     APPLICATION, DATA, FakeRegistry, Fault, WASM, as_pulled, logged_in, shop, short_idle_timeout,
 };
 
@@ -200,7 +192,10 @@ async fn digest_mismatches_are_detected() {
         registry.state.lock().unwrap().blobs.insert(name, original);
     }
     // The manifest does not match the requested digest.
-    let other = (support::MANIFEST.to_owned(), Bytes::from_static(b"{}"));
+    let other = (
+        crate::support::MANIFEST.to_owned(),
+        Bytes::from_static(b"{}"),
+    );
     registry
         .state
         .lock()

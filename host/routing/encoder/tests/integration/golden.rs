@@ -4,11 +4,6 @@
 //! Finds the packed model by `KGENTS_MODEL` or in the user's cache folder; without one each test
 //! says that it was skipped.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "the functions that tests share are not tests to the lint"
-)]
-
 use std::path::PathBuf;
 
 use kgents_encoder::{Encoder, Kernel, default_path, scores};
@@ -22,7 +17,7 @@ struct Golden {
 }
 
 fn golden() -> Vec<Golden> {
-    serde_json::from_str(include_str!("../reference/golden.json")).unwrap()
+    serde_json::from_str(include_str!("../../reference/golden.json")).unwrap()
 }
 
 /// Loads the model, or prints that the test is skipped.
