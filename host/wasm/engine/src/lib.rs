@@ -54,3 +54,4 @@ pub use deciders::{
 pub use engine::Engine;
 pub use error::Error;
 pub use files::{AllFiles, ArtifactFiles};
+pub use memory_limiter::{MemoryLimiter, TABLE_ELEMENTS_MAX};

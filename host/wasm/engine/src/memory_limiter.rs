@@ -3,7 +3,7 @@
 use wasmtime::{ResourceLimiter, Result, Trap};
 
 /// Table size limit. The largest decider (policy) has about 10,000 functions in its table.
-const TABLE_ELEMENTS_MAX: usize = 100_000;
+pub const TABLE_ELEMENTS_MAX: usize = 100_000;
 
 /// The trap raised when an instance exceeds its memory limit. If `memory.grow` merely failed,
 /// a guest that ignores the failure would spin until its deadline and hide the cause.
@@ -41,17 +41,37 @@ impl CallFailure {
 }
 
 /// Store data that tracks an instance's memory use against its limit.
-pub(crate) struct MemoryLimiter {
+#[derive(Debug)]
+pub struct MemoryLimiter {
     memory_bytes_max: usize,
     memory_bytes: usize,
+    traps: bool,
+    refused: bool,
 }
 
 impl MemoryLimiter {
+    /// Beyond the limit, the instance traps.
     pub(crate) fn new(memory_bytes_max: usize) -> Self {
         Self {
             memory_bytes_max,
             memory_bytes: 0,
+            traps: true,
+            refused: false,
         }
+    }
+
+    /// Beyond the limit, `memory.grow` fails without a trap. Most guests then abort, and
+    /// [`Self::refused`] shows the cause.
+    pub fn without_trap(memory_bytes_max: u64) -> Self {
+        Self {
+            traps: false,
+            ..Self::new(usize::try_from(memory_bytes_max).unwrap_or(usize::MAX))
+        }
+    }
+
+    /// Whether the guest has hit the limit.
+    pub fn refused(&self) -> bool {
+        self.refused
     }
 
     /// Returns the current size of all linear memories.
@@ -73,6 +93,10 @@ impl ResourceLimiter for MemoryLimiter {
             .saturating_sub(current)
             .saturating_add(desired);
         if sum > self.memory_bytes_max {
+            self.refused = true;
+            if !self.traps {
+                return Ok(false);
+            }
             return Err(wasmtime::Error::new(Exceeded {
                 memory_bytes: sum,
                 memory_bytes_max: self.memory_bytes_max,
@@ -105,6 +129,17 @@ mod tests {
         let error = limiter.memory_growing(0, 31, None).unwrap_err();
         assert!(error.is::<Exceeded>());
         assert_eq!(limiter.memory_bytes(), 70);
+    }
+
+    #[test]
+    fn without_a_trap_the_guest_continues_after_a_refusal() {
+        let mut limiter = MemoryLimiter::without_trap(100);
+        assert!(limiter.memory_growing(0, 60, None).unwrap());
+        assert!(limiter.memory_growing(60, 70, None).unwrap());
+        assert!(!limiter.refused());
+        assert!(!limiter.memory_growing(0, 31, None).unwrap());
+        assert!(limiter.refused());
+        assert!(limiter.memory_growing(0, 30, None).unwrap());
     }
 
     #[test]

@@ -43,9 +43,6 @@ const ADDRESS_BYTES: usize = 4 << 30;
 /// dominate instantiation: a small guest takes 12 µs without this and 4 µs with it.
 const KEEP_RESIDENT_BYTES: usize = 128 * 1024;
 
-/// Table size limit. The largest known guest, which contains Cedar, has about 10,000 functions.
-pub(crate) const TABLE_ELEMENTS_MAX: usize = 100_000;
-
 /// Stack limit for a guest's Wasm frames.
 const WASM_STACK_BYTES: usize = 1 << 20;
 
@@ -189,7 +186,7 @@ fn config(instances: u32) -> Config {
         .max_component_instance_size(4 << 20)
         .max_core_instance_size(4 << 20)
         .max_memory_size(ADDRESS_BYTES)
-        .table_elements(TABLE_ELEMENTS_MAX)
+        .table_elements(kgents_engine::TABLE_ELEMENTS_MAX)
         .linear_memory_keep_resident(KEEP_RESIDENT_BYTES)
         .table_keep_resident(KEEP_RESIDENT_BYTES)
         // With PAGEMAP_SCAN (Linux 6.7), wasmtime keeps the dirty pages resident. Otherwise it keeps the

@@ -7,7 +7,7 @@
 //! - `check`, `bindings`, `link`: the allowed imports and exports, and the linker;
 //! - [`runner`], `headers`: loads an application and routes requests to components;
 //! - `component`, `low_priority_pool`: instances, their reuse and their scheduling;
-//! - `permissions`, `state`, `memory_limiter`, `files`, `guest_stdio`, `store`, `key_value`,
+//! - `permissions`, `state`, `files`, `guest_stdio`, `store`, `key_value`,
 //!   `variables`, `outbound`: the capabilities and limits of one guest;
 //! - [`body`]: response bodies.
 //!
@@ -48,7 +48,6 @@ mod headers;
 mod key_value;
 mod link;
 mod low_priority_pool;
-mod memory_limiter;
 mod outbound;
 mod permissions;
 pub mod runner;

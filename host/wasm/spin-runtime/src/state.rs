@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use kgents_engine::MemoryLimiter;
 use wasmtime::component::ResourceTable;
 use wasmtime_wasi::{FsPerms, WasiCtx, WasiCtxBuilder, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
 use crate::guest_stdio::{Channel, GuestOutput};
-use crate::memory_limiter::MemoryLimiter;
 use crate::outbound::Outbound;
 use crate::permissions::Permissions;
 
@@ -52,7 +52,7 @@ impl Guest {
         let mut http = WasiHttpCtx::new();
         http.set_field_size_limit(FIELDS_BYTES_MAX);
         Ok(Self {
-            limiter: MemoryLimiter::new(permissions.limits.memory_bytes),
+            limiter: MemoryLimiter::without_trap(permissions.limits.memory_bytes),
             permissions: Arc::clone(permissions),
             outbound,
             table,
