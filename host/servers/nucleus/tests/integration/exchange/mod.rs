@@ -2,7 +2,7 @@
 //! Every interaction must be recorded once, and its reservation settled.
 //!
 //! Reading order: `fakes`, `world` (a mesh over them), `calls`, `cancelled`, `late`, `streams`, `disk`,
-//! `tasks`, `lists`, `push`, `hidden`, `own`, `changes`, `feedback`, `reflexes`, `described`,
+//! `tasks`, `lists`, `push`, `hidden`, `own`, `changes`, `feedback`, `reflexes`, `described`, `spans`,
 //! `admission`.
 
 mod admission;
@@ -20,6 +20,7 @@ mod own;
 mod push;
 mod reauthorize;
 mod reflexes;
+mod spans;
 mod streams;
 mod tasks;
 mod world;

@@ -1,33 +1,24 @@
-//! The spans of an interaction. This is a separate binary because the tracing subscriber is global.
+//! The spans of an interaction.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "tests fail by panicking"
-)]
-
-#[allow(dead_code, reason = "shared with the tests of the exchange")]
-#[path = "../integration/exchange/fakes.rs"]
-mod fakes;
-#[allow(dead_code, reason = "shared with the tests of the exchange")]
-#[path = "../integration/exchange/world.rs"]
-mod world;
-
+use super::world::*;
 use kgents_exchange::ReplyBody;
 use kgents_ports::Action;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::{Arc, LazyLock, Mutex};
-use tokio::sync::MutexGuard;
+use std::sync::{Arc, Mutex, Once};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::Registry;
-use world::*;
 
 type Fields = BTreeMap<String, String>;
+
+/// The subscriber is global, so it gives each span to the recorder of the thread that opened it.
+struct Recording;
+
+thread_local! {
+    static RECORDER: SpanRecorder = SpanRecorder::default();
+}
 
 /// Records closed spans with their fields.
 #[derive(Clone, Default)]
@@ -42,11 +33,13 @@ impl Visit for FieldVisitor<'_> {
     }
 }
 
-impl Layer<Registry> for SpanRecorder {
+impl Layer<Registry> for Recording {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, ctx: Context<'_, Registry>) {
         let mut fields = Fields::new();
         attributes.record(&mut FieldVisitor(&mut fields));
-        ctx.span(id).unwrap().extensions_mut().insert(fields);
+        let span = ctx.span(id).unwrap();
+        span.extensions_mut().insert(fields);
+        span.extensions_mut().insert(RECORDER.with(Clone::clone));
     }
 
     fn on_record(&self, id: &Id, values: &Record<'_>, ctx: Context<'_, Registry>) {
@@ -58,7 +51,8 @@ impl Layer<Registry> for SpanRecorder {
     fn on_close(&self, id: Id, ctx: Context<'_, Registry>) {
         let span = ctx.span(&id).unwrap();
         let fields = span.extensions().get::<Fields>().unwrap().clone();
-        self.0.lock().unwrap().push((span.name(), fields));
+        let recorder = span.extensions().get::<SpanRecorder>().unwrap().clone();
+        recorder.0.lock().unwrap().push((span.name(), fields));
     }
 }
 
@@ -81,23 +75,19 @@ impl SpanRecorder {
     }
 }
 
-static RECORDER: LazyLock<SpanRecorder> = LazyLock::new(|| {
-    let recorder = SpanRecorder::default();
-    let subscriber = Registry::default().with(recorder.clone());
-    tracing::subscriber::set_global_default(subscriber).unwrap();
+fn recorder() -> SpanRecorder {
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| {
+        tracing::subscriber::set_global_default(Registry::default().with(Recording)).unwrap();
+    });
+    let recorder = RECORDER.with(Clone::clone);
+    recorder.0.lock().unwrap().clear();
     recorder
-});
-static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
-async fn recorder() -> (&'static SpanRecorder, MutexGuard<'static, ()>) {
-    let guard = ONE_AT_A_TIME.lock().await;
-    RECORDER.0.lock().unwrap().clear();
-    (&*RECORDER, guard)
 }
 
 #[tokio::test]
 async fn each_step_of_a_call_is_a_span() {
-    let (recorder, _guard) = recorder().await;
+    let recorder = recorder();
     let world = World::new();
     world.policy.forbid("ada", Action::Route, "other");
     world.agent.set_behavior(AgentBehavior::Answer(costly(42)));
@@ -128,7 +118,7 @@ async fn each_step_of_a_call_is_a_span() {
 
 #[tokio::test]
 async fn a_streams_span_closes_when_the_stream_ends() {
-    let (recorder, _guard) = recorder().await;
+    let recorder = recorder();
     let world = World::new();
     let working = || Event::Say(task("t1", "TASK_STATE_WORKING"));
     world
