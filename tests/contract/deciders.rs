@@ -11,7 +11,7 @@ use kgents_tests::components;
 /// 2026-11-24, in milliseconds.
 const NOW_MS: u64 = 1_795_500_000_000;
 
-static DECIDERS: LazyLock<Deciders> = LazyLock::new(|| {
+pub static DECIDERS: LazyLock<Deciders> = LazyLock::new(|| {
     let files = AllFiles::read(&components())
         .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build --components`"));
     let engine = Engine::new(EngineConfig::default()).unwrap();

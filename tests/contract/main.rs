@@ -8,6 +8,7 @@
     reason = "tests fail by panicking"
 )]
 
+mod agents;
 mod decide;
 mod deciders;
 mod guarantees;

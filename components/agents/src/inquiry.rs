@@ -1,25 +1,9 @@
 //! Parses questions to n-gent and t-gent. Names and ids keep their case.
 
+pub use crate::bindings::governing::{Inquiry, Permission};
+
 /// Maximum number of words parsed, which bounds the work for a long text.
 const WORDS_MAX: usize = 32;
-
-/// A question to n-gent or t-gent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Inquiry {
-    /// The events of the task with this id.
-    Task(String),
-    /// Today's calls by this caller.
-    Activity(String),
-    /// A policy decision.
-    Permission {
-        /// `None` means the caller.
-        principal: Option<String>,
-        /// The Cedar action.
-        action: String,
-        /// Empty for the mesh.
-        resource: String,
-    },
-}
 
 /// Parses `text` as a question to `agent`. Returns `None` if it is not understood.
 #[must_use]
@@ -87,11 +71,11 @@ fn permission(words: &[&str]) -> Option<Inquiry> {
         "see" => "list".to_owned(),
         other => other.to_owned(),
     };
-    Some(Inquiry::Permission {
+    Some(Inquiry::Permission(Permission {
         principal,
         action,
         resource: resource.to_owned(),
-    })
+    }))
 }
 
 #[cfg(test)]
@@ -101,11 +85,11 @@ mod tests {
     #[test]
     fn questions_are_understood_or_unclear() {
         let may = |principal: Option<&str>, action: &str, resource: &str| {
-            Some(Inquiry::Permission {
+            Some(Inquiry::Permission(Permission {
                 principal: principal.map(Into::into),
                 action: action.into(),
                 resource: resource.into(),
-            })
+            }))
         };
         for (agent, text, expected) in [
             (

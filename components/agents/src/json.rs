@@ -1,5 +1,4 @@
-//! A minimal JSON object writer. It is smaller in the guest than a serialiser, and needs no
-//! floating-point formatting.
+//! A minimal JSON object writer. It is smaller in the guest than a serialiser.
 
 /// An object under construction.
 #[derive(Debug)]
@@ -45,6 +44,12 @@ impl Object {
         object
     }
 
+    /// Like [`Self::raw`], with `null` for `None`.
+    #[must_use]
+    pub fn optional(self, key: &str, json: Option<String>) -> Self {
+        self.raw(key, json.as_deref().unwrap_or("null"))
+    }
+
     /// Closes the object and returns its JSON text.
     pub fn finish(mut self) -> String {
         self.text.push('}');
@@ -66,6 +71,11 @@ impl Object {
 pub fn list(values: impl IntoIterator<Item = String>) -> String {
     let values: Vec<String> = values.into_iter().collect();
     ["[", &values.join(","), "]"].concat()
+}
+
+/// Serializes `values` as a JSON array of strings.
+pub fn strings(values: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    list(values.into_iter().map(|value| string(value.as_ref())))
 }
 
 /// Serializes `value` as a JSON string.

@@ -7,14 +7,17 @@
 //!   accounted for. Anything left over (a negation, a condition, a second command, an upper
 //!   bound) makes it unclear. Read-only questions tolerate unknown words.
 //! - An amount or an account is never guessed; the data part takes precedence over the text.
-//! - The meaning of a message depends only on the message.
+//! - [`plan`] depends only on the message, and nothing else yields an operation that moves tokens.
 //!
 //! Reading order: [`operation`] (types), [`plan`] (dispatch), [`exact`] (the data part),
 //! [`token`], [`number`], [`lexicon`], [`question_words`] and [`name`] (lexing), `mood` and
 //! [`command`] (moving tokens), [`question`] (b-gent's questions), [`library`] (l-gent),
 //! [`usage`] (examples for unclear messages), [`phrase`] and [`json`] (the reply). [`inquiry`]
-//! parses questions to n-gent and t-gent, and [`risk`] assesses proposals.
+//! parses questions to n-gent and t-gent, [`answers`] handles other questions about the mesh, and
+//! [`risk`] assesses proposals.
 
+pub mod answers;
+pub mod bindings;
 pub mod command;
 pub mod exact;
 pub mod inquiry;

@@ -7,7 +7,7 @@ use crate::operation::{Account, Consumer, Listing, Outcome, Reply};
 pub fn phrase(outcome: &Outcome) -> Reply {
     let (text, data) = match outcome {
         Outcome::Balance(account) => (balance(account), figures("balance", account)),
-        Outcome::Allocated(account, moved) => (
+        Outcome::Allocated((account, moved)) => (
             format!(
                 "{} moved to {}. {}",
                 tokens(*moved),
@@ -16,7 +16,7 @@ pub fn phrase(outcome: &Outcome) -> Reply {
             ),
             figures("allocate", account).number("tokens", *moved),
         ),
-        Outcome::Settled(account, charged) => (
+        Outcome::Settled((account, charged)) => (
             format!(
                 "{} charged to {}. {}",
                 tokens(*charged),
@@ -41,11 +41,7 @@ pub fn phrase(outcome: &Outcome) -> Reply {
                 .text("error", "no-account")
                 .text("account", account),
         ),
-        Outcome::Insufficient {
-            account,
-            asked,
-            available,
-        } => (
+        Outcome::Insufficient((account, asked, available)) => (
             insufficient(account, *asked, *available),
             Object::new()
                 .text("error", "insufficient")
@@ -402,12 +398,12 @@ mod tests {
     #[test]
     fn a_transfer_shows_the_amount_and_the_new_balance() {
         check(
-            Outcome::Allocated(account(2_000, 0, 0), 2_000),
+            Outcome::Allocated((account(2_000, 0, 0), 2_000)),
             "2,000 tokens moved to translation. translation has 2,000 of 2,000 tokens left today (100%): 0 spent.",
             r#"{"operation":"allocate","account":"translation","allocated":2000,"spent":0,"reserved":0,"free":2000,"window":"day","tokens":2000}"#,
         );
         check(
-            Outcome::Settled(account(2_000, 1, 0), 1),
+            Outcome::Settled((account(2_000, 1, 0), 1)),
             "1 token charged to translation. translation has 1,999 of 2,000 tokens left today (more than 99.9%): 1 spent.",
             r#"{"operation":"settle","account":"translation","allocated":2000,"spent":1,"reserved":0,"free":1999,"window":"day","tokens":1}"#,
         );
@@ -415,11 +411,7 @@ mod tests {
 
     #[test]
     fn insufficient_funds_show_the_available_amount_and_advice() {
-        let outcome = |available| Outcome::Insufficient {
-            account: "legal".into(),
-            asked: 5_000,
-            available,
-        };
+        let outcome = |available| Outcome::Insufficient(("legal".into(), 5_000, available));
         check(
             outcome(1_200),
             "There is not enough to move 5,000 tokens for legal: only 1,200 are free, 3,800 too few. Ask for at most 1,200, wait until the budget's window starts anew, or have it raised.",
@@ -469,7 +461,13 @@ mod tests {
             r#"{"operation":"find","agents":[{"name":"translator","description":"Translates legal documents","skills":["translate","summarise"],"health":"healthy","confidence":0.9312},{"name":"scribe","description":"Writes.","skills":["write"],"health":"degraded"}]}"#,
         );
         check(
-            Outcome::Agents(vec![Listing::default()]),
+            Outcome::Agents(vec![Listing {
+                name: String::new(),
+                description: String::new(),
+                skills: Vec::new(),
+                health: String::new(),
+                confidence: None,
+            }]),
             "There is 1 agent here:\n1. : it says nothing of itself.",
             r#"{"operation":"list-agents","count":1,"agents":[{"name":"","description":"","skills":[],"health":""}]}"#,
         );
@@ -544,11 +542,11 @@ mod tests {
             let account = Account { name: name.clone(), allocated: a, spent: b, reserved: b, free: a, window: text.clone() };
             let listing = Listing { name: name.clone(), description: text.clone(), skills: skills.clone(), health: text.clone(), confidence };
             for outcome in [
-                Outcome::Balance(account.clone()), Outcome::Allocated(account.clone(), b), Outcome::Settled(account, a),
+                Outcome::Balance(account.clone()), Outcome::Allocated((account.clone(), b)), Outcome::Settled((account, a)),
                 Outcome::TopConsumers(vec![Consumer { name: name.clone(), tokens: a }, Consumer { name: text.clone(), tokens: b }]),
                 Outcome::Found(vec![listing.clone(), listing.clone()]), Outcome::Agents(vec![listing.clone()]), Outcome::Described(listing.clone()),
                 Outcome::Echoed(text.clone()), Outcome::NoAccount(name.clone()),
-                Outcome::Insufficient { account: name.clone(), asked: a, available: b }, Outcome::NoAgent(text.clone()),
+                Outcome::Insufficient((name.clone(), a, b)), Outcome::NoAgent(text.clone()),
             ] {
                 let reply = phrase(&outcome);
                 let data: serde_json::Value = serde_json::from_str(&reply.data).unwrap();

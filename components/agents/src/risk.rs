@@ -1,39 +1,9 @@
 //! The risk of a proposal: `base × velocity × magnitude × tests`, capped at 1.
 
+pub use crate::bindings::governing::{Assessment, Change, Term};
+
 /// Other proposals raise the velocity factor for one hour.
 const VELOCITY_WINDOW_MS: f64 = 3_600_000.0;
-
-/// The properties of a proposal that determine its risk.
-#[derive(Debug, Clone, Default)]
-pub struct Change {
-    /// Such as `POLICY_UPDATE`.
-    pub change_type: String,
-    /// Lines added and removed.
-    pub lines: u32,
-    /// Files changed.
-    pub files: u32,
-    /// Tests added, less tests removed.
-    pub tests: i32,
-    /// The ages of the other recent proposals.
-    pub others_ms: Vec<u64>,
-    /// Whether the change may widen the proposer's permissions.
-    pub widens: bool,
-}
-
-/// A risk, and the approvals that it needs.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Assessment {
-    /// 0.0 to 1.0.
-    pub risk: f64,
-    /// `low`, `medium`, `high` or `critical`.
-    pub level: &'static str,
-    /// Name, value and reason of each factor.
-    pub terms: [(&'static str, f64, String); 4],
-    /// Distinct approvers besides the proposer.
-    pub approvals: u8,
-    /// Whether one of them must be a person.
-    pub needs_person: bool,
-}
 
 /// Assesses a change.
 #[must_use]
@@ -85,10 +55,15 @@ pub fn assess(change: &Change) -> Assessment {
         ..=0.8 => ("high", 2),
         _ => ("critical", 2),
     };
+    let term = |(name, value, reason): (&str, f64, String)| Term {
+        name: name.to_owned(),
+        value,
+        reason,
+    };
     Assessment {
         risk,
-        level,
-        terms,
+        level: level.to_owned(),
+        terms: terms.map(term).into(),
         approvals,
         needs_person: level == "critical",
     }

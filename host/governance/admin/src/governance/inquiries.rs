@@ -1,4 +1,4 @@
-//! Answers questions to the built-in agents n-gent and t-gent.
+//! Authorizes questions to the built-in agents n-gent and t-gent, and reads their data.
 
 use std::collections::BTreeMap;
 
@@ -7,17 +7,19 @@ use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_compliance::{Filter, Period};
 use kgents_config::policy_tests::Question;
-use kgents_engine::deciders::agents::{Inquiry, Permission};
+use kgents_engine::deciders::agents::{Entry, History, Inquiry, Permission};
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
-use kgents_types::Failure;
+use kgents_types::{Failure, FailureKind};
 use serde_json::{Value, json};
 
 use crate::governance::Governance;
 
 const EVENTS_MAX: usize = 1000;
 const LISTED_MAX: usize = 20;
+/// Limit of each field that is passed to the decider, since a sidecar writes its own events.
+const FIELD_BYTES_MAX: usize = 2048;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl Governance {
@@ -28,7 +30,7 @@ impl Governance {
         principal: &Principal,
         inquiry: Inquiry,
     ) -> Result<(String, Value), Failure> {
-        let (about, filter) = match inquiry {
+        let (subject, filter) = match inquiry {
             Inquiry::Permission(Permission {
                 principal: named_principal,
                 action,
@@ -53,14 +55,14 @@ impl Governance {
                 return Ok((found.to_string(), json!(found)));
             }
             Inquiry::Task(id) => (
-                format!("task {id}"),
+                id.clone(),
                 Filter {
                     task: Some(id),
                     ..Filter::of(Period::from_day_of(time(0)))
                 },
             ),
             Inquiry::Activity(name) => (
-                format!("calls by {name} today (UTC)"),
+                name.clone(),
                 Filter {
                     caller: Some(name),
                     ..Filter::of(Period::from_day_of(time(self.context.now_ms())))
@@ -69,11 +71,7 @@ impl Governance {
         };
         interaction.set_operation("audit".to_owned());
         let owner = self.events_owner(principal)?;
-        let scope = if owner.is_some() {
-            " among your own"
-        } else {
-            ""
-        };
+        let (is_task, is_auditor) = (filter.task.is_some(), owner.is_none());
         let mut found = self.monitor.find_events(filter, owner, EVENTS_MAX).await?;
         let is_all = found.complete && found.events.len() < EVENTS_MAX;
         let (mut calls, mut counts) = (Calls::default(), BTreeMap::<String, u64>::new());
@@ -87,19 +85,19 @@ impl Governance {
         });
         let total = found.events.len();
         let latest = found.events.split_off(total.saturating_sub(LISTED_MAX));
-        let summary: String = counts
-            .iter()
-            .map(|(outcome, count)| format!(", {count} {outcome}"))
-            .collect();
-        let head = format!(
-            "Events of {about}{scope}: {}{total}{summary}",
-            if is_all { "" } else { "at least " }
-        );
-        let text = [head]
-            .into_iter()
-            .chain(latest.iter().map(line))
-            .collect::<Vec<_>>()
-            .join("\n");
+        let history = History {
+            subject,
+            is_task,
+            is_auditor,
+            is_complete: is_all,
+            outcomes: counts.clone().into_iter().collect(),
+            latest: latest.iter().map(entry).collect(),
+        };
+        let text = self.agents_decider.narrate(&history).map_err(|error| {
+            tracing::error!(code = error.code(), %error, "the agents decider failed");
+            let message = "this agent is temporarily unavailable";
+            Failure::new(FailureKind::Unavailable, message).hint("try again")
+        })?;
         Ok((
             text,
             json!({ "total": total, "complete": is_all, "outcomes": counts, "events": latest }),
@@ -113,13 +111,13 @@ impl Governance {
         principal: &Principal,
         target: Option<String>,
         outcome: Option<DecisionOutcome>,
-        actions: &[&str],
+        actions: Vec<String>,
     ) -> Result<Vec<AgentAuditEvent>, Failure> {
         let yesterday = time(self.context.now_ms().saturating_sub(DAY_MS));
         let filter = Filter {
             target,
             outcome,
-            actions: actions.iter().map(|action| (*action).to_owned()).collect(),
+            actions,
             ..Filter::of(Period::from_day_of(yesterday))
         };
         let owner = self.events_owner(principal)?;
@@ -142,25 +140,25 @@ impl Governance {
     }
 }
 
-fn line(event: &AgentAuditEvent) -> String {
-    let spec = &event.spec;
-    let end = spec.decision.reason.as_deref().unwrap_or("ok");
-    let details: Vec<String> = spec
-        .action
-        .details()
-        .map(|(field, value)| format!(", {field} {}", value.escape_debug()))
-        .collect();
-    let details = details.concat();
-    let method = match spec.action.kind.as_str() {
-        "HOLD_CALL" => "waited for approval to call",
-        _ => spec.action.method.as_str(),
+fn entry(event: &AgentAuditEvent) -> Entry {
+    let field = |text: &str| {
+        text.split_at(text.floor_char_boundary(FIELD_BYTES_MAX))
+            .0
+            .to_owned()
     };
-    format!(
-        "- {} {} {method} {}{details}: {end}, {} ms, policy {}",
-        spec.timestamp,
-        spec.agent.name,
-        spec.action.target,
-        spec.decision.latency_ms,
-        spec.decision.policy
-    )
+    let (action, decision) = (&event.spec.action, &event.spec.decision);
+    let details = action
+        .details()
+        .map(|(name, value)| (name.to_owned(), field(value)));
+    Entry {
+        timestamp: field(&event.spec.timestamp),
+        caller: field(&event.spec.agent.name),
+        kind: field(&action.kind),
+        method: field(&action.method),
+        target: field(&action.target),
+        details: details.collect(),
+        reason: decision.reason.as_deref().map(field),
+        policy: field(&decision.policy),
+        latency_ms: decision.latency_ms,
+    }
 }

@@ -38,6 +38,8 @@ pub struct Governance {
     review: Arc<ReviewService>,
     approvals: ApprovalService,
     keys: KeyService,
+    /// Formats the answers of n-gent.
+    agents_decider: kgents_engine::Agents,
     webhook: Option<Arc<Webhook>>,
     /// Reading the whole audit trail takes a core, so only one request does it at a time.
     scan_lock: Arc<tokio::sync::Mutex<()>>,
@@ -55,6 +57,7 @@ impl Governance {
         webhook_url: Option<String>,
     ) -> Result<Self, String> {
         let context = monitor.context.clone();
+        let agents_decider = review.risk_decider.clone();
         let review = Arc::new(ReviewService::open(review).await?);
         let retention = Arc::new(Retention::new(retention)?);
         let is_retention_failing = {
@@ -71,6 +74,7 @@ impl Governance {
                 keys: api_keys,
             },
             webhook: webhook_url.map(Webhook::new).transpose()?.map(Arc::new),
+            agents_decider,
             context,
             monitor: Arc::new(Monitor::new(
                 monitor,

@@ -2,15 +2,15 @@
 //! that, and formats the reply.
 
 use super::Admin;
-use super::questions::{Question, Reading};
-use crate::builtin_agents::{OperationResult, Plan, ReplyTo, policy_request, subject};
+use super::questions::Question;
+use crate::builtin_agents::{OperationResult, ReplyTo, policy_request, reply_message, subject};
 use kgents_audit::DecisionOutcome;
-use kgents_engine::deciders::agents::Operation;
+use kgents_engine::deciders::agents::{Operation, Step};
 use kgents_exchange::Done;
 use kgents_exchange::Interaction;
 use kgents_exchange::denied;
-use kgents_ports::RouteRequest;
 use kgents_ports::principal::Principal;
+use kgents_ports::{RouteRequest, bug};
 use kgents_types::{Failure, FailureKind, Message};
 use std::sync::Arc;
 
@@ -32,31 +32,32 @@ impl Admin {
             agent,
             reply_to,
         };
-        if matches!(agent, "n-gent" | "t-gent") {
-            return self.inquire(interaction, question).await.map(Done::Once);
-        }
-        let plan = self.services.builtin_agents.plan(agent, message)?;
-        // Boxed, so that it does not enlarge the future of every operation.
-        match Box::pin(self.reconsider(interaction, question, plan)).await? {
-            Reading::Planned(plan) => self.run_plan(interaction, question, plan).await,
-            Reading::Answered(reply) => Ok(Done::Once(reply)),
-        }
+        let reply = match self.interpret(question).await? {
+            Step::Run(operation) => return self.run_plan(interaction, question, &operation).await,
+            // Boxed, so that it does not enlarge the future of every operation.
+            Step::LookUp(lookup) => Box::pin(self.report(interaction, question, lookup)).await?,
+            Step::Inquire(inquiry) => {
+                let answering = self.governance()?.answer(interaction, principal, inquiry);
+                let (text, data) = answering.await?;
+                reply_message(reply_to, &text, data)
+            }
+            Step::Unclear(unclear) => self.unclear(question, unclear),
+            Step::Need(_) => return Err(bug()),
+        };
+        Ok(Done::Once(reply))
     }
 
     async fn run_plan(
         &self,
         interaction: &mut Interaction,
         question: Question<'_>,
-        plan: Plan,
+        operation: &Operation,
     ) -> Result<Done, Failure> {
         let Question {
             principal,
             reply_to,
             ..
         } = question;
-        let Some(operation) = plan.operation() else {
-            return Ok(Done::Once(plan.unclear(reply_to)));
-        };
         if let Some(request) = policy_request(operation) {
             let action = request.action;
             interaction.set_operation(format!("{} {}", action.name(), subject(operation)));

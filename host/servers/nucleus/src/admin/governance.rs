@@ -1,11 +1,9 @@
-//! The port to status, compliance, policy tools and proposals, and the two agents that use it.
+//! The port to status, compliance, policy tools and proposals.
 
 use super::Admin;
-use super::questions::Question;
-use crate::builtin_agents::{Plan, failed, reply_message};
 use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
-use kgents_engine::deciders::agents::{Inquiry, Unclear};
+use kgents_engine::deciders::agents::Inquiry;
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_types::{AdminCall, Failure, FailureKind, Payload};
@@ -18,7 +16,7 @@ pub struct EventQuery {
     /// Their outcome; any if `None`.
     pub outcome: Option<DecisionOutcome>,
     /// Their action types; any if empty.
-    pub actions: &'static [&'static str],
+    pub actions: Vec<String>,
 }
 
 /// Authorizes and performs the operations of [`kgents_types::AdminOperation`].
@@ -56,47 +54,5 @@ impl Admin {
             .governance
             .clone()
             .ok_or_else(missing)
-    }
-
-    pub(super) async fn inquire(
-        &self,
-        interaction: &mut Interaction,
-        question: Question<'_>,
-    ) -> Result<Payload, Failure> {
-        let Question {
-            principal,
-            agent,
-            reply_to,
-        } = question;
-        let inquiry = self
-            .services
-            .builtin_agents
-            .agents
-            .inquire(agent, &reply_to.message.text)
-            .map_err(|error| failed(&error))?;
-        let answering = self.reconsider_inquiry(interaction, question, inquiry.as_ref());
-        if let Some(reply) = Box::pin(answering).await? {
-            return Ok(reply);
-        }
-        let Some(inquiry) = inquiry else {
-            let directory = self.catalog.directory();
-            let skills = directory
-                .agent(agent)
-                .into_iter()
-                .flat_map(|agent| &agent.card.skills);
-            let examples = skills
-                .flat_map(|skill| skill.examples.iter().take(2).cloned())
-                .collect();
-            return Ok(Plan::Unclear(Unclear {
-                message: "the question is unclear".to_owned(),
-                examples,
-            })
-            .unclear(reply_to));
-        };
-        let (text, data) = self
-            .governance()?
-            .answer(interaction, principal, inquiry)
-            .await?;
-        Ok(reply_message(reply_to, &text, data))
     }
 }

@@ -10,7 +10,7 @@ use kgents_budget as ledger;
 use kgents_budget::{Entry, MESH_ACCOUNT};
 use kgents_directory::Agent;
 use kgents_engine::deciders::agents::{
-    Account, Amount, Consumer, Listing, Message as DeciderMessage, Operation, Outcome, Unclear,
+    Account, Amount, Consumer, Listing, Operation, Outcome, Unclear,
 };
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Catalog, Policy, PolicyRequest, Resource};
@@ -43,14 +43,6 @@ pub struct ReplyTo<'alternative> {
     pub message: &'alternative Message,
 }
 
-/// The result of parsing a message.
-pub enum Plan {
-    /// The requested operation.
-    Clear(Operation),
-    /// The message was not understood.
-    Unclear(Unclear),
-}
-
 /// The result of an operation.
 pub enum OperationResult {
     /// The ledger is unchanged.
@@ -59,32 +51,19 @@ pub enum OperationResult {
     Changed(Outcome, Box<Changed>),
 }
 
-impl Plan {
-    /// The operation, if there is one.
-    pub const fn operation(&self) -> Option<&Operation> {
-        match self {
-            Self::Clear(operation) => Some(operation),
-            Self::Unclear(_) => None,
+/// Builds the reply to an unclear message, with examples of valid ones.
+pub(crate) fn unclear_reply(unclear: &Unclear, reply_to: ReplyTo<'_>) -> Payload {
+    let Unclear { message, examples } = unclear;
+    let mut reply = message.clone();
+    if !examples.is_empty() {
+        reply.push_str("\nFor example:");
+        for example in examples {
+            reply.push_str("\n- ");
+            reply.push_str(example);
         }
     }
-
-    /// Builds the reply to an unclear message, with examples of valid ones.
-    pub fn unclear(&self, reply_to: ReplyTo<'_>) -> Payload {
-        let (text, examples) = match self {
-            Self::Unclear(unclear) => (unclear.message.as_str(), unclear.examples.as_slice()),
-            Self::Clear(_) => ("", &[][..]),
-        };
-        let mut reply = text.to_owned();
-        if !examples.is_empty() {
-            reply.push_str("\nFor example:");
-            for example in examples {
-                reply.push_str("\n- ");
-                reply.push_str(example);
-            }
-        }
-        let data = serde_json::json!({ "error": "unclear", "message": text, "examples": examples });
-        reply_message(reply_to, &reply, data)
-    }
+    let data = serde_json::json!({ "error": "unclear", "message": message, "examples": examples });
+    reply_message(reply_to, &reply, data)
 }
 
 /// Returns the policy request that authorizes an operation; `None` if the operation only shows
@@ -128,24 +107,6 @@ pub fn subject(operation: &Operation) -> &str {
 }
 
 impl BuiltinAgents {
-    /// Parses a message. Fails with `Unavailable` if the decider fails.
-    pub fn plan(&self, agent: &str, message: &Message) -> Result<Plan, Failure> {
-        let data = message
-            .data
-            .as_ref()
-            .map(|data| String::from_utf8_lossy(data.as_bytes()).into_owned());
-        let input = DeciderMessage {
-            agent: agent.to_owned(),
-            text: message.text.clone(),
-            data,
-        };
-        let planned = self.agents.plan(&input).map_err(|error| failed(&error))?;
-        Ok(match planned {
-            Ok(operation) => Plan::Clear(operation),
-            Err(unclear) => Plan::Unclear(unclear),
-        })
-    }
-
     /// Runs an authorized operation other than `Find`, for which see [`Self::found`]. `outcome` builds
     /// the audit record that stores a ledger change.
     ///

@@ -1,7 +1,10 @@
 //! Handle of the agents decider, which parses messages to the built-in agents.
 
 use super::Handle;
-use super::agents::{Assessment, Change, Inquiry, Message, Operation, Outcome, Reply, Unclear};
+use super::agents::{
+    Assessment, Budget, Change, Evidence, Facts, History, Inquiry, Lookup, Message, Operation,
+    Outcome, Reply, Step, Unclear,
+};
 use super::bindings::agents::{Agents as World, AgentsPre as WorldPre};
 use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
@@ -58,5 +61,41 @@ impl Agents {
         self.0
             .pool
             .call(|store, guest| guest.kgents_agents_conversing().call_phrase(store, outcome))
+    }
+
+    /// Decides what a message asks for, or which evidence that decision still needs.
+    pub fn interpret(&self, message: &Message, evidence: &Evidence) -> Result<Step, Error> {
+        self.0.pool.call(|store, guest| {
+            let answering = guest.kgents_agents_answering();
+            answering.call_interpret(store, message, evidence)
+        })
+    }
+
+    /// Formats the answer to a question; `None` if `facts` do not fit `lookup`.
+    pub fn report(
+        &self,
+        text: &str,
+        lookup: &Lookup,
+        facts: &Facts,
+    ) -> Result<Option<Reply>, Error> {
+        self.0.pool.call(|store, guest| {
+            let answering = guest.kgents_agents_answering();
+            answering.call_report(store, text, lookup, facts)
+        })
+    }
+
+    /// Formats the budgets that the mesh's total does not include.
+    pub fn separate_budgets(&self, budgets: &[Budget]) -> Result<Vec<String>, Error> {
+        self.0.pool.call(|store, guest| {
+            let answering = guest.kgents_agents_answering();
+            answering.call_separate_budgets(store, budgets)
+        })
+    }
+
+    /// Formats the audit events of a task or a caller.
+    pub fn narrate(&self, history: &History) -> Result<String, Error> {
+        self.0
+            .pool
+            .call(|store, guest| guest.kgents_agents_answering().call_narrate(store, history))
     }
 }

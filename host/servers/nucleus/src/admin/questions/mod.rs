@@ -1,31 +1,25 @@
-//! Answers questions about the mesh that the built-in agents' grammar does not cover. Keywords
-//! or the classifier choose the answer, and known names in the text are its arguments.
+//! Reads the data that the agents decider requests to interpret and answer a question.
 //!
-//! Every answer only reads, and shows only what the caller could get from the API.
+//! Every request only reads, and yields only what the caller could get from the API.
 
-mod guides;
-mod keywords;
 mod state;
-mod text;
-mod totals;
 mod trail;
 
 use super::Admin;
-use crate::builtin_agents::{Plan, ReplyTo, reply_message};
-use kgents_budget::MESH_ACCOUNT;
+use crate::builtin_agents::{ReplyTo, failed, reply_message, unclear_reply};
 use kgents_directory::Agent;
-use kgents_engine::deciders::agents::{Inquiry, Operation};
+use kgents_engine::deciders::agents::{
+    Evidence, Facts, Lookup, Message, Need, Source, Step, Unclear,
+};
 use kgents_exchange::Interaction;
-use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
-use kgents_ports::{Action, PolicyRequest, Resource, RouteRequest};
+use kgents_ports::{Action, PolicyRequest, Resource, RouteRequest, blocking, bug};
 use kgents_types::{Failure, Payload};
-use serde_json::Value;
+use serde_json::Map;
 use std::sync::Arc;
-use text::Words;
 
-/// The length of a ranking, as for "top consumers".
-const CONSUMERS: u32 = 5;
+/// The decider requests each of the five kinds of evidence at most once.
+const NEEDS_MAX: usize = 5;
 
 /// A message to a built-in agent.
 #[derive(Clone, Copy)]
@@ -35,146 +29,108 @@ pub(super) struct Question<'a> {
     pub reply_to: ReplyTo<'a>,
 }
 
-/// The meaning of a message to b-gent, l-gent or echo.
-pub(super) enum Reading {
-    /// An operation is left to run, or the message is unclear.
-    Planned(Plan),
-    /// The reply.
-    Answered(Payload),
-}
-
-/// A reply before it is formatted.
-struct Answer {
-    lines: Vec<String>,
-    /// The command that shows more.
-    command: String,
-    /// The same facts as a JSON object.
-    data: Value,
-}
-
-impl Question<'_> {
-    fn words(&self) -> Words {
-        Words::of(&self.reply_to.message.text)
-    }
-}
-
-/// Whether the message asks for a change or a search, whatever keywords it has.
-fn is_command(question: Question<'_>, plan: &Plan) -> bool {
-    match plan.operation() {
-        Some(Operation::Allocate(_) | Operation::Settle(_)) => true,
-        Some(Operation::Find(_)) => question.words().asks_who_can(),
-        Some(_) => false,
-        None => question.words().is_command(),
-    }
-}
-
 impl Admin {
-    /// Keeps a plan that the grammar is sure of, and otherwise asks the classifier.
-    pub(super) async fn reconsider(
+    /// Gathers evidence until the decider knows what the message asks for.
+    pub(super) async fn interpret(&self, question: Question<'_>) -> Result<Step, Failure> {
+        let data = question.reply_to.message.data.as_ref();
+        let message = Message {
+            agent: question.agent.to_owned(),
+            text: question.reply_to.message.text.clone(),
+            data: data.map(|data| String::from_utf8_lossy(data.as_bytes()).into_owned()),
+        };
+        let mut evidence = Evidence {
+            agents: None,
+            accounts: None,
+            is_action: None,
+            skill: None,
+            is_routable: None,
+        };
+        let decider = &self.services.builtin_agents.agents;
+        for _ in 0..=NEEDS_MAX {
+            let step = decider.interpret(&message, &evidence);
+            match step.map_err(|error| failed(&error))? {
+                // Boxed, so that it does not enlarge the future of every operation.
+                Step::Need(need) => Box::pin(self.gather(question, need, &mut evidence)).await?,
+                step => return Ok(step),
+            }
+        }
+        tracing::error!("the agents decider requested the same evidence twice");
+        Err(bug())
+    }
+
+    async fn gather(
+        &self,
+        question: Question<'_>,
+        need: Need,
+        evidence: &mut Evidence,
+    ) -> Result<(), Failure> {
+        let principal = question.principal;
+        match need {
+            Need::Agents(names) => {
+                let mut listed = Vec::new();
+                for name in names {
+                    listed.extend(self.listed_agent(principal, &name)?.map(|_| name));
+                }
+                evidence.agents = Some(listed);
+            }
+            Need::Accounts(names) => {
+                evidence.accounts = Some(self.readable_accounts(principal, &names)?);
+            }
+            Need::IsAction(name) => {
+                evidence.is_action = Some(Action::ALL.iter().any(|action| action.name() == name));
+            }
+            Need::Skill => evidence.skill = Some(self.skill_for(question).await?),
+            Need::IsRoutable => evidence.is_routable = Some(self.is_routable(question).await?),
+        }
+        Ok(())
+    }
+
+    /// Reads the data of `lookup`, and has the decider format it.
+    pub(super) async fn report(
         &self,
         interaction: &mut Interaction,
         question: Question<'_>,
-        plan: Plan,
-    ) -> Result<Reading, Failure> {
-        if question.reply_to.message.data.is_some() {
-            return Ok(Reading::Planned(plan));
-        }
-        if !is_command(question, &plan)
-            && let Some(reply) = self.answer_by_keywords(interaction, question).await?
+        mut lookup: Lookup,
+    ) -> Result<Payload, Failure> {
+        let principal = question.principal;
+        let subject = match &lookup.subject {
+            Some(name) => self.listed_agent(principal, name)?,
+            None => None,
+        };
+        lookup.subject = subject.as_ref().map(|agent| agent.name.clone());
+        let mut data = Map::new();
+        let facts = match &lookup.source {
+            Source::Nothing => Facts::Nothing,
+            Source::Spending => Facts::Spending(self.own_spending(principal)?),
+            Source::Tools(detailed_max) => {
+                let (toolsets, ids) = self.toolsets(principal, subject, *detailed_max)?;
+                data.insert("tools".to_owned(), ids);
+                Facts::Tools(toolsets)
+            }
+            Source::Health => self.health_facts(interaction, principal, subject).await?,
+            Source::Approvals => self.pending_approvals(interaction, principal).await?,
+            Source::Policies => self.policy_sources(interaction, principal).await?,
+            Source::Budgets => Facts::Budgets(self.visible_budgets(principal)?),
+            Source::Events(queries) => self.readable_events(principal, queries).await?,
+        };
+        let decider = &self.services.builtin_agents.agents;
+        let reply = decider.report(&question.reply_to.message.text, &lookup, &facts);
+        let reply = reply.map_err(|error| failed(&error))?.ok_or_else(bug)?;
+        data.extend(serde_json::from_str::<Map<_, _>>(&reply.data).map_err(|_| bug())?);
+        interaction.set_operation(lookup.topic);
+        Ok(reply_message(question.reply_to, &reply.text, data.into()))
+    }
+
+    /// Builds the reply to an unclear message. Examples default to those on the agent's card.
+    pub(super) fn unclear(&self, question: Question<'_>, mut unclear: Unclear) -> Payload {
+        if unclear.examples.is_empty()
+            && let Some(agent) = self.catalog.directory().agent(question.agent)
         {
-            return Ok(Reading::Answered(reply));
+            let skills = agent.card.skills.iter();
+            let examples = skills.flat_map(|skill| skill.examples.iter().take(2));
+            unclear.examples = examples.cloned().collect();
         }
-        if self.is_certain(question, &plan)? {
-            return Ok(Reading::Planned(plan));
-        }
-        let Some(skill) = self.skill_for(question).await? else {
-            return Ok(Reading::Planned(plan));
-        };
-        // INVARIANT: no operation that the classifier chooses changes anything.
-        let operation = match skill.as_str() {
-            "balance" => match self.named_accounts(question)?.as_slice() {
-                [] if !question.words().has("team") => Some(Operation::Balance(None)),
-                [account] => Some(Operation::Balance(Some(account.clone()))),
-                _ => None,
-            },
-            "top-consumers" => Some(Operation::TopConsumers(CONSUMERS)),
-            "list-agents" => (!self.finds_agent(question).await?).then_some(Operation::ListAgents),
-            _ => match self.answer_skill(interaction, question, &skill).await? {
-                Some(reply) => return Ok(Reading::Answered(reply)),
-                None => None,
-            },
-        };
-        Ok(Reading::Planned(operation.map_or(plan, Plan::Clear)))
-    }
-
-    /// Answers a question to n-gent or t-gent, unless the grammar is sure of its `inquiry`.
-    pub(super) async fn reconsider_inquiry(
-        &self,
-        interaction: &mut Interaction,
-        question: Question<'_>,
-        inquiry: Option<&Inquiry>,
-    ) -> Result<Option<Payload>, Failure> {
-        let words = question.words();
-        let is_certain = match inquiry {
-            Some(Inquiry::Task(_)) => true,
-            Some(Inquiry::Activity(_)) => words.has("do done doing") && !words.has("i we"),
-            Some(Inquiry::Permission(permission)) => {
-                let mut actions = Action::ALL.iter();
-                actions.any(|action| action.name() == permission.action)
-                    && (words.starts_with("may can could is am")
-                        || self.is_listed(question.principal, &permission.resource)?)
-            }
-            None => false,
-        };
-        if is_certain {
-            return Ok(None);
-        }
-        if let Some(reply) = self.answer_by_keywords(interaction, question).await? {
-            return Ok(Some(reply));
-        }
-        // "activity of NAME" is certain only now: "number of calls" has the same form.
-        if matches!(inquiry, Some(Inquiry::Activity(_))) && words.has("of") && !words.has("i we") {
-            return Ok(None);
-        }
-        match self.skill_for(question).await? {
-            Some(skill) => self.answer_skill(interaction, question, &skill).await,
-            None => Ok(None),
-        }
-    }
-
-    async fn answer_by_keywords(
-        &self,
-        interaction: &mut Interaction,
-        question: Question<'_>,
-    ) -> Result<Option<Payload>, Failure> {
-        let has_subject = if question.agent == "b-gent" {
-            let accounts = self.named_accounts(question)?;
-            accounts.iter().any(|name| name != MESH_ACCOUNT)
-        } else {
-            self.named_agent(question)?.is_some()
-        };
-        match keywords::topic(question.agent, &question.words(), has_subject) {
-            Some(topic) => self.answer_skill(interaction, question, topic).await,
-            None => Ok(None),
-        }
-    }
-
-    /// The grammar tolerates unknown words in questions, so it may take one for a name.
-    fn is_certain(&self, question: Question<'_>, plan: &Plan) -> Result<bool, Failure> {
-        let words = question.words();
-        Ok(match plan.operation() {
-            None => words.has_digit() || words.has("least lowest fewest") || words.is_command(),
-            Some(Operation::Balance(None)) => !words.has("i my me mine myself"),
-            Some(Operation::Balance(Some(name))) => {
-                words.marks_as_account(name) || self.named_accounts(question)?.contains(name)
-            }
-            Some(Operation::Describe(name)) => {
-                words.starts_with("describe") || self.is_listed(question.principal, name)?
-            }
-            Some(Operation::Find(_)) => words.asks_who_can(),
-            Some(Operation::ListAgents) => !words.starts_with("is are") || words.has("there"),
-            Some(_) => true,
-        })
+        unclear_reply(&unclear, question.reply_to)
     }
 
     async fn skill_for(&self, question: Question<'_>) -> Result<Option<String>, Failure> {
@@ -187,42 +143,8 @@ impl Admin {
         blocking(move || routing.skill_of(&principal, &agent, &text)).await
     }
 
-    /// Returns `None` for a skill that only the grammar serves.
-    async fn answer_skill(
-        &self,
-        interaction: &mut Interaction,
-        question: Question<'_>,
-        skill: &str,
-    ) -> Result<Option<Payload>, Failure> {
-        let mut answer = match skill {
-            "my-spending" => self.own_spending(question.principal)?,
-            "list-tools" => self.tool_list(question)?,
-            "mesh-health" => self.health_report(interaction, question).await?,
-            "pending-approvals" => self.pending_approvals(interaction, question).await?,
-            "agent-callers" => self.caller_list(question).await?,
-            "recent-activity" => self.recent_activity(question).await?,
-            "last-denial" => self.last_denial(question).await?,
-            "list-budgets" => self.budget_list(question.principal)?,
-            "model-cost" => self.model_cost(question.principal).await?,
-            "call-counts" => self.call_counts(question.principal).await?,
-            "slowest-agents" => self.slowest_agents(question.principal).await?,
-            "list-policies" => self.policy_list(interaction, question).await?,
-            _ => match guides::guide(skill) {
-                Some(answer) => answer,
-                None => return Ok(None),
-            },
-        };
-        interaction.set_operation(skill.to_owned());
-        if let Some(data) = answer.data.as_object_mut() {
-            data.insert("operation".to_owned(), skill.into());
-            data.insert("command".to_owned(), answer.command.as_str().into());
-        }
-        let text = format!("{}\nMore: {}", answer.lines.join("\n"), answer.command);
-        Ok(Some(reply_message(question.reply_to, &text, answer.data)))
-    }
-
     /// Whether the text describes what one of the user's agents does.
-    async fn finds_agent(&self, question: Question<'_>) -> Result<bool, Failure> {
+    async fn is_routable(&self, question: Question<'_>) -> Result<bool, Failure> {
         let request = RouteRequest {
             text: &question.reply_to.message.text,
             without: Some(question.agent),
@@ -242,40 +164,37 @@ impl Admin {
         Ok(decisions.iter().any(|decision| decision.allowed))
     }
 
-    /// Whether an agent has this name and the caller may see it.
-    fn is_listed(&self, principal: &Principal, name: &str) -> Result<bool, Failure> {
-        let directory = self.catalog.directory();
-        directory.agent(name).map_or(Ok(false), |agent| {
-            let request = PolicyRequest::new(Action::List, Resource::Agent(agent));
-            self.is_permitted(principal, request)
-        })
+    fn may_read_balance(&self, principal: &Principal, account: &str) -> Result<bool, Failure> {
+        let request = PolicyRequest::new(Action::Balance, Resource::Account(account));
+        self.is_permitted(principal, request)
     }
 
-    /// Returns the last agent that the text names. A hidden agent's name is an ordinary word.
-    fn named_agent(&self, question: Question<'_>) -> Result<Option<Arc<Agent>>, Failure> {
-        let words = question.words();
-        for word in words.iter().rev() {
-            if word != question.agent && self.is_listed(question.principal, word)? {
-                return Ok(self.catalog.directory().agent(word).cloned());
-            }
-        }
-        Ok(None)
+    /// Returns the agent with this name, if the caller may see it.
+    fn listed_agent(
+        &self,
+        principal: &Principal,
+        name: &str,
+    ) -> Result<Option<Arc<Agent>>, Failure> {
+        let Some(agent) = self.catalog.directory().agent(name).cloned() else {
+            return Ok(None);
+        };
+        let request = PolicyRequest::new(Action::List, Resource::Agent(&agent));
+        Ok(self.is_permitted(principal, request)?.then_some(agent))
     }
 
-    /// Returns the accounts that the text names, among those whose balance the caller may read.
-    fn named_accounts(&self, question: Question<'_>) -> Result<Vec<String>, Failure> {
-        let words = question.words();
-        let named: Vec<String> = self.services.builtin_agents.journal.ledger(|ledger| {
-            let names = ledger.accounts().map(|(name, _)| name);
-            let named = names.filter(|name| words.iter().any(|word| word == *name));
-            named.map(str::to_owned).collect()
+    /// Returns those of `names` that are accounts whose balance the caller may read, each once.
+    fn readable_accounts(
+        &self,
+        principal: &Principal,
+        names: &[String],
+    ) -> Result<Vec<String>, Failure> {
+        let known: Vec<String> = self.services.builtin_agents.journal.ledger(|ledger| {
+            let named = |(account, _)| names.iter().find(|name| *name == account).cloned();
+            ledger.accounts().filter_map(named).collect()
         });
         let mut visible = Vec::new();
-        for name in named {
-            let request = PolicyRequest::new(Action::Balance, Resource::Account(&name));
-            if self.is_permitted(question.principal, request)? {
-                visible.push(name);
-            }
+        for name in known {
+            visible.extend(self.may_read_balance(principal, &name)?.then_some(name));
         }
         Ok(visible)
     }

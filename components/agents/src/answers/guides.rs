@@ -1,7 +1,7 @@
 //! Answers to "how do I" questions. They are the same for every caller.
 
 use super::Answer;
-use serde_json::json;
+use crate::json::{Object, strings};
 
 /// Returns the instructions of a skill, if it has any.
 pub(super) fn guide(skill: &str) -> Option<Answer> {
@@ -49,6 +49,6 @@ pub(super) fn guide(skill: &str) -> Option<Answer> {
     Some(Answer {
         lines: lines.iter().map(|line| (*line).to_owned()).collect(),
         command: command.to_owned(),
-        data: json!({ "steps": lines }),
+        data: Object::new().raw("steps", &strings(lines)),
     })
 }

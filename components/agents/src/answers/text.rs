@@ -1,8 +1,8 @@
 //! Splits questions into words, and formats the parts of answers.
 
-use kgents_types::json::clip;
-
-/// Maximum number of words read from a question. Bounds the work for a long text.
+/// Maximum number of bytes read from a question. Bounds the work for a text with few words.
+const TEXT_BYTES_MAX: usize = 64 * 1024;
+/// Maximum number of words read from a question.
 const WORDS_MAX: usize = 64;
 /// Maximum number of items that an answer lists.
 pub(super) const LISTED_MAX: usize = 10;
@@ -17,7 +17,8 @@ fn is_in(list: &str, word: &str) -> bool {
 
 impl Words {
     pub fn of(text: &str) -> Self {
-        let words = text
+        let (head, _) = text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX));
+        let words = head
             .split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c))
             .map(|word| word.trim_matches('.').to_lowercase())
             .filter(|word| !word.is_empty() && word != "the");
@@ -72,7 +73,11 @@ impl Words {
 
 /// Shortens a name that a caller or a server chose, and escapes its invisible characters.
 pub(super) fn plain(name: &str) -> String {
-    clip(name, NAME_CHARS_MAX).escape_debug().to_string()
+    let visible = |c: char| if c.is_control() { '\u{fffd}' } else { c };
+    let head = name.chars().take(NAME_CHARS_MAX).map(visible);
+    let ellipsis = name.chars().nth(NAME_CHARS_MAX).map(|_| '…');
+    let clipped: String = head.chain(ellipsis).collect();
+    clipped.escape_debug().to_string()
 }
 
 /// Formats "1 call" or "2 calls".
@@ -81,10 +86,10 @@ pub(super) fn counted(count: usize, noun: &str) -> String {
 }
 
 /// Formats the first items as a list, and counts the rest.
-pub(super) fn bullets(items: &[String]) -> Vec<String> {
+pub(super) fn bullets(items: impl ExactSizeIterator<Item = String>) -> Vec<String> {
     let rest = items.len().saturating_sub(LISTED_MAX);
     let more = (rest > 0).then(|| format!("and {rest} more"));
-    let shown = items.iter().take(LISTED_MAX).chain(&more);
+    let shown = items.take(LISTED_MAX).chain(more);
     shown.map(|item| format!("- {item}")).collect()
 }
 
@@ -108,7 +113,7 @@ mod tests {
     #[test]
     fn names_stay_text_and_lists_are_bounded() {
         assert!(!plain("a\u{202e}b\n").contains(['\u{202e}', '\n']));
-        let lines = bullets(&vec!["x".to_owned(); LISTED_MAX + 2]);
+        let lines = bullets(vec!["x".to_owned(); LISTED_MAX + 2].into_iter());
         assert_eq!(lines.len(), LISTED_MAX + 1);
         assert_eq!(lines[LISTED_MAX], "- and 2 more");
     }

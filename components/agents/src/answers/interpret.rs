@@ -1,0 +1,325 @@
+//! Decides what a message asks for: by the grammar, then by keywords, then by the classifier.
+//! Each function fails with the evidence that it lacks, so the host gathers only what is needed.
+
+use super::text::Words;
+use super::{guides, keywords, state, totals, trail};
+use crate::bindings::answering::{EventOutcome, EventQuery, Evidence, Lookup, Need, Source, Step};
+use crate::inquiry::{Inquiry, inquire};
+use crate::operation::{CONSUMERS_DEFAULT, Message, Operation};
+use crate::usage::unclear;
+
+/// Returns the host's next step for `message`.
+pub fn interpret(message: &Message, evidence: &Evidence) -> Step {
+    let agent = message.agent.as_str();
+    let is_inquiry = matches!(agent, "n-gent" | "t-gent");
+    let parsed = match is_inquiry {
+        true => inquire(agent, &message.text).map_or_else(
+            || Step::Unclear(unclear("the question is unclear".to_owned(), &[])),
+            Step::Inquire,
+        ),
+        false => crate::plan(message).map_or_else(Step::Unclear, Step::Run),
+    };
+    if agent == "echo" || !is_inquiry && message.data.is_some() {
+        return parsed;
+    }
+    let question = Question {
+        agent,
+        words: Words::of(&message.text),
+        parsed: &parsed,
+        evidence,
+    };
+    let revised = match is_inquiry {
+        true => question.revise_inquiry(),
+        false => question.revise_plan(),
+    };
+    revised.map_or_else(Step::Need, |revised| revised.unwrap_or(parsed))
+}
+
+struct Question<'a> {
+    agent: &'a str,
+    words: Words,
+    /// The grammar's result.
+    parsed: &'a Step,
+    evidence: &'a Evidence,
+}
+
+impl Question<'_> {
+    /// Returns a better step for a message to b-gent or l-gent, if there is one.
+    fn revise_plan(&self) -> Result<Option<Step>, Need> {
+        if !self.is_command()
+            && let Some(step) = self.by_keywords()?
+        {
+            return Ok(Some(step));
+        }
+        if self.is_certain()? {
+            return Ok(None);
+        }
+        // INVARIANT: no operation that the classifier chooses changes anything.
+        let operation = match self.skill()? {
+            Some("balance") => match self.accounts()? {
+                [] if !self.words.has("team") => Some(Operation::Balance(None)),
+                [account] => Some(Operation::Balance(Some(account.clone()))),
+                _ => None,
+            },
+            Some("top-consumers") => Some(Operation::TopConsumers(CONSUMERS_DEFAULT)),
+            Some("list-agents") => {
+                let is_routable = self.evidence.is_routable.ok_or(Need::IsRoutable)?;
+                (!is_routable).then_some(Operation::ListAgents)
+            }
+            Some(skill) => return self.look_up(skill),
+            None => None,
+        };
+        Ok(operation.map(Step::Run))
+    }
+
+    /// Returns a better step for a question to n-gent or t-gent, if there is one.
+    fn revise_inquiry(&self) -> Result<Option<Step>, Need> {
+        if self.is_certain()? {
+            return Ok(None);
+        }
+        if let Some(step) = self.by_keywords()? {
+            return Ok(Some(step));
+        }
+        // "activity of NAME" is certain only now: "number of calls" has the same form.
+        let is_activity = matches!(self.parsed, Step::Inquire(Inquiry::Activity(_)));
+        if is_activity && self.words.has("of") && !self.words.has("i we") {
+            return Ok(None);
+        }
+        self.skill()?.map_or(Ok(None), |skill| self.look_up(skill))
+    }
+
+    /// Whether the message asks for a change or a search, whatever keywords it has.
+    fn is_command(&self) -> bool {
+        match self.parsed {
+            Step::Run(Operation::Allocate(_) | Operation::Settle(_)) => true,
+            Step::Run(Operation::Find(_)) => self.words.asks_who_can(),
+            Step::Unclear(_) => self.words.is_command(),
+            _ => false,
+        }
+    }
+
+    /// The grammar tolerates unknown words in questions, so it may take one for a name.
+    fn is_certain(&self) -> Result<bool, Need> {
+        let words = &self.words;
+        Ok(match self.parsed {
+            Step::Unclear(_) if matches!(self.agent, "n-gent" | "t-gent") => false,
+            Step::Unclear(_) => {
+                words.has_digit() || words.has("least lowest fewest") || words.is_command()
+            }
+            Step::Run(Operation::Balance(None)) => !words.has("i my me mine myself"),
+            Step::Run(Operation::Balance(Some(name))) => {
+                words.marks_as_account(name) || self.accounts()?.contains(name)
+            }
+            Step::Run(Operation::Describe(name)) => {
+                words.starts_with("describe") || self.agents()?.contains(name)
+            }
+            Step::Run(Operation::Find(_)) => words.asks_who_can(),
+            Step::Run(Operation::ListAgents) => !words.starts_with("is are") || words.has("there"),
+            Step::Inquire(Inquiry::Activity(_)) => words.has("do done doing") && !words.has("i we"),
+            Step::Inquire(Inquiry::Permission(permission)) => {
+                let need = || Need::IsAction(permission.action.clone());
+                self.evidence.is_action.ok_or_else(need)?
+                    && (words.starts_with("may can could is am")
+                        || self.agents()?.contains(&permission.resource))
+            }
+            _ => true,
+        })
+    }
+
+    fn by_keywords(&self) -> Result<Option<Step>, Need> {
+        let has_subject = match self.agent {
+            "b-gent" => self
+                .accounts()?
+                .iter()
+                .any(|name| name != totals::MESH_ACCOUNT),
+            _ => self.subject()?.is_some(),
+        };
+        let topic = keywords::topic(self.agent, &self.words, has_subject);
+        topic.map_or(Ok(None), |topic| self.look_up(topic))
+    }
+
+    /// Returns `None` for a skill that only the grammar serves.
+    fn look_up(&self, topic: &str) -> Result<Option<Step>, Need> {
+        use EventOutcome::{Allowed, Denied, Failed};
+        let subject = match topic {
+            "list-tools" | "mesh-health" | "agent-callers" | "recent-activity" | "last-denial" => {
+                self.subject()?.map(str::to_owned)
+            }
+            _ => None,
+        };
+        let query = |target, outcome, actions: &[&str]| EventQuery {
+            target,
+            outcome,
+            actions: actions.iter().map(|&action| action.to_owned()).collect(),
+        };
+        let events =
+            |outcome, actions| Source::Events(vec![query(subject.clone(), outcome, actions)]);
+        let source = match topic {
+            "my-spending" => Source::Spending,
+            "list-tools" => Source::Tools(state::SERVERS_DETAILED_MAX),
+            "mesh-health" => Source::Health,
+            "pending-approvals" => Source::Approvals,
+            "list-policies" => Source::Policies,
+            "list-budgets" => Source::Budgets,
+            "model-cost" => events(None, &["INFER"]),
+            "call-counts" => events(None, &["INVOKE", "INFER"]),
+            "slowest-agents" => events(Some(Allowed), &["INVOKE"]),
+            "agent-callers" => events(None, &["INVOKE"]),
+            "recent-activity" => match trail::outcome_asked(&self.words) {
+                None => events(
+                    None,
+                    &["INVOKE", "INFER", "HOLD_CALL", "REGISTER", "REMOVE"],
+                ),
+                outcome => events(outcome, &[]),
+            },
+            "last-denial" => {
+                let failed = self
+                    .words
+                    .has("fail fails failed failing")
+                    .then_some(Failed);
+                let outcomes = [Denied].into_iter().chain(failed);
+                Source::Events(
+                    outcomes
+                        .map(|outcome| query(None, Some(outcome), &[]))
+                        .collect(),
+                )
+            }
+            _ if guides::guide(topic).is_some() => Source::Nothing,
+            _ => return Ok(None),
+        };
+        Ok(Some(Step::LookUp(Lookup {
+            topic: topic.to_owned(),
+            subject,
+            source,
+        })))
+    }
+
+    fn skill(&self) -> Result<Option<&str>, Need> {
+        Ok(self.evidence.skill.as_ref().ok_or(Need::Skill)?.as_deref())
+    }
+
+    /// Returns the last agent that the text names. A hidden agent's name is an ordinary word.
+    fn subject(&self) -> Result<Option<&str>, Need> {
+        let agents = self.agents()?;
+        let mut others = self.words.iter().filter(|word| *word != self.agent);
+        Ok(others.rfind(|word| agents.iter().any(|name| name == word)))
+    }
+
+    /// Returns the visible agents among the words and the name that the grammar found.
+    fn agents(&self) -> Result<&[String], Need> {
+        self.evidence.agents.as_deref().ok_or_else(|| {
+            let parsed = match self.parsed {
+                Step::Run(Operation::Describe(name)) => Some(name.as_str()),
+                Step::Inquire(Inquiry::Permission(permission)) => Some(&*permission.resource),
+                _ => None,
+            };
+            Need::Agents(self.words.iter().chain(parsed).map(str::to_owned).collect())
+        })
+    }
+
+    /// Returns the visible accounts among the words.
+    fn accounts(&self) -> Result<&[String], Need> {
+        let need = || Need::Accounts(self.words.iter().map(str::to_owned).collect());
+        self.evidence.accounts.as_deref().ok_or_else(need)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Interprets `text` in a mesh with the agent `parrot` and the account `sales`.
+    fn outcome(agent: &str, text: &str, skill: &str) -> String {
+        let message = Message {
+            agent: agent.into(),
+            text: text.into(),
+            data: None,
+        };
+        let mut evidence = Evidence {
+            agents: None,
+            accounts: None,
+            is_action: None,
+            skill: None,
+            is_routable: None,
+        };
+        let only = |names: Vec<String>, known| {
+            names
+                .into_iter()
+                .find(|name| name == known)
+                .into_iter()
+                .collect()
+        };
+        loop {
+            let is_new = match interpret(&message, &evidence) {
+                Step::Need(Need::Agents(names)) => {
+                    evidence.agents.replace(only(names, "parrot")).is_none()
+                }
+                Step::Need(Need::Accounts(names)) => {
+                    evidence.accounts.replace(only(names, "sales")).is_none()
+                }
+                Step::Need(Need::IsAction(name)) => {
+                    evidence.is_action.replace(name == "invoke").is_none()
+                }
+                Step::Need(Need::Skill) => evidence.skill.replace(Some(skill.into())).is_none(),
+                Step::Need(Need::IsRoutable) => evidence.is_routable.replace(false).is_none(),
+                Step::LookUp(lookup) => return format!("{} {:?}", lookup.topic, lookup.subject),
+                step => return format!("{step:?}"),
+            };
+            assert!(is_new, "{text}: evidence was requested twice");
+        }
+    }
+
+    #[test]
+    fn the_grammar_decides_first_then_keywords_then_the_classifier() {
+        for (agent, text, skill, expected) in [
+            ("echo", "show all budgets", "echo", "Echo"),
+            (
+                "b-gent",
+                "allocate 5 tokens to budgets",
+                "my-spending",
+                "Allocate",
+            ),
+            (
+                "b-gent",
+                "allocate some tokens to sales",
+                "balance",
+                "Unclear",
+            ),
+            ("b-gent", "show all budgets", "balance", "list-budgets"),
+            (
+                "b-gent",
+                "how much have I spent?",
+                "my-spending",
+                "my-spending",
+            ),
+            (
+                "b-gent",
+                "how is sales?",
+                "balance",
+                "Balance(Some(\"sales\"))",
+            ),
+            ("b-gent", "more for sales", "allocate", "Unclear"),
+            (
+                "l-gent",
+                "tools of parrot",
+                "find",
+                "list-tools Some(\"parrot\")",
+            ),
+            ("l-gent", "tools of hidden", "list-tools", "list-tools None"),
+            ("l-gent", "anything around?", "list-agents", "ListAgents"),
+            ("n-gent", "activity of bob", "recent-activity", "Activity"),
+            ("n-gent", "number of calls", "trail", "call-counts"),
+            ("n-gent", "hello", "trail", "Unclear"),
+            (
+                "t-gent",
+                "may eve call parrot?",
+                "last-denial",
+                "Permission",
+            ),
+            ("t-gent", "can I get keys?", "create-key", "create-key"),
+        ] {
+            let found = outcome(agent, text, skill);
+            assert!(found.contains(expected), "{text}: {found}");
+        }
+    }
+}

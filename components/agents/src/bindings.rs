@@ -1,0 +1,10 @@
+//! Bindings generated from `wit/agents`. Native builds use only the records.
+#![allow(missing_docs, reason = "the WIT documents the records")]
+
+wit_bindgen::generate!({
+    path: "../../wit/agents",
+    world: "agents",
+    additional_derives: [PartialEq],
+});
+
+pub use exports::kgents::agents::{answering, conversing, governing};
