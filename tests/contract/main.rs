@@ -15,3 +15,4 @@ mod guarantees;
 mod imports;
 mod layers;
 mod links;
+mod openapi;

@@ -40,6 +40,7 @@ mod linked_folder;
 mod matrix;
 mod mesh_questions;
 mod models;
+mod openapi;
 mod outside_services;
 mod programs;
 mod quick_start;

@@ -3,6 +3,7 @@
 
 mod answer;
 mod http2;
+pub mod openapi;
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -194,8 +195,19 @@ impl Request {
     }
 
     /// Like `send`, but returns connection errors.
+    ///
+    /// # Panics
+    /// If the response does not match the OpenAPI document. Benchmarks skip that check.
+    #[track_caller]
     pub fn try_send(self) -> io::Result<Answer> {
-        Connection::open(&self.address)?.send(&self)
+        let answer = Connection::open(&self.address)?.send(&self)?;
+        if cfg!(debug_assertions)
+            && let Err(problem) = openapi::check(&self.method, &self.path, &answer)
+        {
+            let (line, body) = (format!("{} {}", self.method, self.path), answer.text());
+            panic!("{line} does not match docs/openapi.json: {problem}\n{body}");
+        }
+        Ok(answer)
     }
 
     /// Sends it and returns once the response head has arrived.

@@ -5,10 +5,12 @@
 
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, datetime};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The schema's version.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditApiVersion")]
 pub enum ApiVersion {
     /// `audit.kgents.io/v1`
     #[default]
@@ -17,7 +19,8 @@ pub enum ApiVersion {
 }
 
 /// The schema's kind.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditKind")]
 pub enum Kind {
     /// `AgentAuditEvent`
     #[default]
@@ -25,7 +28,7 @@ pub enum Kind {
 }
 
 /// The record of one completed interaction.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AgentAuditEvent {
     /// Always `audit.kgents.io/v1`.
@@ -68,8 +71,9 @@ impl AgentAuditEvent {
 }
 
 /// The event's name and origin.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(rename = "AuditMetadata")]
 pub struct Metadata {
     /// Unique in the log, and shared with the event's intent. See [`event_name`].
     pub name: String,
@@ -92,8 +96,9 @@ pub struct Metadata {
 
 /// The calls that led to a call. An event is named as its caller was told, so by `callerEvent` if
 /// two processes recorded it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
+#[schemars(rename = "AuditChain")]
 pub struct Chain {
     /// The event of the request's first call.
     pub request: String,
@@ -113,7 +118,8 @@ pub struct Chain {
 }
 
 /// What happened.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditSpec")]
 pub struct Spec {
     /// When it began: RFC 3339 in UTC with milliseconds. See [`timestamp`].
     pub timestamp: String,
@@ -134,8 +140,9 @@ pub struct Spec {
 }
 
 /// A request's declarations, destination and usage.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "AuditProcessing")]
 pub struct Processing {
     /// The data class that the request declared, or else the one on the agent's card.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -173,8 +180,9 @@ pub struct Processing {
 }
 
 /// A call of a language model.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "AuditInference")]
 pub struct Inference {
     /// The model that was asked for, or the one that an alias selected.
     pub model: String,
@@ -220,7 +228,8 @@ impl Processing {
 }
 
 /// The caller of an interaction.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditCaller")]
 pub struct Agent {
     /// The caller's short name.
     pub name: String,
@@ -231,7 +240,8 @@ pub struct Agent {
 }
 
 /// An operation and its target.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditAction")]
 pub struct Action {
     /// The operation, in capitals: `INVOKE`, `ROUTE`, `LIST`… Producers use a closed enum. It is
     /// a string here so that old logs stay readable.
@@ -283,7 +293,7 @@ impl Action {
 }
 
 /// How an interaction ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum DecisionOutcome {
     /// Allowed and completed.
@@ -295,7 +305,8 @@ pub enum DecisionOutcome {
 }
 
 /// The outcome of an interaction, and the policies behind it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditDecision")]
 pub struct Decision {
     /// How it ended.
     pub outcome: DecisionOutcome,
@@ -317,7 +328,8 @@ pub struct Decision {
 }
 
 /// A decision that was not enforced.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ShadowDecision")]
 pub struct Shadow {
     /// Whether it allows.
     pub allowed: bool,
@@ -326,7 +338,8 @@ pub struct Shadow {
 }
 
 /// How the target was found.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditRouting")]
 pub struct Routing {
     /// The routing stage that decided, such as `exact` or `search`.
     pub method: String,
@@ -340,7 +353,8 @@ pub struct Routing {
 }
 
 /// The W3C trace context.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditTrace")]
 pub struct Trace {
     /// 32 hex digits.
     pub trace_id: String,

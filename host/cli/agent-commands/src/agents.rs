@@ -5,6 +5,7 @@ mod add;
 use std::collections::BTreeMap;
 
 use kgents_ports::ServerStatus;
+use kgents_types::NucleusOperation::{DescribeAgent, ListAgents, RemoveAgent};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -103,7 +104,7 @@ pub fn added_text(added: &Added, style: &Style) -> String {
 }
 
 async fn list(mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
-    let listing: Value = mesh.get("/v1/agents").await?;
+    let listing: Value = mesh.call_route(ListAgents.route(), "", &()).await?;
     context.output.show(&listing, |style| {
         list_text(&listing, context.output.columns, style)
     });
@@ -164,7 +165,9 @@ pub fn list_text(listing: &Value, columns: Option<usize>, style: &Style) -> Stri
 }
 
 async fn show(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
-    let mut agent: Value = mesh.get(&format!("/v1/agents/{}", args.name)).await?;
+    let mut agent: Value = mesh
+        .call_route(DescribeAgent.route(), args.name.get(), &())
+        .await?;
     if items(&agent, "interfaces").any(|interface| text(interface, "binding") == "MCP")
         && let Ok(status) = server_status(mesh, args.name.get()).await
         && let Some(fields) = agent.as_object_mut()
@@ -226,7 +229,9 @@ fn agent_text(agent: &Value, style: &Style) -> String {
 }
 
 async fn remove(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
-    mesh.delete(&format!("/v1/agents/{}", args.name)).await?;
+    let _: Value = mesh
+        .call_route(RemoveAgent.route(), args.name.get(), &())
+        .await?;
     let removed = json!({ "name": args.name.get(), "removed": true });
     context.output.show(&removed, |style| {
         format!("{} {}", style.green("removed"), args.name)

@@ -1,7 +1,7 @@
 //! `kgents route`: shows and explains a routing decision without calling the agent.
 
+use kgents_types::NucleusOperation;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::{Context, message_text};
 use kgents_cli_args::RouteArgs;
@@ -98,11 +98,10 @@ pub async fn run(args: &RouteArgs, context: &Context) -> Result<Exit, Failure> {
         context_id: args.context.as_deref(),
         explain: args.explain,
     };
-    let question = json!(question).to_string().into_bytes();
     let route: Route = context
         .mesh()?
         .with_data_class(args.data_class.as_ref())
-        .post("/v1/route", question)
+        .call_route(NucleusOperation::Route.route(), "", &question)
         .await?;
     context.output.show(&route, |style| {
         let id = format!("{}, for kgents router feedback", safe(&route.id));
@@ -239,6 +238,7 @@ fn headline(route: &Route, style: &Style) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     fn route(changes: serde_json::Value) -> Route {
         let mut route = json!({

@@ -252,21 +252,6 @@ const fn exit_of_kind(kind: FailureKind) -> Exit {
     }
 }
 
-/// Appends the query parameters that have a value to `path`, URL-encoded.
-pub fn with_query(path: &str, parameters: &[(&str, Option<&str>)]) -> String {
-    let present = parameters
-        .iter()
-        .filter_map(|(name, value)| Some((*name, (*value)?)));
-    let url = reqwest::Url::parse_with_params("http://mesh", present);
-    format!(
-        "{path}?{}",
-        url.as_ref()
-            .ok()
-            .and_then(reqwest::Url::query)
-            .unwrap_or_default()
-    )
-}
-
 /// Returns why the last mesh on this data folder could not listen, as a hint.
 fn last_start_error(data_dir: &Path) -> Option<String> {
     let why = std::fs::read_to_string(data_dir.join(LISTEN_ERROR_FILE)).ok()?;

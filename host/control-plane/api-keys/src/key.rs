@@ -4,6 +4,7 @@ use kgents_ports::principal::Principal;
 use kgents_types::Failure;
 use kgents_types::json::{clip, escape_invisible};
 use kgents_types::validate::invalid;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A key is this prefix, the digits of its id, `_` and its secret.
@@ -20,7 +21,7 @@ const GROUP_BYTES_MAX: usize = 128;
 const DESCRIPTION_CHARS_MAX: usize = 200;
 
 /// The body of `POST /v1/keys`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewKey {
     /// The user that the key authenticates as. Exactly one of `user` and `agent` is set.
@@ -36,8 +37,9 @@ pub struct NewKey {
 }
 
 /// Whether a key is accepted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "KeyStatus")]
 pub enum Status {
     /// It is accepted.
     Active,
@@ -59,7 +61,7 @@ impl Status {
 }
 
 /// A key without its secret. Times are in milliseconds since the Unix epoch.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApiKey {
     /// `key-` and 12 hexadecimal digits.
     pub id: String,
@@ -94,7 +96,7 @@ impl ApiKey {
 }
 
 /// The response to `POST /v1/keys`. It holds the secret, so it has no `Debug`.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct CreatedKey {
     /// The bearer token.
     pub key: String,
@@ -104,7 +106,7 @@ pub struct CreatedKey {
 }
 
 /// The response to `GET /v1/keys`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct KeyList {
     /// The keys that the caller may see, newest first.
     pub keys: Vec<ApiKey>,

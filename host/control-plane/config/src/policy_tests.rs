@@ -13,6 +13,7 @@ use crate::read::parse;
 /// A request to the policies.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "PolicyQuestion")]
 pub struct Question {
     /// `user:NAME`, `agent:NAME`, `reflex:NAME`, a SPIFFE ID or `anonymous`. A bare name is an
     /// agent if one has it, else a user.

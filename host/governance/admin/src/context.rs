@@ -13,9 +13,7 @@ use kgents_ports::clock::Clock;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Answer, CallContext, Effects, PolicyRequest, Resource};
 use kgents_storage_backend::State;
-use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, Failure, FailureKind, Operation, Payload};
-use serde::de::DeserializeOwned;
 
 pub use kgents_status::Peer;
 
@@ -184,20 +182,6 @@ impl AdminContext {
             Answer::Events(_) => Err(bug()),
         }
     }
-}
-
-/// Parses a request's JSON body. An absent body is `{}`.
-pub fn body<T: DeserializeOwned>(call: &AdminCall) -> Result<T, Failure> {
-    let bytes = call
-        .body
-        .as_ref()
-        .map_or(&b"{}"[..], |body| body.as_bytes());
-    serde_json::from_slice(bytes).map_err(|error| {
-        invalid(format!(
-            "invalid body: {}",
-            kgents_types::json::clip(&error.to_string(), 400)
-        ))
-    })
 }
 
 /// Converts an I/O or storage error to an `Unavailable` failure.

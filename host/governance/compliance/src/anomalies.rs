@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use jiff::ToSpan as _;
 use jiff::civil::Date;
 use kgents_audit::DecisionOutcome;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::period::Period;
@@ -21,7 +22,7 @@ const BURST_MIN: u64 = 20;
 pub(crate) const NAMED_MAX: usize = 10;
 
 /// One unusual pattern on one day.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Anomaly {
     /// Its day.
     pub date: String,

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::trails::Row;
@@ -14,7 +15,8 @@ pub const DONE: &str = "ERASURE_DONE";
 /// request's name.
 pub const RECEIPT: &str = "ERASURE_RECEIPT";
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ErasureCounts")]
 pub(crate) struct Erasures {
     pub requests: u64,
     pub completed: u64,

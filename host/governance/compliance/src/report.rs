@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use jiff::civil::Date;
 use kgents_types::{is_label, slug};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::anomalies::{Anomaly, has_baseline};
@@ -31,7 +32,8 @@ pub(crate) const VERSION: u32 = 4;
 const VIOLATIONS_MAX: usize = 1000;
 
 /// The scope of a report.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ReportSettings")]
 pub struct Settings {
     /// Its first day.
     pub start: String,
@@ -44,7 +46,7 @@ pub struct Settings {
 }
 
 /// A compliance report. Its sections are absent if the period has no events.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Report {
     version: u32,
     pub(crate) settings: Settings,
@@ -65,7 +67,7 @@ pub struct Report {
     pub(crate) proof: Proof,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Interactions {
     pub total: u64,
     pub cross_cluster: u64,
@@ -75,7 +77,7 @@ pub(crate) struct Interactions {
 }
 
 /// Data residency counts, over the interactions that were sent to an agent or a model provider.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Residency {
     /// Interactions with data of the restricted class: the sum of the next three fields.
     pub declared: u64,
@@ -90,7 +92,7 @@ pub(crate) struct Residency {
     pub violations: Vec<Violation>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Violation {
     pub event: String,
     pub data_class: String,
@@ -98,7 +100,8 @@ pub(crate) struct Violation {
     pub region: String,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AuditCounts")]
 pub(crate) struct Audit {
     pub events: u64,
     pub with_trace: u64,
@@ -109,7 +112,7 @@ pub(crate) struct Audit {
     pub running: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Proof {
     pub checkpoints: Vec<Checkpoint>,
     /// The records that an earlier report had verified, and that were not verified again.

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use kgents_audit::DecisionOutcome;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::anomalies::entry;
@@ -13,7 +14,7 @@ use crate::trails::Row;
 const CALLERS_MAX: usize = 1000;
 
 /// What requests have used, with all the calls that they caused.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Usage {
     pub requests: u64,
     /// Calls of agents, tools and models that were not refused, with each request's first.
@@ -26,7 +27,7 @@ pub(crate) struct Usage {
     pub cost_micros: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Spending {
     /// Sorted by cost, tokens and calls, largest first.
     pub by_original_caller: Vec<CallerUsage>,
@@ -35,7 +36,7 @@ pub(crate) struct Spending {
     pub unlisted: Option<Usage>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CallerUsage {
     pub caller: String,
     #[serde(flatten)]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use jiff::civil::Date;
 use kgents_audit::DecisionOutcome;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::period::Period;
@@ -12,7 +13,7 @@ use crate::trails::Row;
 /// The most tools to list. A caller can make up any number of names.
 const TOOLS_MAX: usize = 1000;
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CallCounts {
     /// All calls, including the denied and the failed.
     pub calls: u64,
@@ -28,7 +29,8 @@ impl CallCounts {
     }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ToolCounts")]
 pub(crate) struct Tools {
     pub total: CallCounts,
     /// Sorted by agent and tool. A list, because the keys of a report become unescaped CSV cells.
@@ -38,7 +40,7 @@ pub(crate) struct Tools {
     pub unlisted: Option<CallCounts>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ToolCalls {
     pub agent: String,
     pub tool: String,
@@ -91,7 +93,7 @@ impl ToolCounter {
     }
 }
 
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ApprovalCounts {
     pub requested: u64,
     pub approved: u64,

@@ -10,6 +10,7 @@ use kgents_audit::{
     AgentAuditEvent, Chain, DecisionOutcome, Head, Position, Trail, VerifierKey, consistency,
     last_head, note_at, verify_from,
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -30,7 +31,7 @@ const NOTICES: [&str; 7] = [
 const THROTTLED: [&str; 2] = ["BUDGET_EXHAUSTED", "RATE_LIMITED"];
 
 /// The checkpoint up to which a trail is read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Checkpoint {
     /// `kgents/CLUSTER/audit`.
     pub origin: String,

@@ -22,7 +22,9 @@ mod validation;
 mod world;
 
 pub use life_cycle::Proposals;
-pub use proposal::{Author, Check, Draft, Phase, Proposal, Risk, Step, Term};
+pub use proposal::{
+    Author, Check, Draft, Phase, Proposal, ProposalList, ProposalSummary, Risk, Step, Term,
+};
 
 pub use target::{Kind, Target};
 pub use world::{Effect, Review, World, WriteError};

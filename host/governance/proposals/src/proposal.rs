@@ -1,14 +1,17 @@
 //! A proposal, as it is stored and served.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::target::Target;
 
 /// A new proposal.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "ProposalDraft")]
 pub struct Draft {
-    /// The resource to change.
+    /// The resource to change: `KIND/NAME`, or in Kubernetes `KIND/NAMESPACE/NAME`.
+    #[schemars(with = "String")]
     pub target: Target,
     /// The complete new text. Set either this or `delete`.
     #[serde(default)]
@@ -35,7 +38,8 @@ pub struct Author {
 }
 
 /// The phase of a proposal's life cycle.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ProposalPhase")]
 pub enum Phase {
     /// Its checks are running.
     Pending,
@@ -70,11 +74,12 @@ impl Phase {
 }
 
 /// A proposal.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Proposal {
     /// Its name.
     pub id: String,
     /// The resource that it changes.
+    #[schemars(with = "String")]
     pub target: Target,
     /// The reason for the change.
     pub reason: String,
@@ -110,8 +115,53 @@ pub struct Proposal {
     pub steps: Vec<Step>,
 }
 
+/// Proposals, newest first.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ProposalList {
+    /// The proposals that the caller may see.
+    pub proposals: Vec<ProposalSummary>,
+}
+
+/// A `Proposal` without its texts and diff.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ProposalSummary {
+    id: String,
+    target: String,
+    reason: String,
+    proposer: String,
+    source: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tenant: Option<String>,
+    created_ms: u64,
+    phase: Phase,
+    checks: Vec<Check>,
+    risk: Option<Risk>,
+    approvers: Vec<String>,
+    steps: Vec<Step>,
+}
+
+impl From<Proposal> for ProposalSummary {
+    fn from(proposal: Proposal) -> Self {
+        Self {
+            id: proposal.id,
+            target: proposal.target.into(),
+            reason: proposal.reason,
+            proposer: proposal.proposer,
+            source: proposal.source,
+            tenant: proposal.tenant,
+            created_ms: proposal.created_ms,
+            phase: proposal.phase,
+            checks: proposal.checks,
+            risk: proposal.risk,
+            approvers: proposal.approvers,
+            steps: proposal.steps,
+        }
+    }
+}
+
 /// A check of the review.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ProposalCheck")]
 pub struct Check {
     /// Its name.
     pub name: String,
@@ -122,7 +172,7 @@ pub struct Check {
 }
 
 /// The decider's risk assessment.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Risk {
     /// 0 to 1: the product of the terms, capped.
     pub score: f64,
@@ -140,7 +190,8 @@ pub struct Risk {
 }
 
 /// A factor of a risk.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "RiskTerm")]
 pub struct Term {
     /// Its name.
     pub name: String,
@@ -151,7 +202,8 @@ pub struct Term {
 }
 
 /// A step of the life cycle.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ProposalStep")]
 pub struct Step {
     /// When, in milliseconds since the epoch.
     pub at_ms: u64,

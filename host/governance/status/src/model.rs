@@ -1,5 +1,6 @@
 //! The response types of `GET /v1/status`, and their aggregation across clusters.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Latency buckets for each doubling, so that a percentile is at most 19 % too high.
@@ -26,7 +27,8 @@ pub const ALERTS: [&str; 16] = [
 ];
 
 /// The status of one or more clusters.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "MeshStatus")]
 pub struct Status {
     /// The clusters that it covers.
     pub clusters: Vec<String>,
@@ -63,7 +65,8 @@ pub struct Status {
 }
 
 /// The database of a mesh, and the replicas that use it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DatabaseStatus")]
 pub struct Database {
     /// The version of PostgreSQL.
     pub version: String,
@@ -76,7 +79,7 @@ pub struct Database {
 }
 
 /// A replica of the nucleus.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Replica {
     /// Its address for callers.
     pub address: String,
@@ -87,7 +90,8 @@ pub struct Replica {
 }
 
 /// A cluster that gave no status.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "MissingStatus")]
 pub struct Missing {
     /// Its name.
     pub cluster: String,
@@ -96,7 +100,8 @@ pub struct Missing {
 }
 
 /// Agents by health. Each counts in its own cluster only.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AgentCounts")]
 pub struct Agents {
     /// The total number of agents.
     pub total: u64,
@@ -116,7 +121,8 @@ pub struct Agents {
 }
 
 /// Routing statistics.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "RoutingStatus")]
 pub struct Routing {
     /// The number of routing decisions.
     pub decisions: u64,
@@ -135,7 +141,8 @@ pub struct Routing {
 }
 
 /// The sum of the daily budgets that have no parent.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TokenStatus")]
 pub struct Tokens {
     /// Their limits.
     pub budget: u64,
@@ -152,7 +159,7 @@ pub struct Tokens {
 }
 
 /// A budget in its current window.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OtherBudget {
     /// Its account.
     pub account: String,
@@ -165,7 +172,8 @@ pub struct OtherBudget {
 }
 
 /// Proposal counts. Days are in UTC.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ProposalCounts")]
 pub struct Proposals {
     /// Open proposals.
     pub pending: u64,
@@ -178,7 +186,7 @@ pub struct Proposals {
 }
 
 /// Calls from one cluster to another.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Traffic {
     /// The caller's cluster.
     pub from: String,
@@ -189,7 +197,7 @@ pub struct Traffic {
 }
 
 /// A condition that needs an operator.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Alert {
     /// One of [`ALERTS`].
     pub name: String,
@@ -200,7 +208,8 @@ pub struct Alert {
 }
 
 /// The calls of one caller to one target.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "CallEdge")]
 pub struct Edge {
     /// The caller's name.
     pub caller: String,
@@ -213,7 +222,7 @@ pub struct Edge {
 }
 
 /// Another cluster.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Peer {
     /// Its name.
     pub cluster: String,

@@ -1,6 +1,5 @@
-//! Matches and decodes the requests of [`AdminOperation`]'s table.
+//! Decodes the requests of [`AdminOperation`].
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use kgents_types::json::clip;
@@ -9,21 +8,6 @@ use kgents_types::{AdminCall, AdminOperation, Failure, Operation, Payload};
 
 use crate::head::RequestHead;
 use crate::query;
-
-/// Returns the operations that match a path below `/v1/`, each with its `{id}`.
-pub(crate) fn at(rest: &str) -> impl Iterator<Item = (AdminOperation, Cow<'_, str>)> {
-    AdminOperation::ALL.iter().filter_map(move |operation| {
-        let pattern = operation.route().path.strip_prefix("/v1/")?;
-        let id = match pattern.split_once("{id}") {
-            Some((before, after)) => {
-                query::segment(rest.strip_prefix(before)?.strip_suffix(after)?)
-                    .filter(|id| !id.contains('/'))?
-            }
-            None => (pattern == rest).then_some("".into())?,
-        };
-        Some((*operation, id))
-    })
-}
 
 pub(crate) fn decode(
     head: &RequestHead<'_>,
@@ -35,13 +19,15 @@ pub(crate) fn decode(
     if !id.is_empty() {
         check_id("id", id)?;
     }
+    let known: Vec<&str> = route.query.iter().map(|parameter| parameter.name).collect();
     let mut parameters = BTreeMap::new();
     for pair in query::pairs(head.query.unwrap_or_default()) {
         let (name, value) =
             pair.ok_or_else(|| invalid("the query contains an invalid percent-escape"))?;
-        if !route.query.contains(&name.as_ref()) {
-            return Err(invalid(format!("no such parameter: `{}`", clip(&name, 64)))
-                .hint(route.query.join(", ")));
+        if !known.contains(&name.as_ref()) {
+            return Err(
+                invalid(format!("no such parameter: `{}`", clip(&name, 64))).hint(known.join(", "))
+            );
         }
         if parameters
             .insert(name.to_string(), value.into_owned())

@@ -138,7 +138,6 @@ fn operation(
         Endpoint::NotificationKeys => Ok(Operation::NotificationKeys),
         Endpoint::SvidKeys => Ok(Operation::SvidKeys),
         Endpoint::OpenApi => Ok(Operation::OpenApi),
-        Endpoint::OriginalCard => Ok(Operation::OriginalCard),
         Endpoint::Send => http_json_message(head, body).map(Operation::SendMessage),
         Endpoint::Stream => http_json_message(head, body).map(Operation::StreamMessage),
         Endpoint::GetTask(id) => {

@@ -50,7 +50,7 @@ pub mod path;
 #[cfg(not(target_family = "wasm"))]
 pub mod protobuf;
 pub mod push;
-mod query;
+pub mod query;
 pub mod reply;
 mod response;
 pub mod rest;

@@ -30,7 +30,7 @@ pub(crate) fn decode(text: &str, plus: bool) -> Option<Cow<'_, str>> {
 }
 
 /// Appends `text` to a path or query, escaping all but the unreserved characters of RFC 3986.
-pub(crate) fn encode_into(out: &mut String, text: &str) {
+pub fn encode_into(out: &mut String, text: &str) {
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
             out.push(char::from(byte));

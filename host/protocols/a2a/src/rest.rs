@@ -5,8 +5,8 @@ use bytes::Bytes;
 use kgents_types::json::{self, clip};
 use kgents_types::validate::invalid;
 use kgents_types::{
-    Failure, FailureKind, FeedbackDraft, Operation, PheromoneDraft, Registration, RouteCall,
-    SenseFilter, is_label,
+    Failure, FailureKind, FeedbackDraft, NucleusOperation, Operation, PheromoneDraft, Registration,
+    RouteCall, SenseFilter, is_label,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -26,8 +26,31 @@ pub(crate) fn operation(
     route: &Route<'_>,
     body: &Bytes,
 ) -> Result<Operation, Failure> {
-    match route.endpoint {
-        Endpoint::Ask => {
+    match &route.endpoint {
+        Endpoint::Nucleus(operation, name) => variant(head, *operation, name, body),
+        Endpoint::Admin(operation, id) => {
+            crate::admin::decode(head, *operation, id, || parse(head, body))
+        }
+        Endpoint::Infer(api, name) => {
+            crate::openai::decode(head, *api, name.as_deref(), || parse(head, body))
+        }
+        _ => Err(Failure::new(
+            FailureKind::Internal,
+            "an A2A request reached the REST codec",
+        )),
+    }
+}
+
+/// Decodes an operation that is a variant of `Operation`. `name` is its path's parameter.
+fn variant(
+    head: &RequestHead<'_>,
+    operation: NucleusOperation,
+    name: &str,
+    body: &Bytes,
+) -> Result<Operation, Failure> {
+    use NucleusOperation as N;
+    match operation {
+        N::Route => {
             let question: Question = parse(head, body)?;
             if question.text.trim().is_empty() {
                 return Err(invalid("`text` is empty").hint("provide a question"));
@@ -42,37 +65,22 @@ pub(crate) fn operation(
                 explain: question.explain,
             }))
         }
-        Endpoint::ListAgents => Ok(Operation::ListAgents),
-        Endpoint::DescribeAgent => Ok(Operation::DescribeAgent),
-        Endpoint::RemoveAgent => Ok(Operation::RemoveAgent),
-        Endpoint::RegisterAgent => registration(parse(head, body)?).map(Operation::RegisterAgent),
-        Endpoint::Sense => sense(head.query.unwrap_or_default()).map(Operation::Sense),
-        Endpoint::Emit => draft(parse(head, body)?).map(Operation::Emit),
-        Endpoint::ListFeedback => Ok(Operation::ListFeedback),
-        Endpoint::GiveFeedback => feedback(parse(head, body)?).map(Operation::GiveFeedback),
-        Endpoint::UndoFeedback(ref id) => {
-            kgents_types::validate::check_id("id", id)?;
-            Ok(Operation::UndoFeedback {
-                id: id.clone().into_owned(),
-            })
+        N::ListAgents => Ok(Operation::ListAgents),
+        N::DescribeAgent => Ok(Operation::DescribeAgent),
+        N::GetOriginalCard => Ok(Operation::OriginalCard),
+        N::RemoveAgent => Ok(Operation::RemoveAgent),
+        N::RegisterAgent => registration(parse(head, body)?).map(Operation::RegisterAgent),
+        N::SensePheromones => sense(head.query.unwrap_or_default()).map(Operation::Sense),
+        N::EmitPheromone => draft(parse(head, body)?).map(Operation::Emit),
+        N::ListFeedback => Ok(Operation::ListFeedback),
+        N::GiveFeedback => feedback(parse(head, body)?).map(Operation::GiveFeedback),
+        N::UndoFeedback => {
+            kgents_types::validate::check_id("id", name)?;
+            Ok(Operation::UndoFeedback { id: name.into() })
         }
-        Endpoint::Admin(operation, ref id) => {
-            crate::admin::decode(head, operation, id, || parse(head, body))
-        }
-        Endpoint::Infer(api, ref name) => {
-            crate::openai::decode(head, api, name.as_deref(), || parse(head, body))
-        }
-        Endpoint::ListReflexes => Ok(Operation::ListReflexes),
-        Endpoint::DescribeReflex(ref name) => Ok(Operation::DescribeReflex {
-            name: name.clone().into_owned(),
-        }),
-        Endpoint::ForgetReflex(ref name) => Ok(Operation::ForgetReflex {
-            name: name.clone().into_owned(),
-        }),
-        _ => Err(Failure::new(
-            FailureKind::Internal,
-            "an A2A request reached the REST codec",
-        )),
+        N::ListReflexes => Ok(Operation::ListReflexes),
+        N::DescribeReflex => Ok(Operation::DescribeReflex { name: name.into() }),
+        N::ForgetReflex => Ok(Operation::ForgetReflex { name: name.into() }),
     }
 }
 

@@ -37,7 +37,7 @@ pub struct Stream {
 impl Client {
     /// Sends a message to `agent`, or to the mesh, which routes it.
     pub async fn send(&self, agent: Option<&str>, message: &Message<'_>) -> Result<Answer, Error> {
-        self.call(agent, message.to_json()).await
+        self.send_rpc(agent, message.to_json()).await
     }
 
     /// Sends any other A2A request to `agent`, or to the mesh.
@@ -49,7 +49,7 @@ impl Client {
     ) -> Result<Answer, Error> {
         let request =
             serde_json::json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
-        self.call(agent, request.to_string().into_bytes()).await
+        self.send_rpc(agent, request.to_string().into_bytes()).await
     }
 
     /// Sends a message and streams the response.
@@ -81,7 +81,7 @@ impl Client {
         Ok(stream)
     }
 
-    async fn call(&self, agent: Option<&str>, body: Vec<u8>) -> Result<Answer, Error> {
+    async fn send_rpc(&self, agent: Option<&str>, body: Vec<u8>) -> Result<Answer, Error> {
         let response = self.post_rpc(agent, body, JSON).await?;
         let (status, head) = (response.status(), Head::read(response.headers()));
         let body = response.bytes().await.map_err(|e| self.unreachable(e))?;

@@ -5,8 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, StatusCode, header};
 use kgents_a2a::passthrough;
+use kgents_a2a::query::encode_into;
 use kgents_http_client::Roots;
+use kgents_types::{AdminRoute, TypedOperation};
 use reqwest::{RequestBuilder, Response, Url};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -93,6 +96,30 @@ impl Client {
             gateway_token,
             ..self
         }
+    }
+
+    /// Calls an admin operation. `id` is the parameter of its path, if that has one.
+    pub async fn call<O: TypedOperation>(
+        &self,
+        id: &str,
+        request: &O::Request,
+    ) -> Result<O::Response, Error> {
+        self.call_route(O::ROUTE, id, request).await
+    }
+
+    /// Calls an admin operation with types of the caller's choice. With `Value`, the response keeps
+    /// the fields that only a later release knows.
+    pub async fn call_route<T: DeserializeOwned>(
+        &self,
+        route: AdminRoute,
+        id: &str,
+        request: &impl Serialize,
+    ) -> Result<T, Error> {
+        let (path, body) =
+            encode(&route, id, request).map_err(|e| Error::unreachable(&self.url, e))?;
+        let method = route.method.parse::<Method>();
+        let method = method.map_err(|error| Error::unreachable(&self.url, error))?;
+        self.rest(method, &path, body).await
     }
 
     /// Gets a resource.
@@ -217,6 +244,31 @@ impl Client {
     }
 }
 
+/// Returns the path and body of a request. It is the body of a POST, and otherwise the query.
+fn encode(
+    route: &AdminRoute,
+    id: &str,
+    request: &impl Serialize,
+) -> serde_json::Result<(String, Vec<u8>)> {
+    let path = match route.split_path() {
+        Some((before, after)) => format!("{before}{id}{after}"),
+        None => route.path.to_owned(),
+    };
+    if route.method == "POST" {
+        return Ok((path, serde_json::to_vec(request)?));
+    }
+    let (fields, mut path) = (serde_json::to_value(request)?, path);
+    let given = fields.as_object().into_iter().flatten();
+    for (index, (name, value)) in given.filter(|(_, value)| !value.is_null()).enumerate() {
+        path.push_str(&format!("{}{name}=", if index == 0 { '?' } else { '&' }));
+        match value {
+            Value::String(text) => encode_into(&mut path, text),
+            other => encode_into(&mut path, &other.to_string()),
+        }
+    }
+    Ok((path, Vec::new()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -247,6 +299,22 @@ mod tests {
         let request = request.try_recv().unwrap();
         assert!(request.starts_with("DELETE /v1/a?b=c "), "{request}");
         assert!(request.contains("authorization: Bearer t"), "{request}");
+    }
+
+    #[test]
+    fn a_request_is_the_query_of_a_get_and_the_body_of_a_post() {
+        use kgents_types::AdminOperation::{ReadTrailFile, RevokeKey, StopRequest};
+        let fields = serde_json::json!({ "cluster": "a&b c", "none": null, "offset": 7 });
+        let (path, body) = encode(&ReadTrailFile.route(), "vkey", &fields).unwrap();
+        assert_eq!(path, "/v1/audit/files/vkey?cluster=a%26b%20c&offset=7");
+        assert!(body.is_empty());
+        let (path, body) = encode(&StopRequest.route(), "e", &fields).unwrap();
+        assert_eq!(path, "/v1/requests/e/stop");
+        assert_eq!(body, fields.to_string().into_bytes());
+        assert_eq!(
+            encode(&RevokeKey.route(), "k", &()).unwrap().0,
+            "/v1/keys/k"
+        );
     }
 
     #[tokio::test]

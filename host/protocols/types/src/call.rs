@@ -4,7 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::AdminCall;
+use crate::admin::{AdminCall, AdminRoute, NucleusOperation};
 use crate::feedback::FeedbackDraft;
 use crate::inference::InferenceCall;
 use crate::mcp::McpCall;
@@ -283,6 +283,30 @@ pub struct ReplyHead {
 }
 
 impl Operation {
+    /// Returns the operation's row in the table of admin operations, if it has one.
+    #[must_use]
+    pub const fn route(&self) -> Option<AdminRoute> {
+        let operation = match self {
+            Self::Route(_) => NucleusOperation::Route,
+            Self::ListAgents => NucleusOperation::ListAgents,
+            Self::RegisterAgent(_) => NucleusOperation::RegisterAgent,
+            Self::DescribeAgent => NucleusOperation::DescribeAgent,
+            Self::RemoveAgent => NucleusOperation::RemoveAgent,
+            Self::OriginalCard => NucleusOperation::GetOriginalCard,
+            Self::Sense(_) => NucleusOperation::SensePheromones,
+            Self::Emit(_) => NucleusOperation::EmitPheromone,
+            Self::ListFeedback => NucleusOperation::ListFeedback,
+            Self::GiveFeedback(_) => NucleusOperation::GiveFeedback,
+            Self::UndoFeedback { .. } => NucleusOperation::UndoFeedback,
+            Self::ListReflexes => NucleusOperation::ListReflexes,
+            Self::DescribeReflex { .. } => NucleusOperation::DescribeReflex,
+            Self::ForgetReflex { .. } => NucleusOperation::ForgetReflex,
+            Self::Admin(call) => return Some(call.operation.route()),
+            _ => return None,
+        };
+        Some(operation.route())
+    }
+
     /// Returns the name for spans, metrics and audit events: the A2A method, or a name in the same
     /// style. The set of names is fixed.
     #[must_use]
@@ -298,28 +322,14 @@ impl Operation {
             Self::Notify(_) => "Notify",
             Self::ExtendedCard => "GetExtendedAgentCard",
             Self::Card => "GetAgentCard",
-            Self::OriginalCard => "GetOriginalCard",
             Self::CardKeys => "GetCardKeys",
             Self::NotificationKeys => "GetNotificationKeys",
             Self::SvidKeys => "GetSvidKeys",
             Self::OpenApi => "GetOpenApi",
-            Self::Route(_) => "Route",
-            Self::ListAgents => "ListAgents",
-            Self::DescribeAgent => "DescribeAgent",
-            Self::RegisterAgent(_) => "RegisterAgent",
-            Self::RemoveAgent => "RemoveAgent",
-            Self::Emit(_) => "EmitPheromone",
-            Self::Sense(_) => "SensePheromones",
-            Self::GiveFeedback(_) => "GiveFeedback",
-            Self::ListFeedback => "ListFeedback",
-            Self::UndoFeedback { .. } => "UndoFeedback",
             Self::Mcp(call) => call.name(),
             Self::Rights => "ListRights",
-            Self::ListReflexes => "ListReflexes",
-            Self::DescribeReflex { .. } => "DescribeReflex",
-            Self::ForgetReflex { .. } => "ForgetReflex",
-            Self::Admin(call) => call.operation.route().name,
             Self::Infer(call) => call.api.name(),
+            _ => self.route().map_or("Unknown", |route| route.name),
         }
     }
 

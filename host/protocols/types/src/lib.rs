@@ -5,7 +5,7 @@
 //! Invariants: a [`Payload`] is valid JSON, and keeps the bytes it was received as. The serialised
 //! form of a [`Call`] is the wire format between a gateway and its nucleus. No input causes a panic.
 
-mod admin;
+pub mod admin;
 mod call;
 pub mod error_codes;
 mod failure;
@@ -23,7 +23,7 @@ pub mod slug;
 mod task;
 pub mod validate;
 
-pub use admin::{AdminCall, AdminOperation, AdminRoute};
+pub use admin::{AdminCall, AdminOperation, AdminRoute, NucleusOperation, TypedOperation};
 pub use call::{
     Call, DATA_CLASS_HEADER, Message, Operation, PheromoneDraft, Registration, ReplyHead,
     RouteCall, SUBJECT_HEADER, SenseFilter, Target,

@@ -5,8 +5,8 @@
 //! It makes no decision that a decider could make.
 //!
 //! Design:
-//! - The OpenAPI document is derived from the response types, and tests check its operations
-//!   against the codec. `utoipa` needs handler attributes, which do not exist here.
+//! - The OpenAPI document is derived from the table of admin operations in `kgents-types`.
+//!   `utoipa` needs handler attributes, which do not exist here.
 
 pub mod admin;
 pub mod builtin_agents;

@@ -1,8 +1,10 @@
 //! `kgents approvals`.
 
-use kgents_approvals::{Approval, ApprovalList, Decision, Kind};
-use kgents_types::Payload;
+use kgents_admin::api;
+use kgents_approvals::{Approval, Decision, Kind};
+use kgents_types::admin::queries::ApprovalQuery;
 use kgents_types::json::{escape_invisible, indented};
+use kgents_types::{Payload, TypedOperation};
 
 use super::Context;
 use crate::cli::{ApprovalsCommand, DecisionArgs};
@@ -14,11 +16,11 @@ pub async fn run(command: ApprovalsCommand, context: &Context) -> Result<Exit, F
     let approval: Approval = match command {
         ApprovalsCommand::List { all } => return list(all, context).await,
         ApprovalsCommand::Show { id } => {
-            let path = path(&id)?;
-            context.mesh()?.get(&path).await?
+            let id = checked(&id)?;
+            context.mesh()?.call::<api::GetApproval>(id, &()).await?
         }
-        ApprovalsCommand::Approve(args) => decide("approve", args, context).await?,
-        ApprovalsCommand::Deny(args) => decide("deny", args, context).await?,
+        ApprovalsCommand::Approve(args) => decide::<api::GrantApproval>(args, context).await?,
+        ApprovalsCommand::Deny(args) => decide::<api::DenyApproval>(args, context).await?,
     };
     let output = &context.output;
     match output.format {
@@ -28,30 +30,35 @@ pub async fn run(command: ApprovalsCommand, context: &Context) -> Result<Exit, F
     Ok(Exit::Done)
 }
 
-fn path(id: &str) -> Result<String, Failure> {
+fn checked(id: &str) -> Result<&str, Failure> {
     if kgents_types::is_label(id) {
-        return Ok(format!("/v1/approvals/{id}"));
+        return Ok(id);
     }
     let message = format!("`{id}` is not an approval's ID");
     Err(Failure::new(Exit::Usage, "USAGE", message).hint("see: kgents approvals list"))
 }
 
-async fn decide(verb: &str, args: DecisionArgs, context: &Context) -> Result<Approval, Failure> {
-    let path = format!("{}/{verb}", path(&args.id)?);
-    let comment = args.comment;
-    let body = Payload::of(&Decision { comment }).as_bytes().to_vec();
-    Ok(context.mesh()?.post(&path, body).await?)
+async fn decide<O>(args: DecisionArgs, context: &Context) -> Result<Approval, Failure>
+where
+    O: TypedOperation<Request = Decision, Response = Approval>,
+{
+    let (id, comment) = (checked(&args.id)?, args.comment);
+    Ok(context.mesh()?.call::<O>(id, &Decision { comment }).await?)
 }
 
 async fn list(all: bool, context: &Context) -> Result<Exit, Failure> {
-    let (path, when_empty) = match all {
-        true => ("/v1/approvals", "no approvals are visible to you"),
+    let (status, when_empty) = match all {
+        true => (None, "no approvals are visible to you"),
         false => (
-            "/v1/approvals?status=pending",
+            Some("pending".to_owned()),
             "no pending approvals are visible to you",
         ),
     };
-    let list: ApprovalList = context.mesh()?.get(path).await?;
+    let query = ApprovalQuery { status };
+    let list = context
+        .mesh()?
+        .call::<api::ListApprovals>("", &query)
+        .await?;
     let row = |approval: &Approval| {
         let created = ago(approval.created_ms, clock::now_ms());
         let caller = match approval.on_behalf_of() {

@@ -1,8 +1,8 @@
 //! `kgents budget list` and `show`.
 
+use kgents_admin::api;
 use kgents_admin::monitor::{Breakdown, BreakdownRow, BudgetView};
 use kgents_status::number;
-use serde::{Deserialize, Serialize};
 
 use super::Context;
 use crate::cli::{BudgetCommand, BudgetGrouping};
@@ -31,13 +31,8 @@ const FIGURES: [&str; 8] = [
     "FIRST TOKEN",
 ];
 
-#[derive(Serialize, Deserialize)]
-struct List {
-    budgets: Vec<BudgetView>,
-}
-
 pub async fn run(command: BudgetCommand, context: &Context) -> Result<Exit, Failure> {
-    let list: List = context.mesh()?.get("/v1/budgets").await?;
+    let list = context.mesh()?.call::<api::ListBudgets>("", &()).await?;
     let BudgetCommand::Show { account, by } = command else {
         let rows: Vec<_> = list.budgets.iter().map(row).collect();
         context.output.show(&list, |style| {

@@ -2,8 +2,11 @@
 
 use std::path::Path;
 
+use kgents_admin::api::GetReport;
 use kgents_compliance::proof::{Inclusion, verify_report};
 use kgents_compliance::{Cache, Settings, Trails, render};
+use kgents_types::AdminOperation as O;
+use kgents_types::admin::queries::ReportQuery;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -39,17 +42,17 @@ async fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
     settings.period().map_err(failure)?;
     let report =
         if context.remote.is_some() && !args.trails.all_clusters && args.trails.trail.is_empty() {
-            let query = [
-                ("start", Some(settings.start.as_str())),
-                ("end", Some(settings.end.as_str())),
-                ("tz", Some(settings.time_zone.as_str())),
-                ("residency", Some(settings.residency.as_str())),
-                ("verify_all", args.verify_all.then_some("true")),
-            ];
+            let query = ReportQuery {
+                start: settings.start.clone(),
+                end: settings.end.clone(),
+                tz: Some(settings.time_zone.clone()),
+                residency: Some(settings.residency.clone()),
+                verify_all: args.verify_all.then_some(true),
+            };
             context
                 .mesh()?
                 .with_long_timeout()
-                .get(&super::with_query("/v1/compliance/report", &query))
+                .call::<GetReport>("", &query)
                 .await?
         } else {
             let (sources, _copies) = select(Some(&args.trails), context).await?;
@@ -155,10 +158,7 @@ async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
     let result: Value = context
         .mesh()?
         .with_long_timeout()
-        .post(
-            "/v1/compliance/erasures",
-            json!({ "subject": subject }).to_string().into(),
-        )
+        .call_route(O::EraseSubject.route(), "", &json!({ "subject": subject }))
         .await
         .map_err(Failure::from)
         // A legal hold refuses the erasure, and the request stays open.
@@ -219,17 +219,13 @@ async fn hold(
     reason: Option<String>,
     context: &Context,
 ) -> Result<(), Failure> {
-    const PATH: &str = "/v1/compliance/holds";
     let mesh = context.mesh()?;
     let holds: Value = match (name, reason) {
-        (None, _) => mesh.get(PATH).await?,
-        (Some(name), None) => mesh.delete(&format!("{PATH}/{name}")).await?,
+        (None, _) => mesh.call_route(O::ListHolds.route(), "", &()).await?,
+        (Some(name), None) => mesh.call_route(O::ReleaseHold.route(), name, &()).await?,
         (Some(name), Some(reason)) => {
-            mesh.post(
-                PATH,
-                json!({ "name": name, "reason": reason }).to_string().into(),
-            )
-            .await?
+            let hold = json!({ "name": name, "reason": reason });
+            mesh.call_route(O::PlaceHold.route(), "", &hold).await?
         }
     };
     let rows: Vec<Vec<String>> = items(&holds, "holds")

@@ -1,8 +1,8 @@
 //! `kgents keys`.
 
-use kgents_api_keys::{ApiKey, CreatedKey, KeyList, NewKey, is_key_id};
+use kgents_admin::api;
+use kgents_api_keys::{ApiKey, NewKey, is_key_id};
 use kgents_audit::timestamp;
-use kgents_types::Payload;
 use kgents_types::json::escape_invisible;
 
 use super::Context;
@@ -11,7 +11,6 @@ use crate::clock;
 use crate::exit::{Exit, Failure};
 use crate::output::{ago, print_stderr, table};
 
-const PATH: &str = "/v1/keys";
 const COLUMNS: [&str; 7] = [
     "ID",
     "STATUS",
@@ -39,8 +38,7 @@ async fn create(args: CreateKeyArgs, context: &Context) -> Result<(), Failure> {
         ttl_seconds: Some(args.ttl.as_secs()),
         description: args.description,
     };
-    let body = Payload::of(&request).as_bytes().to_vec();
-    let created: CreatedKey = context.mesh()?.post(PATH, body).await?;
+    let created = context.mesh()?.call::<api::CreateKey>("", &request).await?;
     context.output.show(&created, |_| {
         print_stderr(&format!(
             "created {}, which expires at {}; the key is not shown again",
@@ -53,7 +51,7 @@ async fn create(args: CreateKeyArgs, context: &Context) -> Result<(), Failure> {
 }
 
 async fn list(context: &Context) -> Result<(), Failure> {
-    let list: KeyList = context.mesh()?.get(PATH).await?;
+    let list = context.mesh()?.call::<api::ListKeys>("", &()).await?;
     let rows: Vec<Vec<String>> = list.keys.iter().map(row).collect();
     let output = &context.output;
     output.show(&list, |style| match rows.is_empty() {
@@ -87,7 +85,7 @@ async fn revoke(id: &str, context: &Context) -> Result<(), Failure> {
         let message = "a key's ID is `key-` and 12 hexadecimal digits";
         return Err(Failure::new(Exit::Usage, "USAGE", message).hint("see: kgents keys list"));
     }
-    let revoked = context.mesh()?.delete(&format!("{PATH}/{id}")).await?;
+    let revoked = context.mesh()?.call::<api::RevokeKey>(id, &()).await?;
     context.output.show(&revoked, |_| format!("revoked {id}"));
     Ok(())
 }

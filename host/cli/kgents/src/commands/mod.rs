@@ -36,7 +36,6 @@ use std::path::Path;
 
 use kgents_agent_commands::{agents, ask, language_model, model, route, tasks};
 pub use kgents_cli_base::Context;
-use kgents_cli_base::client::with_query;
 pub use kgents_cli_base::exit::failure_of;
 
 use crate::cli::Command;

@@ -29,25 +29,14 @@ fn path(args: &PheromoneListArgs) -> String {
     let mut path = format!("/v1/pheromones?limit={}", args.limit);
     for (name, value) in [("type", &args.kind), ("target", &args.target)] {
         if let Some(value) = value {
-            path.push_str(&format!("&{name}={}", escaped(value)));
+            path.push_str(&format!("&{name}="));
+            kgents_a2a::query::encode_into(&mut path, value);
         }
     }
     if let Some(min) = args.min_intensity {
         path.push_str(&format!("&min_intensity={min}"));
     }
     path
-}
-
-/// Percent-encodes all but unreserved characters. Source: RFC 3986, 2.3.
-fn escaped(text: &str) -> String {
-    text.bytes()
-        .map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                char::from(byte).to_string()
-            }
-            _ => format!("%{byte:02X}"),
-        })
-        .collect()
 }
 
 fn list_text(listing: &Value, now_ms: u64, columns: Option<usize>, style: &Style) -> String {

@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kgents_admin::review::policies::{self, Explanation};
+use kgents_admin::api::ExplainPolicy;
+use kgents_admin::review::{ReplayRequest, policies};
 use kgents_authorization::PolicyStore;
 use kgents_directory::{Agent, Origin, SignatureStatus};
+use kgents_types::AdminOperation::ReplayPolicies;
 use serde_json::{Value, json};
 
 use super::{Context, failure_of, read_text};
@@ -253,10 +255,7 @@ async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> 
         arguments,
         ..Question::default()
     };
-    let found: Explanation = context
-        .mesh()?
-        .post("/v1/policies/explain", json!(question).to_string().into())
-        .await?;
+    let found = context.mesh()?.call::<ExplainPolicy>("", &question).await?;
     context.output.show(&found, |_| safe(&found.to_string()));
     Ok(if found.allowed {
         Exit::Done
@@ -281,11 +280,14 @@ async fn replay(since: Duration, dir: &Path, context: &Context) -> Result<Exit, 
     if validate(&files)?.is_empty() {
         return Err(invalid(format!("`{}` has no policies", dir.display())));
     }
-    let request = json!({ "sources": up::sources(&files), "since_seconds": since.as_secs() });
+    let request = ReplayRequest {
+        sources: up::sources(&files),
+        since_seconds: since.as_secs(),
+    };
     let found: Value = context
         .mesh()?
         .with_long_timeout()
-        .post("/v1/policies/replay", request.to_string().into())
+        .call_route(ReplayPolicies.route(), "", &request)
         .await?;
     context.output.show(&found, |style| {
         let cell = |value: &Value, name: &str| match value.get(name).unwrap_or(&Value::Null) {

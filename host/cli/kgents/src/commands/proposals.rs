@@ -1,6 +1,7 @@
 //! `kgents proposals`.
 
 use kgents_proposals::{Phase, Proposal};
+use kgents_types::AdminOperation as O;
 use serde_json::{Value, json};
 
 use super::{Context, read_text};
@@ -10,8 +11,8 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Style, ago, one_line, safe, table};
 
 pub async fn run(command: ProposalsCommand, context: &Context) -> Result<Exit, Failure> {
-    let path = |id: &str, verb: &str| match kgents_types::is_label(id) {
-        true => Ok(format!("/v1/proposals/{id}{verb}")),
+    let checked = |id: &str| match kgents_types::is_label(id) {
+        true => Ok(id.to_owned()),
         false => Err(Failure::new(
             Exit::Usage,
             "USAGE",
@@ -21,11 +22,11 @@ pub async fn run(command: ProposalsCommand, context: &Context) -> Result<Exit, F
     };
     let comment =
         |args: &VerdictArgs| Some(json!({ "comment": args.reason.as_deref().unwrap_or_default() }));
-    let (path, body) = match command {
+    let (operation, id, body) = match command {
         ProposalsCommand::List => return list(context).await,
-        ProposalsCommand::Show { id } => (path(&id, "")?, None),
-        ProposalsCommand::Approve(args) => (path(&args.id, "/approve")?, comment(&args)),
-        ProposalsCommand::Reject(args) => (path(&args.id, "/reject")?, comment(&args)),
+        ProposalsCommand::Show { id } => (O::GetProposal, checked(&id)?, None),
+        ProposalsCommand::Approve(args) => (O::ApproveProposal, checked(&args.id)?, comment(&args)),
+        ProposalsCommand::Reject(args) => (O::RejectProposal, checked(&args.id)?, comment(&args)),
         ProposalsCommand::Create(args) => {
             let read = |file: &Option<std::path::PathBuf>| {
                 file.as_deref()
@@ -33,7 +34,8 @@ pub async fn run(command: ProposalsCommand, context: &Context) -> Result<Exit, F
                     .transpose()
             };
             (
-                "/v1/proposals".to_owned(),
+                O::CreateProposal,
+                String::new(),
                 Some(
                     json!({ "target": args.target, "content": read(&args.file)?.or(args.value), "delete": args.delete, "tests": read(&args.tests)?, "reason": args.reason }),
                 ),
@@ -41,10 +43,7 @@ pub async fn run(command: ProposalsCommand, context: &Context) -> Result<Exit, F
         }
     };
     let mesh = context.mesh()?;
-    let proposal: Proposal = match &body {
-        Some(body) => mesh.post(&path, body.to_string().into()).await?,
-        None => mesh.get(&path).await?,
-    };
+    let proposal: Proposal = mesh.call_route(operation.route(), &id, &body).await?;
     context
         .output
         .show(&proposal, |style| text(&proposal, style));
@@ -63,7 +62,10 @@ pub async fn run(command: ProposalsCommand, context: &Context) -> Result<Exit, F
 }
 
 async fn list(context: &Context) -> Result<Exit, Failure> {
-    let list: Value = context.mesh()?.get("/v1/proposals").await?;
+    let list: Value = context
+        .mesh()?
+        .call_route(O::ListProposals.route(), "", &())
+        .await?;
     let row = |one: &Value| {
         let text = |pointer: &str| {
             one.pointer(pointer)

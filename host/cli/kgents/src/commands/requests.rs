@@ -1,5 +1,6 @@
 //! `kgents audit tree` and `kgents requests stop`.
 
+use kgents_admin::api::{Empty, GetRequestTree, StopRequest};
 use kgents_cli_args::RequestsCommand;
 use kgents_cli_base::Context;
 use kgents_cli_base::exit::{Exit, Failure};
@@ -7,23 +8,15 @@ use kgents_cli_base::output::{Style, one_line};
 use kgents_compliance::tree::{CallOutcome, Node, Tree};
 use kgents_ports::principal::is_segment;
 use kgents_types::json::escape_invisible;
-use serde::{Deserialize, Serialize};
 
 const COLUMNS: [&str; 6] = ["OUTCOME", "TIME", "TOKENS", "COST", "EVENT", "DETAILS"];
-
-/// The result of `stop`.
-#[derive(Serialize, Deserialize)]
-struct Stopped {
-    request: String,
-    assumed: bool,
-}
 
 /// Runs `kgents requests`.
 pub async fn run(command: RequestsCommand, context: &Context) -> Result<Exit, Failure> {
     let RequestsCommand::Stop { event } = command;
-    let path = format!("/v1/requests/{}/stop", checked(&event)?);
+    let event = checked(&event)?;
     let client = context.mesh()?.with_long_timeout();
-    let stopped: Stopped = client.post(&path, b"{}".to_vec()).await?;
+    let stopped = client.call::<StopRequest>(event, &Empty {}).await?;
     if stopped.assumed {
         context.output.note(
             "this event has no outcome yet, and was taken for the request's first call; if it is \
@@ -39,9 +32,9 @@ pub async fn run(command: RequestsCommand, context: &Context) -> Result<Exit, Fa
 
 /// Runs `kgents audit tree`.
 pub(crate) async fn tree(event: &str, context: &Context) -> Result<Exit, Failure> {
-    let path = format!("/v1/audit/events/{}/tree", checked(event)?);
+    let event = checked(event)?;
     let client = context.mesh()?.with_long_timeout();
-    let tree: Tree = client.get(&path).await?;
+    let tree = client.call::<GetRequestTree>(event, &()).await?;
     context.output.show(&tree, |style| text(&tree, style));
     Ok(Exit::Done)
 }

@@ -2,7 +2,8 @@
 
 use std::io::IsTerminal as _;
 
-use kgents_status::Status;
+use kgents_admin::api::GetStatus;
+use kgents_types::admin::queries::ClusterQuery;
 use serde_json::Value;
 
 use super::Context;
@@ -11,14 +12,9 @@ use crate::exit::{Exit, Failure};
 use crate::output::one_line;
 
 pub async fn show(args: &StatusArgs, context: &Context) -> Result<Exit, Failure> {
-    let status: Status = context
-        .mesh()?
-        .get(if args.all_clusters {
-            "/v1/status?cluster=all"
-        } else {
-            "/v1/status"
-        })
-        .await?;
+    let cluster = args.all_clusters.then(|| "all".to_owned());
+    let query = ClusterQuery { cluster };
+    let status = context.mesh()?.call::<GetStatus>("", &query).await?;
     context.output.show(&status, |style| {
         let mut lines = vec![one_line(&format!(
             "Clusters: {}",
@@ -46,7 +42,8 @@ pub async fn terrarium(args: &StatusArgs, context: &Context) -> Result<Exit, Fai
                 .hint("for scripts, use `kgents status --output json`"),
         );
     }
-    let _: Status = context.mesh()?.get("/v1/status").await?;
+    let query = ClusterQuery::default();
+    context.mesh()?.call::<GetStatus>("", &query).await?;
     // A new client each time: tokens expire, and a restarted mesh may have another port.
     let call = async |path: String, body: Option<Value>| {
         let answer: Result<Value, Failure> = async {

@@ -135,3 +135,24 @@ pub(super) fn input(operation: &Operation) -> &[u8] {
         | Operation::Sense(_) => &[],
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variants_have_the_action_types_of_their_rows() {
+        let operations: Vec<Operation> = serde_json::from_str(
+            r#"["list_agents", "describe_agent", "remove_agent", "original_card", "list_feedback",
+                "list_reflexes", {"route": {"text": "a"}}, {"register_agent": {}}, {"sense": {}},
+                {"emit": {"type": "A"}}, {"give_feedback": {"decision": "a", "verdict": "right"}},
+                {"undo_feedback": {"id": "a"}}, {"describe_reflex": {"name": "a"}},
+                {"forget_reflex": {"name": "a"}}]"#,
+        )
+        .unwrap();
+        assert_eq!(operations.len(), kgents_types::NucleusOperation::ALL.len());
+        for operation in &operations {
+            assert_eq!(kind(operation).name(), operation.route().unwrap().kind);
+        }
+    }
+}

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::context::{AdminContext, AdminEvent, body};
+use crate::api;
+use crate::context::{AdminContext, AdminEvent};
 use kgents_approvals::{Approval, ApprovalList, Approvals, Decision, Status};
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
@@ -11,7 +12,7 @@ use kgents_ports::ownership::caller;
 use kgents_ports::principal::{Principal, PrincipalKind};
 use kgents_ports::{Action, PolicyDecision, PolicyRequest};
 use kgents_types::validate::invalid;
-use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload};
+use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, TypedOperation as _};
 
 const COMMENT_CHARS_MAX: usize = 1_000;
 /// How long expired arguments may stay on disk.
@@ -31,19 +32,6 @@ fn is_own(approval: &Approval, principal: &Principal) -> bool {
 }
 
 impl ApprovalService {
-    pub async fn perform(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-        call: &AdminCall,
-    ) -> Result<Payload, Failure> {
-        match call.operation {
-            O::ListApprovals => self.list(interaction, principal, call),
-            O::GetApproval => Ok(Payload::of(&self.find(interaction, principal, &call.id)?)),
-            _ => self.decide(interaction, principal, call).await,
-        }
-    }
-
     /// Keeps the caller's own approvals, and those that it may decide.
     fn visible(
         &self,
@@ -85,26 +73,26 @@ impl ApprovalService {
         Ok(visible.map(redact).collect())
     }
 
-    fn list(
+    pub fn list(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
-        call: &AdminCall,
-    ) -> Result<Payload, Failure> {
+        status: Option<String>,
+    ) -> Result<ApprovalList, Failure> {
         let parse = |name: &String| {
             serde_json::from_value::<Status>(name.as_str().into()).map_err(|_| {
                 invalid("`status` must be pending, approved, used, denied, expired or cancelled")
             })
         };
-        let status = call.query.get("status").map(parse).transpose()?;
+        let status = status.as_ref().map(parse).transpose()?;
         let mut approvals = self.store.list(self.context.now_ms());
         approvals.retain(|approval| status.is_none_or(|status| approval.status == status));
-        Ok(Payload::of(&ApprovalList {
+        Ok(ApprovalList {
             approvals: self.visible(interaction, principal, approvals)?,
-        }))
+        })
     }
 
-    fn find(
+    pub fn find(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
@@ -128,14 +116,14 @@ impl ApprovalService {
         Ok(approval)
     }
 
-    async fn decide(
+    pub async fn decide(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
         call: &AdminCall,
-    ) -> Result<Payload, Failure> {
+    ) -> Result<Approval, Failure> {
         let approval = self.find(interaction, principal, &call.id)?;
-        let Decision { comment } = body(call)?;
+        let Decision { comment } = api::GrantApproval::request(call)?;
         let comment = comment.filter(|comment| !comment.is_empty());
         if comment
             .as_ref()
@@ -185,7 +173,7 @@ impl ApprovalService {
             );
             return Err(Failure::new(FailureKind::Refused, message));
         }
-        Ok(Payload::of(&current))
+        Ok(current)
     }
 
     /// Expires approvals, and audits that. Never returns.

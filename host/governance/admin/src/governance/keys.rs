@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::context::{AdminContext, body};
-use kgents_api_keys::{ApiKey, ApiKeys, KeyList};
+use crate::api;
+use crate::context::AdminContext;
+use kgents_api_keys::{ApiKey, ApiKeys, CreatedKey, KeyList};
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
 use kgents_ports::principal::{Principal, PrincipalKind};
 use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
-use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload};
+use kgents_types::{AdminCall, Failure, FailureKind, TypedOperation as _};
 
 #[derive(Clone)]
 pub(crate) struct KeyService {
@@ -30,43 +31,53 @@ fn is_local(principal: &Principal) -> bool {
     principal.is_identified() && principal.home_cluster().is_none()
 }
 
+fn is_own(key: &ApiKey, principal: &Principal) -> bool {
+    is_local(principal) && key.subject == principal.svid()
+}
+
 impl KeyService {
-    pub async fn perform(
+    pub fn list(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
-        call: &AdminCall,
-    ) -> Result<Payload, Failure> {
-        let decision = self.administrator_decision(principal)?;
-        let is_administrator = decision.allowed;
-        if call.operation == O::CreateKey {
-            interaction.set_decision(decision);
-            if !is_administrator {
-                return Err(Failure::new(FailureKind::Denied, "only an administrator can create keys")
-                    .hint("it takes a user with the actions `audit`, `erase` and `overrule`, and `approve` for `Policy/*`"));
-            }
-            return self.create(interaction, principal, call).await;
-        }
-        interaction.set_decision(match is_administrator {
-            true => decision,
-            false => mesh_decision(true),
-        });
-        let is_visible = |key: &ApiKey| {
-            is_administrator || (is_local(principal) && key.subject == principal.svid())
-        };
+    ) -> Result<KeyList, Failure> {
+        let is_administrator = self.sees_all(interaction, principal)?;
+        let mut keys = self.keys.list(self.context.now_ms());
+        keys.retain(|key| is_administrator || is_own(key, principal));
+        let may_create = is_administrator && principal.api_key().is_none();
+        Ok(KeyList { keys, may_create })
+    }
+
+    pub async fn revoke(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        id: &str,
+    ) -> Result<ApiKey, Failure> {
+        let is_administrator = self.sees_all(interaction, principal)?;
         let now_ms = self.context.now_ms();
-        if call.operation == O::ListKeys {
-            let mut keys = self.keys.list(now_ms);
-            keys.retain(is_visible);
-            let may_create = is_administrator && principal.api_key().is_none();
-            return Ok(Payload::of(&KeyList { keys, may_create }));
-        }
-        let key = self.keys.get(&call.id, now_ms).filter(is_visible);
+        let key = self.keys.get(id, now_ms);
+        let key = key.filter(|key| is_administrator || is_own(key, principal));
         let key = key.ok_or_else(not_found)?;
         self.record_intent(interaction, &key).await?;
         let keys = Arc::clone(&self.keys);
         let revoked = blocking(move || keys.revoke(&key.id, now_ms)).await?;
-        Ok(Payload::of(&revoked.ok_or_else(not_found)?))
+        revoked.ok_or_else(not_found)
+    }
+
+    /// Whether the caller is an administrator. Other callers may still act on their own keys.
+    fn sees_all(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+    ) -> Result<bool, Failure> {
+        let decision = self.administrator_decision(principal)?;
+        let is_administrator = decision.allowed;
+        interaction.set_decision(match is_administrator {
+            true => decision,
+            false => mesh_decision(true),
+        });
+        Ok(is_administrator)
     }
 
     /// Decides whether the caller administers the mesh. The creator of a key can act as anyone, so
@@ -88,12 +99,19 @@ impl KeyService {
         Ok(deciding.cloned().unwrap_or_else(PolicyDecision::none))
     }
 
-    async fn create(
+    pub async fn create(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
         call: &AdminCall,
-    ) -> Result<Payload, Failure> {
+    ) -> Result<CreatedKey, Failure> {
+        let decision = self.administrator_decision(principal)?;
+        let is_administrator = decision.allowed;
+        interaction.set_decision(decision);
+        if !is_administrator {
+            return Err(Failure::new(FailureKind::Denied, "only an administrator can create keys")
+                .hint("it takes a user with the actions `audit`, `erase` and `overrule`, and `approve` for `Policy/*`"));
+        }
         // Otherwise a leaked key could leave successors that survive its revocation.
         if principal.api_key().is_some() {
             interaction.set_decision(mesh_decision(false));
@@ -103,10 +121,11 @@ impl KeyService {
             );
         }
         let now_ms = self.context.now_ms();
-        let created = self.keys.generate(&body(call)?, principal, now_ms)?;
+        let request = api::CreateKey::request(call)?;
+        let created = self.keys.generate(&request, principal, now_ms)?;
         self.record_intent(interaction, &created.details).await?;
         let keys = Arc::clone(&self.keys);
-        blocking(move || keys.add(&created).map(|()| Payload::of(&created))).await
+        blocking(move || keys.add(&created).map(|()| created)).await
     }
 
     /// Names the key in the audit event, and waits until the trail knows of the change.

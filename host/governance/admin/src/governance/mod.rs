@@ -12,7 +12,8 @@ mod keys;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::context::{AdminContext, body, sentence};
+use crate::api;
+use crate::context::{AdminContext, sentence};
 use crate::monitor::Monitor;
 use crate::retention::Retention;
 use crate::review::ReviewService;
@@ -22,12 +23,25 @@ use keys::KeyService;
 use kgents_api_keys::ApiKeys;
 use kgents_approvals::Approvals;
 use kgents_exchange::Interaction;
-use kgents_ports::Action;
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
-use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload};
+use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload, TypedOperation};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Matches every operation to its handler, whose response must have the type of its row. A pattern
+/// in parentheses receives the parsed request.
+macro_rules! handlers {
+    ($call:ident; $($name:ident $(($request:pat))? => $handler:expr,)*) => {
+        match $call.operation {$(
+            O::$name => {
+                $(let $request = api::$name::request($call)?;)?
+                let response: Result<<api::$name as TypedOperation>::Response, Failure> = $handler;
+                Ok(Payload::of(&response?))
+            }
+        )*}
+    };
+}
 
 /// Serves the operations of [`kgents_types::AdminOperation`]. Cheap to clone.
 #[derive(Clone)]
@@ -131,7 +145,7 @@ impl Governance {
         principal: &Principal,
         call: &AdminCall,
     ) -> Result<Payload, Failure> {
-        required_action(call.operation).map_or(Ok(()), |action| {
+        api::required_action(&call.operation.route())?.map_or(Ok(()), |action| {
             self.context.authorize(interaction, principal, action)
         })?;
         let cluster = call
@@ -156,103 +170,73 @@ impl Governance {
                     _ => failure,
                 });
         }
-        let Self {
-            monitor,
-            retention,
-            review,
-            ..
-        } = self;
-        match call.operation {
-            O::GetStatus => Ok(Payload::of(
-                &monitor
-                    .status(interaction, principal, cluster.is_some())
-                    .await?,
-            )),
-            O::ListBudgets => monitor.list_budgets(interaction, principal),
-            O::SearchEvents => monitor.search_events(call).await,
-            O::GetRequestTree => monitor.request_tree(interaction, principal, &call.id).await,
-            O::ListCallRecords => monitor.list_call_records(call).await,
-            O::StopRequest => monitor.stop_request(interaction, principal, &call.id).await,
-            O::ListTrailFiles => monitor.list_trail_files(),
-            O::ReadTrailFile => {
-                let (monitor, call) = (Arc::clone(monitor), call.clone());
-                blocking(move || monitor.read_trail_file(&call)).await
-            }
-            O::GetReport => self.scan(monitor, call, Monitor::report).await,
-            O::ReplayPolicies => {
-                self.scan(review, call, ReviewService::replay_policies)
-                    .await
-            }
-            O::EraseSubject => {
+        self.handle(interaction, principal, call, cluster.is_some())
+            .await
+    }
+
+    async fn handle(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        call: &AdminCall,
+        includes_peers: bool,
+    ) -> Result<Payload, Failure> {
+        let (monitor, retention, review) = (&self.monitor, &self.retention, &self.review);
+        let (approvals, keys, id) = (&self.approvals, &self.keys, call.id.as_str());
+        handlers! { call;
+            GetStatus => monitor.status(interaction, principal, includes_peers).await,
+            ListBudgets => monitor.list_budgets(interaction, principal),
+            SearchEvents(query) => monitor.search_events(query).await,
+            GetRequestTree => monitor.request_tree(interaction, principal, id).await,
+            ListCallRecords(query) => monitor.list_call_records(&query.events).await,
+            StopRequest => monitor.stop_request(interaction, principal, id).await,
+            ListTrailFiles => monitor.list_trail_files(),
+            ReadTrailFile(query) => {
+                let (monitor, name) = (Arc::clone(monitor), id.to_owned());
+                blocking(move || monitor.read_trail_file(&name, query.offset.unwrap_or(0))).await
+            },
+            GetReport(query) => self.scan(monitor, query, Monitor::report).await,
+            EraseSubject(request) => {
                 let _guard = self.scan_lock.lock().await;
-                retention.erase(interaction, principal, call).await
-            }
-            O::ListHolds | O::PlaceHold | O::ReleaseHold => {
-                retention.holds(interaction, principal, call).await
-            }
-            O::ListPolicies => review.list_policies(principal),
-            O::ExplainPolicy => Ok(Payload::of(&review.policy_context().explain(&body(call)?)?)),
-            O::ListApprovals | O::GetApproval | O::GrantApproval | O::DenyApproval => {
-                self.approvals.perform(interaction, principal, call).await
-            }
-            O::ListKeys | O::CreateKey | O::RevokeKey => {
-                self.keys.perform(interaction, principal, call).await
-            }
-            O::ListProposals => review.list_proposals(interaction, principal),
-            O::GetProposal => review.get_proposal(interaction, principal, &call.id),
-            O::CreateProposal => review.propose(interaction, principal, body(call)?).await,
-            O::ApproveProposal | O::RejectProposal => {
-                review.decide(interaction, principal, call).await
-            }
+                retention.erase(interaction, principal, request).await
+            },
+            ListHolds => retention.list_holds().await,
+            PlaceHold(hold) => retention.place_hold(interaction, principal, hold).await,
+            ReleaseHold => retention.release_hold(interaction, id).await,
+            ListPolicies => review.list_policies(principal),
+            ExplainPolicy(question) => review.policy_context().explain(&question),
+            ReplayPolicies(request) => self.scan(review, request, ReviewService::replay_policies).await,
+            ListProposals => review.list_proposals(interaction, principal),
+            CreateProposal(draft) => review.propose(interaction, principal, draft).await,
+            GetProposal => review.get_proposal(interaction, principal, id),
+            ApproveProposal(comment) => review.decide(interaction, principal, id, true, comment).await,
+            RejectProposal(comment) => review.decide(interaction, principal, id, false, comment).await,
+            ListApprovals(query) => approvals.list(interaction, principal, query.status),
+            GetApproval => approvals.find(interaction, principal, id),
+            // These parse their bodies once they have authorized the caller.
+            GrantApproval => approvals.decide(interaction, principal, call).await,
+            DenyApproval => approvals.decide(interaction, principal, call).await,
+            CreateKey => keys.create(interaction, principal, call).await,
+            ListKeys => keys.list(interaction, principal),
+            RevokeKey => keys.revoke(interaction, principal, id).await,
         }
     }
 
     /// Runs `work` on a blocking thread, which holds the scan lock even if the caller disconnects.
-    async fn scan<T: Send + Sync + 'static>(
+    async fn scan<T: Send + Sync + 'static, Request: Send + 'static, Response: Send + 'static>(
         &self,
         part: &Arc<T>,
-        call: &AdminCall,
-        work: fn(&T, &AdminCall) -> Result<Payload, Failure>,
-    ) -> Result<Payload, Failure> {
-        let guard = Arc::clone(&self.scan_lock).lock_owned().await;
-        let (part, call) = (Arc::clone(part), call.clone());
+        request: Request,
+        work: fn(&T, Request) -> Result<Response, Failure>,
+    ) -> Result<Response, Failure> {
+        let (guard, part) = (
+            Arc::clone(&self.scan_lock).lock_owned().await,
+            Arc::clone(part),
+        );
         blocking(move || {
             let _guard = guard;
-            work(&part, &call)
+            work(&part, request)
         })
         .await
-    }
-}
-
-/// The action on the mesh that an operation needs.
-const fn required_action(operation: O) -> Option<Action> {
-    match operation {
-        O::GetStatus => Some(Action::Observe),
-        O::SearchEvents
-        | O::GetRequestTree
-        | O::ListCallRecords
-        | O::ListTrailFiles
-        | O::ReadTrailFile
-        | O::GetReport
-        | O::ListHolds
-        | O::ReplayPolicies => Some(Action::Audit),
-        O::EraseSubject => Some(Action::Erase),
-        O::PlaceHold | O::ReleaseHold => Some(Action::Hold),
-        O::ListPolicies | O::ExplainPolicy => Some(Action::Explain),
-        // These are authorized for each account, target, request or key.
-        O::ListBudgets
-        | O::StopRequest
-        | O::ListProposals
-        | O::GetProposal
-        | O::CreateProposal
-        | O::ApproveProposal
-        | O::RejectProposal
-        | O::ListApprovals
-        | O::GetApproval
-        | O::GrantApproval
-        | O::DenyApproval
-        | O::ListKeys
-        | O::CreateKey
-        | O::RevokeKey => None,
     }
 }

@@ -1,10 +1,11 @@
 //! Breaks an account's tokens and cost down by caller, model and provider.
 
 use kgents_budget::{Account, ModelUsage};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The parts of an account's usage in its current window. They add up to its tokens and its cost.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Breakdown {
     /// The model calls, by falling cost and then tokens.
     pub rows: Vec<BreakdownRow>,
@@ -15,7 +16,7 @@ pub struct Breakdown {
 }
 
 /// The model calls with the same caller, model and provider. Grouping removes two of those names.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BreakdownRow {
     /// The caller, named as in the top consumers.
     #[serde(default, skip_serializing_if = "Option::is_none")]

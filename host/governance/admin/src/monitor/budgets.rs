@@ -8,8 +8,9 @@ use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest, Resource};
 use kgents_status::Burn;
-use kgents_types::{Failure, Payload};
+use kgents_types::Failure;
 use parking_lot::Mutex;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::monitor::Handles;
@@ -18,7 +19,7 @@ use crate::monitor::breakdown::Breakdown;
 const CONSUMERS_MAX: usize = 5;
 
 /// An account in its current window, with its descendants. Amounts are tokens unless they are costs.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BudgetView {
     /// Its name.
     pub account: String,
@@ -52,6 +53,13 @@ pub struct BudgetView {
     /// Its usage by caller, model and provider; absent without the right to see its consumers.
     #[serde(default)]
     pub breakdown: Option<Breakdown>,
+}
+
+/// The accounts whose balance the caller may read.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct BudgetList {
+    /// The funded accounts.
+    pub budgets: Vec<BudgetView>,
 }
 
 pub(crate) struct Budgets {
@@ -148,7 +156,7 @@ impl Budgets {
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
-    ) -> Result<Payload, Failure> {
+    ) -> Result<BudgetList, Failure> {
         let now_ms = self.handles.context.now_ms();
         let accounts = self.accounts(now_ms);
         let asks: Vec<_> = accounts
@@ -178,7 +186,7 @@ impl Budgets {
                 ..self.view(name, account, now_ms)
             });
         }
-        Ok(Payload::of(&serde_json::json!({ "budgets": budgets })))
+        Ok(BudgetList { budgets })
     }
 
     /// Whether the caller may see the consumers of every account in the status's totals.

@@ -10,12 +10,13 @@ use kgents_a2a::card::declarations::{SUBJECT_RULE, is_subject};
 use kgents_audit::calls::Calls;
 use kgents_audit::segment::{Part, parse_name};
 use kgents_audit::{AgentAuditEvent, Position, Record, Trail};
-use kgents_compliance::{Cache, Error, Filter, Period, Row, Settings};
+use kgents_compliance::{Cache, Error, Filter, Period, Report, Row, Settings};
 use kgents_ports::blocking;
+use kgents_types::admin::queries::{EventQuery, ReportQuery};
 use kgents_types::validate::invalid;
-use kgents_types::{AdminCall, Failure, FailureKind, Payload};
-use serde::Serialize;
-use serde_json::json;
+use kgents_types::{Failure, FailureKind};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use crate::monitor::Handles;
 use crate::monitor::follower::{Follower, time};
@@ -26,7 +27,8 @@ const SEARCH_TIME: Duration = Duration::from_secs(10);
 const CHUNK_BYTES: u64 = 2 << 20;
 
 /// The latest matching events, oldest first.
-#[derive(Default, Serialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EventList")]
 pub struct Found {
     /// The matching events.
     pub events: Vec<AgentAuditEvent>,
@@ -36,57 +38,73 @@ pub struct Found {
     pub next: u64,
 }
 
+/// The files of the audit trail.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct TrailFileList {
+    /// Head files come first.
+    pub files: Vec<TrailFile>,
+}
+
+/// A file of the audit trail.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct TrailFile {
+    /// Its name.
+    pub name: String,
+    /// Its length.
+    pub bytes: u64,
+}
+
+/// A part of a file of the audit trail.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct TrailChunk {
+    /// Up to 2 MiB of the file, from `offset`.
+    pub base64: String,
+}
+
 pub(crate) async fn search(
     handles: &Arc<Handles>,
     follower: &Arc<Follower>,
-    call: &AdminCall,
-) -> Result<Payload, Failure> {
-    let get = |name: &str| call.query.get(name).cloned();
-    let period = Period::parse(
-        get("start").as_deref(),
-        get("end").as_deref(),
-        get("tz").as_deref().unwrap_or("UTC"),
-    )
-    .map_err(failure)?;
-    let outcome = get("outcome").map(|name| {
+    query: EventQuery,
+) -> Result<Found, Failure> {
+    let time_zone = query.tz.as_deref().unwrap_or("UTC");
+    let period = Period::parse(query.start.as_deref(), query.end.as_deref(), time_zone);
+    let period = period.map_err(failure)?;
+    let outcome = query.outcome.map(|name| {
         serde_json::from_value(name.to_uppercase().into())
             .map_err(|_| invalid("`outcome` must be allowed, denied or failed"))
     });
-    if get("subject").is_some_and(|subject| !is_subject(subject.trim())) {
+    if query
+        .subject
+        .as_ref()
+        .is_some_and(|subject| !is_subject(subject.trim()))
+    {
         return Err(invalid(format!("`subject` {SUBJECT_RULE}")));
     }
-    let key = get("subject")
+    let key = query
+        .subject
         .map(|subject| handles.subjects.get(subject.trim()))
         .transpose()
         .map_err(unavailable)?;
     let filter = Filter {
-        caller: get("caller"),
-        key: get("key"),
-        target: get("target"),
-        tool: get("tool"),
+        caller: query.caller,
+        key: query.key,
+        target: query.target,
+        tool: query.tool,
         outcome: outcome.transpose()?,
-        task: get("task"),
-        trace: get("trace"),
+        task: query.task,
+        trace: query.trace,
         subject: key.map(|key| key.map(|key| key.pseudonym()).unwrap_or_default()),
-        actions: get("action")
+        actions: query
+            .action
             .iter()
             .flat_map(|list| list.split(','))
             .map(str::to_owned)
             .collect(),
         ..Filter::of(period)
     };
-    let limit = number(call, "limit")?.unwrap_or(100).clamp(1, LIMIT_MAX) as usize;
-    Ok(Payload::of(
-        &find(
-            handles,
-            follower,
-            filter,
-            None,
-            number(call, "after")?.unwrap_or(0),
-            limit,
-        )
-        .await?,
-    ))
+    let limit = query.limit.unwrap_or(100).clamp(1, LIMIT_MAX) as usize;
+    let after = query.after.unwrap_or(0);
+    find(handles, follower, filter, None, after, limit).await
 }
 
 /// Searches the records from `after` on, newest first. With an `owner`, only that caller's.
@@ -184,76 +202,60 @@ fn row(event: &AgentAuditEvent) -> Option<Row<'_>> {
     Row::new(event, ("", 0), &mut Calls::default(), |_| false)
 }
 
-fn number(call: &AdminCall, name: &str) -> Result<Option<u64>, Failure> {
-    call.query
-        .get(name)
-        .map(|text| {
-            text.parse()
-                .map_err(|_| invalid(format!("`{name}` must be a whole number")))
-        })
-        .transpose()
-}
-
 fn is_trail_file(name: &str) -> bool {
     parse_name(name).is_some() || ["vkey", kgents_audit::retention::FILE].contains(&name)
 }
 
 /// Lists the trail's files with their lengths. Head files are measured first, so a copy truncated
 /// to these lengths has every record that its heads cover.
-pub(crate) fn files(handles: &Handles) -> Result<Payload, Failure> {
+pub(crate) fn files(handles: &Handles) -> Result<TrailFileList, Failure> {
     let disk = handles.log.disk();
     let mut names = disk.list().map_err(unavailable)?;
     names.retain(|name| is_trail_file(name));
     names.sort_by_key(|name| parse_name(name).map(|(_, part)| part != Part::Heads));
-    let file = |name: &String| {
-        Ok(json!({ "name": name, "bytes": disk.find(name).map_err(unavailable)?.length }))
+    let file = |name: String| {
+        let bytes = disk.find(&name).map_err(unavailable)?.length;
+        Ok(TrailFile { name, bytes })
     };
-    Ok(Payload::of(
-        &json!({ "files": names.iter().map(file).collect::<Result<Vec<_>, Failure>>()? }),
-    ))
+    let files: Result<_, Failure> = names.into_iter().map(file).collect();
+    Ok(TrailFileList { files: files? })
 }
 
-pub(crate) fn read_file(handles: &Handles, call: &AdminCall) -> Result<Payload, Failure> {
-    if !is_trail_file(&call.id) {
+pub(crate) fn read_file(handles: &Handles, name: &str, offset: u64) -> Result<TrailChunk, Failure> {
+    if !is_trail_file(name) {
         return Err(invalid("the trail has no such file"));
     }
-    let offset = number(call, "offset")?.unwrap_or(0);
     let bytes = Trail::from(handles.context.state.trail())
-        .read_file(&call.id, offset..offset.saturating_add(CHUNK_BYTES))
+        .read_file(name, offset..offset.saturating_add(CHUNK_BYTES))
         .map_err(unavailable)?;
-    Ok(Payload::of(
-        &json!({ "base64": base64::engine::general_purpose::STANDARD.encode(bytes) }),
-    ))
+    let base64 = base64::engine::general_purpose::STANDARD.encode(bytes);
+    Ok(TrailChunk { base64 })
 }
 
-pub(crate) fn report(handles: &Handles, call: &AdminCall) -> Result<Payload, Failure> {
-    let get = |name: &str, default: Option<&str>| {
-        call.query
-            .get(name)
-            .map(String::as_str)
-            .or(default)
-            .map(str::to_owned)
-            .ok_or_else(|| invalid(format!("`{name}` is required, such as 2025-12-01")))
-    };
+pub(crate) fn report(handles: &Handles, query: ReportQuery) -> Result<Report, Failure> {
+    for (name, date) in [("start", &query.start), ("end", &query.end)] {
+        if date.is_empty() {
+            return Err(invalid(format!("`{name}` is required, such as 2025-12-01")));
+        }
+    }
     let settings = Settings {
-        start: get("start", None)?,
-        end: get("end", None)?,
-        time_zone: get("tz", Some("UTC"))?,
-        residency: get("residency", Some("eu"))?,
+        start: query.start,
+        end: query.end,
+        time_zone: query.tz.unwrap_or_else(|| "UTC".to_owned()),
+        residency: query.residency.unwrap_or_else(|| "eu".to_owned()),
     };
     settings.period().map_err(failure)?;
     let state = &handles.context.state;
-    let verifies_all = get("verify_all", Some("false"))?.parse::<bool>();
     let keys = state.documents().folder("identity");
     let cache = Cache {
         data_dir: state.data_dir(),
         keys: &keys,
-        verifies_all: verifies_all.map_err(|_| invalid("`verify_all` must be true or false"))?,
+        verifies_all: query.verify_all.unwrap_or(false),
     };
     let report = cache.report(&[Trail::from(state.trail())], &settings);
     let mut report = report.map_err(failure)?;
     report.sign(&keys).map_err(failure)?;
-    Ok(Payload::of(&report))
+    Ok(report)
 }
 
 fn failure(error: Error) -> Failure {

@@ -19,7 +19,8 @@ use crate::context::AdminContext;
 use kgents_audit::Log;
 use kgents_audit::subjects::Subjects;
 use kgents_authorization::PolicyStore;
-use kgents_compliance::Filter;
+use kgents_compliance::tree::Tree;
+use kgents_compliance::{Filter, Report};
 use kgents_exchange::Interaction;
 use kgents_pheromone_store::Pheromones;
 use kgents_ports::principal::Principal;
@@ -29,12 +30,14 @@ use kgents_records::store::Store;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::registry::Registry;
 use kgents_status::{Status, StatusCollector};
-use kgents_types::{AdminCall, Failure, Payload};
+use kgents_types::Failure;
+use kgents_types::admin::queries::{EventQuery, ReportQuery};
 
 pub use breakdown::{Breakdown, BreakdownRow};
-pub use budgets::BudgetView;
-pub use events::Found;
+pub use budgets::{BudgetList, BudgetView};
+pub use events::{Found, TrailChunk, TrailFile, TrailFileList};
 pub use follower::time;
+pub use requests::{Found as CallRecords, StoppedRequest};
 
 use budgets::Budgets;
 use follower::Follower;
@@ -138,13 +141,13 @@ impl Monitor {
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
-    ) -> Result<Payload, Failure> {
+    ) -> Result<BudgetList, Failure> {
         self.budgets.list(interaction, principal)
     }
 
     /// Searches the audit trail by the request's query parameters.
-    pub async fn search_events(&self, call: &AdminCall) -> Result<Payload, Failure> {
-        events::search(&self.handles, &self.follower, call).await
+    pub async fn search_events(&self, query: EventQuery) -> Result<Found, Failure> {
+        events::search(&self.handles, &self.follower, query).await
     }
 
     /// Finds the latest `limit` matching events. With an `owner`, finds only that caller's.
@@ -163,13 +166,13 @@ impl Monitor {
         interaction: &Interaction,
         principal: &Principal,
         event: &str,
-    ) -> Result<Payload, Failure> {
+    ) -> Result<Tree, Failure> {
         requests::tree(&self.handles, interaction, principal, event).await
     }
 
-    /// Lists this cluster's records of the calls that the query names, for another cluster's tree.
-    pub async fn list_call_records(&self, call: &AdminCall) -> Result<Payload, Failure> {
-        requests::records(&self.handles, call).await
+    /// Lists this cluster's records of the calls with these comma-separated events, for another cluster's tree.
+    pub async fn list_call_records(&self, events: &str) -> Result<CallRecords, Failure> {
+        requests::records(&self.handles, events).await
     }
 
     /// Authorizes and stops the request that `event` is part of.
@@ -178,22 +181,22 @@ impl Monitor {
         interaction: &mut Interaction,
         principal: &Principal,
         event: &str,
-    ) -> Result<Payload, Failure> {
+    ) -> Result<StoppedRequest, Failure> {
         requests::stop(&self.handles, interaction, principal, event).await
     }
 
     /// Lists the audit trail's files with their lengths.
-    pub fn list_trail_files(&self) -> Result<Payload, Failure> {
+    pub fn list_trail_files(&self) -> Result<TrailFileList, Failure> {
         events::files(&self.handles)
     }
 
     /// Reads up to 2 MiB of one audit file. Blocks.
-    pub fn read_trail_file(&self, call: &AdminCall) -> Result<Payload, Failure> {
-        events::read_file(&self.handles, call)
+    pub fn read_trail_file(&self, name: &str, offset: u64) -> Result<TrailChunk, Failure> {
+        events::read_file(&self.handles, name, offset)
     }
 
     /// Computes and signs a compliance report. Blocks while it reads the trail.
-    pub fn report(&self, call: &AdminCall) -> Result<Payload, Failure> {
-        events::report(&self.handles, call)
+    pub fn report(&self, query: ReportQuery) -> Result<Report, Failure> {
+        events::report(&self.handles, query)
     }
 }

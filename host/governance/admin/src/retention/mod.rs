@@ -25,7 +25,8 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::registry::Registry;
 use kgents_routing::routing::Routing;
 
-pub use service::Retention;
+pub use service::erasure::{ClusterErasure, ErasureRequest, ErasureResponse};
+pub use service::{Hold, HoldList, NewHold, Retention};
 
 /// The subsystems and settings that retention and erasure use.
 pub struct Handles {

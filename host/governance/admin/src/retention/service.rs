@@ -1,6 +1,6 @@
 //! Seals, archives and expires segments, and keeps the legal holds that suspend expiry.
 
-mod erasure;
+pub(super) mod erasure;
 
 use crate::retention::expiry_clock::ExpiryClock;
 use std::collections::{BTreeMap, HashSet};
@@ -8,18 +8,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::context::{AdminEvent, body, unavailable};
+use crate::context::{AdminEvent, unavailable};
 use kgents_audit::{Log, Position, Record};
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
 use kgents_types::validate::invalid;
-use kgents_types::{AdminCall, AdminOperation, Failure, Payload};
+use kgents_types::{Failure, Payload};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::retention::Handles;
 use crate::retention::archive::Archive;
+use erasure::{ErasureRequest, ErasureResponse};
 
 const METHOD: &str = "Retention";
 /// The document with the legal holds.
@@ -28,15 +30,40 @@ const CHECK_EVERY_MAX: Duration = Duration::from_secs(60);
 /// How often a persistent failure is logged. Its message varies, so it cannot be deduplicated.
 const LOG_EVERY: Duration = Duration::from_secs(600);
 
-#[derive(Serialize, Deserialize)]
+/// A legal hold.
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Hold {
+pub struct Hold {
     name: String,
     reason: String,
+    /// The SPIFFE ID of the caller that placed it.
     #[serde(default)]
     by: String,
+    /// When it was placed, in RFC 3339.
     #[serde(default)]
     since: String,
+}
+
+/// A legal hold to place.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewHold {
+    /// An RFC 1123 label.
+    pub name: String,
+    /// 1 to 2000 bytes.
+    pub reason: String,
+    /// Ignored, so that a listed hold can be placed again.
+    #[serde(default)]
+    pub by: String,
+    /// Ignored too.
+    #[serde(default)]
+    pub since: String,
+}
+
+/// The legal holds in place.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct HoldList {
+    holds: Vec<Hold>,
 }
 
 /// Applies the retention settings to the audit trail, and serves holds and erasures.
@@ -77,9 +104,9 @@ impl Retention {
         &self,
         interaction: &Interaction,
         principal: &Principal,
-        call: &AdminCall,
-    ) -> Result<Payload, Failure> {
-        erasure::erase(&self.handles, interaction, principal, body(call)?).await
+        request: ErasureRequest,
+    ) -> Result<ErasureResponse, Failure> {
+        erasure::erase(&self.handles, interaction, principal, request).await
     }
 
     /// Seals, archives and expires segments periodically. Returns at once if neither retention nor
@@ -177,59 +204,69 @@ impl Retention {
         Ok(())
     }
 
-    /// Lists, places or releases holds, and returns those that are left.
-    pub async fn holds(
+    /// Lists the holds.
+    pub async fn list_holds(&self) -> Result<HoldList, Failure> {
+        let _holding = self.holding.lock().await;
+        let holds = read_holds(&self.handles)?.into_values().collect();
+        Ok(HoldList { holds })
+    }
+
+    /// Places a hold, and returns all holds.
+    pub async fn place_hold(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
-        call: &AdminCall,
-    ) -> Result<Payload, Failure> {
+        NewHold { name, reason, .. }: NewHold,
+    ) -> Result<HoldList, Failure> {
         let _holding = self.holding.lock().await;
         let mut holds = read_holds(&self.handles)?;
-        let changed = match call.operation {
-            AdminOperation::PlaceHold => {
-                let hold = Hold {
-                    by: principal.svid().to_owned(),
-                    since: kgents_audit::timestamp(self.handles.context.now_ms()),
-                    ..body(call)?
-                };
-                if !kgents_types::is_label(&hold.name)
-                    || !(1..=2000).contains(&hold.reason.trim().len())
-                {
-                    return Err(invalid(
-                        "`name` must be an RFC 1123 label, and `reason` has 1 to 2000 bytes",
-                    ));
-                }
-                if holds
-                    .get(&hold.name)
-                    .is_some_and(|known| known.reason != hold.reason)
-                {
-                    return Err(invalid(format!(
-                        "`{}` is in place for another reason; use another name",
-                        hold.name
-                    )));
-                }
-                Some(holds.entry(hold.name.clone()).or_insert(hold).name.clone())
-            }
-            AdminOperation::ReleaseHold => Some(
-                holds
-                    .remove(&call.id)
-                    .ok_or_else(|| invalid(format!("no hold is named `{}`", call.id)))?
-                    .name,
-            ),
-            _ => None,
-        };
-        if let Some(name) = changed {
-            interaction.set_target(format!("hold:{name}"));
-            self.handles.context.exchange.intend(interaction).await?;
-            let documents = self.handles.context.state.documents();
-            documents
-                .write(HOLDS, Payload::of(&holds).as_bytes())
-                .map_err(unavailable)?;
+        if !kgents_types::is_label(&name) || !(1..=2000).contains(&reason.trim().len()) {
+            return Err(invalid(
+                "`name` must be an RFC 1123 label, and `reason` has 1 to 2000 bytes",
+            ));
         }
-        Ok(Payload::of(
-            &serde_json::json!({ "holds": holds.values().collect::<Vec<_>>() }),
-        ))
+        if holds.get(&name).is_some_and(|known| known.reason != reason) {
+            return Err(invalid(format!(
+                "`{name}` is in place for another reason; use another name"
+            )));
+        }
+        holds.entry(name.clone()).or_insert(Hold {
+            name: name.clone(),
+            reason,
+            by: principal.svid().to_owned(),
+            since: kgents_audit::timestamp(self.handles.context.now_ms()),
+        });
+        self.store_holds(interaction, &name, holds).await
+    }
+
+    /// Releases a hold, and returns those that are left.
+    pub async fn release_hold(
+        &self,
+        interaction: &mut Interaction,
+        name: &str,
+    ) -> Result<HoldList, Failure> {
+        let _holding = self.holding.lock().await;
+        let mut holds = read_holds(&self.handles)?;
+        if holds.remove(name).is_none() {
+            return Err(invalid(format!("no hold is named `{name}`")));
+        }
+        self.store_holds(interaction, name, holds).await
+    }
+
+    async fn store_holds(
+        &self,
+        interaction: &mut Interaction,
+        changed: &str,
+        holds: BTreeMap<String, Hold>,
+    ) -> Result<HoldList, Failure> {
+        interaction.set_target(format!("hold:{changed}"));
+        self.handles.context.exchange.intend(interaction).await?;
+        let documents = self.handles.context.state.documents();
+        documents
+            .write(HOLDS, Payload::of(&holds).as_bytes())
+            .map_err(unavailable)?;
+        let holds = holds.into_values().collect();
+        Ok(HoldList { holds })
     }
 }
 

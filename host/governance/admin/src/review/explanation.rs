@@ -2,10 +2,12 @@
 
 use kgents_config::policy_tests::Expected;
 use kgents_ports::PolicyDecision;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A decision, with the policies behind it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PolicyExplanation")]
 pub struct Explanation {
     /// The SPIFFE ID, or `anonymous`.
     pub principal: String,

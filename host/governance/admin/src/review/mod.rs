@@ -36,7 +36,9 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::health::Health;
 use kgents_registry::registry::Registry;
 
-pub use service::ReviewService;
+pub use replay::{ReplayRequest, Replayed};
+pub use service::{ProposalComment, ReviewService};
+pub use sources::PolicyList;
 
 /// The mesh folder, and the process that loads it. All methods block.
 pub trait MeshFolder: Send + Sync {

@@ -10,12 +10,12 @@ mod needs;
 mod recorded;
 mod usage;
 
-use crate::context::body;
 use kgents_authorization::{PolicySources, PolicyStore};
 use kgents_engine::LoadError;
 use kgents_engine::deciders::policy::Source;
+use kgents_types::Failure;
 use kgents_types::validate::invalid;
-use kgents_types::{AdminCall, Failure, Payload};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::review::Handles;
@@ -23,23 +23,38 @@ use compare::{Comparison, Finding};
 
 const LISTED_MAX: usize = 1000;
 
-#[derive(Deserialize)]
+/// Policies to evaluate the recorded requests with.
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Request {
-    sources: Vec<Source>,
-    since_seconds: u64,
+pub struct ReplayRequest {
+    /// The policy files to try.
+    #[schemars(schema_with = "sources_schema")]
+    pub sources: Vec<Source>,
+    /// How far to look back.
+    pub since_seconds: u64,
 }
 
-#[derive(Default, Serialize)]
-pub(crate) struct Replayed {
+/// `Source` is generated from WIT, and has no schema.
+fn sources_schema(_: &mut SchemaGenerator) -> Schema {
+    let text = json_schema!({ "type": "string" });
+    json_schema!({ "type": "array", "items": {
+        "type": "object", "properties": { "name": text, "text": text }, "required": ["name", "text"],
+    } })
+}
+
+/// The effect of other policies on the recorded decisions.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct Replayed {
     /// The recorded decisions that were compared.
-    pub compared: u64,
-    pub changed: u64,
-    pub not_reproducible: u64,
-    pub changes: Vec<Change>,
+    pub(crate) compared: u64,
+    pub(crate) changed: u64,
+    pub(crate) not_reproducible: u64,
+    /// At most 1000, the most frequent first.
+    pub(crate) changes: Vec<Change>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ChangedDecision")]
 pub(crate) struct Change {
     caller: String,
     /// The original caller of a delegated call.
@@ -59,20 +74,16 @@ pub(crate) struct Change {
     event: String,
 }
 
-pub(crate) fn run(handles: &Handles, call: &AdminCall) -> Result<Payload, Failure> {
-    let Request {
-        sources,
-        since_seconds,
-    } = body(call)?;
+pub(crate) fn run(handles: &Handles, request: ReplayRequest) -> Result<Replayed, Failure> {
     let other = candidate(
         handles,
         PolicySources {
             namespace: None,
-            sources,
+            sources: request.sources,
         },
     )
     .map_err(invalid)?;
-    Ok(Payload::of(&replay(handles, &other, since_seconds)?))
+    replay(handles, &other, request.since_seconds)
 }
 
 /// The policies in force, with one set replaced.

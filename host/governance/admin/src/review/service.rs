@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::context::body;
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest};
-use kgents_proposals::{Author, Draft, Phase, Proposal, Proposals};
-use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload};
-use serde::Deserialize;
+use kgents_proposals::{Author, Draft, Phase, Proposal, ProposalList, Proposals};
+use kgents_types::{Failure, FailureKind};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use crate::review::cluster::Cluster;
 use crate::review::reviewer::Reviewer;
@@ -26,11 +26,13 @@ pub struct ReviewService {
     cluster: Option<Arc<Cluster>>,
 }
 
-#[derive(Deserialize)]
+/// The comment on a decision about a proposal.
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Comment {
+pub struct ProposalComment {
+    /// It is kept in the proposal's history.
     #[serde(default)]
-    comment: String,
+    pub comment: String,
 }
 
 impl ReviewService {
@@ -77,13 +79,16 @@ impl ReviewService {
     }
 
     /// Lists the policies in force, with the text of those that the caller may approve changes to.
-    pub fn list_policies(&self, principal: &Principal) -> Result<Payload, Failure> {
+    pub fn list_policies(&self, principal: &Principal) -> Result<sources::PolicyList, Failure> {
         sources::list(&self.handles, principal)
     }
 
-    /// Replays recorded requests under the policies in the request's body. Blocks.
-    pub fn replay_policies(&self, call: &AdminCall) -> Result<Payload, Failure> {
-        replay::run(&self.handles, call)
+    /// Replays recorded requests under other policies. Blocks.
+    pub fn replay_policies(
+        &self,
+        request: replay::ReplayRequest,
+    ) -> Result<replay::Replayed, Failure> {
+        replay::run(&self.handles, request)
     }
 
     /// Returns a proposal to its proposer, a possible approver, or a caller with `observe`.
@@ -92,7 +97,7 @@ impl ReviewService {
         interaction: &mut Interaction,
         principal: &Principal,
         id: &str,
-    ) -> Result<Payload, Failure> {
+    ) -> Result<Proposal, Failure> {
         let proposal = self.proposals.get(id)?;
         if !self.may_see(interaction, principal, &proposal)? {
             self.handles
@@ -121,13 +126,13 @@ impl ReviewService {
     /// Redacts a proposal for the caller. The target's current text can hold secrets, so only
     /// possible approvers see it. The same rule covers the replay of a tenant's proposal, which
     /// counts other tenants' calls.
-    fn redacted(&self, principal: &Principal, proposal: &Proposal) -> Result<Payload, Failure> {
+    fn redacted(&self, principal: &Principal, proposal: &Proposal) -> Result<Proposal, Failure> {
         let target = proposal.target.to_string();
         if self.handles.context.may(
             principal,
             PolicyRequest::for_target(Action::Approve, &target),
         )? {
-            return Ok(Payload::of(proposal));
+            return Ok(proposal.clone());
         }
         let mut redacted = proposal.clone();
         if redacted.before.take().is_some() {
@@ -137,7 +142,7 @@ impl ReviewService {
         if redacted.tenant.is_some() {
             redacted.checks.retain(|check| check.name != checks::REPLAY);
         }
-        Ok(Payload::of(&redacted))
+        Ok(redacted)
     }
 
     /// Lists the proposals that the caller may see, without their long fields.
@@ -145,7 +150,7 @@ impl ReviewService {
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
-    ) -> Result<Payload, Failure> {
+    ) -> Result<ProposalList, Failure> {
         let (sees_all, mut listed) = (
             self.handles
                 .context
@@ -155,11 +160,10 @@ impl ReviewService {
         );
         for proposal in self.proposals.list() {
             if sees_all || self.may_see(interaction, principal, &proposal)? {
-                let long = ["content", "tests", "before", "after", "diff"].map(|name| (name, None));
-                listed.push(self.redacted(principal, &proposal)?.amended(&long));
+                listed.push(self.redacted(principal, &proposal)?.into());
             }
         }
-        Ok(Payload::EMPTY.amended(&[("proposals", Some(Payload::of(&listed)))]))
+        Ok(ProposalList { proposals: listed })
     }
 
     /// Creates a proposal, and waits up to 10 s for its checks and merge.
@@ -168,7 +172,7 @@ impl ReviewService {
         interaction: &mut Interaction,
         principal: &Principal,
         mut draft: Draft,
-    ) -> Result<Payload, Failure> {
+    ) -> Result<Proposal, Failure> {
         if let Some(kubernetes) = &self.handles.kubernetes {
             draft
                 .target
@@ -202,15 +206,17 @@ impl ReviewService {
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
-        call: &AdminCall,
-    ) -> Result<Payload, Failure> {
-        let (proposal, Comment { comment }) = (self.proposals.get(&call.id)?, body(call)?);
+        id: &str,
+        is_approved: bool,
+        ProposalComment { comment }: ProposalComment,
+    ) -> Result<Proposal, Failure> {
+        let proposal = self.proposals.get(id)?;
         interaction.set_target(proposal.target.to_string());
-        interaction.set_operation(call.id.clone());
-        if call.operation == O::ApproveProposal {
+        interaction.set_operation(id.to_owned());
+        if is_approved {
             self.authorize_change(interaction, principal, Action::Approve)?;
             self.proposals
-                .approve(&call.id, principal.svid(), &comment)
+                .approve(id, principal.svid(), &comment)
                 .await?;
         } else {
             self.authorize_change(
@@ -223,10 +229,10 @@ impl ReviewService {
                 },
             )?;
             self.proposals
-                .reject(&call.id, principal.svid(), &comment)
+                .reject(id, principal.svid(), &comment)
                 .await?;
         }
-        self.settled(principal, &call.id).await
+        self.settled(principal, id).await
     }
 
     fn authorize_change(
@@ -251,7 +257,7 @@ impl ReviewService {
     }
 
     /// Waits until a proposal ends or needs approvals, for at most `SETTLE_WAIT`, and returns it.
-    async fn settled(&self, principal: &Principal, id: &str) -> Result<Payload, Failure> {
+    async fn settled(&self, principal: &Principal, id: &str) -> Result<Proposal, Failure> {
         let deadline = tokio::time::Instant::now() + SETTLE_WAIT;
         tokio::spawn(Arc::clone(&self.proposals).advance(id.to_owned()));
         loop {

@@ -4,31 +4,36 @@
 use kgents_authorization::PolicySources;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, PolicyRequest};
-use kgents_types::{Failure, Payload, is_label};
-use serde::Serialize;
+use kgents_types::{Failure, is_label};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use crate::review::Handles;
 
 /// The target that is authorized for text that no single target names.
 const ANY_POLICY: &str = "Policy/*";
 
-#[derive(Serialize)]
-struct Listing {
+/// The policies in force.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct PolicyList {
     policies: Vec<Listed>,
+    /// Why the mesh folder's latest files did not load.
     problems: Vec<String>,
 }
 
 /// A file of the mesh folder, or a Policy resource.
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PolicyText")]
 struct Listed {
     name: String,
     namespace: Option<String>,
     /// The target of a proposal that replaces it, if there is one.
     target: Option<String>,
+    /// Null unless the caller may approve a change to it.
     text: Option<String>,
 }
 
-pub(crate) fn list(handles: &Handles, principal: &Principal) -> Result<Payload, Failure> {
+pub(crate) fn list(handles: &Handles, principal: &Principal) -> Result<PolicyList, Failure> {
     let may_read = |target: &str| {
         let request = PolicyRequest::for_target(Action::Approve, target);
         handles.context.may(principal, request)
@@ -65,5 +70,5 @@ pub(crate) fn list(handles: &Handles, principal: &Principal) -> Result<Payload, 
             "the details need the action `approve` on `{ANY_POLICY}`"
         )];
     }
-    Ok(Payload::of(&Listing { policies, problems }))
+    Ok(PolicyList { policies, problems })
 }

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::iter::successors;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use part::{CallKind, CallOutcome, Part, Source};
@@ -18,8 +19,9 @@ const DEPTH_MAX: usize = 48;
 const PROCESSES_MAX: usize = 4;
 
 /// A request's calls, and their totals.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
+#[schemars(rename = "RequestTree")]
 pub struct Tree {
     /// The event of its first call.
     pub request: String,
@@ -46,7 +48,7 @@ pub struct Tree {
 }
 
 /// A cluster whose records could not be read.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MissingCluster {
     /// Its name.
     pub cluster: String,
@@ -55,8 +57,9 @@ pub struct MissingCluster {
 }
 
 /// One call. Its figures do not include those of the calls below it.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(rename = "RequestTreeNode")]
 pub struct Node {
     /// The event that its caller was told.
     pub event: String,

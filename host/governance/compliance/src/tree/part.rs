@@ -3,13 +3,14 @@
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Intent};
 use kgents_types::json::clip;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A sidecar's record may have text of any length.
 const TEXT_CHARS_MAX: usize = 300;
 
 /// The kind of a call's target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CallKind {
     /// An A2A agent.
@@ -21,7 +22,7 @@ pub enum CallKind {
 }
 
 /// How a call ended. The first three are those of audit events.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum CallOutcome {
     /// Allowed and completed.
@@ -40,8 +41,11 @@ pub enum CallOutcome {
 }
 
 /// The source of a part, in order of preference.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
+#[schemars(rename = "CallRecordSource")]
 pub enum Source {
     /// The nucleus of the caller's cluster.
     Nucleus,
@@ -61,8 +65,9 @@ pub enum Source {
 }
 
 /// One record of a call. Clusters exchange these.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
+#[schemars(rename = "CallRecord")]
 pub struct Part {
     /// The name of its event.
     pub event: String,

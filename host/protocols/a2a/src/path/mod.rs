@@ -8,13 +8,19 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use http::Method;
 use kgents_types::json::clip;
-use kgents_types::{Failure, FailureKind, Payload, PushVerb, Target, is_label};
+use kgents_types::{
+    AdminOperation, AdminRoute, Failure, FailureKind, NucleusOperation, Payload, PushVerb, Target,
+    is_label,
+};
 
 use crate::head::Version;
 use crate::query;
 use crate::reply::{ALLOW_FACT, Encoded, ReplyBinding, ReplyShape};
 
 pub use route::{Endpoint, Route};
+
+/// The start of the REST paths whose parameter names an agent.
+const AGENT_PREFIX: &str = "/v1/agents/";
 
 /// A request that could not be decoded.
 #[derive(Clone, Debug, PartialEq)]
@@ -197,85 +203,58 @@ fn push<'a>(method: &Method, task: &'a str, id: Option<&'a str>) -> Result<Endpo
 /// Matches the mesh's REST API, below `/v1/`.
 fn rest_api<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>, Refusal> {
     let rest_shape = || ReplyShape::new(ReplyBinding::Rest);
-    let route = |endpoint| {
-        Ok(Route {
-            target: Target::Mesh,
-            endpoint,
-            version: Version::Current,
-        })
+    let route = |target, endpoint| Route {
+        target,
+        endpoint,
+        version: Version::Current,
     };
     let mut allowed = Vec::new();
-    for (operation, id) in crate::admin::at(rest) {
-        if operation.route().method == as_get(method).as_str() {
-            return route(Endpoint::Admin(operation, id));
+    let mut matched = |row: AdminRoute| {
+        let parameter = parameter(&row, rest)?;
+        let is_allowed = row.method == as_get(method).as_str();
+        allowed.extend((!is_allowed).then_some(row.method));
+        is_allowed.then_some(parameter)
+    };
+    for operation in NucleusOperation::ALL {
+        let row = operation.route();
+        if let Some(name) = matched(row) {
+            let target = match row.path.starts_with(AGENT_PREFIX) {
+                true => agent(&name).map_err(|failure| Refusal::new(failure, rest_shape()))?,
+                false => Target::Mesh,
+            };
+            return Ok(route(target, Endpoint::Nucleus(*operation, name)));
         }
-        allowed.push(operation.route().method);
     }
-    match (rest, as_get(method)) {
+    for operation in AdminOperation::ALL {
+        if let Some(id) = matched(operation.route()) {
+            return Ok(route(Target::Mesh, Endpoint::Admin(*operation, id)));
+        }
+    }
+    let endpoint = match rest.strip_prefix("notifications/") {
         _ if !allowed.is_empty() => Err(not_allowed(method, &allowed.join(", "), rest_shape())),
-        ("route", &Method::POST) => route(Endpoint::Ask),
-        ("route", _) => Err(not_allowed(method, "POST", rest_shape())),
-        ("agents", &Method::GET) => route(Endpoint::ListAgents),
-        ("agents", &Method::POST) => route(Endpoint::RegisterAgent),
-        ("pheromones", &Method::GET) => route(Endpoint::Sense),
-        ("pheromones", &Method::POST) => route(Endpoint::Emit),
-        ("router/feedback", &Method::GET) => route(Endpoint::ListFeedback),
-        ("router/feedback", &Method::POST) => route(Endpoint::GiveFeedback),
-        ("reflexes", &Method::GET) => route(Endpoint::ListReflexes),
-        ("openapi.json", &Method::GET) => route(Endpoint::OpenApi),
-        ("reflexes" | "openapi.json", _) => Err(not_allowed(method, "GET", rest_shape())),
-        ("agents" | "pheromones" | "router/feedback", _) => {
-            Err(not_allowed(method, "GET, POST", rest_shape()))
+        Some(_) if method != Method::POST => Err(not_allowed(method, "POST", rest_shape())),
+        Some(secret) => query::segment(secret)
+            .map(Endpoint::Notify)
+            .ok_or_else(|| unknown("/v1/notifications/…", rest, rest_shape())),
+        None if rest == "openapi.json" => {
+            require_method(&Method::GET, method, Endpoint::OpenApi, rest_shape)
         }
-        _ => {
-            if let Some(id) = rest.strip_prefix("router/feedback/") {
-                let id = query::segment(id).ok_or_else(|| unknown(path, rest, rest_shape()))?;
-                return match *method {
-                    Method::DELETE => route(Endpoint::UndoFeedback(id)),
-                    _ => Err(not_allowed(method, "DELETE", rest_shape())),
-                };
-            }
-            if let Some(secret) = rest.strip_prefix("notifications/") {
-                let secret = query::segment(secret);
-                return match (*method == Method::POST, secret) {
-                    (true, Some(secret)) => route(Endpoint::Notify(secret)),
-                    (true, None) => Err(unknown("/v1/notifications/…", rest, rest_shape())),
-                    _ => Err(not_allowed(method, "POST", rest_shape())),
-                };
-            }
-            if let Some(below) = rest.strip_prefix("reflexes/") {
-                let memory_owner = below.strip_suffix("/memory");
-                let name = query::segment(memory_owner.unwrap_or(below))
-                    .ok_or_else(|| unknown(path, rest, rest_shape()))?;
-                return match (memory_owner, as_get(method)) {
-                    (None, &Method::GET) => route(Endpoint::DescribeReflex(name)),
-                    (None, _) => Err(not_allowed(method, "GET", rest_shape())),
-                    (Some(_), &Method::DELETE) => route(Endpoint::ForgetReflex(name)),
-                    (Some(_), _) => Err(not_allowed(method, "DELETE", rest_shape())),
-                };
-            }
-            let Some(name) = rest.strip_prefix("agents/") else {
-                return Err(unknown(path, rest, rest_shape()));
-            };
-            let (name, below) = match name.split_once('/') {
-                Some((name, below)) => (name, Some(below)),
-                None => (name, None),
-            };
-            let endpoint = match (below, as_get(method)) {
-                (None, &Method::GET) => Endpoint::DescribeAgent,
-                (None, &Method::DELETE) => Endpoint::RemoveAgent,
-                (None, _) => return Err(not_allowed(method, "GET, DELETE", rest_shape())),
-                (Some("card"), &Method::GET) => Endpoint::OriginalCard,
-                (Some("card"), _) => return Err(not_allowed(method, "GET", rest_shape())),
-                _ => return Err(unknown(path, rest, rest_shape())),
-            };
-            let target = agent(name).map_err(|failure| Refusal::new(failure, rest_shape()))?;
-            Ok(Route {
-                target,
-                endpoint,
-                version: Version::Current,
-            })
-        }
+        None => Err(unknown(path, rest, rest_shape())),
+    };
+    Ok(route(Target::Mesh, endpoint?))
+}
+
+/// Matches a path below `/v1/` to a row of the table, and returns its decoded parameter. An agent's
+/// name stays encoded, so that an invalid one is reported as an unknown agent.
+fn parameter<'a>(row: &AdminRoute, rest: &'a str) -> Option<Cow<'a, str>> {
+    let Some((before, after)) = row.split_path() else {
+        return (row.path.strip_prefix("/v1/")? == rest).then_some("".into());
+    };
+    let raw = rest.strip_prefix(before.strip_prefix("/v1/")?)?;
+    let raw = raw.strip_suffix(after).filter(|raw| !raw.contains('/'))?;
+    match before {
+        AGENT_PREFIX => Some(raw.into()),
+        _ => query::segment(raw),
     }
 }
 

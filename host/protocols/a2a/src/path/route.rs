@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use kgents_types::{AdminOperation, InferenceApi, PushVerb, Target};
+use kgents_types::{AdminOperation, InferenceApi, NucleusOperation, PushVerb, Target};
 
 use crate::head::Version;
 use crate::reply::{ReplyBinding, ReplyShape};
@@ -55,38 +55,12 @@ pub enum Endpoint<'a> {
     },
     /// `GET /extendedAgentCard`.
     ExtendedCard,
-    /// `POST /v1/route`.
-    Ask,
-    /// `GET /v1/agents`.
-    ListAgents,
-    /// `POST /v1/agents`.
-    RegisterAgent,
-    /// `GET /v1/agents/{name}`.
-    DescribeAgent,
-    /// `GET /v1/agents/{name}/card`.
-    OriginalCard,
-    /// `DELETE /v1/agents/{name}`.
-    RemoveAgent,
-    /// `GET /v1/pheromones`.
-    Sense,
-    /// `POST /v1/pheromones`.
-    Emit,
     /// `POST /v1/notifications/{secret}`: a push notification from an agent.
     Notify(Cow<'a, str>),
-    /// `GET /v1/router/feedback`.
-    ListFeedback,
-    /// `POST /v1/router/feedback`.
-    GiveFeedback,
-    /// `DELETE /v1/router/feedback/{id}`.
-    UndoFeedback(Cow<'a, str>),
-    /// `GET /v1/reflexes`.
-    ListReflexes,
-    /// `GET /v1/reflexes/{name}`.
-    DescribeReflex(Cow<'a, str>),
-    /// `DELETE /v1/reflexes/{name}/memory`.
-    ForgetReflex(Cow<'a, str>),
     /// `GET /v1/openapi.json`.
     OpenApi,
+    /// An operation that is a variant of `Operation`, with its path's parameter.
+    Nucleus(NucleusOperation, Cow<'a, str>),
     /// An admin operation, with its `{id}`.
     Admin(AdminOperation, Cow<'a, str>),
     /// The API of a language model, with the model, deployment or response id in the path.
@@ -98,6 +72,7 @@ impl Route<'_> {
     #[must_use]
     pub fn needs_body(&self) -> bool {
         match self.endpoint {
+            Endpoint::Nucleus(operation, _) => return operation.route().method == "POST",
             Endpoint::Admin(operation, _) => return operation.route().method == "POST",
             Endpoint::Infer(api, _) => return api.method() == "POST",
             _ => {}
@@ -113,11 +88,7 @@ impl Route<'_> {
                     verb: PushVerb::Create,
                     ..
                 }
-                | Endpoint::Ask
                 | Endpoint::Notify(_)
-                | Endpoint::RegisterAgent
-                | Endpoint::Emit
-                | Endpoint::GiveFeedback
         )
     }
 
@@ -147,22 +118,9 @@ impl Route<'_> {
             | Endpoint::Push { .. }
             | Endpoint::ExtendedCard => ReplyShape::new(ReplyBinding::HttpJson),
             Endpoint::Infer(api, _) => ReplyShape::new(ReplyBinding::OpenAi(api)),
-            Endpoint::Admin(..)
-            | Endpoint::Ask
-            | Endpoint::ListAgents
-            | Endpoint::RegisterAgent
-            | Endpoint::DescribeAgent
-            | Endpoint::OriginalCard
-            | Endpoint::RemoveAgent
-            | Endpoint::Sense
-            | Endpoint::Emit
-            | Endpoint::Notify(_)
-            | Endpoint::ListFeedback
-            | Endpoint::GiveFeedback
-            | Endpoint::UndoFeedback(_)
-            | Endpoint::ListReflexes
-            | Endpoint::DescribeReflex(_)
-            | Endpoint::ForgetReflex(_) => ReplyShape::new(ReplyBinding::Rest),
+            Endpoint::Admin(..) | Endpoint::Nucleus(..) | Endpoint::Notify(_) => {
+                ReplyShape::new(ReplyBinding::Rest)
+            }
         }
     }
 }

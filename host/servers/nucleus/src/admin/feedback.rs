@@ -1,4 +1,4 @@
-//! Gives, lists and deletes routing feedback. This needs the `teach` action, and deleting
+//! Gives, lists and deletes routing feedback. The dispatcher has checked `teach`, and deleting
 //! another caller's feedback needs `overrule`. Agents that the caller may not see are never
 //! revealed.
 
@@ -22,7 +22,6 @@ impl Admin {
         principal: &Principal,
         draft: &FeedbackDraft,
     ) -> Result<Payload, Failure> {
-        self.authorize_teach(interaction, principal)?;
         let named: Vec<&str> = [&draft.agent, &draft.should_be]
             .into_iter()
             .filter_map(Option::as_deref)
@@ -78,12 +77,7 @@ impl Admin {
         Ok(draft)
     }
 
-    pub(super) fn list_feedback(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-    ) -> Result<Payload, Failure> {
-        self.authorize_teach(interaction, principal)?;
+    pub(super) fn list_feedback(&self, principal: &Principal) -> Result<Payload, Failure> {
         let mut feedback = self.services.trainer.feedback();
         let mut visible = self.visible_feedback(principal, &feedback)?.into_iter();
         feedback.retain(|_| visible.next().unwrap_or(false));
@@ -96,7 +90,6 @@ impl Admin {
         principal: &Principal,
         id: &str,
     ) -> Result<Payload, Failure> {
-        self.authorize_teach(interaction, principal)?;
         let mut matching = self.services.trainer.feedback();
         matching.retain(|entry| entry.id == id);
         if self
@@ -117,19 +110,6 @@ impl Admin {
         let (trainer, id) = (Arc::clone(&self.services.trainer), id.to_owned());
         let removed = blocking(move || trainer.undo(&id)).await?;
         Ok(Payload::of(&removed))
-    }
-
-    fn authorize_teach(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-    ) -> Result<(), Failure> {
-        self.authorize(
-            interaction,
-            principal,
-            PolicyRequest::new(Action::Teach, Resource::Mesh),
-            "the mesh",
-        )
     }
 
     /// Returns, for each name, whether it is an agent that the caller may see.

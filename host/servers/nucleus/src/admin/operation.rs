@@ -64,6 +64,14 @@ impl Admin {
         call: &Call,
         base_url: &Address,
     ) -> Result<Done, Failure> {
+        // Governance makes this check itself, since it has other callers too.
+        if !matches!(call.operation, Operation::Admin(_))
+            && let Some(route) = call.operation.route()
+            && let Some(action) = kgents_admin::api::required_action(&route)?
+        {
+            let request = PolicyRequest::new(action, Resource::Mesh);
+            self.authorize(interaction, principal, request, "the mesh")?;
+        }
         let payload = match &call.operation {
             Operation::Card => self.card(interaction, principal, &call.target, base_url)?,
             Operation::OriginalCard => self.original_card(interaction, principal, &call.target)?,
@@ -79,7 +87,7 @@ impl Admin {
             Operation::GiveFeedback(draft) => {
                 self.give_feedback(interaction, principal, draft).await?
             }
-            Operation::ListFeedback => self.list_feedback(interaction, principal)?,
+            Operation::ListFeedback => self.list_feedback(principal)?,
             Operation::UndoFeedback { id } => {
                 self.undo_feedback(interaction, principal, id).await?
             }
@@ -93,9 +101,9 @@ impl Admin {
                     .await?
             }
             Operation::Rights => self.rights(interaction, principal)?,
-            Operation::ListReflexes => self.observe(interaction, principal, None)?,
+            Operation::ListReflexes => Payload::of(&self.services.reflexes.list()),
             Operation::DescribeReflex { name } => {
-                self.observe(interaction, principal, Some(name))?
+                Payload::of(&self.services.reflexes.describe(name)?)
             }
             Operation::ForgetReflex { name } => {
                 self.forget_reflex(interaction, principal, name).await?

@@ -14,25 +14,6 @@ use tokio::sync::Semaphore;
 const CONCURRENT_CALLS_MAX: usize = 1_024;
 
 impl Admin {
-    /// Lists all reflexes, or describes the named one. Needs the `observe` action.
-    pub(super) fn observe(
-        &self,
-        interaction: &mut Interaction,
-        principal: &Principal,
-        name: Option<&str>,
-    ) -> Result<Payload, Failure> {
-        self.authorize(
-            interaction,
-            principal,
-            PolicyRequest::new(Action::Observe, Resource::Mesh),
-            "the mesh",
-        )?;
-        Ok(match name {
-            None => Payload::of(&self.services.reflexes.list()),
-            Some(name) => Payload::of(&self.services.reflexes.describe(name)?),
-        })
-    }
-
     /// Clears the stored state of a reflex.
     pub(super) async fn forget_reflex(
         &self,

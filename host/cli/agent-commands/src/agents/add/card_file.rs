@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use kgents_types::NucleusOperation::DescribeAgent;
 use kgents_types::Payload;
 use kgents_types::resources::AgentCard;
 use serde_json::Value;
@@ -164,7 +165,11 @@ async fn problems_of(name: &str, context: &Context) -> Result<Vec<String>, Failu
 }
 
 async fn get_agent(name: &str, context: &Context) -> Result<Option<Value>, Failure> {
-    match context.mesh()?.get(&format!("/v1/agents/{name}")).await {
+    match context
+        .mesh()?
+        .call_route(DescribeAgent.route(), name, &())
+        .await
+    {
         Ok(agent) => Ok(Some(agent)),
         Err(Error::Refused(_)) => Ok(None),
         Err(error) => Err(error.into()),

@@ -9,8 +9,9 @@ mod credentials;
 
 use std::path::Path;
 
+use kgents_types::NucleusOperation::RegisterAgent;
 use kgents_types::resources::{AgentCard, CredentialList, Credentials};
-use kgents_types::{Payload, Registration};
+use kgents_types::Registration;
 use serde::Serialize;
 
 use super::{Added, Registered, added_text};
@@ -111,8 +112,10 @@ async fn add(
 ) -> Result<Added, Failure> {
     let registered: Registered = match item {
         Item::Api(registration) => {
-            let body = Payload::of(&registration).as_bytes().to_vec();
-            context.mesh()?.post("/v1/agents", body).await?
+            context
+                .mesh()?
+                .call_route(RegisterAgent.route(), "", &registration)
+                .await?
         }
         Item::File(card) => card_file::add(&card, args.timeout, context).await?,
     };

@@ -4,27 +4,11 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
-use serde::Deserialize;
-
+use kgents_admin::api::{GetStatus, ListTrailFiles, ReadTrailFile};
+use kgents_admin::monitor::TrailFile;
 use kgents_cli_base::Context;
-use kgents_cli_base::client::with_query;
 use kgents_cli_base::exit::{Exit, Failure};
-
-#[derive(Deserialize)]
-struct Listing {
-    files: Vec<File>,
-}
-
-#[derive(Deserialize)]
-struct File {
-    name: String,
-    bytes: u64,
-}
-
-#[derive(Deserialize)]
-struct Chunk {
-    base64: String,
-}
+use kgents_types::admin::queries::{ClusterQuery, TrailFileQuery};
 
 fn failed(error: impl std::fmt::Display) -> Failure {
     Failure::new(
@@ -40,16 +24,16 @@ pub async fn trail(
     to: &Path,
     context: &Context,
 ) -> Result<PathBuf, Failure> {
-    let listing: Listing = context
-        .mesh()?
-        .get(&with_query("/v1/audit/files", &[("cluster", cluster)]))
-        .await?;
+    let query = ClusterQuery {
+        cluster: cluster.map(str::to_owned),
+    };
+    let listing = context.mesh()?.call::<ListTrailFiles>("", &query).await?;
     std::fs::create_dir_all(to).map_err(failed)?;
     let (partial, dir) = (tempfile::tempdir_in(to).map_err(failed)?, to.join("audit"));
     if dir.exists() {
         return Err(failed(format!("`{}` exists", dir.display())));
     }
-    for File { name, bytes } in listing.files {
+    for TrailFile { name, bytes } in listing.files {
         // The name comes from another machine, so guard against path traversal.
         if name.starts_with('.')
             || !name
@@ -63,11 +47,11 @@ pub async fn trail(
             0,
         );
         while offset < bytes {
-            let path = with_query(
-                &format!("/v1/audit/files/{name}"),
-                &[("cluster", cluster), ("offset", Some(&offset.to_string()))],
-            );
-            let chunk: Chunk = context.mesh()?.get(&path).await?;
+            let query = TrailFileQuery {
+                cluster: query.cluster.clone(),
+                offset: Some(offset),
+            };
+            let chunk = context.mesh()?.call::<ReadTrailFile>(&name, &query).await?;
             let mut chunk = base64::engine::general_purpose::STANDARD
                 .decode(chunk.base64)
                 .map_err(failed)?;
@@ -85,8 +69,8 @@ pub async fn trail(
 
 /// Copies the trails of all other clusters below `to`. Fails if one is missing.
 pub async fn other_clusters(to: &Path, context: &Context) -> Result<Vec<PathBuf>, Failure> {
-    let (status, mut dirs): (kgents_status::Status, _) =
-        (context.mesh()?.get("/v1/status").await?, Vec::new());
+    let (query, mut dirs) = (ClusterQuery::default(), Vec::new());
+    let status = context.mesh()?.call::<GetStatus>("", &query).await?;
     for (number, peer) in status.peers.iter().enumerate() {
         let copied = trail(Some(&peer.cluster), &to.join(number.to_string()), context).await;
         dirs.push(copied.map_err(|failure| Failure {

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use kgents_engine::reflexes::{Manifest, ReflexAction, SenseThreshold, Trigger};
 use kgents_reflex_compiler::words;
+use kgents_types::NucleusOperation::DescribeReflex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -100,7 +101,10 @@ fn component(file: &Path, context: &Context) -> Result<Manifest, Failure> {
 }
 
 async fn live(name: &str, context: &Context) -> Result<Exit, Failure> {
-    let response: Value = context.mesh()?.get(&format!("/v1/reflexes/{name}")).await?;
+    let response: Value = context
+        .mesh()?
+        .call_route(DescribeReflex.route(), name, &())
+        .await?;
     let live: ReflexStatus = serde_json::from_value(response.clone()).map_err(|error| {
         let message = format!("cannot parse the mesh's response for `{name}`: {error}");
         Failure::new(Exit::Failed, "REFLEX_ANSWER", message)

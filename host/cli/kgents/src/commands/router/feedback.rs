@@ -1,5 +1,6 @@
 //! `kgents router feedback`: records, lists and withdraws feedback on routing decisions.
 
+use kgents_types::NucleusOperation::{GiveFeedback, ListFeedback, UndoFeedback};
 use kgents_types::{FeedbackDraft, Verdict};
 use serde_json::Value;
 
@@ -9,13 +10,10 @@ use crate::clock;
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, ago, safe, table};
 
-/// The feedback API's path.
-pub const PATH: &str = "/v1/router/feedback";
-
 pub async fn run(args: &FeedbackArgs, context: &Context) -> Result<Exit, Failure> {
     let mesh = context.mesh()?;
     let Some(id) = &args.id else {
-        let listing: Value = mesh.get(PATH).await?;
+        let listing: Value = mesh.call_route(ListFeedback.route(), "", &()).await?;
         let now_ms = clock::now_ms();
         let columns = context.output.columns;
         context.output.show(&listing, |style| {
@@ -24,15 +22,15 @@ pub async fn run(args: &FeedbackArgs, context: &Context) -> Result<Exit, Failure
         return Ok(Exit::Done);
     };
     if args.undo {
-        let withdrawn = mesh.delete(&format!("{PATH}/{id}")).await?;
+        let withdrawn: Value = mesh.call_route(UndoFeedback.route(), id, &()).await?;
         context.output.show(&withdrawn, |style| {
             format!("{} {}", style.green("withdrawn"), sentence(&withdrawn))
         });
         return Ok(Exit::Done);
     }
-    let draft = serde_json::to_vec(&draft(id, args))
-        .map_err(|error| Failure::new(Exit::Usage, "FEEDBACK", error.to_string()))?;
-    let feedback: Value = mesh.post(PATH, draft).await?;
+    let feedback: Value = mesh
+        .call_route(GiveFeedback.route(), "", &draft(id, args))
+        .await?;
     context.output.show(&feedback, |style| {
         let id = text(&feedback, "id");
         let undo = format!("to undo: kgents router feedback {id} --undo");

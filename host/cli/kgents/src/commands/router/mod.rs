@@ -21,6 +21,7 @@ use kgents_evaluation::figures::check_routes;
 use kgents_evaluation::lines::{Described, Labelled, described, labelled};
 use kgents_evaluation::{AllowAll, Error, LINES_MAX, Plan, Tier, TrainingInput, Trial, fleet};
 use kgents_registry::registry::Encode;
+use kgents_types::NucleusOperation::{ListAgents, ListFeedback};
 use kgents_types::Payload;
 use serde_json::Value;
 
@@ -207,7 +208,7 @@ async fn from_running_mesh(
             "{hint}, or pass --train or --cards, which need no mesh"
         ))
     })?;
-    let listing: Value = mesh.get("/v1/agents").await?;
+    let listing: Value = mesh.call_route(ListAgents.route(), "", &()).await?;
     let listed = listing.get("agents").and_then(Value::as_array);
     let mut agents = Vec::new();
     for agent in listed.into_iter().flatten() {
@@ -244,7 +245,7 @@ async fn training_input(mesh: &client::Mesh, context: &Context) -> TrainingInput
             }
         }
     }
-    let listed: Result<Value, client::Error> = mesh.get(feedback::PATH).await;
+    let listed: Result<Value, client::Error> = mesh.call_route(ListFeedback.route(), "", &()).await;
     let listed = listed
         .map_err(|error| chain(&error))
         .and_then(|mut listed| {

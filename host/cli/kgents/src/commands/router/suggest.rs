@@ -1,5 +1,6 @@
 //! `kgents router suggest`: drafts routing examples with a language model.
 
+use kgents_types::NucleusOperation::ListAgents;
 use serde_json::{Value, json};
 
 use super::Context;
@@ -20,11 +21,17 @@ pub async fn run(agent: Option<&str>, model: &str, context: &Context) -> Result<
     };
     let names = match agent {
         Some(name) => vec![name.to_owned()],
-        None => list(&context.mesh()?.get("/v1/agents").await?, "agents")
-            .iter()
-            .filter(|one| one.get("interfaces").is_some_and(|all| all != &json!([])))
-            .filter_map(|one| Some(one.get("name")?.as_str()?.to_owned()))
-            .collect(),
+        None => list(
+            &context
+                .mesh()?
+                .call_route(ListAgents.route(), "", &())
+                .await?,
+            "agents",
+        )
+        .iter()
+        .filter(|one| one.get("interfaces").is_some_and(|all| all != &json!([])))
+        .filter_map(|one| Some(one.get("name")?.as_str()?.to_owned()))
+        .collect(),
     };
     let schema = json!({ "type": "object", "required": ["examples"], "additionalProperties": false, "properties": { "examples": { "type": "array", "minItems": 3, "maxItems": 5, "items": { "type": "string", "maxLength": 120 } } } });
     let mut drafts = Vec::new();

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use kgents_learning::learning::ExampleFile;
 use kgents_learning::learning::operator_examples::normalise_example;
+use kgents_types::NucleusOperation::DescribeAgent;
 use serde_json::{Value, json};
 
 use super::{Context, count};
@@ -25,7 +26,7 @@ pub async fn run(args: &TeachArgs, context: &Context) -> Result<Exit, Failure> {
     };
     let agent = args.agent.get();
     // Check that the agent exists: an unknown name here is probably a typo.
-    let _: Value = mesh.get(&format!("/v1/agents/{agent}")).await?;
+    let _: Value = mesh.call_route(DescribeAgent.route(), agent, &()).await?;
     let file = format!("{ROUTING}/taught-{agent}.yaml");
     let mut example_file = read(folder, &file, agent)?;
     let examples = args.examples.iter().cloned().map(String::from);

@@ -13,10 +13,12 @@ use kgents_compliance::tree::{MissingCluster, Part, Source, Tree};
 use kgents_exchange::Interaction;
 use kgents_ports::principal::Principal;
 use kgents_types::validate::invalid;
-use kgents_types::{AdminCall, AdminOperation, Failure, FailureKind, Payload};
+use kgents_types::{AdminCall, AdminOperation, Failure, FailureKind};
 
 use crate::monitor::Handles;
-use scan::{Found, Names, start_ms};
+pub use scan::Found;
+use scan::{Names, start_ms};
+pub use stop::StoppedRequest;
 pub(crate) use stop::stop;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,7 +77,7 @@ pub(crate) async fn tree(
     interaction: &Interaction,
     principal: &Principal,
     event: &str,
-) -> Result<Payload, Failure> {
+) -> Result<Tree, Failure> {
     let (context, mut search) = (&handles.context, Search::default());
     search.names.insert(checked(event)?);
     search
@@ -110,12 +112,12 @@ pub(crate) async fn tree(
     let Some(tree) = Tree::build(parts, event, context.cluster()) else {
         return Err(not_found(event, truncated, &search.missing));
     };
-    Ok(Payload::of(&Tree {
+    Ok(Tree {
         stopped: context.exchange.delegation.calls.is_stopped(&tree.request),
         truncated,
         missing: search.missing,
         ..tree
-    }))
+    })
 }
 
 async fn read(
@@ -137,10 +139,9 @@ async fn read(
 }
 
 /// Lists this cluster's records for another cluster's tree.
-pub(crate) async fn records(handles: &Arc<Handles>, call: &AdminCall) -> Result<Payload, Failure> {
-    let events = call.query.get("events").map_or("", String::as_str);
+pub(crate) async fn records(handles: &Arc<Handles>, events: &str) -> Result<Found, Failure> {
     let names: Result<BTreeSet<_>, _> = events.split(',').map(checked).collect();
-    Ok(Payload::of(&scan::find(handles, names?).await?))
+    scan::find(handles, names?).await
 }
 
 fn checked(event: &str) -> Result<String, Failure> {

@@ -15,6 +15,7 @@ use kgents_ports::blocking;
 use kgents_ports::delegation::OpenCall;
 use kgents_ports::principal::is_segment;
 use kgents_types::Failure;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::monitor::Handles;
@@ -33,8 +34,10 @@ const RECORDED_WITHIN_MS: u64 = 2 * 24 * 60 * 60 * 1000;
 pub(super) type Names = BTreeSet<String>;
 
 /// The records that one cluster has found.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Found {
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "CallRecords")]
+pub struct Found {
+    /// The records.
     pub parts: Vec<Part>,
     /// Whether a limit ended the scan, or left records out.
     pub truncated: bool,

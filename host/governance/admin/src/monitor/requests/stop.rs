@@ -9,8 +9,9 @@ use kgents_ports::blocking;
 use kgents_ports::delegation::Hop;
 use kgents_ports::principal::{Principal, PrincipalKind};
 use kgents_ports::{Action, PolicyDecision};
-use kgents_types::{Failure, FailureKind, Payload};
-use serde_json::json;
+use kgents_types::{Failure, FailureKind};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::scan::{self, Names, start_ms};
 use super::{checked, not_found};
@@ -19,13 +20,22 @@ use crate::monitor::Handles;
 /// With this many stops in force, every further one needs `stop-request`. Each sidecar holds all.
 const OWN_STOPS_MAX: usize = 1000;
 
+/// A request that was stopped.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct StoppedRequest {
+    /// The name of its first event.
+    pub request: String,
+    /// Whether the event has no outcome yet, and was taken for the request's first call.
+    pub assumed: bool,
+}
+
 /// Authorizes and stops the request that `event` is part of.
 pub(crate) async fn stop(
     handles: &Arc<Handles>,
     interaction: &mut Interaction,
     principal: &Principal,
     event: &str,
-) -> Result<Payload, Failure> {
+) -> Result<StoppedRequest, Failure> {
     let (context, event) = (&handles.context, checked(event)?);
     let (mut names, mut is_assumed) = (Vec::new(), false);
     if is_own(context, principal, &event) {
@@ -73,9 +83,10 @@ pub(crate) async fn stop(
         Ok(())
     })
     .await?;
-    Ok(Payload::of(
-        &json!({ "request": request, "assumed": is_assumed }),
-    ))
+    Ok(StoppedRequest {
+        request,
+        assumed: is_assumed,
+    })
 }
 
 /// Whether `principal` is the user who began this request, and its first call or task is open.

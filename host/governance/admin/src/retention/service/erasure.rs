@@ -17,8 +17,8 @@ use kgents_ports::blocking;
 use kgents_ports::principal::{Principal, is_segment};
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, AdminOperation, Failure, FailureKind, Payload};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::retention::Handles;
 use destroy::destroy;
@@ -26,21 +26,76 @@ use destroy::destroy;
 const METHOD: &str = "Compliance";
 const PEER_TIMEOUT: Duration = Duration::from_secs(20);
 
-#[derive(Serialize, Deserialize)]
+/// A request to erase a data subject.
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Request {
-    subject: String,
-    /// The name of the request's audit event in the originating cluster.
+pub struct ErasureRequest {
+    /// The ID of the data subject.
+    pub subject: String,
+    /// Only between clusters: the name of the request's audit event in the originating cluster.
     #[serde(default)]
-    request: Option<String>,
+    pub request: Option<String>,
+}
+
+/// The result of an erasure.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum ErasureResponse {
+    /// The result on all clusters.
+    Mesh {
+        /// The name of the request's audit event.
+        request: String,
+        /// The name of the receipt's audit event; null until every cluster is done.
+        receipt: Option<String>,
+        /// Whether any data of the subject was found.
+        matched: bool,
+        /// The result on each cluster.
+        clusters: Vec<ClusterErasure>,
+    },
+    /// The response to another cluster.
+    Cluster(ClusterErasure),
+}
+
+/// The result of an erasure on one cluster.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum ClusterErasure {
+    /// The subject is erased.
+    Done {
+        /// The cluster's name.
+        cluster: String,
+        /// The name of the audit event that confirms it.
+        done: String,
+        /// The amounts of data.
+        #[serde(flatten)]
+        counts: ErasedCounts,
+    },
+    /// The request stays open.
+    Failed {
+        /// The cluster's name.
+        cluster: String,
+        /// The reason.
+        error: String,
+    },
+}
+
+/// The amounts of data that an erasure unlinked or deleted.
+#[derive(Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ErasedCounts {
+    events: usize,
+    feedback: usize,
+    pheromones: usize,
+    push_configs: usize,
+    keys: usize,
 }
 
 pub(crate) async fn erase(
     handles: &Arc<Handles>,
     interaction: &Interaction,
     principal: &Principal,
-    params: Request,
-) -> Result<Payload, Failure> {
+    params: ErasureRequest,
+) -> Result<ErasureResponse, Failure> {
     let subject = params.subject.trim().to_owned();
     // Also accept an invalid subject that has a key: cards of earlier releases could set one.
     let subjects = &handles.subjects;
@@ -53,8 +108,8 @@ pub(crate) async fn erase(
             .request
             .filter(|name| is_segment(name))
             .unwrap_or_default();
-        return Ok(Payload::of(
-            &erase_here(handles, principal, &subject, &request).await?,
+        return Ok(ErasureResponse::Cluster(
+            erase_here(handles, principal, &subject, &request).await?,
         ));
     }
     let open = handles.context.state.documents().folder("erasures");
@@ -74,7 +129,7 @@ pub(crate) async fn erase(
     let mut clusters = vec![erase_here(handles, principal, &subject, &request).await?];
     let (peers, body) = (
         handles.context.peer_names(),
-        Payload::of(&Request {
+        Payload::of(&ErasureRequest {
             subject,
             request: Some(request.clone()),
         }),
@@ -91,13 +146,16 @@ pub(crate) async fn erase(
     for (name, answer) in peers.iter().zip(join_all(asking).await) {
         let answer = answer
             .and_then(|payload| serde_json::from_slice(payload.as_bytes()).map_err(unavailable));
-        clusters.push(
-            answer
-                .unwrap_or_else(|failure| json!({ "cluster": name, "error": sentence(&failure) })),
-        );
+        clusters.push(answer.unwrap_or_else(|failure| ClusterErasure::Failed {
+            cluster: name.clone(),
+            error: sentence(&failure),
+        }));
     }
     let mut receipt = None;
-    if clusters.iter().all(|cluster| cluster.get("done").is_some()) {
+    if clusters
+        .iter()
+        .all(|cluster| matches!(cluster, ClusterErasure::Done { .. }))
+    {
         receipt = Some(
             handles
                 .context
@@ -107,12 +165,14 @@ pub(crate) async fn erase(
         open.remove(&document).map_err(unavailable)?;
     }
     let matched = clusters.iter().any(|cluster| {
-        let is_counted = |name| cluster.get(name).and_then(Value::as_u64) > Some(0);
-        destroy::COUNTS.into_iter().any(is_counted)
+        matches!(cluster, ClusterErasure::Done { counts, .. } if *counts != ErasedCounts::default())
     });
-    Ok(Payload::of(
-        &json!({ "request": request, "receipt": receipt, "matched": matched, "clusters": clusters }),
-    ))
+    Ok(ErasureResponse::Mesh {
+        request,
+        receipt,
+        matched,
+        clusters,
+    })
 }
 
 fn event<'a>(kind: &'static str, principal: &'a Principal, operation: &'a str) -> AdminEvent<'a> {
@@ -130,7 +190,7 @@ async fn erase_here(
     principal: &Principal,
     subject: &str,
     request: &str,
-) -> Result<Value, Failure> {
+) -> Result<ClusterErasure, Failure> {
     if !super::read_holds(handles)?.is_empty() {
         return Err(Failure::new(
             FailureKind::Refused,
@@ -144,10 +204,10 @@ async fn erase_here(
         .context
         .record(event(DONE, principal, request))
         .await?;
-    let names = [
-        ("cluster", json!(handles.context.cluster())),
-        ("done", json!(done)),
-    ];
-    let counts = destroy::COUNTS.into_iter().zip(counts.map(Value::from));
-    Ok(names.into_iter().chain(counts).collect())
+    let cluster = handles.context.cluster().to_owned();
+    Ok(ClusterErasure::Done {
+        cluster,
+        done,
+        counts,
+    })
 }

@@ -1,25 +1,29 @@
 //! Generates the OpenAPI 3.1 document of the REST API from its request and response types.
 
 mod operations;
+mod table;
 #[cfg(test)]
 mod tests;
 
-use kgents_a2a::ErrorBody;
 use kgents_a2a::reply::JSON;
 use kgents_types::Payload;
-use operations::{Access, Body, Operation};
+use operations::{Access, Body, Operation, external_schema};
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 /// The `info.description` of the document.
 const ABOUT: &str = "The REST API of the mesh. The A2A endpoints are listed in the mesh's agent \
      card.\n\nUnknown fields are rejected in requests and may appear in responses. Except on \
      public endpoints, the `kgents-event` response header identifies the audit event. `HEAD` is \
-     supported wherever `GET` is.";
+     supported wherever `GET` is. A schema with `x-relayed` describes a body that comes from an \
+     agent or a model provider, and that the mesh does not validate.";
+
+/// The schemas that other specifications define, with their main fields.
+const EXTERNAL: &str = include_str!("external.json");
 
 /// Returns the serialized document, which is built on first use.
 pub(crate) fn served() -> Payload {
@@ -35,7 +39,7 @@ pub fn document() -> Value {
         let described = operation.describe(&mut schemas);
         let path = paths.entry(operation.path).or_insert_with(|| json!({}));
         if let Some(methods) = path.as_object_mut() {
-            methods.insert(operation.method.to_owned(), described);
+            methods.insert(operation.method.to_lowercase(), described);
         }
     }
     json!({
@@ -81,7 +85,9 @@ impl Schemas {
     }
 
     fn all(&mut self) -> Map<String, Value> {
-        let mut all = self.requests.take_definitions(true);
+        // A test checks that it parses, by resolving every reference.
+        let mut all: Map<String, Value> = serde_json::from_str(EXTERNAL).unwrap_or_default();
+        all.extend(self.requests.take_definitions(true));
         all.extend(self.response.take_definitions(true));
         all
     }
@@ -100,6 +106,10 @@ impl Operation {
         let mut set = |name: &str, value: Value| described.insert(name.to_owned(), value);
         set("operationId", self.id.into());
         set("summary", self.summary.into());
+        if let Some(action) = self.action {
+            let needs = format!("Needs the action `{action}` on the mesh.");
+            set("description", needs.into());
+        }
         if self.access != Access::Token {
             set("security", json!([]));
         }
@@ -137,7 +147,11 @@ impl Operation {
 
     /// Describes the responses by HTTP status. Errors use the code table that all bindings share.
     fn responses(&self, response: &mut SchemaGenerator) -> Map<String, Value> {
-        let content = self.response.content(response);
+        let mut content = self.response.content(response);
+        if let Some(content) = content.as_object_mut().filter(|_| self.can_stream) {
+            let events = json!({ "schema": { "type": "string" } });
+            content.insert("text/event-stream".to_owned(), events);
+        }
         let mut responses = Map::new();
         let success = json!({ "description": "Success", "content": content });
         responses.insert("200".to_owned(), success);
@@ -147,20 +161,22 @@ impl Operation {
             responses.insert("304".to_owned(), not_modified);
         }
         let mut failures: BTreeMap<u16, Vec<String>> = BTreeMap::new();
-        for codes in self.failures.iter().map(|kind| kind.codes()) {
+        let mut seen = BTreeSet::new();
+        let codes = self.failures.iter().map(|kind| kind.codes());
+        for codes in codes.filter(|codes| seen.insert(codes.reason)) {
             let reasons = failures.entry(codes.status).or_default();
             reasons.push(format!("`{}`", codes.reason));
         }
         let error = match self.response {
             Body::Text => content,
-            _ => {
-                Body::Typed(SchemaGenerator::subschema_for::<ErrorBody<'static>>).content(response)
-            }
+            _ => self.error.content(response),
         };
         for (status, reasons) in failures {
             let failed = json!({ "description": reasons.join(", "), "content": error });
             responses.insert(status.to_string(), failed);
         }
+        let other = json!({ "description": "Another error", "content": error });
+        responses.insert("default".to_owned(), other);
         responses
     }
 }
@@ -169,7 +185,7 @@ impl Body {
     fn content(&self, generator: &mut SchemaGenerator) -> Value {
         let (media, schema) = match self {
             Self::Typed(schema) => (JSON, schema(generator).to_value()),
-            Self::External(what) => (JSON, json!({ "type": "object", "description": what })),
+            Self::External(name) => (JSON, external_schema(name).to_value()),
             Self::Text => ("text/plain", json!({ "type": "string" })),
         };
         json!({ media: { "schema": schema } })

@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use kgents_a2a::ingress::{HEALTH_PATH, READY_PATH};
 use kgents_a2a::path::{Endpoint, accepts};
 use kgents_a2a::{Decoded, Refusal, RequestHead, decode};
-use kgents_types::FailureKind;
+use kgents_types::{AdminOperation, FailureKind, NucleusOperation};
 use std::collections::BTreeSet;
 
 const API: &str = include_str!("../../../../../../docs/reference/api.md");
@@ -20,23 +20,10 @@ fn is_described(what: &Endpoint<'_>) -> bool {
         | Endpoint::NotificationKeys
         | Endpoint::SvidKeys
         | Endpoint::OpenApi
-        | Endpoint::Ask
-        | Endpoint::ListAgents
-        | Endpoint::RegisterAgent
-        | Endpoint::DescribeAgent
-        | Endpoint::OriginalCard
-        | Endpoint::RemoveAgent
-        | Endpoint::Sense
-        | Endpoint::Emit
         | Endpoint::Notify(_)
-        | Endpoint::ListFeedback
-        | Endpoint::GiveFeedback
-        | Endpoint::UndoFeedback(_)
-        | Endpoint::ListReflexes
-        | Endpoint::DescribeReflex(_)
+        | Endpoint::Nucleus(..)
         | Endpoint::Admin(..)
-        | Endpoint::Infer(..)
-        | Endpoint::ForgetReflex(_) => true,
+        | Endpoint::Infer(..) => true,
         // Described by the A2A specification.
         Endpoint::JsonRpc
         | Endpoint::Send
@@ -125,10 +112,20 @@ fn operation_ids_match_the_audit_trail_and_query_parameters_are_accepted() {
             "GetMeshCard" => assert_eq!(name, "GetAgentCard"),
             id => assert_eq!(name, id),
         }
-        if !names.is_empty() {
+        // Other parameters of a model call are dropped, not refused.
+        if !names.is_empty() && !kgents_a2a::path::is_model_path(path) {
             let refusal = decode_request(operation.method, path, Some("x=1"), body).unwrap_err();
             assert_eq!(refusal.failure.hint, Some(names.join(", ")), "{path}");
         }
+    }
+}
+
+#[test]
+fn the_table_names_only_actions_that_exist() {
+    let nucleus = NucleusOperation::ALL.iter().map(|one| one.route());
+    for route in nucleus.chain(AdminOperation::ALL.iter().map(|one| one.route())) {
+        let action = kgents_admin::api::required_action(&route).unwrap();
+        assert_eq!(action.map(|action| action.name()), route.action);
     }
 }
 
@@ -170,7 +167,10 @@ fn references_resolve_and_schema_names_are_unique() {
     }
     // The generator numbers the names that types share.
     let is_shared = |name: &&String| name.ends_with(|last: char| last.is_ascii_digit());
-    assert_eq!(response.keys().find(is_shared), None);
+    let mut names = response.keys().chain(schemas.requests.definitions().keys());
+    assert_eq!(names.clone().find(is_shared), None);
+    let external: serde_json::Value = serde_json::from_str(super::EXTERNAL).unwrap();
+    assert_eq!(names.find(|name| external.get(name).is_some()), None);
     let document = document();
     let text = document.to_string();
     let references = text.split(r##""$ref":"#"##).skip(1);

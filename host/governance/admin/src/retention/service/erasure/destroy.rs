@@ -14,10 +14,9 @@ use kgents_audit::{Position, Record};
 use kgents_ports::principal::Principal;
 use kgents_types::Failure;
 
+use super::ErasedCounts;
 use crate::retention::Handles;
 
-/// The names of the numbers that [`destroy`] returns.
-pub(super) const COUNTS: [&str; 5] = ["events", "feedback", "pheromones", "push_configs", "keys"];
 /// Less than the default timeout of a request.
 const RETRAIN_WAIT: Duration = Duration::from_secs(45);
 
@@ -34,12 +33,12 @@ struct Found {
     emissions: Vec<(String, RangeInclusive<u64>)>,
 }
 
-/// Deletes the subject's data, and returns the counts that [`COUNTS`] names. Blocks.
-pub(super) fn destroy(handles: &Handles, subject: &str) -> Result<[usize; 5], Failure> {
+/// Deletes the subject's data, and counts it. Blocks.
+pub(super) fn destroy(handles: &Handles, subject: &str) -> Result<ErasedCounts, Failure> {
     let key = handles.subjects.get(subject).map_err(unavailable)?;
     let pseudonym = key.map(|key| key.pseudonym());
     if pseudonym.is_none() && !subject.starts_with("spiffe://") {
-        return Ok([0; 5]);
+        return Ok(ErasedCounts::default());
     }
     let found = find(handles, subject, pseudonym.as_ref())?;
     let feedback = handles.trainer.erase(subject, &found.events)?;
@@ -70,7 +69,13 @@ pub(super) fn destroy(handles: &Handles, subject: &str) -> Result<[usize; 5], Fa
         );
     }
     keys += usize::from(handles.subjects.destroy(subject).map_err(unavailable)?);
-    Ok([found.events.len(), feedback, pheromones, push_configs, keys])
+    Ok(ErasedCounts {
+        events: found.events.len(),
+        feedback,
+        pheromones,
+        push_configs,
+        keys,
+    })
 }
 
 /// Clears the stores that hold request text without recording its subject.

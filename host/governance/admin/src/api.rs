@@ -1,0 +1,105 @@
+//! The operations of [`kgents_types::AdminOperation`] as types, with their requests and responses.
+
+use kgents_api_keys::{ApiKey, CreatedKey, KeyList, NewKey};
+use kgents_approvals::{Approval, ApprovalList, Decision as ApprovalDecision};
+use kgents_compliance::Report;
+use kgents_compliance::tree::Tree as RequestTree;
+use kgents_config::policy_tests::Question as PolicyQuestion;
+use kgents_ports::{Action, bug};
+use kgents_proposals::{Draft as ProposalDraft, Proposal, ProposalList};
+use kgents_status::Status as MeshStatus;
+use kgents_types::admin::queries;
+use kgents_types::validate::invalid;
+use kgents_types::{AdminCall, AdminOperation, AdminRoute, Failure, TypedOperation};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::monitor::{
+    BudgetList, CallRecords, Found as EventList, StoppedRequest, TrailChunk, TrailFileList,
+};
+use crate::retention::{ErasureRequest, ErasureResponse, HoldList, NewHold};
+use crate::review::policies::Explanation as PolicyExplanation;
+use crate::review::{PolicyList, ProposalComment, ReplayRequest, Replayed};
+
+/// An empty object.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(extend("properties" = {}))]
+pub struct Empty {}
+
+/// Adds the schema of a body to a generator, and returns a reference to it.
+pub type SchemaSource = fn(&mut SchemaGenerator) -> Schema;
+
+/// An operation's route, with the schemas of its request body and its response.
+pub type Description = (AdminRoute, Option<SchemaSource>, SchemaSource);
+
+/// Turns rows of the table into a list of [`Description`]s. Their body types must be in scope.
+#[macro_export]
+macro_rules! describe {
+    ($enum:ident; $(
+        #[doc = $summary:literal]
+        $name:ident: $method:literal $path:literal $(($parameter:literal))?
+        $(query $query:ident)? $(body $body:ident)? -> $response:ty,
+        $kind:literal $(needs $action:literal)? $(fails $failures:tt)?;
+    )*) => {
+        vec![$((
+            $enum::$name.route(),
+            [$(SchemaGenerator::subschema_for::<$body> as $crate::api::SchemaSource)?]
+                .into_iter()
+                .next(),
+            SchemaGenerator::subschema_for::<$response> as $crate::api::SchemaSource,
+        )),*]
+    };
+}
+
+/// Describes every [`AdminOperation`].
+pub fn descriptions() -> Vec<Description> {
+    kgents_types::admin_operations!(describe)
+}
+
+macro_rules! types {
+    ($enum:ident; $(
+        #[doc = $summary:literal]
+        $name:ident: $method:literal $path:literal $(($parameter:literal))?
+        $(query $query:ident)? $(body $body:ident)? -> $response:ty,
+        $kind:literal $(needs $action:literal)? $(fails $failures:tt)?;
+    )*) => {$(
+        #[doc = $summary]
+        pub struct $name;
+
+        #[allow(unused_parens, reason = "the parentheses are `()` for a row without a request")]
+        impl TypedOperation for $name {
+            const ROUTE: AdminRoute = $enum::$name.route();
+            type Request = ($(queries::$query)? $($body)?);
+            type Response = $response;
+
+            fn request(_call: &AdminCall) -> Result<Self::Request, Failure> {
+                let request = ($(queries::$query::parse(&_call.query)?)? $(body::<$body>(_call)?)?);
+                Ok(request)
+            }
+        }
+    )*};
+}
+
+kgents_types::admin_operations!(types);
+
+/// Returns the action on the mesh that an operation needs, or `None` if its handler authorizes it.
+pub fn required_action(route: &AdminRoute) -> Result<Option<Action>, Failure> {
+    let find = |name| Action::ALL.iter().copied().find(|one| one.name() == name);
+    let action = route.action.map(|name| find(name).ok_or_else(bug));
+    action.transpose()
+}
+
+/// Parses a request's JSON body. An absent body is `{}`.
+fn body<T: DeserializeOwned>(call: &AdminCall) -> Result<T, Failure> {
+    let bytes = call
+        .body
+        .as_ref()
+        .map_or(&b"{}"[..], |body| body.as_bytes());
+    serde_json::from_slice(bytes).map_err(|error| {
+        invalid(format!(
+            "invalid body: {}",
+            kgents_types::json::clip(&error.to_string(), 400)
+        ))
+    })
+}

@@ -1,0 +1,138 @@
+//! The table of admin operations. Routes, permissions, the OpenAPI document and the client's calls
+//! are derived from it. Each macro passes its rows to the macro that the caller names.
+//!
+//! | Part of a row | Meaning |
+//! |---|---|
+//! | `Name: "GET" "/path" ("…")` | the `operationId`, the route, and the meaning of its parameter |
+//! | `query Type` or `body Type` | the request; query types are in [`super::queries`] |
+//! | `-> Type` | the response |
+//! | `"KIND"` | the action type in audit events |
+//! | `needs "action"` | the Cedar action on the mesh; without it, the handler authorizes |
+//! | `fails [Kind]` | failures that OpenAPI lists besides the usual ones |
+//!
+//! Body types are plain names here, so this crate does not depend on the crates that define them.
+//! `kgents_admin::api` imports them.
+
+/// The rows of [`crate::AdminOperation`]. New operations belong here.
+#[macro_export]
+macro_rules! admin_operations {
+    ($derive:ident) => { $derive! { AdminOperation;
+        /// Get the status of this cluster, of another, or of `all`
+        GetStatus: "GET" "/v1/status" query ClusterQuery -> MeshStatus, "OBSERVE" needs "observe";
+        /// List the budgets whose balance the caller may read
+        ListBudgets: "GET" "/v1/budgets" -> BudgetList, "OBSERVE";
+        /// Find the latest audit events
+        SearchEvents: "GET" "/v1/audit/events" query EventQuery -> EventList, "AUDIT" needs "audit";
+        /// Get the calls of the request that an event is part of, as a tree
+        GetRequestTree: "GET" "/v1/audit/events/{id}/tree" ("The event's name")
+            -> RequestTree, "AUDIT" needs "audit";
+        /// List this cluster's records of some calls, and of those that they caused
+        ListCallRecords: "GET" "/v1/audit/calls"
+            query CallRecordQuery -> CallRecords, "AUDIT" needs "audit";
+        /// Refuse all further calls of the request that an event is part of, and cancel its tasks
+        StopRequest: "POST" "/v1/requests/{id}/stop" ("The event's name")
+            body Empty -> StoppedRequest, "STOP_REQUEST";
+        /// List the files of the audit trail
+        ListTrailFiles: "GET" "/v1/audit/files"
+            query ClusterQuery -> TrailFileList, "AUDIT" needs "audit";
+        /// Read a part of a file of the audit trail
+        ReadTrailFile: "GET" "/v1/audit/files/{id}" ("The file's name")
+            query TrailFileQuery -> TrailChunk, "AUDIT" needs "audit";
+        /// Compute a signed compliance report
+        GetReport: "GET" "/v1/compliance/report" query ReportQuery -> Report, "AUDIT" needs "audit";
+        /// Erase a data subject on all clusters
+        EraseSubject: "POST" "/v1/compliance/erasures"
+            body ErasureRequest -> ErasureResponse, "ERASE" needs "erase";
+        /// List the legal holds
+        ListHolds: "GET" "/v1/compliance/holds" -> HoldList, "AUDIT" needs "audit";
+        /// Place a legal hold, which suspends retention
+        PlaceHold: "POST" "/v1/compliance/holds" body NewHold -> HoldList, "HOLD" needs "hold";
+        /// Release a legal hold
+        ReleaseHold: "DELETE" "/v1/compliance/holds/{id}" ("The hold's name")
+            -> HoldList, "HOLD" needs "hold";
+        /// List the policies in force, with their text
+        ListPolicies: "GET" "/v1/policies" -> PolicyList, "EXPLAIN" needs "explain";
+        /// Evaluate the policies for a request, without making it
+        ExplainPolicy: "POST" "/v1/policies/explain"
+            body PolicyQuestion -> PolicyExplanation, "EXPLAIN" needs "explain";
+        /// List the recorded decisions that other policies would change
+        ReplayPolicies: "POST" "/v1/policies/replay"
+            body ReplayRequest -> Replayed, "AUDIT" needs "audit";
+        /// List proposals, newest first
+        ListProposals: "GET" "/v1/proposals" -> ProposalList, "OBSERVE";
+        /// Propose a change
+        CreateProposal: "POST" "/v1/proposals" body ProposalDraft -> Proposal, "PROPOSE";
+        /// Get a proposal, with its diff, checks and risk
+        GetProposal: "GET" "/v1/proposals/{id}" ("The proposal's id") -> Proposal, "OBSERVE";
+        /// Approve a proposal
+        ApproveProposal: "POST" "/v1/proposals/{id}/approve" ("The proposal's id")
+            body ProposalComment -> Proposal, "APPROVE";
+        /// Reject a proposal, or withdraw your own
+        RejectProposal: "POST" "/v1/proposals/{id}/reject" ("The proposal's id")
+            body ProposalComment -> Proposal, "APPROVE";
+        /// List the calls and tool changes that need or needed approval, newest first
+        ListApprovals: "GET" "/v1/approvals" query ApprovalQuery -> ApprovalList, "OBSERVE";
+        /// Get an approval, with its arguments or diff
+        GetApproval: "GET" "/v1/approvals/{id}" ("The approval's id") -> Approval, "OBSERVE";
+        /// Approve a call or a tool change
+        GrantApproval: "POST" "/v1/approvals/{id}/approve" ("The approval's id")
+            body ApprovalDecision -> Approval, "APPROVE";
+        /// Deny a call or a tool change, or withdraw your own call
+        DenyApproval: "POST" "/v1/approvals/{id}/deny" ("The approval's id")
+            body ApprovalDecision -> Approval, "APPROVE";
+        /// List API keys, newest first: all for an administrator, otherwise your own
+        ListKeys: "GET" "/v1/keys" -> KeyList, "OBSERVE";
+        /// Create an API key
+        CreateKey: "POST" "/v1/keys" body NewKey -> CreatedKey, "CREATE_KEY";
+        /// Revoke an API key
+        RevokeKey: "DELETE" "/v1/keys/{id}" ("The key's id") -> ApiKey, "REVOKE_KEY";
+    } };
+}
+
+/// The rows of [`crate::NucleusOperation`]. Gateways, sidecars and other clusters send each as a
+/// variant of [`crate::Operation`], so this list does not grow.
+#[macro_export]
+macro_rules! nucleus_operations {
+    ($derive:ident) => { $derive! { NucleusOperation;
+        /// Route a question without calling the agent
+        Route: "POST" "/v1/route" body Question -> ShownDecision<'static>, "ROUTE" fails [Denied];
+        /// List the agents visible to the caller
+        ListAgents: "GET" "/v1/agents" -> AgentList<'static>, "LIST";
+        /// Register an agent, or replace its card
+        RegisterAgent: "POST" "/v1/agents" body Registration -> RegisteredAgent<'static>,
+            "REGISTER" fails [Denied, Refused, Unreachable];
+        /// Get an agent
+        DescribeAgent: "GET" "/v1/agents/{name}" ("The agent's name in this mesh")
+            -> ShownAgent<'static>, "DESCRIBE" fails [UnknownAgent];
+        /// Remove an agent
+        RemoveAgent: "DELETE" "/v1/agents/{name}" ("The agent's name in this mesh")
+            -> RemovedAgent<'static>, "REMOVE" fails [UnknownAgent, Denied, Refused];
+        /// Get an agent's original card, with its signatures
+        GetOriginalCard: "GET" "/v1/agents/{name}/card" ("The agent's name in this mesh")
+            -> AgentCard, "CARD" fails [UnknownAgent, UnknownMethod];
+        /// List the active pheromones visible to the caller
+        SensePheromones: "GET" "/v1/pheromones"
+            -> PheromoneList<'static>, "SENSE" fails [InvalidParams, Denied];
+        /// Emit a pheromone: a decaying signal to other agents
+        EmitPheromone: "POST" "/v1/pheromones"
+            body PheromoneDraft -> ShownPheromone<'static>, "EMIT" fails [Denied];
+        /// List routing feedback about agents visible to the caller
+        ListFeedback: "GET" "/v1/router/feedback"
+            -> FeedbackList, "TEACH" needs "teach" fails [Denied];
+        /// Mark a routing decision as right or wrong, and name the correct agent
+        GiveFeedback: "POST" "/v1/router/feedback"
+            body FeedbackDraft -> Given, "TEACH" needs "teach" fails [Denied, UnknownAgent, Refused];
+        /// Delete routing feedback
+        UndoFeedback: "DELETE" "/v1/router/feedback/{id}" ("The `id` of the feedback")
+            -> Given, "TEACH" needs "teach" fails [InvalidParams, Denied];
+        /// List reflexes and their status
+        ListReflexes: "GET" "/v1/reflexes" -> ReflexList, "OBSERVE" needs "observe" fails [Denied];
+        /// Get a reflex, with its recent runs and why it is idle
+        DescribeReflex: "GET" "/v1/reflexes/{name}" ("The reflex's name")
+            -> ReflexDetail, "OBSERVE" needs "observe" fails [InvalidParams, Denied];
+        /// Clear a reflex's stored state
+        ForgetReflex: "DELETE" "/v1/reflexes/{name}/memory"
+            ("The reflex's name; the reflex may already have been removed")
+            -> ForgottenReflex, "REMOVE" fails [InvalidParams, Denied];
+    } };
+}
