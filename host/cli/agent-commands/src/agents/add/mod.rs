@@ -10,8 +10,8 @@ mod credentials;
 use std::path::Path;
 
 use kgents_types::NucleusOperation::RegisterAgent;
-use kgents_types::resources::{AgentCard, CredentialList, Credentials};
 use kgents_types::Registration;
+use kgents_types::resources::{AgentCard, CredentialList, Credentials};
 use serde::Serialize;
 
 use super::{Added, Registered, added_text};
