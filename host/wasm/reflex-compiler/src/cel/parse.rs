@@ -1,5 +1,8 @@
 //! A recursive-descent parser for the grammar of the CEL language definition. Recursion is
 //! limited to [`DEPTH_MAX`]; chains of `&&` and `||` stay flat at any length.
+//!
+//! The optional rest of each production is a function of its own, so that its locals are not on the
+//! stack at every level of nesting.
 
 use std::ops::Range;
 
@@ -93,15 +96,20 @@ impl Parser {
             return Err(too_deep(self.tokens.here()));
         }
         let begin = self.tokens.here().start;
-        let mut tree = self.any()?;
-        if self.tokens.take("?") {
-            let yes = self.any()?;
-            self.tokens.expect(":")?;
-            let no = self.expression()?;
-            tree = self.tree(begin, Kind::If(Box::new([tree, yes, no])))?;
-        }
+        let tree = self.any().and_then(|tree| self.conditional(begin, tree));
         self.depth -= 1;
-        Ok(tree)
+        tree
+    }
+
+    /// Parses the `? yes : no` that may follow `condition`.
+    fn conditional(&mut self, begin: usize, condition: Tree) -> Result<Tree, Problem> {
+        if !self.tokens.take("?") {
+            return Ok(condition);
+        }
+        let yes = self.any()?;
+        self.tokens.expect(":")?;
+        let no = self.expression()?;
+        self.tree(begin, Kind::If(Box::new([condition, yes, no])))
     }
 
     fn any(&mut self) -> Result<Tree, Problem> {
@@ -175,7 +183,11 @@ impl Parser {
     /// Parses a primary with its field accesses, calls and indexes. `negative`: a minus preceded it.
     fn member(&mut self, negative: bool) -> Result<Tree, Problem> {
         let begin = self.tokens.here().start - usize::from(negative);
-        let mut tree = self.primary(negative)?;
+        let primary = self.primary(negative);
+        primary.and_then(|tree| self.suffixes(begin, tree))
+    }
+
+    fn suffixes(&mut self, begin: usize, mut tree: Tree) -> Result<Tree, Problem> {
         loop {
             if self.tokens.take(".") {
                 if self.tokens.take("?") {
