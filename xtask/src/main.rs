@@ -82,7 +82,7 @@ enum Command {
     )]
     Test {
         /// Run only tests whose name contains this; the other steps run too. `all` adds the long
-        /// suites, each of which also runs alone: `random` (chaos and differential runs), `replicas`
+        /// suites, each of which also runs alone: `long` (chaos, random and large runs), `replicas`
         /// (with PostgreSQL), `third-party` (llama.cpp, SeaweedFS, Keycloak, the OpenTelemetry
         /// Collector and the conformance suites) and `cluster` (Kubernetes).
         filter: Option<String>,

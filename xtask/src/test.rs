@@ -41,8 +41,8 @@ pub enum Suite {
     Default,
     /// The tests whose name contains this, also long ones that are not ignored.
     Named(String),
-    /// Chaos and differential runs.
-    Random,
+    /// Chaos, differential and large runs.
+    Long,
     /// The long tests with PostgreSQL.
     Replicas,
     /// The end-to-end tests with their meshes on PostgreSQL.
@@ -60,7 +60,7 @@ pub enum Suite {
 /// # Errors
 /// When scenarios follow another word than `cluster`.
 pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suite>> {
-    use Suite::{Cluster, ClusterSmoke, Default, Named, OnPostgres, Random, Replicas, ThirdParty};
+    use Suite::{Cluster, ClusterSmoke, Default, Named, OnPostgres, Long, Replicas, ThirdParty};
     Ok(match filter.as_deref() {
         Some("cluster") => vec![Cluster(scenarios)],
         _ if !scenarios.is_empty() => {
@@ -69,13 +69,13 @@ pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suit
         None => vec![Default, ClusterSmoke],
         Some("all") => vec![
             Default,
-            Random,
+            Long,
             Replicas,
             OnPostgres,
             ThirdParty,
             Cluster(scenarios),
         ],
-        Some("random") => vec![Random],
+        Some("long") => vec![Long],
         Some("replicas") => vec![Replicas, OnPostgres],
         Some("third-party") => vec![ThirdParty],
         Some(name) => vec![Named(name.to_owned())],
@@ -106,7 +106,7 @@ fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Resul
     let (profile, arguments): (&str, &[&str]) = match suite {
         Suite::Default => ("default", &[]),
         Suite::Named(name) => ("default", &["--ignore-default-filter", name]),
-        Suite::Random => ("random", &[]),
+        Suite::Long => ("long", &[]),
         Suite::Replicas => ("replicas", &["--run-ignored=only", "--test-threads=1"]),
         Suite::OnPostgres => ("on-postgres", &[]),
         Suite::ThirdParty => ("third-party", &["--run-ignored=only"]),
@@ -212,7 +212,7 @@ mod tests {
         let suites = |word: &str| suites(Some(word.to_owned()), Vec::new()).unwrap();
         let all = suites("all");
         assert!(all.contains(&Suite::Default));
-        for word in ["random", "replicas", "third-party", "cluster"] {
+        for word in ["long", "replicas", "third-party", "cluster"] {
             assert!(
                 suites(word).iter().all(|suite| all.contains(suite)),
                 "{word}"

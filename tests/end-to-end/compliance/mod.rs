@@ -67,7 +67,18 @@ fn the_report_of_a_large_trail_has_the_known_figures_and_duckdb_agrees() {
             "2025-12-08 unknown-agent attempted access (blocked)"
         ]
     );
+    assert_duckdb_agrees(&mesh, &found);
+}
 
+#[test]
+fn duckdb_computes_the_figures_of_a_report_from_the_exported_trail() {
+    let mesh = stopped_mesh(|trail| trail.fill(20_000));
+    assert_duckdb_agrees(&mesh, &mesh.json(&DECEMBER));
+}
+
+/// Exports the trail as Parquet, and compares DuckDB's figures with those of the report.
+fn assert_duckdb_agrees(mesh: &Mesh, found: &Value) {
+    let anomalies = found["anomalies"].as_array().unwrap();
     mesh.cli(&["audit", "export", "events.parquet"]).ended(0);
     let folder = root().join("tests/end-to-end/compliance");
     let python = match kgents_tests::python::python(&folder.join("requirements.txt")) {
