@@ -60,7 +60,7 @@ pub enum Suite {
 /// # Errors
 /// When scenarios follow another word than `cluster`.
 pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suite>> {
-    use Suite::{Cluster, ClusterSmoke, Default, Named, OnPostgres, Long, Replicas, ThirdParty};
+    use Suite::{Cluster, ClusterSmoke, Default, Long, Named, OnPostgres, Replicas, ThirdParty};
     Ok(match filter.as_deref() {
         Some("cluster") => vec![Cluster(scenarios)],
         _ if !scenarios.is_empty() => {

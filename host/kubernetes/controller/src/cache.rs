@@ -60,6 +60,8 @@ pub(crate) struct Item {
     pub document: Value,
     /// The digest of its uid and document.
     pub digest: String,
+    /// The uids of its owners.
+    pub owners: Vec<String>,
     pub status: Status,
 }
 
@@ -100,12 +102,14 @@ impl Item {
             "spec": object.data.get("spec"),
         });
         let uid = metadata.uid.unwrap_or_default();
+        let owners = metadata.owner_references.into_iter().flatten();
         let created = metadata.creation_timestamp.map(|at| at.0.as_millisecond());
         let status = object.data.get("status").map(Status::deserialize);
         Self {
             digest: digest(&format!("{uid}{document}")),
             key,
             uid,
+            owners: owners.map(|owner| owner.uid).collect(),
             generation: metadata.generation.unwrap_or_default(),
             created_ms: created.and_then(|ms| ms.try_into().ok()).unwrap_or(0),
             document,

@@ -177,7 +177,8 @@ async fn discover(
         "spec": spec,
     });
     // The API server adds defaults, so the two cards cannot be compared with each other.
-    let fingerprint = |stored: &Item| digest(&format!("{}{card}", stored.digest));
+    let fingerprint =
+        |stored: &Item| digest(&format!("{}{:?}{card}", stored.digest, stored.owners));
     let cached = |cache: &Cache| Some(fingerprint(cache.current(Kind::AgentCard)?.get(key)?));
     let current = cached(&shared.cache.lock());
     if let Some(unchanged) = current.filter(|current| Some(current) == last) {

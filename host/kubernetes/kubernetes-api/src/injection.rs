@@ -4,8 +4,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use futures_util::future::join;
+use futures_util::{FutureExt as _, StreamExt as _};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{DynamicObject, Patch, PatchParams, PostParams};
 use kube::runtime::watcher::watch_object;
@@ -76,9 +76,11 @@ impl KeyHolder {
 
     /// Writes the key whenever the object lacks it, until the watch or a write fails.
     async fn reconcile(&self, mesh_key: &str) -> Result<(), Error> {
-        let mut states = pin!(watch_object(self.api.clone(), NAME));
+        let what = format!("watch the {} `{NAME}`", self.kind);
+        let mut states = pin!(watch_object(self.api.clone(), NAME).peekable());
+        // The watcher's first request, a list, has no timeout of its own.
+        request(&what, states.as_mut().peek().map(|_| Ok(()))).await?;
         while let Some(state) = states.next().await {
-            let what = format!("watch the {} `{NAME}`", self.kind);
             let object = match state.map_err(|error| Error::of_watch(&what, &error)) {
                 Ok(object) => object,
                 // A role that is not the chart's may allow only writes.
