@@ -26,7 +26,7 @@ pub(crate) struct Offer {
 #[derive(Clone, Copy)]
 pub(crate) struct Payer<'a> {
     pub account: &'a str,
-    /// What it has left, apart from the reservations of calls in flight.
+    /// The remaining balance, apart from the reservations of calls in flight.
     pub unspent: Available,
 }
 

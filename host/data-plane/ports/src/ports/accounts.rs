@@ -17,9 +17,9 @@ pub struct Available {
 /// The state of the paying account.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Balance {
-    /// What can be reserved now.
+    /// The amount that can be reserved now.
     pub free: Available,
-    /// What could be reserved if the calls in flight cost nothing.
+    /// The amount that could be reserved if the calls in flight cost nothing.
     pub unspent: Available,
 }
 

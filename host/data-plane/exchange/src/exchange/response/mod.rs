@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 pub(crate) type Events = BoxStream<'static, Result<Payload, Failure>>;
 
-/// What the steps need to know about the response of an MCP server.
+/// The facts about an MCP response that the steps use.
 pub(crate) struct McpResponse {
     server: Arc<Agent>,
     /// The field of the result that lists items, if some may be hidden from the caller.

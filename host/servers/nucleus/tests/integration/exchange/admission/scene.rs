@@ -19,7 +19,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// What became of a call.
+/// The outcome of a call.
 #[derive(Debug)]
 pub enum Seen {
     /// It reached its agent, server or provider once, and succeeded.
