@@ -61,10 +61,11 @@ async fn serve_agent(listen: Address, context: &Context) -> Result<Exit, Failure
     let server = agents::open_on(agent, listener.map_err(failed)?).map_err(failed)?;
     let card = server.card_url();
     let shown = serde_json::json!({ "card": card });
+    let signal = shutdown_signal();
     context
         .output
         .show_next(&shown, |_| format!("the agent's card is at {card}"));
-    shutdown_signal().await;
+    signal.await;
     server.close().await;
     Ok(Exit::Done)
 }
@@ -142,11 +143,12 @@ async fn one_mesh(
         true => None,
         false => Some(scenario::delegation::prepare(folder).await?),
     };
+    let signal = shutdown_signal();
     // Dropping `mesh` kills the process, so it is owned outside the cancellable scenario.
     let mut mesh = MeshProcess::start(folder, &listen)?;
     let result = tokio::select! {
         biased;
-        () = shutdown_signal() => Err(interrupted()),
+        () = signal => Err(interrupted()),
         result = async {
             match &refunds {
                 None => sidecars::run(reporter, facts, &mut mesh, &demo_context, folder).await,

@@ -97,8 +97,9 @@ async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> an
         let runner = answering.clone();
         async move { runner.answer(request, client).await }
     }));
+    let stop_signal = shutdown_signal();
     announce(&serving, context.output);
-    shutdown_signal().await;
+    stop_signal.await;
     tracing::info!("stopping");
     let _ = stop.send(true);
     tokio::select! {

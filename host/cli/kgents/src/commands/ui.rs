@@ -56,8 +56,9 @@ pub async fn run(args: &UiArgs, context: &Context) -> Result<Exit, Failure> {
         .as_ref()
         .is_some_and(|remote| matches!(remote.target, Target::Cluster { .. }))
     {
+        let signal = crate::up::shutdown_signal();
         context.output.note("forwarding the port; Ctrl-C stops it");
-        crate::up::shutdown_signal().await;
+        signal.await;
     }
     Ok(Exit::Done)
 }

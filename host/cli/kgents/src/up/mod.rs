@@ -74,6 +74,7 @@ async fn serve_until_stopped(
     };
     let mut standby = Standby::open(config, options).await.map_err(not_started)?;
     let was_standby = !standby.try_to_lead(config).map_err(not_started)?;
+    // Before `run.json` is written, by which others find this process.
     let mut signal = pin!(shutdown_signal());
     if was_standby {
         announce_standby(&standby, config, output)?;
@@ -85,7 +86,6 @@ async fn serve_until_stopped(
             }
         }
     }
-    // The signal is polled first, so that its handler is installed before the mesh can be found.
     let mut mesh = tokio::select! {
         biased;
         // A standby has calls in flight, so it stops in order.
