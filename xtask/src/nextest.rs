@@ -145,6 +145,7 @@ mod tests {
         );
         assert_eq!(report.to_string(), "1 passed, 1 failed, 1 skipped");
         assert!(report.failures()[0].ends_with("-E 'test(=broken)'"));
+        assert_eq!(report.causes()[1], "assertion failed: false");
         assert!(report.skips().eq(["kind: not installed"]));
     }
 

@@ -156,6 +156,9 @@ pub fn finish(result: Result<TestReport>) -> Result<ExitCode> {
         println!("CI does not allow skips that a package manager can avoid: {missed}");
         report.record_failure(".ci/run".to_owned());
     }
+    for line in report.causes() {
+        println!("{line}");
+    }
     for repeat in report.failures() {
         println!("failed; rerun it with\n  {repeat}");
     }

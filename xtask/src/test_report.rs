@@ -10,6 +10,10 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use quick_xml::events::Event;
 
+/// How much of a failure's message the results repeat.
+const CAUSE_LINES: usize = 5;
+const CAUSE_WIDTH: usize = 300;
+
 /// The results so far.
 #[derive(Debug, Default)]
 pub struct TestReport {
@@ -19,6 +23,8 @@ pub struct TestReport {
     skips: BTreeSet<String>,
     /// For each failure, the command that repeats it.
     failures: Vec<String>,
+    /// The first lines of each failed test's message, whose output is far above the results.
+    causes: Vec<String>,
 }
 
 impl TestReport {
@@ -39,7 +45,11 @@ impl TestReport {
                         name = String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
                         (output, has_failed) = (String::new(), false);
                     }
-                    b"failure" | b"error" => has_failed = true,
+                    b"failure" | b"error" => {
+                        has_failed = true;
+                        let text = reader.read_text(tag.name())?.decode()?;
+                        report.record_cause(&quick_xml::escape::unescape(&text)?);
+                    }
                     b"system-out" => {
                         let text = reader.read_text(tag.name())?;
                         output = quick_xml::escape::unescape(&text.decode()?)?.into_owned();
@@ -54,6 +64,12 @@ impl TestReport {
                 _ => {}
             }
         }
+    }
+
+    fn record_cause(&mut self, message: &str) {
+        let lines = message.trim().lines().take(CAUSE_LINES);
+        let cut = |line: &str| line.chars().take(CAUSE_WIDTH).collect::<String>();
+        self.causes.extend(lines.map(cut));
     }
 
     fn record_success(&mut self, output: &str) {
@@ -96,6 +112,7 @@ impl TestReport {
         self.skipped += other.skipped;
         self.skips.extend(other.skips);
         self.failures.extend(other.failures);
+        self.causes.extend(other.causes);
     }
 
     /// True when anything failed.
@@ -106,6 +123,11 @@ impl TestReport {
     /// For each failure, the command that repeats it.
     pub fn failures(&self) -> &[String] {
         &self.failures
+    }
+
+    /// The first lines of each failed test's message.
+    pub fn causes(&self) -> &[String] {
+        &self.causes
     }
 
     /// `NAME: reason` of each skip, sorted.
