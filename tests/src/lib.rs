@@ -58,7 +58,7 @@ pub fn target() -> PathBuf {
 pub fn lock(name: &str) -> File {
     let folder = target().join("locks");
     fs::create_dir_all(&folder).unwrap();
-    let file = File::create(folder.join(name)).unwrap();
+    let file = File::create(folder.join(name.replace('/', "-"))).unwrap();
     file.lock().unwrap();
     file
 }
