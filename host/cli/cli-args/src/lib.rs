@@ -59,12 +59,13 @@ use kgents_cli_base::remote::RemoteArgs;
     after_help = "\
 Start here:
   kgents init my-mesh && kgents up my-mesh
-  kgents agents add http://127.0.0.1:9999/.well-known/agent-card.json --allow everyone
+Then, in a second terminal:
   kgents call b-gent \"allocate 2000 tokens to translation\"
   kgents ask \"how many tokens does the translation team have left?\"
+  kgents agents add URL_OF_AN_AGENT_CARD --allow everyone
 
 Exit codes: 0 success, 1 other error, 2 usage error, 3 fallback or no agent found,
-4 denied, 5 unavailable."
+4 denied by a policy or reflex, 5 unavailable."
 )]
 pub struct Cli {
     /// Options of every command.
@@ -269,7 +270,7 @@ pub enum Command {
         after_help = "Examples:\n  kgents requests stop evt-2025-12-11-143052-b7d9f0a1c2"
     )]
     Requests(RequestsCommand),
-    /// Read and verify the audit trail (no running mesh needed)
+    /// Read and verify the audit trail; most subcommands need no running mesh
     #[command(
         subcommand,
         after_help = "Examples:\n  kgents audit verify && kgents audit tail -n 20"
