@@ -27,6 +27,8 @@ wasi::http::proxy::export!(Hostile);
 
 /// Requests that this instance has served.
 static SERVED: AtomicU32 = AtomicU32::new(0);
+/// Those of them that were for the path `count`.
+static COUNTED: AtomicU32 = AtomicU32::new(0);
 
 impl Guest for Hostile {
     fn handle(request: IncomingRequest, out: ResponseOutparam) {
@@ -36,7 +38,14 @@ impl Guest for Hostile {
         let number = || -> u64 { host::value(query, "n").parse().unwrap_or(0) };
         match path.rsplit('/').next().unwrap_or_default() {
             // Normal behavior.
-            "count" => text(out, &served.to_string()),
+            "count" => {
+                COUNTED.fetch_add(1, Ordering::Relaxed);
+                text(out, &served.to_string());
+            }
+            "count-others" => {
+                let others = served - 1 - COUNTED.load(Ordering::Relaxed);
+                text(out, &others.to_string());
+            }
             "request" => text(out, &host::described(&request)),
             "echo" => host::echo(&request, out),
             "stream" => stream(out, number()),

@@ -54,7 +54,10 @@ async fn a_failed_instance_is_not_reused() {
         wait_for_count(&runner, "2").await;
         let (status, _) = answer(&runner, &format!("/hostile/{path}")).await;
         assert!(status.is_server_error(), "{path}");
-        assert_eq!(count(&runner).await, "1", "{path}");
+        // An instance may return to the pool after its response has ended. The failed request then
+        // got a new instance, and the next one gets the healthy one.
+        let (_, earlier_failures) = answer(&runner, "/hostile/count-others").await;
+        assert_eq!(earlier_failures, "0", "{path}");
     }
 }
 
