@@ -254,7 +254,9 @@ mod tests {
     use crate::settings::Settings;
 
     fn stored(description: &str) -> Value {
-        json!({ "metadata": { "name": "files" }, "spec": { "description": description } })
+        let owner = json!({ "apiVersion": "v1", "kind": "Service", "name": "files", "uid": "1" });
+        json!({ "metadata": { "name": "files", "ownerReferences": [owner] },
+            "spec": { "description": description } })
     }
 
     /// A controller whose mock API server answers every request with one card, and reports it.
@@ -292,17 +294,20 @@ mod tests {
         let (sender, requests) = mpsc::channel();
         let (shared, mut last) = (controller(sender), None);
         let name = ("kgents".to_owned(), "files".to_owned());
-        // The Service's port, the stored card's description, and the number of writes.
-        for (port, description, writes) in [
-            (80, "applied", 1),
-            (80, "applied", 0),
-            (80, "edited", 1),
-            (81, "applied", 1),
-            (81, "applied", 0),
+        let mut orphan = stored("applied");
+        orphan["metadata"]["ownerReferences"] = json!([]);
+        // The Service's port, the stored card, and the number of writes.
+        for (port, stored, writes) in [
+            (80, stored("applied"), 1),
+            (80, stored("applied"), 0),
+            (80, stored("edited"), 1),
+            (80, orphan, 1),
+            (81, stored("applied"), 1),
+            (81, stored("applied"), 0),
         ] {
             let card = Item::of(
                 Kind::AgentCard,
-                serde_json::from_value(stored(description)).unwrap(),
+                serde_json::from_value(stored.clone()).unwrap(),
             );
             let cards = crate::cache::Watched {
                 items: [(name.clone(), Arc::new(card))].into(),
@@ -319,7 +324,7 @@ mod tests {
                     .await
                     .unwrap(),
             );
-            assert_eq!(requests.try_iter().count(), writes, "{port} {description}");
+            assert_eq!(requests.try_iter().count(), writes, "{port} {stored}");
         }
     }
 }

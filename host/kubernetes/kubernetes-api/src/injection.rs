@@ -208,4 +208,19 @@ mod tests {
     async fn the_mesh_key_is_written_if_it_may_not_be_read() {
         assert_eq!(writes(403, None, &[]).await, 2);
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_api_server_that_does_not_answer_is_reported() {
+        // The kernel accepts the connection, but nothing reads from it.
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let client = Client::try_from(kube::Config::new(url.parse().unwrap())).unwrap();
+        let [config_map, _] = KeyHolder::both(&client, "kgents", "ours");
+        let error = config_map.reconcile("ours").await.unwrap_err();
+        assert!(
+            error.message.contains("did not answer"),
+            "{}",
+            error.message
+        );
+    }
 }
