@@ -173,6 +173,13 @@ fn interrupted(ledger: &Ledger, open: &BTreeMap<String, Reservation>, now_ms: u6
     ledger
 }
 
+/// A ledger in a form that does not show whether a checkpoint has moved it back to an earlier window,
+/// which has no record. Each account keeps its usage, and the latest window that it has reached.
+fn rewound(mut ledger: Ledger) -> Ledger {
+    ledger.rewind(0);
+    ledger
+}
+
 /// The ledger, the open reservations and the time after each record.
 type History = Vec<(Ledger, BTreeMap<String, Reservation>, u64)>;
 
@@ -290,16 +297,11 @@ proptest! {
         let records = bench.records();
         prop_assert_eq!(records.len(), history.len());
         for (count, (ledger, open, now_ms)) in (1..).zip(&history) {
-            let log = open_log(&SimDisk::new(5));
-            runtime.block_on(async {
-                for record in &records[..count] {
-                    log.durable(log.append(record).unwrap()).await.unwrap();
-                }
-            });
+            let log = runtime.block_on(log_of(&records[..count]));
             let cut = Bench::new(&SimDisk::new(6));
             cut.clock.0.store(now_ms - START_MS, Ordering::Relaxed);
             let replayed = open_journal(&cut, log, 1_000);
-            prop_assert_eq!(replayed, interrupted(ledger, open, *now_ms));
+            prop_assert_eq!(rewound(replayed), rewound(interrupted(ledger, open, *now_ms)));
         }
     }
 
@@ -317,8 +319,45 @@ proptest! {
         expected.configure(&budgets(new_limit), now_ms);
         let mut expected = interrupted(&expected, open, now_ms);
         expected.configure(&budgets(new_limit), now_ms);
-        prop_assert_eq!(open_journal(&bench, bench.log.clone(), new_limit), expected);
+        let restarted = open_journal(&bench, bench.log.clone(), new_limit);
+        prop_assert_eq!(rewound(restarted), rewound(expected));
     }
+}
+
+#[test]
+fn the_first_checkpoint_after_a_crash_follows_a_clock_that_was_set_back() {
+    use Step::{Allocate, Charge, Checkpoint, MoveClock};
+    runtime().block_on(async {
+        let bench = Bench::new(&SimDisk::new(5));
+        // The clock passes midnight, and is then set back across it.
+        let steps = [
+            MoveClock(Some(18)),
+            Charge(10),
+            MoveClock(None),
+            Checkpoint,
+            Allocate(1),
+        ];
+        run_steps(&bench, &steps).await;
+        let (log, store) = (log_of(&bench.records()).await, Bench::new(&SimDisk::new(6)));
+        let replayed = open(
+            log,
+            Arc::clone(&store.store),
+            Arc::clone(&bench.clock),
+            1_000,
+        );
+        let before_crash = bench.journal.ledger(Clone::clone);
+        assert_ne!(replayed.ledger(Clone::clone), before_crash);
+        replayed.write_checkpoint().await.unwrap();
+        assert_eq!(replayed.ledger(Clone::clone), before_crash);
+    });
+}
+
+async fn log_of(records: &[Record]) -> Log {
+    let log = open_log(&SimDisk::new(5));
+    for record in records {
+        log.durable(log.append(record).unwrap()).await.unwrap();
+    }
+    log
 }
 
 fn open_journal(bench: &Bench, log: Log, tokens: u64) -> Ledger {
