@@ -94,6 +94,9 @@ fn properties(workspace: &Workspace, package: Option<&str>, cases: u32) -> Resul
     build::components(workspace, build::Scope::Spin)?;
     let mut command = workspace.cargo("test");
     command.env("PROPTEST_CASES", cases.to_string());
+    // Replaces the fixed seed of `.cargo/config.toml`, so that each run tries new cases.
+    let seed = std::time::UNIX_EPOCH.elapsed()?.as_secs();
+    command.env("PROPTEST_RNG_SEED", seed.to_string());
     command.args(["--lib", "--tests"]);
     match package {
         Some(package) => command.args(["-p", package]),
