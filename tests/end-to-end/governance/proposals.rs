@@ -216,10 +216,11 @@ fn every_proposal_finishes_even_if_the_mesh_is_killed() {
             Some(proposal_counts(&mesh)).filter(|counts| counts["pending"] == counts["human_queue"])
         });
     }
+    // On a busy machine every kill may come before its proposal is stored. This one then merges.
     propose(
         &mesh.client(),
         "RoutingExamples/b-gent",
-        &examples("what is left"),
+        &examples("what is left of the token budget"),
     );
     let all = mesh.client().get("/v1/proposals").json()["proposals"]
         .as_array()
