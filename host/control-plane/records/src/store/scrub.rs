@@ -12,6 +12,15 @@ impl Store {
         Ok(self.tables.get(META, VECTORS_CLEAN)?.is_none())
     }
 
+    /// Notes that no embedding is stale, if the data folder has none. The leader calls this before it
+    /// trains, so that an erasure does not wait for a training that it does not need.
+    pub fn note_if_no_vectors(&self) -> Result<(), Error> {
+        match !self.vectors.has_file() && self.has_stale_vectors()? {
+            true => mark_vectors_clean(&*self.tables),
+            false => Ok(()),
+        }
+    }
+
     /// Deletes all embeddings. They are keyed by digest, so those of deleted texts cannot be
     /// singled out.
     pub fn clear_vectors(&self) -> Result<(), Error> {
@@ -88,11 +97,22 @@ mod tests {
 
         let store = open();
         store.put_vectors(&[([2; 32], b"Mallory".to_vec())]);
+        store.note_if_no_vectors().unwrap();
         assert!(store.has_stale_vectors().unwrap() && has_text());
         store.clear_vectors().unwrap();
         assert_eq!(store.vector(&[1; 32]).unwrap(), None);
         drop(store);
         assert!(!open().has_stale_vectors().unwrap() && !has_text());
+    }
+
+    #[test]
+    fn a_data_folder_without_embeddings_has_no_stale_ones() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(&dir.path().join("state.redb")).unwrap();
+        store.change_feedback(&[("f", None)]).unwrap();
+        assert!(store.has_stale_vectors().unwrap());
+        store.note_if_no_vectors().unwrap();
+        assert!(!store.has_stale_vectors().unwrap());
     }
 
     #[test]

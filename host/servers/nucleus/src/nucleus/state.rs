@@ -47,7 +47,11 @@ impl State {
     ) -> Result<(Settings, Self), Error> {
         let data_dir = settings.state.data_dir();
         let store = Arc::new(match settings.state.tables() {
-            Some(tables) => Store::in_database(tables, data_dir),
+            Some(tables) => {
+                let store = Store::in_database(tables, data_dir);
+                store.note_if_no_vectors()?;
+                store
+            }
             None => Store::open(&data_dir.join("state.redb"))?,
         });
         let identity = settings.state.documents().folder("identity");
