@@ -11,6 +11,15 @@ use crate::governance::inference::chat;
 
 #[test]
 fn a_forbid_ends_idle_streams_of_agents_and_models() {
+    forbid_open_streams(false);
+}
+
+#[test]
+fn the_callers_event_names_a_forbid_that_the_callees_sidecar_saw_first() {
+    forbid_open_streams(true);
+}
+
+fn forbid_open_streams(is_caller_late: bool) {
     let ended = Arc::new(Barrier::new(2));
     let waiting = Arc::clone(&ended);
     let provider = Scripted::start(move |_, reply| {
@@ -45,8 +54,13 @@ fn a_forbid_ends_idle_streams_of_agents_and_models() {
     }
 
     let forbid = r#"@id("stop") forbid (principal, action in [Action::"invoke", Action::"infer"], resource);"#;
+    pair.planner.freeze(is_caller_late);
     pair.mesh
         .write("policies/sidecars.cedar", &format!("{POLICY}{forbid}"));
+    until("the agent to be disconnected", || {
+        (pair.agent.abandoned() == 3).then_some(())
+    });
+    pair.planner.freeze(false);
     for stream in &mut streams {
         let last = stream.event().unwrap();
         assert!(last["error"].to_string().contains("may not"), "{last}");
@@ -57,9 +71,6 @@ fn a_forbid_ends_idle_streams_of_agents_and_models() {
             decision["policy"] == "stop" && decision["outcome"] == "DENIED"
         };
         (pair.mesh.trail().iter().filter(is_stopped).count() >= streams.len()).then_some(())
-    });
-    until("the agent to be disconnected", || {
-        (pair.agent.abandoned() == 3).then_some(())
     });
     ended.wait();
 }

@@ -1,7 +1,12 @@
 //! The result of a step that refuses a call, or ends its stream.
 
 use kgents_ports::PolicyDecision;
+use kgents_types::json::clip;
 use kgents_types::{Failure, FailureKind};
+
+/// The failure metadata key for the policy that has ended a stream.
+const POLICY: &str = "policy";
+const POLICY_CHARS_MAX: usize = 256;
 
 /// The caller's failure, and the decision for the audit event.
 /// [`Interaction::refuse`](crate::Interaction::refuse) records it.
@@ -25,6 +30,23 @@ impl Refusal {
             ..PolicyDecision::none()
         };
         Self::new(decision, failure)
+    }
+
+    /// Names the denying policy in the failure, for [`Self::by_other_end`].
+    pub(crate) fn naming_policy(mut self) -> Self {
+        if let Some((decision, false)) = self.decision.as_deref() {
+            self.failure = self.failure.fact(POLICY, &*decision.policy);
+        }
+        self
+    }
+
+    /// The denial with which a sidecar or another cluster has ended a stream. Earlier releases do not
+    /// name the policy.
+    pub(crate) fn by_other_end(failure: Failure) -> Self {
+        match failure.metadata.iter().find(|(name, _)| name == POLICY) {
+            Some((_, policy)) => Self::by_rule(&clip(policy, POLICY_CHARS_MAX), failure),
+            None => failure.into(),
+        }
     }
 
     /// Reports an agent that the caller may not list as unknown.

@@ -197,7 +197,8 @@ impl OpenStream {
                         None => {}
                     }
                 }
-                self.authorize(&grant.source)?;
+                self.authorize(&grant.source)
+                    .map_err(Refusal::naming_policy)?;
                 grant.evaluated = current;
             }
         }

@@ -12,7 +12,7 @@
 //! - The stream's task is the one in the request, or else the first in the stream. Events about
 //!   other tasks are passed on and do not end it.
 
-use crate::exchange::Interaction;
+use crate::exchange::{Interaction, Refusal};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use kgents_ports::LogPosition;
@@ -222,7 +222,7 @@ impl Relay {
             match received {
                 // The sidecar or cluster at the other end detected the revocation first.
                 Ok(Some(Err(failure))) if failure.kind == FailureKind::Denied => {
-                    Err(failure.into())
+                    Err(Refusal::by_other_end(failure))
                 }
                 received => Ok(received),
             }
