@@ -65,7 +65,7 @@ Then, in a second terminal:
   kgents agents add URL_OF_AN_AGENT_CARD --allow everyone
 
 Exit codes: 0 success, 1 other error, 2 usage error, 3 fallback or no agent found,
-4 denied by a policy or reflex, 5 unavailable."
+4 denied, 5 unavailable."
 )]
 pub struct Cli {
     /// Options of every command.
