@@ -13,6 +13,7 @@ use super::load::{CALLS_PER_BUDGET, Call, Operation, Outcome, Period, SPENDERS, 
 use super::plan::{DatabaseFault, ReplicaFault};
 use super::world::{Fault, Target};
 use crate::database::TOKENS;
+use crate::database::standbys::settled_use;
 
 /// How often the agent has received each trace id.
 pub type Arrivals = HashMap<String, usize>;
@@ -96,8 +97,8 @@ pub fn budgets(calls: &[Call], arrivals: &Arrivals, mesh: &Mesh) -> Vec<String> 
             real += arrivals.get(&call.trace_id).copied().unwrap_or(0) as u64 * TOKENS;
             possible += u64::from(!matches!(call.outcome, Outcome::OverBudget)) * TOKENS;
         }
-        let charged = mesh.json(&["budget", "show", &account])["used"].as_u64();
-        let charged = charged.unwrap();
+        // The reservations of a killed standby become charges after 30 s under one leader.
+        let charged = settled_use(mesh, &account);
         // Each budget was spent to its end.
         let is_spent = charged + TOKENS > limit;
         (real > charged || charged > limit.min(possible) || !is_spent).then(|| {

@@ -148,7 +148,7 @@ pub fn interactions(replica: &Mesh) -> u64 {
 }
 
 /// An account's use, once it has no reservation.
-fn settled_use(replica: &Mesh, account: &str) -> u64 {
+pub(super) fn settled_use(replica: &Mesh, account: &str) -> u64 {
     until("all reservations to end", || {
         let shown = replica.json(&["budget", "show", account]);
         shown["used"].as_u64().filter(|_| shown["reserved"] == 0)
