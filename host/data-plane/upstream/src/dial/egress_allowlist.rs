@@ -2,7 +2,7 @@
 //! adds. It is checked after DNS resolution, which prevents DNS rebinding.
 
 use ipnet::IpNet;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// One line of `upstreams.allow`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,14 +59,17 @@ impl Allow {
     fn is_own(&self, host: &str, port: u16) -> bool {
         let address = host.parse::<IpAddr>().ok().map(canonical);
         self.listeners.iter().any(|own| {
+            let bound = canonical(own.ip());
+            let serves_localhost = bound.is_unspecified()
+                || bound == Ipv4Addr::LOCALHOST
+                || bound == Ipv6Addr::LOCALHOST;
             let same = match address {
+                // A connection to an unspecified address goes to localhost.
+                Some(address) if address.is_unspecified() => serves_localhost,
                 Some(address) => {
-                    address == canonical(own.ip())
-                        || address.is_unspecified()
-                        || (own.ip().is_unspecified() && address.is_loopback())
-                        || (own.ip().is_loopback() && address.is_loopback())
+                    address == bound || (bound.is_unspecified() && address.is_loopback())
                 }
-                None => host.eq_ignore_ascii_case("localhost"),
+                None => serves_localhost && host.eq_ignore_ascii_case("localhost"),
             };
             same && own.port() == port
         })
@@ -250,7 +253,7 @@ mod tests {
             "http://127.0.0.1:8420/agents/loop",
             "http://localhost:8420/",
             "http://[::ffff:127.0.0.1]:8420/",
-            "http://127.0.0.2:8420/",
+            "http://0.0.0.0:8420/",
         ] {
             assert!(
                 matches!(allow.check_url(url), Err(EgressError::Own(_))),
@@ -258,6 +261,26 @@ mod tests {
             );
         }
         assert!(allow.check_url("http://127.0.0.1:8421/").is_ok());
+    }
+
+    #[test]
+    fn another_loopback_address_with_the_meshs_port_is_another_server() {
+        for (own, host, is_own) in [
+            ("127.0.0.1:84", "127.0.0.2", false),
+            ("127.0.0.2:84", "127.0.0.1", false),
+            ("127.0.0.2:84", "localhost", false),
+            ("127.0.0.2:84", "127.0.0.2", true),
+            ("0.0.0.0:84", "127.0.0.2", true),
+            ("0.0.0.0:84", "localhost", true),
+            ("[::]:84", "127.0.0.2", true),
+            ("[::1]:84", "localhost", true),
+            ("[::1]:84", "[::]", true),
+        ] {
+            let allow = Allow::new(vec![Rule::Loopback]).except(vec![own.parse().unwrap()]);
+            let url = format!("http://{host}:84/");
+            let expected = is_own.then(|| EgressError::Own(url.clone()));
+            assert_eq!(allow.check_url(&url).err(), expected, "{own} {host}");
+        }
     }
 
     #[test]
