@@ -33,6 +33,7 @@ mod link;
 mod listeners;
 mod outbound;
 mod probes;
+mod reachability;
 mod readiness;
 mod replica;
 mod rounds;

@@ -1,5 +1,6 @@
 //! The connection to the nucleus.
 
+use crate::reachability::Reachability;
 use bytes::Bytes;
 use kgents_peer::server::json;
 use kgents_peer::{Endpoint, Peers, read_body};
@@ -8,7 +9,6 @@ use kgents_types::{Failure, FailureKind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The timeout for response headers. It exceeds the nucleus's long-poll time.
@@ -23,13 +23,13 @@ pub struct Link {
     pub who: Principal,
     /// The sidecar's id.
     pub id: String,
-    pub is_up: AtomicBool,
+    pub reachability: Reachability,
 }
 
 impl Link {
-    /// Whether the last request got a response. Calls fail fast while the nucleus is unreachable.
+    /// Whether the last request got a response.
     pub fn is_up(&self) -> bool {
-        self.is_up.load(Ordering::Relaxed)
+        self.reachability.is_up()
     }
 
     pub async fn post(&self, path: &str, message: &impl Serialize) -> Result<Bytes, Failure> {
@@ -44,7 +44,7 @@ impl Link {
             self.peers.post(&self.nucleus, path, json(message)),
         );
         let response = asking.await.map_err(timed_out).flatten();
-        self.is_up.store(response.is_ok(), Ordering::Relaxed);
+        self.reachability.note(response.is_ok());
         tokio::time::timeout(BODY_TIMEOUT, read_body(response?))
             .await
             .map_err(timed_out)?

@@ -34,7 +34,7 @@ impl Outbound {
         operation: &Operation,
         about: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
-        if !self.link.is_up() {
+        if !self.link.reachability.wait_through_failover().await {
             return Err(nucleus_unreachable());
         }
         let call = PeerCall::new(target, operation, about);

@@ -14,6 +14,7 @@ use crate::leases::Leases;
 use crate::link::{FailureLog, Link};
 use crate::listeners::{Bound, Serving};
 use crate::outbound::Outbound;
+use crate::reachability::Reachability;
 use crate::readiness::Readiness;
 use crate::replica::Replica;
 use crate::shipper::Shipper;
@@ -359,7 +360,7 @@ async fn connect(
             nucleus,
             who,
             id,
-            is_up: true.into(),
+            reachability: Reachability::default(),
         }),
         identity,
         mesh_key: folder.mesh_key,
