@@ -2,13 +2,13 @@
 //! start time and idle memory.
 
 use std::io::{BufRead as _, BufReader};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use kgents_tests::process::Killed;
+use kgents_tests::process::{Killed, free_port};
 
 use crate::agent::{self, Agent};
 use crate::load::{Load, StopCondition, Target};
@@ -217,7 +217,7 @@ pub fn sidecar(
 
 /// Starts nginx with one worker, upstream keep-alive and no access log. `None` if not installed.
 fn nginx(work: &Path, agent: &str) -> Result<Option<(Killed, String)>> {
-    let authority = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+    let authority = format!("127.0.0.1:{}", free_port());
     let config = format!(
         "daemon off; master_process off; pid nginx.pid; events {{}}
          http {{ access_log off; keepalive_requests 1000000;

@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use kgents_tests::http::Client;
+use kgents_tests::process::free_port;
 use serde_json::json;
 
 use crate::cluster::{Cluster, kubectl};
 use crate::manifests::resource;
-use crate::process::{Daemon, Forward, eventually, free_port};
+use crate::process::{Daemon, Forward, eventually};
 
 const SUBJECTS: [&str; 10] = [
     "invoices",

@@ -11,11 +11,12 @@ use std::thread;
 use std::time::Duration;
 
 use kgents_tests::http::Client;
+use kgents_tests::process::free_port;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, in_force, kubectl};
 use crate::manifests::{budget, card, policy};
-use crate::process::{Daemon, Forward, assert_has, eventually, free_port, has};
+use crate::process::{Daemon, Forward, assert_has, eventually, has};
 
 /// The proxy passes requests on.
 const HEALTHY: u16 = 0;

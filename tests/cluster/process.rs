@@ -1,12 +1,13 @@
 //! Runs programs, and polls for their effects.
 
 use std::io::Write as _;
-use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
+
+use kgents_tests::process::free_port;
 
 /// Generous enough for any step on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -82,14 +83,6 @@ impl Drop for Daemon {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
-}
-
-pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port()
 }
 
 /// `kubectl port-forward` to a Service of the mesh, restarted when its pod goes.

@@ -2,13 +2,14 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use kgents_tests::process::free_port;
 use serde_json::Value;
 
 /// The polling interval.
@@ -56,7 +57,7 @@ impl Server {
     /// Starts a program that listens on `$PORT` and serves at `path`. An error includes the end of
     /// its log.
     pub fn at_port(command: &mut Command, path: &str, log: &Path) -> Result<Self> {
-        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let child = logged(command.env("PORT", address.port().to_string()), log)?;
         let url = format!("http://{address}{path}");
         let mut server = Self { child, url };

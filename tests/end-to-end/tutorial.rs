@@ -5,7 +5,6 @@
 use std::env;
 use std::fs;
 use std::io::Write as _;
-use std::net::TcpListener;
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -13,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 
 use kgents_tests::mesh::OPERATOR;
-use kgents_tests::process::{has, is_installed};
+use kgents_tests::process::{free_port, has, is_installed};
 use kgents_tests::{binary, root, until};
 use rustix::process::{Pid, Signal, kill_process_group};
 
@@ -106,11 +105,7 @@ struct Ports {
 
 impl Ports {
     fn free() -> Self {
-        // Both listeners stay open until both ports are known, so the ports differ.
-        let listeners = PORTS.map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [mesh, agent] = listeners
-            .each_ref()
-            .map(|listener| listener.local_addr().unwrap().port().to_string());
+        let [mesh, agent] = PORTS.map(|_| free_port().to_string());
         Self { mesh, agent }
     }
 

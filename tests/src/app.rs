@@ -1,7 +1,6 @@
 //! Runs a Spin application as a process, under `kgents up -f` or under Spin.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -150,9 +149,8 @@ fn kgents_command(folder: &Path) -> Command {
 }
 
 fn spin_command(spin: &Path, folder: &Path) -> Command {
-    // Spin does not accept port 0, so use one that was just free.
-    let free = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = free.local_addr().unwrap().to_string();
+    // Spin does not accept port 0.
+    let address = format!("127.0.0.1:{}", crate::process::free_port());
     let mut command = Command::new(spin);
     command.args(["up", "--listen", &address]);
     command.arg("--state-dir").arg(folder.join("state"));

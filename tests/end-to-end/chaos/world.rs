@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use kgents_tests::process::free_address;
 use kgents_tests::{Agent, Mesh, Sidecar};
 
 use super::link::Link;
@@ -85,9 +86,7 @@ impl World {
             sidecar.set_argument("--server", &format!("http://{}", to_nucleus.address));
             std::os::unix::fs::symlink(disk.path().join("data"), sidecar.data()).unwrap();
             if index >= CALLERS {
-                // No other test binds this address, so the port stays free during a restart.
-                let free = std::net::TcpListener::bind("127.0.0.37:0").unwrap();
-                let address = free.local_addr().unwrap().to_string();
+                let address = free_address();
                 sidecar.set_argument("--inbound", &address);
                 inbound.set_target(&address);
             }

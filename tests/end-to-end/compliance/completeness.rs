@@ -3,6 +3,7 @@
 use kgents_audit::Inference;
 use kgents_tests::generated_trail::START_MS;
 use kgents_tests::http::message;
+use kgents_tests::process::free_address;
 use kgents_tests::{Agent, Mesh, Sidecar, until};
 use serde_json::{Value, json};
 
@@ -14,11 +15,7 @@ fn a_call_without_an_outcome_is_a_gap_only_after_its_process_died() {
     let policy =
         r#"permit (principal is Agent, action in [Action::"use", Action::"ask"], resource);"#;
     let mut setup = setup("", &[("policies/agents.cedar", policy)]);
-    // No other test binds this address, so the port stays free while the nucleus is stopped.
-    let free = std::net::TcpListener::bind("127.0.0.34:0")
-        .unwrap()
-        .local_addr();
-    setup.listen = Some(free.unwrap().to_string());
+    setup.listen = Some(free_address());
     let mut mesh = Mesh::with(setup);
     let (direct, behind_sidecar) = (Agent::named("direct"), Agent::start());
     mesh.add(&direct);

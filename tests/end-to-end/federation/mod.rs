@@ -9,8 +9,7 @@ mod partition;
 mod restores;
 mod routing;
 
-use std::net::TcpListener;
-
+use kgents_tests::process::free_address;
 use kgents_tests::{Answer, Mesh, Setup, until};
 use serde_json::{Value, json};
 
@@ -39,12 +38,7 @@ fn cluster(name: &str, extra_keys: &str) -> Mesh {
 
 /// Like [`setup_at`], with a free address.
 pub fn setup(name: &str, extra_keys: &str) -> Setup {
-    // No other test binds this address, so the port stays free while the cluster is stopped.
-    let free = TcpListener::bind("127.0.0.25:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
-    setup_at(name, &free.to_string(), extra_keys)
+    setup_at(name, &free_address(), extra_keys)
 }
 
 fn invite(mesh: &Mesh) -> String {

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use kgents_tests::process::free_address;
 use kgents_tests::scripted::{Received, Reply, Scripted};
 use serde_json::{Value, json};
 
@@ -40,8 +41,7 @@ pub struct Replica {
 
 impl Replica {
     pub fn start() -> Self {
-        // No other test binds this address, so the port stays free while the replica is stopped.
-        let free = TcpListener::bind("127.0.0.36:0").unwrap();
+        let free = TcpListener::bind(free_address()).unwrap();
         let mut replica = Self {
             url: format!("http://{}", free.local_addr().unwrap()),
             state: Arc::default(),

@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use kgents_tests::http::message;
+use kgents_tests::process::free_address;
 use kgents_tests::scripted::{Received, Reply, Scripted};
 use kgents_tests::{Agent, Client, Mesh, Sidecar, binary, until};
 use serde_json::{Value, json};
@@ -27,9 +28,7 @@ struct Replica {
 
 impl Replica {
     fn start(mesh: &Mesh, upstream: &str, flags: &[&str]) -> Self {
-        // No other test binds this address, so the port stays free.
-        let admin = TcpListener::bind("127.0.0.27:0").unwrap().local_addr();
-        let admin = admin.unwrap().to_string();
+        let admin = free_address();
         let token = mesh.cli(&["identity", "join", "parrot"]).ended(0).stdout;
         let common = [
             "--join",
@@ -160,10 +159,7 @@ fn startup_probes_do_not_wait_for_the_agent_and_its_own_probes_are_forwarded() {
     });
     // Bound but never served, like the port of an agent that has not started.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let closed = TcpListener::bind("127.0.0.28:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let closed = free_address();
     let probes = [
         (format!("up={}/?status=204", app.url), 200),
         (format!("moved={}/?status=302", app.url), 200),

@@ -16,8 +16,7 @@ mod revocation;
 mod streams;
 mod trust_domain;
 
-use std::net::TcpListener;
-
+use kgents_tests::process::free_address;
 use kgents_tests::{Agent, Answer, Mesh, Setup, Sidecar, until};
 use serde_json::Value;
 
@@ -35,15 +34,10 @@ struct Pair {
 }
 
 pub fn setup(yaml: &str) -> Setup {
-    // No other test binds this address, so the port stays free while the nucleus is stopped.
-    let free = TcpListener::bind("127.0.0.24:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
     Setup {
         yaml: yaml.to_owned(),
         files: vec![("policies/sidecars.cedar".to_owned(), POLICY.to_owned())],
-        listen: Some(free.to_string()),
+        listen: Some(free_address()),
         ..Setup::default()
     }
 }

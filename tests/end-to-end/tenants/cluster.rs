@@ -2,13 +2,13 @@
 //! API server publishes the key of ServiceAccount tokens and stores what proposals write.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use kgents_tests::process::free_address;
 use kgents_tests::scripted::{Received, Reply, Scripted};
 use kgents_tests::{Client, Mesh, root};
 use ring::rand::SystemRandom;
@@ -114,10 +114,7 @@ impl Cluster {
                 ),
             ],
         );
-        // Only this file binds this address, so the port stays free during a restart.
-        let free = TcpListener::bind("127.0.0.34:0").unwrap();
-        setup.listen = Some(free.local_addr().unwrap().to_string());
-        drop(free);
+        setup.listen = Some(free_address());
         setup.env = vec![("KUBECONFIG".to_owned(), "mesh/kubeconfig".to_owned())];
         setup.operator = Some("kgents".to_owned());
         let mesh = Mesh::with(setup);
