@@ -3,12 +3,19 @@
 use std::path::PathBuf;
 
 use kgents_tests::http::Client;
-use kgents_tests::{Agent, App, Mesh, Runtime, Setup, root};
+use kgents_tests::{Agent, App, Mesh, Runtime, Setup, root, until};
 
 use crate::table::CallerKind;
 
 /// The `Host` header at every listener. It appears in cards.
 const HOST: &str = "mesh.example";
+/// Turns off what changes a response between two requests: the decay of anomaly pheromones, which
+/// refused requests emit, and the duration of the last probe, which the agent list shows.
+const SETTINGS: &str = "
+upstreams: { allow: [loopback] }
+audit: { warn_of_anomalies: false }
+health: { every: 1h }
+";
 
 /// A mesh, its agent, and every listener that this machine can run.
 pub struct Listeners {
@@ -35,10 +42,8 @@ impl Listeners {
     /// Starts a mesh with the agent `parrot`, and its listeners.
     pub fn open() -> Self {
         let agent = Agent::start();
-        // Refused requests would emit anomaly pheromones, whose decay makes responses differ.
-        let yaml = "upstreams: { allow: [loopback] }\naudit: { warn_of_anomalies: false }";
         let mesh = Mesh::with(Setup {
-            yaml: yaml.to_owned(),
+            yaml: SETTINGS.to_owned(),
             ..Setup::default()
         });
         mesh.add(&agent);
@@ -62,6 +67,17 @@ impl Listeners {
             apps,
             tokens,
         }
+    }
+
+    /// Waits until the routing model knows `parrot`. A new model changes confidences and empties
+    /// the route cache.
+    pub fn wait_for_training(&self) {
+        until("a routing model with the agent", || {
+            let status = self.mesh.json(&["router", "model"]);
+            let routes = status["model"]["by_route"].as_array()?;
+            let has_agent = routes.iter().any(|route| route["agent"] == "parrot");
+            (status["state"] == "learnt" && has_agent).then_some(())
+        });
     }
 
     /// A caller at the native listener.

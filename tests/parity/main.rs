@@ -28,6 +28,7 @@ use table::{CallerKind, REQUESTS};
 #[test]
 fn every_listener_gives_the_same_answer_to_every_request() {
     let listeners = Listeners::open();
+    listeners.wait_for_training();
     let mut differences = Vec::new();
     for row in REQUESTS.lines().filter(|line| !line.trim().is_empty()) {
         let request = table::read(row);
