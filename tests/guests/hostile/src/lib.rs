@@ -69,7 +69,7 @@ impl Guest for Hostile {
                 host::sleep_ms(u64::MAX / 2_000_000);
             }
             "error" => ResponseOutparam::set(out, Err(ErrorCode::LoopDetected)),
-            "flood-logs" => flood(out),
+            "flood-logs" => flood(out, number()),
             "headers" => headers(out, number()),
             "header" => header(out, number()),
             "never-read" => text(out, "did not read\n"),
@@ -117,9 +117,10 @@ fn half(out: ResponseOutparam) {
     panic!("asked to, in the middle");
 }
 
-fn flood(out: ResponseOutparam) {
+/// Writes `count` lines of 860 bytes to stdout, and as many to stderr.
+fn flood(out: ResponseOutparam, count: u64) {
     let line = "all work and no play makes jack a dull boy ".repeat(20);
-    for _ in 0..20_000 {
+    for _ in 0..count {
         println!("{line}");
         eprintln!("{line}");
     }

@@ -219,7 +219,9 @@ async fn log_output_is_labelled_and_truncated() {
     let mut app = app(vec![limited(LONG_TIMEOUT)]);
     app.name = "flooding".to_owned();
     let runner = Runner::new(app, settings()).await.unwrap();
-    let (status, body) = answer(&runner, "/hostile/flood-logs").await;
+    // 430 kB a stream exceeds both output limits. A much longer flood depends on the machine's
+    // load, because the guest then runs at low priority.
+    let (status, body) = answer(&runner, "/hostile/flood-logs?n=500").await;
     assert_eq!((status, body.as_str()), (StatusCode::OK, "flooded\n"));
     let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
     let lines: Vec<_> = log
