@@ -2,8 +2,8 @@
 //! feedback. [`learning::Trainer`] supplies the current model to routing.
 //!
 //! Design:
-//! - Training runs on one low-priority thread. Exact-text feedback takes effect at once,
-//!   without waiting for it.
+//! - Training runs at low priority, unless an erasure waits for it. Exact-text feedback takes
+//!   effect at once, without waiting for a training.
 //! - Feedback is stored with its text, or nothing could be retrained after a restart.
 //! - Each author's weight in a skill is bounded, and no feedback undoes an operator's file.
 

@@ -12,6 +12,7 @@ mod feedback_version;
 pub mod judge;
 pub mod negative_feedback;
 pub mod operator_examples;
+mod priority;
 pub mod retrain_policy;
 pub mod sentences;
 mod status;

@@ -1,14 +1,15 @@
 //! The background trainer, which owns the current routing model.
 //!
-//! One thread does all training, on Linux at a lower priority than request handling. Changes
-//! are debounced, and the current model keeps serving during training. It is replaced
-//! atomically, and only by a model that is not worse.
+//! One training runs at a time, at low priority unless a request waits for it. Changes are
+//! debounced, and the current model keeps serving during training. It is replaced atomically,
+//! and only by a model that is not worse.
 
 use super::debounce::Debouncer;
 use super::feedback::{Decided, Feedback, FeedbackContext, Given};
 use super::feedback_version::feedback_digest;
 use super::negative_feedback::rejections;
 use super::operator_examples::ExampleFile;
+use super::priority::Priority;
 use super::status::{State, TrainingStatus};
 use super::training::Training;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -19,15 +20,10 @@ use kgents_registry::registry::Registry;
 use kgents_routing::model::{ModelSource, Overrides, TrainedModel};
 use kgents_types::{Failure, FeedbackDraft};
 use parking_lot::Mutex;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-
-/// Nice value of the training thread: half way to the lowest priority.
-#[cfg(target_os = "linux")]
-const NICENESS: i32 = 10;
 
 /// Trains in the background. Dropping it joins the thread, which stops at its next call to the
 /// router or the encoder.
@@ -75,7 +71,7 @@ impl Trainer {
         let mut trainer = Self::idle(registry, feedback, router);
         let shared = Arc::clone(&trainer.shared);
         let thread = std::thread::Builder::new()
-            .name("teacher".to_owned())
+            .name("trainer".to_owned())
             .spawn(move || run(&shared))?;
         trainer.thread = Some(thread);
         Ok(trainer)
@@ -256,11 +252,6 @@ impl Drop for Trainer {
 }
 
 fn run(shared: &Shared) {
-    // On other systems, `nice` affects the whole process.
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::nice(NICENESS) {
-        tracing::debug!(%error, "cannot lower the priority of the training thread");
-    }
     let table = match Table::shipped() {
         Ok(table) => table,
         Err(error) => {
@@ -279,12 +270,19 @@ fn run(shared: &Shared) {
         let began = Instant::now();
         let requested = shared.retrain_requested.load(Ordering::Acquire);
         let is_retrain = requested > shared.retrain_done.load(Ordering::Acquire);
-        if is_retrain {
+        let priority = if is_retrain {
             training.forget();
-        }
-        let learning = std::panic::catch_unwind(AssertUnwindSafe(|| training.learn()));
-        if learning.is_err() {
-            training.fail("training panicked", "learn-panicked");
+            Priority::Normal
+        } else {
+            Priority::Low
+        };
+        match priority.run(|| training.learn()) {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) => training.fail("training panicked", "learn-panicked"),
+            Err(error) => {
+                let problem = format!("cannot start the training thread: {error}");
+                training.fail(&problem, "learn-no-thread");
+            }
         }
         if is_retrain && shared.status.lock().state != State::Learnt {
             shared.trained_model.store(None);
