@@ -10,7 +10,7 @@ use wasmtime::component::{Component, InstancePre, Linker};
 
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::memory_limiter::MemoryLimiter;
+use crate::store::StoreData;
 
 /// A decider's build output.
 #[derive(Clone, Copy, Debug)]
@@ -123,7 +123,7 @@ pub enum Origin {
 pub(crate) struct Prepared {
     pub(crate) name: String,
     pub(crate) origin: Origin,
-    pub(crate) component: InstancePre<MemoryLimiter>,
+    pub(crate) component: InstancePre<StoreData>,
 }
 
 /// Loads the machine code, precompiled if its stamp matches, and checks that the component

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 const MIB: usize = 1024 * 1024;
 
-/// Interval of the epoch ticker. Deadlines are rounded up to it. It is precise enough for a
-/// 500 ms deadline, and 100 wake-ups a second have no measurable cost.
+/// Interval of the epoch ticker. Deadlines are checked at each tick. It is precise enough for
+/// a 500 ms deadline, and 100 wake-ups a second have no measurable cost.
 pub const TICK: Duration = Duration::from_millis(10);
 
 /// Linear memory limit of one policy instance. The largest set, 10,000 policies, was measured
@@ -27,8 +27,8 @@ const ROUTER_MODEL_INSTANCES: NonZeroUsize = match NonZeroUsize::new(4) {
 /// Time and memory limits of one decider call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallLimits {
-    /// Wall time of one call, rounded up to [`TICK`]; also the longest wait for
-    /// a free instance.
+    /// CPU time of one call, checked at each [`TICK`]; also the longest wait for a free instance,
+    /// in wall time.
     pub deadline: Duration,
     /// Linear memory of one instance, in bytes.
     pub memory_bytes_max: usize,
@@ -38,9 +38,9 @@ pub struct CallLimits {
 }
 
 impl CallLimits {
-    /// For the stateless deciders, whose calls take microseconds. The deadline is wall time, so it
-    /// must outlast CPU throttling, which stalls a container for up to 100 ms at a time. 64 MiB
-    /// holds the largest accepted message and its working copies.
+    /// For the stateless deciders, whose calls take microseconds. The wait for an instance must
+    /// outlast CPU throttling, which stalls a container for up to 100 ms at a time. 64 MiB holds
+    /// the largest accepted message and its working copies.
     pub const SMALL: Self = Self {
         deadline: Duration::from_millis(500),
         memory_bytes_max: 64 * MIB,
@@ -56,7 +56,7 @@ impl CallLimits {
     };
 
     /// For parsing and validating a policy set. A policy takes 0.2 to 0.35 ms, so the maximum of
-    /// 10,000 takes 3 s. The margin is for a busy machine that loads all instances at once.
+    /// 10,000 takes 3 s. The margin is for a slow machine.
     pub const POLICY_LOAD: Self = Self {
         deadline: Duration::from_secs(15),
         ..Self::POLICY
@@ -70,18 +70,11 @@ impl CallLimits {
         memory_bytes_kept: Self::SMALL.memory_bytes_kept,
     };
 
-    /// For loading a model's tables: under 100 ms for the largest. The margin is for a machine
-    /// that is busy training the next model.
+    /// For loading a model's tables: under 100 ms for the largest. The margin is for a slow machine.
     pub const ROUTER_MODEL_LOAD: Self = Self {
         deadline: Duration::from_secs(10),
         ..Self::ROUTER_MODEL
     };
-
-    /// Converts the deadline to epoch ticks, plus one because the first tick may come at once.
-    pub(crate) fn ticks(&self) -> u64 {
-        let ticks = self.deadline.as_nanos().div_ceil(TICK.as_nanos());
-        u64::try_from(ticks).unwrap_or(u64::MAX / 2) + 1
-    }
 }
 
 /// Pool sizes and call limits of the deciders.

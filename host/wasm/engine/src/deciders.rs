@@ -31,8 +31,8 @@ use wasmtime::component::InstancePre;
 use crate::artifact::{Artifact, Origin, Prepared, prepare};
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::memory_limiter::MemoryLimiter;
 use crate::pool::{Pool, PooledInstance};
+use crate::store::StoreData;
 
 /// Records of the router decider (`wit/router`).
 pub mod router {
@@ -210,11 +210,8 @@ impl<T: Send + 'static> Handle<T> {
     fn open<P: Send + Sync + 'static>(
         engine: &Engine,
         artifact: &Artifact<'_>,
-        bind: impl FnOnce(InstancePre<MemoryLimiter>) -> wasmtime::Result<P>,
-        instantiate: impl Fn(&P, &mut Store<MemoryLimiter>) -> wasmtime::Result<T>
-        + Send
-        + Sync
-        + 'static,
+        bind: impl FnOnce(InstancePre<StoreData>) -> wasmtime::Result<P>,
+        instantiate: impl Fn(&P, &mut Store<StoreData>) -> wasmtime::Result<T> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         let prepared = prepare(engine, artifact)?;
         let origin = prepared.origin;
@@ -229,7 +226,7 @@ impl<T: Send + 'static> Handle<T> {
         engine: &Engine,
         decider: String,
         origin: Origin,
-        instantiate: impl Fn(&mut Store<MemoryLimiter>) -> wasmtime::Result<T> + Send + Sync + 'static,
+        instantiate: impl Fn(&mut Store<StoreData>) -> wasmtime::Result<T> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         let limits = engine.config().small;
         let make = {
@@ -247,7 +244,7 @@ impl<T: Send + 'static> Handle<T> {
 /// Checks a component's exports against its WIT world.
 fn bind_world<P>(
     prepared: Prepared,
-    bind: impl FnOnce(InstancePre<MemoryLimiter>) -> wasmtime::Result<P>,
+    bind: impl FnOnce(InstancePre<StoreData>) -> wasmtime::Result<P>,
 ) -> Result<(String, P), Error> {
     let Prepared {
         name, component, ..

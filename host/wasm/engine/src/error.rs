@@ -50,8 +50,8 @@ pub enum Error {
         /// The trap, for the log.
         detail: String,
     },
-    /// The call exceeded its deadline.
-    #[error("decider `{decider}` did not answer within {deadline_ms} ms")]
+    /// The call exceeded its CPU time limit.
+    #[error("decider `{decider}` was stopped after {deadline_ms} ms of processor time")]
     Deadline {
         /// Name of the decider.
         decider: String,

@@ -20,11 +20,11 @@
 //! - Deciders are precompiled for x86-64-v2 and reflexes for the baseline, so the binary runs
 //!   on other machines. Below v2 a vector shuffle is a call into the engine, and AVX2 gains
 //!   nothing. An older processor compiles them at start.
-//! - A decider reserves 4 GiB of address space, which removes bounds checks. Deadlines use
-//!   epochs, which cost less than fuel.
+//! - A decider reserves 4 GiB of address space, which removes bounds checks.
+//! - Deadlines use epochs, which cost less than fuel. They count CPU time, since a throttled
+//!   container or a busy machine can stall a correct call.
 //! - A reflex gets a bounds-checked 1 MiB slot without guard pages, because Linux allows a
-//!   process only 65,530 mappings. Its deadline is in CPU time, since a throttled container can
-//!   stall for 100 ms.
+//!   process only 65,530 mappings.
 //! - Reflexes from our compiler have a fixed component wrapper, so the engine calls their core
 //!   module directly: two calls instead of a dozen. The compiler's tests run each example both
 //!   ways.
@@ -44,6 +44,7 @@ mod pool;
 #[cfg(feature = "compile")]
 pub mod precompile;
 pub mod reflexes;
+mod store;
 
 pub use artifact::{Artifact, Origin, Precompiled, Stamp};
 pub use config::{CallLimits, EngineConfig};

@@ -40,7 +40,7 @@ impl CallFailure {
     }
 }
 
-/// Store data that tracks an instance's memory use against its limit.
+/// Tracks an instance's memory use against its limit.
 #[derive(Debug)]
 pub struct MemoryLimiter {
     memory_bytes_max: usize,

@@ -12,11 +12,12 @@ use wasmtime::Store;
 use crate::config::CallLimits;
 use crate::engine::{Engine, Job};
 use crate::error::Error;
-use crate::memory_limiter::{CallFailure, MemoryLimiter};
+use crate::memory_limiter::CallFailure;
+use crate::store::{StoreData, new_store, start_call};
 
 /// One instance in its own store.
 pub(crate) struct PooledInstance<T> {
-    store: Store<MemoryLimiter>,
+    store: Store<StoreData>,
     guest: T,
     /// Memory size right after loading.
     loaded_bytes: usize,
@@ -27,14 +28,9 @@ impl<T> PooledInstance<T> {
     pub(crate) fn load(
         engine: &Engine,
         limits: &CallLimits,
-        load: impl FnOnce(&mut Store<MemoryLimiter>) -> wasmtime::Result<T>,
+        load: impl FnOnce(&mut Store<StoreData>) -> wasmtime::Result<T>,
     ) -> wasmtime::Result<Self> {
-        let mut store = Store::new(
-            engine.wasmtime(),
-            MemoryLimiter::new(limits.memory_bytes_max),
-        );
-        store.limiter(|limiter| limiter);
-        store.set_epoch_deadline(limits.ticks());
+        let mut store = new_store(engine.wasmtime(), limits.memory_bytes_max, limits.deadline);
         let guest = load(&mut store)?;
         let loaded_bytes = store.data().memory_bytes();
         Ok(Self {
@@ -141,14 +137,14 @@ impl<T: Send + 'static> Pool<T> {
     /// Calls into one instance, within the pool's limits.
     pub(crate) fn call<R>(
         &self,
-        run: impl FnOnce(&mut Store<MemoryLimiter>, &T) -> wasmtime::Result<R>,
+        run: impl FnOnce(&mut Store<StoreData>, &T) -> wasmtime::Result<R>,
     ) -> Result<R, Error> {
         let taken = self.0.take()?;
         let guard = DiscardGuard(&self.0);
         // Declared after the guard, so it is dropped first: a discarded instance frees its memory
         // before the replacement allocates.
         let mut instance = taken;
-        instance.store.set_epoch_deadline(self.0.limits.ticks());
+        start_call(&mut instance.store, self.0.limits.deadline);
         let result = run(&mut instance.store, &instance.guest)
             .map_err(|error| failure(&self.0.decider, &self.0.limits, &error))?;
         if instance.grown_bytes() <= self.0.limits.memory_bytes_kept {
@@ -376,6 +372,39 @@ mod tests {
         };
         assert_eq!(result, Ok(Ok(Err(busy))));
         assert!(number(&pool).is_ok());
+    }
+
+    #[test]
+    #[cfg(feature = "compile")]
+    fn a_call_that_stalls_past_its_deadline_without_computing_succeeds() {
+        let engine = engine();
+        let limits = CallLimits {
+            deadline: Duration::from_millis(100),
+            ..CallLimits::SMALL
+        };
+        // The loop makes the guest check the epoch.
+        let wasm = r#"(module (func (export "one") (result i32) (loop) i32.const 1))"#;
+        let wasm = wat::parse_str(wasm).unwrap();
+        let module = wasmtime::Module::new(engine.wasmtime(), wasm).unwrap();
+        let make = {
+            let engine = engine.clone();
+            move || {
+                let instance = PooledInstance::load(&engine, &limits, |store| {
+                    wasmtime::Instance::new(&mut *store, &module, &[])?
+                        .get_typed_func::<(), i32>(store, "one")
+                });
+                Ok(instance.unwrap())
+            }
+        };
+        let pool = Pool::new(&engine, "test", limits, None, Box::new(make)).unwrap();
+        let sum = pool.call(|store, one| {
+            let mut stall_and_call = || {
+                std::thread::sleep(limits.deadline * 2);
+                one.call(&mut *store, ())
+            };
+            Ok(stall_and_call()? + stall_and_call()?)
+        });
+        assert_eq!(sum, Ok(2));
     }
 
     #[test]

@@ -17,8 +17,8 @@ use crate::artifact::{Artifact, Origin, prepare};
 use crate::config::CallLimits;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::memory_limiter::MemoryLimiter;
 use crate::pool::{Pool, PooledInstance, failure};
+use crate::store::StoreData;
 
 /// A policy set failed to load. The active set is unaffected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -55,7 +55,7 @@ struct Factory {
     engine: Engine,
     decider: String,
     origin: Origin,
-    world: WorldPre<MemoryLimiter>,
+    world: WorldPre<StoreData>,
 }
 
 /// An instance with its policy set loaded.
@@ -188,7 +188,7 @@ impl Policy {
 
     fn with_tools<T>(
         &self,
-        call: impl FnOnce(&Tools, &mut Store<MemoryLimiter>) -> Outcome<T>,
+        call: impl FnOnce(&Tools, &mut Store<StoreData>) -> Outcome<T>,
     ) -> Result<T, Error> {
         let factory = match &self.0 {
             Backing::Local(factory) => factory,
@@ -214,7 +214,7 @@ impl Factory {
 
     fn instantiate_with_policies(
         &self,
-        store: &mut Store<MemoryLimiter>,
+        store: &mut Store<StoreData>,
         sources: &[Source],
     ) -> Outcome<LoadResult> {
         let guest = self.world.instantiate(&mut *store)?;

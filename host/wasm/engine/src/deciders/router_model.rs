@@ -13,8 +13,8 @@ use crate::artifact::{Artifact, Origin, prepare};
 use crate::config::CallLimits;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::memory_limiter::MemoryLimiter;
 use crate::pool::{Pool, PooledInstance, failure};
+use crate::store::StoreData;
 
 /// A model failed to load. The active model is unaffected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -42,7 +42,7 @@ pub(super) struct Factory {
     engine: Engine,
     decider: String,
     origin: Origin,
-    world: WorldPre<MemoryLimiter>,
+    world: WorldPre<StoreData>,
 }
 
 /// An instance with its model loaded.
@@ -74,7 +74,7 @@ impl Factory {
     }
 
     /// Creates an instance without a model.
-    pub(super) fn instantiate(&self, store: &mut Store<MemoryLimiter>) -> Outcome<World> {
+    pub(super) fn instantiate(&self, store: &mut Store<StoreData>) -> Outcome<World> {
         self.world.instantiate(store)
     }
 
@@ -104,7 +104,7 @@ impl Factory {
 
     fn instantiate_with_model(
         &self,
-        store: &mut Store<MemoryLimiter>,
+        store: &mut Store<StoreData>,
         tables: &Tables,
     ) -> Outcome<Result<Loaded, String>> {
         let guest = self.world.instantiate(&mut *store)?;

@@ -8,8 +8,8 @@ use wasmtime::component::{Component, Linker as ComponentLinker};
 use wasmtime::{InstancePre, Linker, Memory, Module, ModuleExport, Store, TypedFunc};
 
 use super::bindings::{Reflex as Bindings, ReflexPre};
-use super::instance::StoreData;
 use super::{Entry, Fault, Reaction, Stimulus, canonical_abi};
+use crate::store::StoreData;
 
 /// The canonical ABI's allocator: old pointer, old length, alignment, new length.
 type Realloc = TypedFunc<(u32, u32, u32, u32), u32>;

@@ -43,7 +43,7 @@ fn short_deadline_engine() -> Engine {
     bounded(Duration::from_millis(SHORT_DEADLINE_MS))
 }
 
-/// Deadline of [`short_deadline_engine`]. A correct guest meets it even on a busy machine.
+/// Deadline of [`short_deadline_engine`]. A correct guest meets it.
 const SHORT_DEADLINE_MS: u64 = 300;
 
 fn bounded(deadline: Duration) -> Engine {
