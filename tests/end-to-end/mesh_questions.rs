@@ -27,11 +27,11 @@ fn start(model: bool) -> (Mesh, Agent, Server) {
     mesh.add(&agent);
     let url = format!("http://{}/mcp", server.address);
     mesh.json(&["agents", "add", "--mcp", &url, "--name", "paper"]);
-    until("the tool and the classifier", || {
+    until("the tool", || {
         let card = mesh.json(&["agents", "show", "paper"]).to_string();
-        let is_trained = mesh.json(&["router", "model"])["state"] == "learnt";
-        (card.contains("origami_crane") && is_trained).then_some(())
+        card.contains("origami_crane").then_some(())
     });
+    mesh.until_trained(|_| true);
     (mesh, agent, server)
 }
 
@@ -154,9 +154,7 @@ fn a_monthly_budget_without_a_parent_is_in_the_answers_and_the_status() {
 #[test]
 fn a_question_that_is_matched_by_meaning_moves_no_tokens() {
     let mesh = Mesh::start();
-    until("the classifier", || {
-        (mesh.json(&["router", "model"])["state"] == "learnt").then_some(())
-    });
+    mesh.until_trained(|_| true);
     let client = mesh.client();
     let before = check(&client, "b-gent", "balance of mesh", "mesh");
     for text in [
@@ -176,10 +174,7 @@ fn held_out_questions_about_the_mesh_are_answered_and_others_are_not() {
         println!("skipped: model: not installed; `kgents model install` does it");
         return;
     }
-    until("the classifier to use the encoder", || {
-        let report = mesh.json(&["router", "model"]);
-        report["model"]["encoder"].is_string().then_some(())
-    });
+    mesh.until_trained(|model| model["encoder"].is_string());
     let client = mesh.client();
     let (mut in_scope, mut missed, mut taken) = (0, Vec::new(), Vec::new());
     for line in HELD_OUT.lines() {

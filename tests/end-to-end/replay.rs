@@ -77,10 +77,7 @@ fn mesh(yaml: &str) -> Mesh {
             .collect(),
         ..Setup::default()
     });
-    until("the routing model to be trained", || {
-        let trained = "kgents_router_model_state{state=\"learnt\"} 1";
-        mesh.metrics().contains(trained).then_some(())
-    });
+    mesh.until_trained(|_| true);
     mesh
 }
 
@@ -233,9 +230,10 @@ fn a_mesh_starts_with_a_warning_if_history_cannot_be_written() {
 #[test]
 fn the_active_model_has_a_version_and_a_report() {
     let mesh = mesh("");
-    let model = || mesh.json(&["router", "model"]);
-    let before = model();
+    let before = mesh.json(&["router", "model"]);
     assert_eq!(before["state"], "learnt");
+    let trained = "kgents_router_model_state{state=\"learnt\"} 1";
+    assert!(mesh.metrics().contains(trained));
     let routes = before["model"]["by_route"].as_array().unwrap();
     assert!(routes.iter().any(|route| route["agent"] == "cook"));
     let version = before["model"]["version"].as_str().unwrap();
@@ -243,9 +241,7 @@ fn the_active_model_has_a_version_and_a_report() {
     assert!(text.contains(version) && text.contains("words"), "{text}");
     let teach = ["router", "teach", "cook", "how do i poach an egg"];
     mesh.cli(&teach).ended(0);
-    until("another version", || {
-        (model()["model"]["version"] != version).then_some(())
-    });
+    mesh.until_trained(|model| model["version"] != version);
 }
 
 #[test]

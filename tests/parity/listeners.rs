@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use kgents_tests::http::Client;
-use kgents_tests::{Agent, App, Mesh, Runtime, Setup, root, until};
+use kgents_tests::{Agent, App, Mesh, Runtime, Setup, root};
 
 use crate::table::CallerKind;
 
@@ -72,11 +72,9 @@ impl Listeners {
     /// Waits until the routing model knows `parrot`. A new model changes confidences and empties
     /// the route cache.
     pub fn wait_for_training(&self) {
-        until("a routing model with the agent", || {
-            let status = self.mesh.json(&["router", "model"]);
-            let routes = status["model"]["by_route"].as_array()?;
-            let has_agent = routes.iter().any(|route| route["agent"] == "parrot");
-            (status["state"] == "learnt" && has_agent).then_some(())
+        self.mesh.until_trained(|model| {
+            let routes = model["by_route"].as_array().unwrap();
+            routes.iter().any(|route| route["agent"] == "parrot")
         });
     }
 

@@ -34,7 +34,7 @@ pub use app::{App, Runtime};
 pub use http::{Answer, Client, Connection};
 pub use mesh::{Mesh, Setup};
 pub use output::CommandOutput;
-pub use poll::until;
+pub use poll::{until, until_computed};
 pub use postgres::{Postgres, keep_state_in_folder};
 pub use sidecar::Sidecar;
 

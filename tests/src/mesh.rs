@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::http::{Answer, Client};
 use crate::process::Killed;
-use crate::{Agent, CommandOutput, Postgres, binary, until};
+use crate::{Agent, CommandOutput, Postgres, binary, until, until_computed};
 
 /// The local operator, unless [`Setup::operator`] names another.
 pub const OPERATOR: &str = "tester";
@@ -273,6 +273,16 @@ impl Mesh {
             let added = self.json(&["agents", "add", &agent.card_url(), "--allow", "everyone"]);
             (added["in_force"] == true).then_some(())
         });
+    }
+
+    /// Waits for a trained routing model whose report meets `is_expected`, and returns the report.
+    #[track_caller]
+    pub fn until_trained(&self, is_expected: impl Fn(&Value) -> bool) -> Value {
+        until_computed("the routing model to be trained", || {
+            let mut status = Client::new(self.admin_url(), None).get("/model").json();
+            (status["state"] == "learnt" && is_expected(&status["model"]))
+                .then(|| status["model"].take())
+        })
     }
 
     /// The audit events, oldest first.

@@ -178,18 +178,12 @@ fn an_erasure_that_is_cut_off_is_finished_by_the_next_and_the_model_forgets() {
     );
     let routed = subject.post("/v1/route", &json!({ "text": text })).json();
     let feedback = json!({ "decision": routed["id"], "verdict": "wrong", "shouldBe": "b-gent" });
-    let model = |mesh: &Mesh| {
-        let model = mesh.json(&["router", "model"]);
-        (model["state"] == "learnt").then(|| model["model"]["version"].as_str().unwrap().to_owned())
-    };
-    let base_version = until("a model", || model(&mesh));
+    let base_version = mesh.until_trained(|_| true)["version"].take();
     assert_eq!(
         mesh.client().post("/v1/router/feedback", &feedback).status,
         200
     );
-    until("a model with the feedback", || {
-        model(&mesh).filter(|version| *version != base_version)
-    });
+    mesh.until_trained(|model| model["version"] != base_version);
 
     // Make the store's rewrite fail after the rows are deleted.
     let (erase, obstacle) = (
@@ -206,9 +200,9 @@ fn an_erasure_that_is_cut_off_is_finished_by_the_next_and_the_model_forgets() {
 
     assert_eq!(mesh.client().with("x-kgents-subject", "c-1").post("/v1/router/feedback",
         &json!({ "decision": routed["id"], "verdict": "right", "agent": "b-gent", "text": text })).status, 200);
-    until("a model with the feedback", || {
-        model(&mesh).filter(|version| *version != base_version)
-    });
+    mesh.until_trained(|model| model["version"] != base_version);
     mesh.json(&erase);
-    assert_eq!(model(&mesh), Some(base_version));
+    let status = mesh.json(&["router", "model"]);
+    assert_eq!(status["state"], "learnt");
+    assert_eq!(status["model"]["version"], base_version);
 }

@@ -251,7 +251,7 @@ mod tests {
         let deadline = Instant::now() + TIMEOUT;
         while waiting.strong_count() > 0 || read_summary(&dir).len() < 2 {
             assert!(Instant::now() < deadline, "the writer never finished");
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(10));
         }
         assert_eq!(read_summary(&dir), ["1 lost", "after"]);
     }

@@ -172,7 +172,7 @@ fn until(condition: impl Fn() -> bool) {
             Instant::now() < deadline,
             "timed out waiting for the condition"
         );
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(10));
     }
 }
 

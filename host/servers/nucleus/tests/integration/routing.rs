@@ -164,7 +164,7 @@ impl World {
                 started.elapsed() < Duration::from_secs(60),
                 "training timed out"
             );
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(10));
         }
     }
 }
