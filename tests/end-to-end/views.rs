@@ -227,7 +227,8 @@ fn console_terminal_and_prometheus_agree_and_both_views_can_be_operated() {
         mesh.json(&["status"]),
         dashboard_queries(),
     );
-    let screen = terminal.press(&["1"], "Agent health");
+    // A frame reaches the terminal in parts, from the top. This panel is below all the figures.
+    let screen = terminal.press(&["1"], "Cross-cluster traffic");
     let figure = |legend: &str, pointer: &str| {
         let value = prometheus.value(&queries.iter().find(|(known, _)| known == legend).unwrap().1);
         assert_eq!(

@@ -21,10 +21,16 @@ async fn a_failed_intent_write_stops_the_call() {
 #[tokio::test]
 async fn a_failed_outcome_write_fails_the_call_but_charges_it() {
     let world = World::new();
-    world.disk.set_space(Some(0));
-    world.agent.set_behavior(AgentBehavior::Answer(costly(42)));
-    let failed = failure(world.ask("helper", send("hello")).await);
-    assert_eq!(failed.kind, FailureKind::Unavailable);
+    let (answer, later) = tokio::sync::oneshot::channel();
+    world.agent.set_behavior(AgentBehavior::Later(later));
+    // The disk fills while the agent works. A mesh that notices earlier does not forward the call.
+    let fill_disk = async {
+        until(|| world.agent.calls() == 1).await;
+        world.disk.set_space(Some(0));
+        answer.send(costly(42)).unwrap();
+    };
+    let (reply, ()) = tokio::join!(world.ask("helper", send("hello")), fill_disk);
+    assert_eq!(failure(reply).kind, FailureKind::Unavailable);
     assert_eq!(
         world.mesh().spent,
         42,
