@@ -2,16 +2,11 @@
 
 use std::env;
 use std::fs::File;
-use std::hash::{BuildHasher as _, RandomState};
-use std::net::{TcpListener, UdpSocket};
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+pub use kgents_free_port::{free_address, free_port};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
-/// Below the ports that the kernel picks for port 0 and for clients, and below Kubernetes' node ports.
-const PORTS: Range<u16> = 20_000..30_000;
 
 /// A process that is killed on drop.
 #[derive(Debug)]
@@ -70,50 +65,4 @@ pub fn raise_file_limit(files: u64) -> bool {
     let current = Some(files);
     limit.current.is_none_or(|current| current >= files)
         || setrlimit(Resource::Nofile, Rlimit { current, ..limit }).is_ok()
-}
-
-/// A loopback port for a server that cannot choose its own, restarts, or must stay down. No other
-/// test gets the port until this process ends, even while nothing listens on it.
-pub fn free_port() -> u16 {
-    // A random start avoids the ports of tests that have just ended.
-    let start = usize::try_from(RandomState::new().hash_one(()) % u64::from(PORTS.end)).unwrap();
-    let mut ports = PORTS.cycle().skip(start).take(PORTS.len());
-    let port = ports.find(|port| reserve(*port));
-    port.unwrap_or_else(|| panic!("no loopback port in {PORTS:?} is free"))
-}
-
-/// An `IP:PORT` with a [`free_port`].
-pub fn free_address() -> String {
-    format!("127.0.0.26:{}", free_port())
-}
-
-/// Locks a TCP port by holding the UDP port of the same number, which the kernel gives to one
-/// socket and frees when the process ends.
-fn reserve(port: u16) -> bool {
-    let Ok(lock) = UdpSocket::bind(("127.0.0.1", port)) else {
-        return false;
-    };
-    let is_free = |host| TcpListener::bind((host, port)).is_ok();
-    let is_reserved = is_free("127.0.0.1") && is_free("127.0.0.26");
-    if is_reserved {
-        std::mem::forget(lock);
-    }
-    is_reserved
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::HashSet;
-
-    use super::*;
-
-    #[test]
-    fn a_port_is_given_out_once_although_nothing_listens_on_it() {
-        let ports: HashSet<u16> = (0..200).map(|_| free_port()).collect();
-        assert_eq!(ports.len(), 200);
-        for port in ports {
-            assert!(!reserve(port));
-            TcpListener::bind(("127.0.0.1", port)).unwrap();
-        }
-    }
 }

@@ -314,12 +314,7 @@ fn an_unavailable_mesh_exits_with_5_and_a_hint() {
         assert!(stderr(&output).contains("hint: "), "{output:?}");
     };
     check("no mesh is running");
-    // A port that was free a moment ago and is closed again.
-    let port = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port();
+    let port = kgents_free_port::free_port();
     let lock = claim(dir.path(), port, dir.path());
     check("cannot reach the mesh");
     drop(lock);

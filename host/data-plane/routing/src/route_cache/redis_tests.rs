@@ -1,6 +1,7 @@
 use super::*;
 use crate::route_cache::tests::{FLEET, QUESTION, World, decided, encode, key};
 use crate::route_cache::{Lookup, RouteCache};
+use kgents_free_port::free_port;
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 
@@ -54,11 +55,6 @@ impl Drop for Process {
 fn url(port: u16) -> RedisUrl {
     let url = format!("redis://:hidden@127.0.0.1:{port}/1");
     url.parse().unwrap()
-}
-
-fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().port()
 }
 
 /// Polls until the condition holds. The deadline only turns a hang into a failure.
@@ -190,7 +186,15 @@ fn the_check_names_a_cluster_as_unsupported() {
     };
     // A cluster has database 0 only.
     let url = format!("redis://:hidden@127.0.0.1:{}", node.port);
-    assert_eq!(client(&url.parse().unwrap()).check(), Err(CLUSTER));
+    let redis = client(&url.parse().unwrap());
+    until(|| match redis.check() {
+        // The check has the timeouts of a request, which a busy machine can exceed.
+        Err("request timed out") => false,
+        result => {
+            assert_eq!(result, Err(CLUSTER));
+            true
+        }
+    });
 }
 
 #[test]

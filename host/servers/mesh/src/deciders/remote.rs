@@ -305,10 +305,7 @@ mod tests {
 
     #[test]
     fn a_refused_connection_is_reported() {
-        let url = {
-            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-            format!("http://{}", listener.local_addr().unwrap())
-        };
+        let url = format!("http://{}", kgents_free_port::free_address());
         let message = HttpRemote::new(&url).unwrap().check().unwrap_err();
         assert!(message.contains("refused"), "{message}");
     }

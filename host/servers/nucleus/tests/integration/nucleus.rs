@@ -191,13 +191,10 @@ async fn a_caller_without_permissions_sees_nothing() {
 async fn a_dead_agent_is_detected_and_a_new_card_resets_its_health() {
     let dir = tempfile::tempdir().unwrap();
     let nucleus = start(dir.path());
-    // A closed port.
-    let port = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr();
+    let closed = kgents_free_port::free_address();
     nucleus
         .registrar
-        .register(vec![entry(&format!("http://{}/", port.unwrap()))])
+        .register(vec![entry(&format!("http://{closed}/"))])
         .unwrap();
     let status = || {
         nucleus
@@ -216,8 +213,9 @@ async fn a_dead_agent_is_detected_and_a_new_card_resets_its_health() {
     tokio::time::timeout(Duration::from_secs(60), failed)
         .await
         .unwrap();
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let address = kgents_free_port::free_address();
+    let listener = tokio::net::TcpListener::bind(&address).await.unwrap();
+    let url = format!("http://{address}/");
     nucleus.registrar.register(vec![entry(&url)]).unwrap();
     assert_eq!(
         status(),

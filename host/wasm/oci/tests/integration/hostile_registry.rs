@@ -139,9 +139,7 @@ async fn an_endless_response_hits_the_size_limit() {
 
 #[tokio::test]
 async fn a_closed_port_is_unreachable() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let host = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let host = format!("127.0.0.1:{}", kgents_free_port::free_port());
     let reference = format!("{host}/shop:1").parse().unwrap();
     let error = pull(&reference, &Settings::default()).await.unwrap_err();
     check(&error, "unreachable", &[&host, "the manifest of"]);

@@ -303,10 +303,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_port_gives_connection_refused() {
-        let port = {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            listener.local_addr().unwrap().port()
-        };
+        let port = kgents_free_port::free_port();
         let client = Client::new(false).unwrap();
         let sent = client.send(
             request(&format!("http://127.0.0.1:{port}/")),

@@ -87,10 +87,7 @@ async fn large_responses_arrive_complete() {
 
 #[tokio::test]
 async fn a_failed_connection_is_reported_to_the_guest() {
-    let port = {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        listener.local_addr().unwrap().port()
-    };
+    let port = kgents_free_port::free_port();
     let runner = run(vec![allowing(&["*://*:*"])], settings()).await;
     let output = outbound(&runner, &format!("http://127.0.0.1:{port}/")).await;
     assert_eq!(output, "error: ErrorCode::ConnectionRefused\n");

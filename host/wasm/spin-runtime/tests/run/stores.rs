@@ -1,6 +1,5 @@
 //! Key-value stores, as guests see them.
 
-use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
 use http::StatusCode;
@@ -95,11 +94,7 @@ impl Redis {
     /// `None` where the program is not installed.
     async fn start() -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
-        let port = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap()
-            .port();
+        let port = kgents_free_port::free_port();
         let started = Command::new("redis-server")
             .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
             .args(["--save", "", "--appendonly", "no", "--dir"])
@@ -161,11 +156,7 @@ async fn a_redis_store_behaves_like_the_local_one() {
 
 #[tokio::test]
 async fn an_unreachable_redis_is_an_error_for_the_guest() {
-    let port = TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port();
+    let port = kgents_free_port::free_port();
     let config = format!(
         "[key_value_store.default]\ntype = \"redis\"\nurl = \"redis://:hidden@127.0.0.1:{port}\"\n"
     );
