@@ -68,6 +68,7 @@ impl Caller {
         loop {
             if let Some(event) = self.ready.pop_front() {
                 let mut event: Value = serde_json::from_slice(&event.data).unwrap();
+                assert!(event["error"].is_null(), "{event}");
                 return Some(event["result"].take());
             }
             let frame = tokio::time::timeout(READ_TIMEOUT, self.body.frame()).await;

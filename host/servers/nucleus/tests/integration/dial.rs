@@ -111,7 +111,7 @@ fn world_at(
     let timeouts = Timeouts {
         connect: LONG_TIMEOUT,
         answer: LONG_TIMEOUT,
-        probe: SHORT_TIMEOUT,
+        probe: LONG_TIMEOUT / 2,
     };
     let client = UpstreamClient::new(
         Allow::new(rules.to_vec()),
@@ -505,16 +505,22 @@ async fn a_probe_reports_its_outcome() {
             "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\n\r\n",
             Some(Outcome::Status(503)),
         ),
-        ("", Some(Outcome::TimedOut(40))),
     ] {
-        let server = server(response, !response.is_empty()).await;
+        let server = server(response, true).await;
         let world = open(&server.url);
-        // On a busy machine the probe may time out instead.
         match (world.client.probe(&world.agent).await, expected) {
-            (Outcome::Answered(_), None) | (Outcome::TimedOut(_), _) => {}
+            (Outcome::Answered(_), None) => {}
             (outcome, expected) => assert_eq!(Some(outcome), expected),
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_of_a_silent_agent_times_out() {
+    let server = server("", false).await;
+    let world = open(&server.url);
+    let outcome = world.client.probe(&world.agent).await;
+    assert_eq!(outcome, Outcome::TimedOut(30_000));
 }
 
 /// An MCP server that exits after listing its tools twice. It accepts subscriptions unless its

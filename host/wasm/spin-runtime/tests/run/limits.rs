@@ -10,7 +10,7 @@ use http_body_util::BodyExt as _;
 use kgents_spin_app::{Component, Limits};
 use kgents_spin_runtime::{BodyError, Runner};
 
-use crate::{answer, app, ask, engine, hello, hostile, run, settings, text};
+use crate::{answer, app, ask, ask_until_in_time, engine, hello, hostile, run, settings, text};
 
 /// A timeout that tests never reach, and one that they wait for.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
@@ -78,7 +78,7 @@ async fn other_guests_are_served_while_some_loop() {
 async fn an_aborted_response_ends_with_a_body_error() {
     let runner = run(vec![limited(SHORT_TIMEOUT), hello()], settings()).await;
     for path in ["half", "never-write"] {
-        let response = ask(&runner, &format!("/hostile/{path}")).await;
+        let response = ask_until_in_time(&runner, &format!("/hostile/{path}")).await;
         assert_eq!(response.status(), StatusCode::OK, "{path}");
         let broken = response.into_body().collect().await.map(|_| ());
         assert_eq!(broken, Err(BodyError::Aborted), "{path}");
@@ -123,7 +123,7 @@ async fn a_client_that_does_not_read_times_out() {
     let mut single_instance = settings();
     single_instance.engine = engine(1);
     let runner = run(vec![limited(SHORT_TIMEOUT), hello()], single_instance).await;
-    let held = ask(&runner, "/hostile/write-for-ever").await;
+    let held = ask_until_in_time(&runner, "/hostile/write-for-ever").await;
     assert_alive(&runner).await;
     let broken = held.into_body().collect().await.map(|_| ());
     assert_eq!(broken, Err(BodyError::Aborted));

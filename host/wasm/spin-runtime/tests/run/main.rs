@@ -126,6 +126,18 @@ async fn ask(runner: &Runner, path: &str) -> Response<RunnerBody> {
     runner.answer(request, CLIENT.parse().unwrap()).await
 }
 
+/// Repeats a GET that timed out before its response began. A busy machine can delay any request
+/// beyond the short timeout of a component.
+async fn ask_until_in_time(runner: &Runner, path: &str) -> Response<RunnerBody> {
+    for _ in 0..100 {
+        let response = ask(runner, path).await;
+        if response.status() != StatusCode::GATEWAY_TIMEOUT {
+            return response;
+        }
+    }
+    panic!("`{path}` always times out");
+}
+
 /// Reads a response body as text.
 async fn text(response: Response<RunnerBody>) -> String {
     let bytes = response.into_body().collect().await.unwrap().to_bytes();

@@ -6,13 +6,13 @@ use http_body_util::BodyExt as _;
 use kgents_spin_app::{Component, Limits};
 use kgents_spin_runtime::Runner;
 
-use crate::{answer, ask, hostile, run, settings};
+use crate::{answer, ask, ask_until_in_time, hostile, run, settings, text};
 
 fn reused(reuse: u32) -> Component {
     Component {
         limits: Limits {
             reuse: Some(reuse),
-            timeout: Duration::from_millis(500),
+            timeout: Duration::from_secs(60),
             memory_bytes: 16 << 20,
         },
         ..hostile()
@@ -50,14 +50,16 @@ async fn a_failed_instance_is_not_reused() {
     for path in ["trap", "loop", "allocate", "sleep?n=100000", "drop"] {
         // Use a new runner per case. A CPU-bound component stays demoted for a while, and its
         // pool may then hold several idle instances.
-        let runner = run(vec![reused(1000)], settings()).await;
+        let mut component = reused(1000);
+        component.limits.timeout = Duration::from_millis(500);
+        let runner = run(vec![component], settings()).await;
         wait_for_count(&runner, "2").await;
         let (status, _) = answer(&runner, &format!("/hostile/{path}")).await;
         assert!(status.is_server_error(), "{path}");
         // An instance may return to the pool after its response has ended. The failed request then
         // got a new instance, and the next one gets the healthy one.
-        let (_, earlier_failures) = answer(&runner, "/hostile/count-others").await;
-        assert_eq!(earlier_failures, "0", "{path}");
+        let earlier_failures = ask_until_in_time(&runner, "/hostile/count-others").await;
+        assert_eq!(text(earlier_failures).await, "0", "{path}");
     }
 }
 

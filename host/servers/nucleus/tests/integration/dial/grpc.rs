@@ -277,7 +277,7 @@ async fn concurrent_calls_share_a_connection_that_is_reopened_after_it_closes() 
     assert_eq!(server.opened.load(Ordering::SeqCst), 1);
     assert!(matches!(
         world.client.probe(&world.agent).await,
-        Outcome::Answered(_) | Outcome::TimedOut(_)
+        Outcome::Answered(_)
     ));
     let interfaces = serde_json::json!([{ "url": server.address, "binding": "GRPC" }]);
     let closed = world_at(interfaces, serde_json::Value::Null, &[]);
