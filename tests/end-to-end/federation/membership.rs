@@ -141,11 +141,18 @@ fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again()
     apac.cli(&["federation", "leave"]).ended(0);
     join(&apac, &eu);
     until_health(&us, "parrot--apac", "healthy");
-    // A member may learn of the departure by gossip first, and then refuses the cluster.
+    // A member that learns of the departure by gossip first counts as notified.
     assert!(apac.json(&["federation", "leave"])["told"].as_u64() >= Some(1));
     until_gone(&us, "parrot--apac");
     eu.cli(&["federation", "leave"]).ended(0);
     until_peer(&us, "eu", "state", "left");
+    // A response that arrives after the departure adds no member.
+    let status = apac.json(&["federation", "status"]);
+    assert_eq!(
+        status["peers"].as_array().map(Vec::len),
+        Some(0),
+        "{status}"
+    );
     assert!(
         us.trail()
             .iter()

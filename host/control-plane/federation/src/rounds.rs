@@ -140,7 +140,8 @@ impl Federation {
         }
     }
 
-    /// Runs one gossip exchange with a member, and returns whether it succeeded.
+    /// Runs one gossip exchange with a member. Returns whether it succeeded, or was refused because
+    /// the member already knows that this cluster is gone.
     pub(crate) async fn gossip_with(self: &Arc<Self>, member: &Member) -> bool {
         let began_ms = self.now_ms();
         let result = within(EXCHANGE_TIMEOUT, member, self.exchange(member)).await;
@@ -158,7 +159,9 @@ impl Federation {
         if is_done {
             self.note(Topic::UnknownTo(member.id), None);
         } else if let Ok(greeting) = self.greet(&member.details.address, &member.id).await {
+            let knows_of_departure = greeting.knows_of_departure();
             self.apply_greeting(member, greeting);
+            return knows_of_departure;
         }
         is_done
     }

@@ -19,18 +19,17 @@ pub(crate) struct VerifiedGreeting {
     requester: Option<Requester>,
 }
 
+impl VerifiedGreeting {
+    /// Whether the responder knows that this cluster has left or was evicted.
+    pub(super) const fn knows_of_departure(&self) -> bool {
+        self.greeted.eviction.is_some()
+    }
+}
+
 impl Federation {
     /// Applies the heads and any eviction in a member's greeting.
     pub(super) fn apply_greeting(&self, member: &Member, greeting: VerifiedGreeting) {
-        self.note_clock(&member.id, greeting.greeted.time_ms);
-        let problem = matches!(greeting.requester, Some(Requester::Unknown)).then(|| {
-            format!(
-                "`{}` does not know this cluster; if it was restored from a backup, run \
-                 `kgents federation invite` here and `kgents federation join TOKEN` there",
-                member.name
-            )
-        });
-        self.note(Topic::UnknownTo(member.id), problem);
+        let is_unknown = matches!(greeting.requester, Some(Requester::Unknown));
         let own_head = match greeting.requester {
             Some(Requester::Member(entry)) => entry.verify().ok(),
             _ => None,
@@ -42,12 +41,26 @@ impl Federation {
             .eviction
             .and_then(|entry| entry.verify().ok());
         let mut node = self.node.lock();
+        // This cluster left while it waited for the greeting, whose head would add the member again.
+        if node.cluster(&member.id).is_none() {
+            return;
+        }
         let own = node.identity().id();
         let about_self = own_head.into_iter().chain(eviction);
         let about_self = about_self.filter(|entry| entry.subject() == own);
         for entry in [greeting.head].into_iter().chain(about_self) {
             let _ = node.accept(entry, self.now_ms());
         }
+        drop(node);
+        self.note_clock(&member.id, greeting.greeted.time_ms);
+        let problem = is_unknown.then(|| {
+            format!(
+                "`{}` does not know this cluster; if it was restored from a backup, run \
+                 `kgents federation invite` here and `kgents federation join TOKEN` there",
+                member.name
+            )
+        });
+        self.note(Topic::UnknownTo(member.id), problem);
     }
 
     /// Asks the cluster `id` for its head, without TLS.
