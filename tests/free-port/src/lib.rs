@@ -1,5 +1,5 @@
-//! Loopback ports that no other test can get. A port from binding to port 0 is not one: once its
-//! listener is dropped, the kernel may give it to a test in another process.
+//! Reserves loopback ports for tests. Binding to port 0 is not enough: once the listener is
+//! dropped, the kernel may give its port to a test in another process.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::{TcpListener, UdpSocket};

@@ -111,6 +111,7 @@ fn world_at(
     let timeouts = Timeouts {
         connect: LONG_TIMEOUT,
         answer: LONG_TIMEOUT,
+        // Shorter than the others, so that a silent agent meets this timeout first.
         probe: LONG_TIMEOUT / 2,
     };
     let client = UpstreamClient::new(
