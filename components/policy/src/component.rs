@@ -4,7 +4,7 @@ mod bindings {
     wit_bindgen::generate!({ path: "../../wit/policy", world: "policy-with-tools" });
 }
 
-use bindings::exports::kgents::policy::{authorization as wit, tooling};
+use bindings::exports::kgents::policy::{authorization as wit, slicing, tooling};
 
 struct Component;
 
@@ -42,6 +42,21 @@ impl tooling::Guest for Component {
 
     fn format(text: String) -> Result<String, String> {
         crate::tooling::format(text)
+    }
+}
+
+impl slicing::Guest for Component {
+    fn slice(
+        set: wit::PolicySetBorrow<'_>,
+        subject: wit::Subject,
+        queries: Vec<wit::Query>,
+    ) -> Vec<wit::Source> {
+        let queries: Vec<crate::Query> = all(queries);
+        let sources = set
+            .get::<crate::PolicySet>()
+            .slice(&subject.into(), &queries);
+        let convert = |crate::Source { name, text }| wit::Source { name, text };
+        sources.into_iter().map(convert).collect()
     }
 }
 

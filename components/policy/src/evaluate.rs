@@ -10,7 +10,7 @@ use crate::entity::{Party, SchemaMismatch, expressions};
 use crate::index::{Class, Indexes, Keys};
 use crate::query::{DEFAULT_DENY, POLICY_ERROR, Query, Subject, Verdict};
 use crate::schema::{Action, Vocabulary};
-use crate::tool_rule::ToolRule;
+use crate::tool_rule::{Known, ToolRule};
 use crate::{call_context, chain};
 
 /// Evaluates the queries of one subject, caching the data that they share.
@@ -50,20 +50,46 @@ impl<'a> Evaluator<'a> {
         })
     }
 
+    /// Returns the numbers of the policies whose scope matches a query, in arbitrary order.
+    pub fn in_scope(&self, query: &Query) -> Vec<u32> {
+        let Some(action) = self.vocabulary.action(&query.action) else {
+            return Vec::new();
+        };
+        let classes = self.classes(action, &self.resource(query), Known::All);
+        let members = classes.into_iter().flat_map(|class| &class.members);
+        members.copied().collect()
+    }
+
+    /// An agent that asks about itself is one entity, not two.
+    fn resource(&self, query: &Query) -> Party {
+        let resource = Party::resource(self.vocabulary, query);
+        match resource.uid == self.subject.uid {
+            true => self.subject.merge(resource),
+            false => resource,
+        }
+    }
+
+    fn classes(&self, action: &Action, resource: &Party, known: Known) -> Vec<&'a Class> {
+        let keys = self.indexes.exact.keys(&resource.uid, &resource.groups);
+        let principal = match resource.uid == self.subject.uid {
+            true => &keys,
+            false => &self.keys,
+        };
+        let index = self.indexes.of(known);
+        index.matching(action.number, principal, &keys).collect()
+    }
+
     fn ask(&mut self, query: &Query) -> Result<Verdict, SchemaMismatch> {
         let vocabulary = self.vocabulary;
         let action = vocabulary.action(&query.action);
         let action = action.ok_or_else(|| SchemaMismatch::Action(query.action.clone()))?;
-        let mut resource = Party::resource(vocabulary, query);
+        let resource = self.resource(query);
         let mut context = expressions(&"the context", &query.context)?;
         call_context::declare(query, &mut context)?;
         let user = chain::declare(vocabulary, query, &mut context);
         let declared = (!self.indexes.rules.is_empty()).then(|| context.clone());
         let mut request = self.request(action, &resource, context, Some(&vocabulary.schema))?;
-        // An agent that asks about itself is one entity, not two.
-        let reflexive = resource.uid == self.subject.uid;
-        let store = if reflexive {
-            resource = self.subject.merge(resource);
+        let store = if resource.uid == self.subject.uid {
             &action.entities
         } else {
             let store = self.stores.entry(action.number);
@@ -77,11 +103,8 @@ impl<'a> Evaluator<'a> {
         if let Some(user) = user.filter(|user| user.uid != self.subject.uid) {
             entities = enter(vocabulary, &entities, &user)?;
         }
-        let keys = self.indexes.exact.keys(&resource.uid, &resource.groups);
-        let principal = if reflexive { &keys } else { &self.keys };
         let mut partial = PartialVerdict::default();
-        let index = self.indexes.of(call_context::known(query));
-        let classes: Vec<&Class> = index.matching(action.number, principal, &keys).collect();
+        let classes = self.classes(action, &resource, call_context::known(query));
         let members = classes.iter().flat_map(|class| &class.members);
         let rules: Vec<&ToolRule> = members
             .filter_map(|number| self.indexes.rules.get(number))

@@ -190,8 +190,8 @@ impl Index {
     pub fn matching<'a>(
         &'a self,
         action: usize,
-        principal: &'a Keys,
-        resource: &'a Keys,
+        principal: &Keys,
+        resource: &Keys,
     ) -> impl Iterator<Item = &'a Class> {
         let file = self.files.get(action);
         principal

@@ -1,5 +1,9 @@
 //! A validated policy set, loaded once and queried many times.
 
+use std::collections::BTreeSet;
+
+use cedar_policy::Policy;
+
 use crate::evaluate::Evaluator;
 use crate::index::Indexes;
 use crate::load::load;
@@ -7,11 +11,17 @@ use crate::problem::{Problem, Source};
 use crate::query::{Query, Subject, Verdict};
 use crate::schema::Vocabulary;
 
+/// The name of the source that makes a set evaluate its `@shadow` policies.
+const SHADOW: &str = "@shadow";
+
 /// Policies that parsed and fit the schema. Immutable; the empty set denies all.
 #[derive(Debug)]
 pub struct PolicySet {
     ids: Vec<String>,
-    vocabulary: Vocabulary,
+    /// The policies as written, in the order of `ids`.
+    texts: Vec<String>,
+    has_shadows: bool,
+    vocabulary: &'static Vocabulary,
     indexes: Indexes,
 }
 
@@ -21,19 +31,21 @@ impl PolicySet {
     /// # Errors
     /// Every problem in every file, in file order.
     pub fn load(sources: &[Source]) -> Result<Self, Vec<Problem>> {
-        let vocabulary = Vocabulary::read().map_err(|problem| vec![problem])?;
-        let policies = load(&vocabulary, sources)?;
-        let ids = policies
+        let vocabulary = Vocabulary::get().map_err(|problem| vec![problem])?;
+        let policies = load(vocabulary, sources)?;
+        let (ids, texts) = policies
             .iter()
-            .map(|(policy, _)| policy.id().to_string())
-            .collect();
-        let has_shadows = sources.iter().any(|source| source.name == "@shadow");
+            .map(|(policy, _)| (policy.id().to_string(), text_with_id(policy)))
+            .unzip();
+        let has_shadows = sources.iter().any(|source| source.name == SHADOW);
         let evaluated = (0..)
             .zip(policies)
             .filter(|(_, (policy, _))| has_shadows || policy.annotation("shadow").is_none());
-        let indexes = Indexes::build(&vocabulary, evaluated).map_err(|problem| vec![problem])?;
+        let indexes = Indexes::build(vocabulary, evaluated).map_err(|problem| vec![problem])?;
         Ok(Self {
             ids,
+            texts,
+            has_shadows,
             vocabulary,
             indexes,
         })
@@ -49,7 +61,37 @@ impl PolicySet {
     /// with [`POLICY_ERROR`](crate::POLICY_ERROR) and does not affect the others.
     #[must_use]
     pub fn evaluate(&self, subject: &Subject, queries: &[Query]) -> Vec<Verdict> {
-        let mut judge = Evaluator::new(&self.vocabulary, &self.indexes, subject);
+        let mut judge = Evaluator::new(self.vocabulary, &self.indexes, subject);
         queries.iter().map(|query| judge.judge(query)).collect()
+    }
+
+    /// Returns the policies that [`Self::evaluate`] would check, as files that give the same
+    /// verdicts for these queries.
+    #[must_use]
+    pub fn slice(&self, subject: &Subject, queries: &[Query]) -> Vec<Source> {
+        let evaluator = Evaluator::new(self.vocabulary, &self.indexes, subject);
+        let numbers: BTreeSet<u32> = queries
+            .iter()
+            .flat_map(|query| evaluator.in_scope(query))
+            .collect();
+        let file = |number: u32| {
+            let text = self.texts.get(number as usize)?.clone();
+            let name = number.to_string();
+            Some(Source { name, text })
+        };
+        let marker = self.has_shadows.then(|| Source {
+            name: SHADOW.to_owned(),
+            text: String::new(),
+        });
+        numbers.into_iter().filter_map(file).chain(marker).collect()
+    }
+}
+
+/// Returns a policy's text with an `@id`, because a default id depends on the policy's file.
+fn text_with_id(policy: &Policy) -> String {
+    let id: &str = policy.id().as_ref();
+    match policy.annotation("id") {
+        Some(_) => policy.to_string(),
+        None => format!("@id(\"{}\") {policy}", id.escape_default()),
     }
 }

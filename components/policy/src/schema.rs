@@ -1,6 +1,7 @@
-//! The mesh's Cedar schema, parsed once per load.
+//! The mesh's Cedar schema, parsed once per instance.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
 use cedar_policy::{Entities, EntityId, EntityTypeName, EntityUid, Schema};
 
@@ -44,9 +45,15 @@ struct Types {
 }
 
 impl Vocabulary {
-    /// Parses [`SCHEMA`]. Fails only if that file is invalid, which a test rules out. The failure
-    /// is reported as a problem so that loading never panics.
-    pub fn read() -> Result<Self, Problem> {
+    /// Returns the parsed [`SCHEMA`]. Fails only if that file is invalid, which a test rules out.
+    /// The failure is reported as a problem so that loading never panics.
+    pub fn get() -> Result<&'static Self, Problem> {
+        // A remote decider loads a few policies for each request, and parsing would dominate.
+        static PARSED: LazyLock<Result<Vocabulary, Problem>> = LazyLock::new(Vocabulary::parse);
+        PARSED.as_ref().map_err(Problem::clone)
+    }
+
+    fn parse() -> Result<Self, Problem> {
         let broken = |message: String| Problem::unplaced(&format!("schema: {message}"));
         let (schema, _warnings) =
             Schema::from_cedarschema_str(SCHEMA).map_err(|error| broken(error.to_string()))?;

@@ -17,9 +17,9 @@ const LAYOUT: Config = Config {
 /// For each name, the ids of the policies with that annotation; none if the sources are invalid.
 #[must_use]
 pub fn annotated(sources: &[Source], names: &[String]) -> Vec<Vec<String>> {
-    let policies = Vocabulary::read()
+    let policies = Vocabulary::get()
         .ok()
-        .and_then(|vocabulary| load(&vocabulary, sources).ok())
+        .and_then(|vocabulary| load(vocabulary, sources).ok())
         .unwrap_or_default();
     let ids = |name: &String| {
         policies
@@ -34,9 +34,9 @@ pub fn annotated(sources: &[Source], names: &[String]) -> Vec<Vec<String>> {
 /// Summarizes the policies that read a call or have `@approval`; none if the sources are invalid.
 #[must_use]
 pub fn tool_rules(sources: &[Source]) -> Vec<Summary> {
-    let loaded = Vocabulary::read()
+    let loaded = Vocabulary::get()
         .ok()
-        .and_then(|vocabulary| load(&vocabulary, sources).ok());
+        .and_then(|vocabulary| load(vocabulary, sources).ok());
     let rules = loaded.into_iter().flatten().filter_map(|(_, rule)| rule);
     rules.map(|rule| rule.summary).collect()
 }

@@ -242,6 +242,31 @@ fn oracle(policies: &[String], subject: &Subject, query: &Query) -> (bool, Strin
 
 proptest! {
     #[test]
+    fn a_slice_has_the_checked_policies_and_gives_the_same_verdicts(
+        policies in prop::collection::vec((policy(), select(vec!["", "@shadow", "// c\n@audit"])), 0..12),
+        has_shadows in any::<bool>(),
+        subject in any_subject(),
+        queries in prop::collection::vec(any_query(), 1..6),
+    ) {
+        let valid = policies.into_iter().flat_map(|(text, mark)| {
+            applicable(vec![text]).into_iter().map(move |text| format!("{mark} {text}\n"))
+        });
+        let text: String = valid.collect();
+        let files = [("it's \"é\\.cedar", text.as_str()), ("@shadow", "")];
+        let set = load(&files[..=usize::from(has_shadows)]);
+        let slice = PolicySet::load(&set.slice(&subject, &queries)).unwrap();
+        let named = |set: &PolicySet| -> Vec<_> {
+            let id = |index: &u32| set.ids()[*index as usize].clone();
+            let verdicts = set.evaluate(&subject, &queries).into_iter();
+            verdicts.map(|it| (it.checked.iter().map(id).collect::<Vec<_>>(), it.allowed, it.policy, it.errors)).collect()
+        };
+        let verdicts = named(&set);
+        prop_assert_eq!(&named(&slice), &verdicts);
+        let checked: HashSet<&String> = verdicts.iter().flat_map(|verdict| &verdict.0).collect();
+        prop_assert_eq!(slice.ids().iter().collect::<HashSet<_>>(), checked);
+    }
+
+    #[test]
     fn the_index_never_changes_a_verdict(
         policies in prop::collection::vec(policy(), 0..12),
         subject in any_subject(),
