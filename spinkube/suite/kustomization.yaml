@@ -1,5 +1,5 @@
-# The two applications of the suite, from one image. Apply an overlay: ../shim or
-# ../kgents.
+# The SpinApps of the suite, from one image. `decide` has all four deciders, and the last four
+# have one each: remove what you do not use. Apply an overlay: ../shim or ../kgents.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: kgents
@@ -7,3 +7,7 @@ resources:
   - namespace-kgents.yaml
   - spinapp-gateway.yaml
   - spinapp-decide.yaml
+  - spinapp-router.yaml
+  - spinapp-policy.yaml
+  - spinapp-pheromone.yaml
+  - spinapp-health.yaml

@@ -17,8 +17,7 @@ spec:
     # The only address that it calls.
     - name: nucleus_url
       value: http://nucleus.kgents.svc.cluster.local:8420
-    # Who it is to the nucleus: `kgents token --gateway NAME --ttl 24h`; docs/reference/spin.md
-    # says how it gets there and is renewed.
+    # Its API key: `kgents keys create --gateway NAME --ttl 731d`.
     - name: gateway_token
       valueFrom:
         secretKeyRef:

@@ -1,6 +1,7 @@
 //! Times loading, instantiating and calling each decider.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -9,6 +10,8 @@ use kgents_engine::{
     Agents, Artifact, ArtifactFiles, Engine, EngineConfig, Error, Health, Pheromones, Policy,
     Router,
 };
+use kgents_mesh::deciders::HttpRemote;
+use kgents_tests::{App, Runtime, suite};
 
 use crate::Settings;
 use crate::table::{Cell, Table};
@@ -306,7 +309,29 @@ impl Results {
         })?;
         self.call("policy: load 100 policies, all instances", 1_000, || {
             policy.load(&sources)
-        })
+        })?;
+        let sources = [policy::Source {
+            name: "measured.cedar".into(),
+            text: (0..10 * POLICIES).map(permit).collect(),
+        }];
+        let runtimes = [Some(Runtime::Ours), Runtime::spin()];
+        for runtime in runtimes.into_iter().flatten() {
+            let only = ["--component-id", "policy"];
+            let app = App::with(
+                &runtime,
+                &suite::manifest(),
+                &suite::UNUSED_VARIABLES,
+                &only,
+            );
+            let remote = HttpRemote::new(app.url()).map_err(anyhow::Error::msg)?;
+            let set = policy
+                .clone()
+                .with_remote(Arc::new(remote))
+                .load(&sources)?;
+            let name = format!("policy on {}: 1 query, 1,000 policies", runtime.name());
+            self.call(&name, 20, || set.evaluate(&subject, &one))?;
+        }
+        Ok(())
     }
 }
 

@@ -328,7 +328,7 @@ impl Environment {
         let (file, settings) = match variant.guest {
             Guest::Hello => ("guests/hello.wasm", ""),
             Guest::Gateway => (
-                "gateway.wasm",
+                "suite/gateway.wasm",
                 "allowed_outbound_hosts = [\"{{ nucleus_url }}\"]\n\
                  [component.guest.variables]\n\
                  nucleus_url = \"{{ nucleus_url }}\"\n\

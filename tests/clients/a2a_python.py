@@ -322,7 +322,7 @@ async def main() -> None:
                 body = {"name": name_of(binding), "card": card}
                 answer = await http.post(f"{mesh}/v1/agents", json=body)
                 assert answer.status_code == 200, answer.text
-        for binding in BINDINGS:
+        for binding in os.environ["KGENTS_BINDINGS"].split():
             for to in BINDINGS:
                 await Script(mesh, binding, to).run()
 

@@ -2,12 +2,12 @@
 //! component. `components/decide` tests the native builds against the same table.
 
 use std::fs;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use kgents_decide_wire::{from_json, to_json};
 use kgents_engine::deciders::{health, pheromone, policy, router};
 use kgents_engine::{AllFiles, Deciders, Engine, EngineConfig, LoadError, Remote};
-use kgents_tests::{App, Client, Runtime, components, root};
+use kgents_tests::{App, Client, Runtime, components, root, suite};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -38,27 +38,24 @@ fn valid_cases(decider: &str) -> impl Iterator<Item = (String, Vec<u8>, Value)> 
     })
 }
 
-/// Starts the `decide` component under our runtime, and under Spin if it is installed.
-fn deployed() -> Vec<(&'static str, App)> {
+/// Starts `decide`, and the four components with one decider each, under our runtime, and under
+/// Spin if it is installed. The flag is set for `decide`.
+fn deployed() -> Vec<(&'static str, bool, App)> {
     let mut runtimes = vec![Runtime::Ours];
     match Runtime::spin() {
         Some(spin) => runtimes.push(spin),
         None => println!("skipped: spin: no `spin` on the path (cargo xtask test --spin PATH)"),
     }
-    // Required by the gateway component, which is not started.
-    let variables = [
-        ("nucleus_url", "http://127.0.0.1:9"),
-        ("gateway_token", "none"),
-    ];
-    let start = |runtime: &Runtime| {
-        let manifest = root().join("spin.toml");
-        let args = ["--component-id", "decide"];
-        App::with(runtime, &manifest, &variables, &args)
-    };
-    runtimes
-        .iter()
-        .map(|runtime| (runtime.name(), start(runtime)))
-        .collect()
+    suite::compile();
+    let mut apps = Vec::new();
+    for runtime in &runtimes {
+        for ids in [&["decide"][..], &NAMES] {
+            let args: Vec<&str> = ids.iter().flat_map(|id| ["--component-id", id]).collect();
+            let app = App::with(runtime, &suite::manifest(), &suite::UNUSED_VARIABLES, &args);
+            apps.push((runtime.name(), ids.len() == 1, app));
+        }
+    }
+    apps
 }
 
 #[derive(Deserialize)]
@@ -222,10 +219,12 @@ fn in_process_deciders_match_the_table() {
 /// One test, since starting an application means compiling its components.
 #[test]
 fn deployed_deciders_match_in_process_ones_on_every_runtime() {
-    for (runtime, app) in deployed() {
+    for (runtime, has_all, app) in deployed() {
         check_valid_requests(runtime, &app);
-        check_invalid_requests(runtime, &app);
-        the_list_and_the_schemas_are_served(&app);
+        if has_all {
+            check_invalid_requests(runtime, &app);
+            the_list_and_the_schemas_are_served(&app);
+        }
         check_remote_deciders(runtime, &app);
         app.stop();
     }
@@ -309,9 +308,10 @@ impl Remote for TestTransport {
 
 fn check_remote_deciders(runtime: &str, app: &App) {
     let transport = TestTransport(app.client(None), app.url().to_owned());
-    let here = FILES.artifacts();
-    let remote =
-        Deciders::remote(&ENGINE, &here.router, &here.agents, Arc::new(transport)).unwrap();
+    let transport: Arc<dyn Remote> = Arc::new(transport);
+    let remote = IN_PROCESS
+        .clone()
+        .with_remotes(|_| Some(Arc::clone(&transport)));
     for decider in NAMES {
         for (name, body, _) in valid_cases(decider) {
             let (here, there) = (
@@ -320,5 +320,86 @@ fn check_remote_deciders(runtime: &str, app: &App) {
             );
             assert_eq!(here, there, "{runtime}: {decider}: {name}");
         }
+    }
+}
+
+/// A transport that records its requests, and gives each the same response.
+struct Recorder(&'static str, Mutex<Vec<Value>>);
+
+impl Remote for Recorder {
+    fn url(&self) -> &str {
+        "http://decide.example"
+    }
+
+    fn ask(&self, _: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
+        let request = serde_json::from_slice(&body.unwrap()).unwrap();
+        self.1.lock().unwrap().push(request);
+        Ok(self.0.into())
+    }
+}
+
+/// Evaluates a query about the agent `a7` with 1,000 policies, one for each agent.
+fn evaluate_remotely(response: &'static str) -> (Result<Vec<String>, String>, Vec<Value>) {
+    let permit =
+        |number| format!("permit (principal, action, resource == Agent::\"a{number}\");\n");
+    let source = policy::Source {
+        name: "many.cedar".into(),
+        text: (0..1000).map(permit).collect(),
+    };
+    let remote = Arc::new(Recorder(response, Mutex::default()));
+    let decider = IN_PROCESS.policy.clone().with_remote(remote.clone());
+    let set = decider.load(&[source]).unwrap();
+    let subject = policy::Subject {
+        kind: policy::Kind::User,
+        id: "ada".into(),
+        groups: Vec::new(),
+        attributes: Vec::new(),
+    };
+    let query = policy::Query {
+        action: "invoke".into(),
+        resource_kind: policy::Kind::Agent,
+        resource_id: "a7".into(),
+        resource_groups: Vec::new(),
+        resource_attributes: Vec::new(),
+        context: Vec::new(),
+    };
+    let id = |index: &u32| set.ids()[*index as usize].clone();
+    let checked = set
+        .evaluate(&subject, &[query])
+        .map(|all| all[0].checked.iter().map(id).collect());
+    let requests = remote.1.lock().unwrap().clone();
+    (checked.map_err(|error| error.to_string()), requests)
+}
+
+#[test]
+fn a_remote_policy_decider_gets_only_the_policies_in_scope() {
+    let (checked, requests) = evaluate_remotely(
+        r#"{"evaluate":{"ok":{"ids":["many#8"],"verdicts":[{"allowed":true,"policy":"many#8","checked":[0],"errors":[]}]}}}"#,
+    );
+    assert_eq!(checked.unwrap(), ["many#8"]);
+    let [request] = requests.try_into().unwrap();
+    let sources = request["evaluate"]["sources"].as_array().unwrap();
+    let texts: Vec<&Value> = sources.iter().map(|source| &source["text"]).collect();
+    assert_eq!(
+        texts,
+        [r#"@id("many#8") permit (principal, action, resource == Agent::"a7");"#]
+    );
+}
+
+#[test]
+fn remote_verdicts_that_do_not_match_the_request_are_an_error() {
+    for (response, expected) in [
+        (
+            r#"{"evaluate":{"ok":{"ids":["q"],"verdicts":[{"allowed":true,"policy":"q","checked":[0],"errors":[]}]}}}"#,
+            "an unknown policy",
+        ),
+        (
+            r#"{"evaluate":{"ok":{"ids":[],"verdicts":[]}}}"#,
+            "one verdict per query",
+        ),
+        (r#"{"evaluate":{"err":[]}}"#, "rejects valid policies"),
+    ] {
+        let error = evaluate_remotely(response).0.unwrap_err();
+        assert!(error.contains(expected), "{error}");
     }
 }

@@ -44,6 +44,17 @@ fn only_functions_that_run_as_tests_count() {
 }
 
 #[test]
+fn every_test_that_the_spin_suite_skips_exists_and_has_a_reason() {
+    let (folder, mut tests) = (root().join("tests"), BTreeSet::new());
+    collect_tests(&folder, &mut tests);
+    let skipped = fs::read_to_string(folder.join("end-to-end/spin/skipped.txt")).unwrap();
+    for line in skipped.lines().filter(|line| !line.starts_with('#')) {
+        let (path, _reason) = line.split_once(' ').unwrap();
+        assert!(tests.contains(path.rsplit("::").next().unwrap()), "{line}");
+    }
+}
+
+#[test]
 fn every_promise_names_tests_that_exist() {
     let mut tests = BTreeSet::new();
     for folder in ["components", "host", "tests"] {

@@ -194,17 +194,20 @@ fn only_gateways_may_forward_requests_of_others() {
     };
     let send = |client: &Client, body: &Value| client.post("/v1/exchange", body);
     for (client, status) in [
-        (mesh.anonymous_client(), 401),
-        (mesh.client(), 403),
+        (Client::new(mesh.nucleus_url(), None), 401),
+        (Client::new(mesh.nucleus_url(), Some(&mesh.token(&[]))), 403),
         (
-            Client::new(mesh.url(), Some(&mesh.token(&["--agent", "spin"]))),
+            Client::new(mesh.nucleus_url(), Some(&mesh.token(&["--agent", "spin"]))),
             403,
         ),
     ] {
         let answer = send(&client, &envelope(Some(&ada), "parrot"));
         assert_eq!(answer.refusal().status, status, "{}", answer.text());
     }
-    let spin = Client::new(mesh.url(), Some(&mesh.token(&["--gateway", "spin"])));
+    let spin = Client::new(
+        mesh.nucleus_url(),
+        Some(&mesh.token(&["--gateway", "spin"])),
+    );
     let lines = |answer: Answer| -> Vec<Value> {
         assert_eq!(answer.status, 200, "{}", answer.text());
         assert_eq!(answer.header("content-type"), Some("application/x-ndjson"));

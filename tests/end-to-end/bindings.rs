@@ -43,10 +43,12 @@ fn cards_are_rewritten_to_the_mesh_and_advertise_every_binding() {
         let all: Vec<&str> = bindings.iter().copied().chain(others).collect();
         let interface = |binding: &&str, version: &str| json!({"url": url, "protocolBinding": binding, "protocolVersion": version});
         let mut expected: Vec<Value> = all.iter().map(|one| interface(one, "1.0")).collect();
-        expected.push(json!({
+        let grpc = json!({
             "url": mesh.url().trim_start_matches("http://"), "protocolBinding": "GRPC",
             "protocolVersion": "1.0", "tenant": "parrot",
-        }));
+        });
+        // A gateway serves no gRPC.
+        expected.extend(Some(grpc).filter(|_| !mesh.has_suite()));
         expected.extend(all.iter().map(|one| interface(one, "0.3")));
         assert_eq!(card["supportedInterfaces"], json!(expected), "{card}");
         let original = agent.card();

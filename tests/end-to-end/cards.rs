@@ -226,7 +226,8 @@ fn cards_without_legacy_fields_have_valid_signatures() {
         let interfaces = card["supportedInterfaces"].take();
         let versions = interfaces.as_array().unwrap().iter();
         let versions: Vec<_> = versions.map(|one| &one["protocolVersion"]).collect();
-        assert_eq!(versions, ["1.0"; 3]);
+        // A gateway serves no gRPC.
+        assert_eq!(versions, vec!["1.0"; if mesh.has_suite() { 2 } else { 3 }]);
         let scheme = card["securitySchemes"]["mesh"].as_object().unwrap();
         assert!(scheme.keys().eq(["httpAuthSecurityScheme"]), "{card}");
         for old in ["url", "protocolVersion", "security"] {

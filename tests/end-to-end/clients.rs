@@ -11,6 +11,14 @@ use serde_json::Value;
 const EVERYONE: &str = "@id(\"counter\") permit (principal in Group::\"everyone\", \
     action in [Action::\"use\"], resource is Agent);";
 
+/// The bindings in which callers reach a mesh. A gateway serves no gRPC.
+fn served_bindings(mesh: &Mesh) -> &'static [&'static str] {
+    match mesh.has_suite() {
+        true => &["JSONRPC", "HTTP+JSON"],
+        false => &["JSONRPC", "HTTP+JSON", "GRPC"],
+    }
+}
+
 /// Runs a script of `tests/clients` against a mesh, and returns its lines of JSON.
 fn script(python: &Path, name: &str, mesh: &Mesh) -> Vec<Value> {
     let output = Command::new(python)
@@ -18,6 +26,7 @@ fn script(python: &Path, name: &str, mesh: &Mesh) -> Vec<Value> {
         .env("KGENTS_MESH", mesh.url())
         .env("KGENTS_TOKEN", mesh.token(&[]))
         .env("KGENTS_OTHER_TOKEN", mesh.token(&["--user", "eve"]))
+        .env("KGENTS_BINDINGS", served_bindings(mesh).join(" "))
         // Bypass any proxy of this machine.
         .env("NO_PROXY", "*")
         .output()
@@ -81,7 +90,7 @@ fn the_official_python_client_and_server_interoperate_on_every_pair_of_bindings(
         "no-identity",
     ];
     let bindings = ["JSONRPC", "HTTP+JSON", "GRPC"];
-    let pairs = bindings
+    let pairs = served_bindings(&mesh)
         .iter()
         .flat_map(|from| bindings.map(|to| (*from, to)));
     let expected: Vec<[String; 3]> = pairs

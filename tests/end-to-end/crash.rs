@@ -88,7 +88,9 @@ fn load(client: &Client, caller: usize, answered: &AtomicUsize) -> Acknowledged 
             _ => ("/agents/nobody", "hello"),
         };
         let request = client.rpc_request(path, "SendMessage", &kgents_tests::http::message(text));
-        let Ok(answer) = request.try_send() else {
+        // A gateway outlives its nucleus for a moment, and says that it has lost it.
+        let answer = request.try_send().ok();
+        let Some(answer) = answer.filter(|answer| !answer.text().contains("this gateway")) else {
             acknowledged.in_doubt += if turn % 4 == 1 { 7 } else { 0 };
             break;
         };

@@ -17,8 +17,14 @@ impl SmallDisk {
     pub fn mount() -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
         let mut mount = Command::new("mount");
+        // With `--spin`, 8 MiB of a data folder are the application.
+        let size = if kgents_tests::suite::is_requested() {
+            "size=16m"
+        } else {
+            "size=8m"
+        };
         mount
-            .args(["-t", "tmpfs", "-o", "size=8m", "tmpfs"])
+            .args(["-t", "tmpfs", "-o", size, "tmpfs"])
             .arg(folder.path());
         let mounted = mount.output().is_ok_and(|output| output.status.success());
         mounted.then_some(Self { folder })

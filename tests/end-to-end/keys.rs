@@ -94,7 +94,9 @@ fn only_an_administrator_with_a_token_creates_keys() {
     let robot = mesh.token(&["--agent", "sam", "--group", "admins"]);
     let robot = Client::new(mesh.url(), Some(&robot));
     let (officer, with_key) = (mesh.client_of("officer"), admin.client(&mesh));
-    for (client, visible) in [(&sam, 1), (&robot, 0), (&officer, 0), (&with_key, 2)] {
+    // A suite's gateway has a key too.
+    let all = 2 + usize::from(mesh.has_suite());
+    for (client, visible) in [(&sam, 1), (&robot, 0), (&officer, 0), (&with_key, all)] {
         assert_eq!(client.post("/v1/keys", &request).status, 403);
         let list = client.get("/v1/keys").json();
         assert_eq!(list["keys"].as_array().unwrap().len(), visible, "{list}");

@@ -36,7 +36,7 @@ fn shutdown_finishes_calls_in_flight() {
     });
     mesh.terminate();
     until("the listener to close", || {
-        mesh.anonymous_client()
+        kgents_tests::Client::new(mesh.nucleus_url(), None)
             .request("GET", "/healthz")
             .try_send()
             .err()

@@ -53,6 +53,7 @@ mod replicas;
 mod secrets;
 mod servers;
 mod sidecars;
+mod spin;
 mod streams;
 mod tasks;
 mod tenants;

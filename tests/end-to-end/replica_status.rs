@@ -26,7 +26,9 @@ fn the_status_names_the_replicas_and_warns_of_what_is_missing() {
     let (leader, mut standby) = (replica(), replica());
     let status = status_with(&standby, 2);
     for listed in status["database"]["replicas"].as_array().unwrap() {
-        let is_leader = leader.url().ends_with(listed["address"].as_str().unwrap());
+        let is_leader = leader
+            .nucleus_url()
+            .ends_with(listed["address"].as_str().unwrap());
         assert_eq!(listed["is_leader"], is_leader, "{status}");
     }
     assert_eq!(status["database"]["has_synchronous_standby"], false);

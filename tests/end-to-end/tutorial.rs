@@ -1,4 +1,4 @@
-//! Runs the README, the tutorial and every guide from their code blocks, in one bash.
+//! Runs the README, the tutorial and every guide from their code blocks.
 //!
 //! docs/testing.md describes the kinds of blocks.
 
@@ -12,8 +12,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 
 use kgents_tests::mesh::OPERATOR;
-use kgents_tests::process::{free_port, has, is_installed};
-use kgents_tests::{binary, root, until};
+use kgents_tests::process::{free_port, has, is_installed, run};
+use kgents_tests::{Runtime, binary, root, suite, until, until_computed};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 /// The ports that the pages give the mesh and the agent.
@@ -21,6 +21,12 @@ const PORTS: [&str; 2] = ["8420", "9999"];
 /// The README's command that starts the mesh, on the ports of mesh.yaml.
 const UP: &str = "kgents up my-mesh";
 const INSTALL: &str = "cargo install ";
+/// The guide that needs no checkout, and runs in a shell of its own.
+const SPIN_GUIDE: &str = "docs/guides/spin.md";
+/// The variable in which `cargo xtask test spin` names a Debian package of this build.
+const PACKAGE: &str = "KGENTS_TEST_DEB";
+/// Stands in for Spin where that is not installed. It takes the same arguments.
+const SPIN_STAND_IN: &str = r#"spin() { test "$1" = up; shift; exec kgents up -f . "$@"; }"#;
 
 /// Stand-ins for the commands that need the network. The binary reaches the PATH only through
 /// `cargo install`, so the pages cannot use it before they install it.
@@ -71,6 +77,8 @@ fn steps(page: &str) -> Vec<Step> {
                 steps.last_mut().unwrap().expected.push_str(text);
                 continue;
             }
+            // The README's diagram, and its reflex, which a test of its own checks.
+            "" | "yaml" if page.starts_with("# kgents\n") => continue,
             "sh" => Mode::Once,
             "sh retry" => Mode::Retry,
             "sh needs: helm" => Mode::NeedsHelm,
@@ -91,7 +99,7 @@ fn pages() -> Vec<PathBuf> {
     let entries = fs::read_dir(root().join("docs/guides")).unwrap();
     let mut guides: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     // The third-party tests run these. Any other folder fails the test when it is read as a page.
-    guides.retain(|guide| !guide.ends_with("frameworks"));
+    guides.retain(|guide| !guide.ends_with("frameworks") && !guide.ends_with(SPIN_GUIDE));
     guides.sort();
     let first = ["README.md", "docs/tutorial.md"].map(|page| root().join(page));
     first.into_iter().chain(guides).collect()
@@ -121,16 +129,16 @@ impl Ports {
     }
 }
 
-/// A bash that starts in the checkout, in its own process group. Dropping it kills the group.
+/// A bash in its own process group. Dropping it kills the group.
 struct Shell {
     bash: Child,
     home: PathBuf,
 }
 
 impl Shell {
-    fn start(home: &Path) -> Self {
+    fn start(home: &Path, folder: &Path) -> Self {
         let mut path = vec![home.join("bin")];
-        path.extend(env::split_paths(&env::var_os("PATH").unwrap()));
+        path.extend(env::split_paths(&suite::path_with_spin()));
         let mut command = Command::new("bash");
         for (name, _) in env::vars_os() {
             let text = name.to_string_lossy();
@@ -142,7 +150,8 @@ impl Shell {
         let rustup = env::var_os("RUSTUP_HOME").map(PathBuf::from);
         let rustup = rustup.or_else(|| Some(Path::new(&env::var_os("HOME")?).join(".rustup")));
         let bash = command
-            .current_dir(root())
+            .current_dir(folder)
+            .env(suite::COMPILE_CACHE, suite::compile_cache())
             .envs(rustup.map(|folder| ("RUSTUP_HOME", folder)))
             .env("PATH", env::join_paths(path).unwrap())
             .env("HOME", home)
@@ -196,7 +205,8 @@ impl Shell {
         }
         assert!(self.attempt(step), "the block failed");
         if step.commands.ends_with("&\n") {
-            until("the background job to print what the page shows", || {
+            // The job may first compile components.
+            until_computed("the background job to print what the page shows", || {
                 step.is_shown_in(&self.read("output")).then_some(())
             });
         }
@@ -208,7 +218,12 @@ impl Shell {
 impl Drop for Shell {
     fn drop(&mut self) {
         if thread::panicking() {
-            for file in ["block.sh", "output", "kgents-tour/mesh.log"] {
+            for file in [
+                "block.sh",
+                "output",
+                "kgents-tour/mesh.log",
+                "kgents-spin/mesh.log",
+            ] {
                 println!("--- {file}\n{}", self.read(file));
             }
         }
@@ -266,7 +281,7 @@ fn the_readme_the_tutorial_and_the_guides_run_in_one_shell() {
     }
     let has_helm = provide_helm(home.path());
     let ports = Ports::free();
-    let mut shell = Shell::start(home.path());
+    let mut shell = Shell::start(home.path(), &root());
     for page in pages() {
         println!("running {}", page.display());
         let mut steps = steps(&ports.substitute(&fs::read_to_string(&page).unwrap()));
@@ -285,6 +300,52 @@ fn the_readme_the_tutorial_and_the_guides_run_in_one_shell() {
         home.path().join("bin/kgents").exists(),
         "the README does not install kgents"
     );
+}
+
+#[test]
+fn the_spin_guide_runs_outside_the_checkout() {
+    if !(has("bash") && has("curl")) {
+        return;
+    }
+    let home = tempfile::tempdir().unwrap();
+    let bin = home.path().join("bin");
+    if let Some(package) = env::var_os(PACKAGE) {
+        run(Command::new("dpkg-deb")
+            .arg("--extract")
+            .arg(package)
+            .arg(home.path()))
+        .unwrap();
+        symlink(home.path().join("usr/bin"), bin).unwrap();
+    } else {
+        fs::create_dir(&bin).unwrap();
+        symlink(binary(), bin.join("kgents")).unwrap();
+    }
+    suite::compile();
+    let mut shell = Shell::start(home.path(), home.path());
+    if Runtime::spin().is_none() {
+        println!("skipped: spin: the guide's `spin up` ran on the kgents runtime");
+        shell.send(SPIN_STAND_IN);
+    }
+    let page = fs::read_to_string(root().join(SPIN_GUIDE)).unwrap();
+    let page = page.replace("spin up &", "spin up --listen 127.0.0.1:3000 &");
+    // This page has no agent, so Spin's default port takes that place.
+    let page = Ports::free().substitute(&page.replace("3000", PORTS[1]));
+    for step in steps(&page).iter().filter(|step| step.mode != Mode::Skip) {
+        shell.run(step);
+    }
+}
+
+#[test]
+fn the_reflex_in_the_readme_is_valid() {
+    let readme = fs::read_to_string(root().join("README.md")).unwrap();
+    let mut blocks = readme
+        .split("```")
+        .filter_map(|block| block.strip_prefix("yaml\n"));
+    let mesh = kgents_tests::Mesh::folders(kgents_tests::Setup::default());
+    mesh.write("reflexes/readme.yaml", blocks.next().unwrap());
+    mesh.cli(&["reflex", "check", "mesh/reflexes/readme.yaml"])
+        .ended(0);
+    assert_eq!(blocks.next(), None);
 }
 
 #[test]

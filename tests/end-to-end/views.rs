@@ -198,7 +198,7 @@ fn busy_mesh() -> (Mesh, Agent) {
     (mesh, agent)
 }
 
-fn browse(mesh: &Mesh, mode: &str) -> Option<String> {
+pub fn browse(mesh: &Mesh, mode: &str) -> Option<String> {
     let (script, folder) = has("chromium").then(|| install_script("console.mjs"))??;
     let url = mesh.json(&["ui", "--no-open"])["url"]
         .as_str()

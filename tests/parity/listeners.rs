@@ -128,6 +128,7 @@ fn caller(url: &str, tokens: &Tokens, principal: CallerKind) -> Client {
 
 /// Starts the gateway component in front of `nucleus`.
 pub fn gateway(runtime: &Runtime, nucleus: &str, token: &str) -> App {
+    kgents_tests::suite::compile();
     App::with(
         runtime,
         &manifest(),

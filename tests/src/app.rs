@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::http::Client;
-use crate::{binary, until, until_computed};
+use crate::{binary, suite, until, until_computed};
 
 /// Environment variable that names Spin's binary, as `cargo xtask test --spin`
 /// sets it.
@@ -79,11 +79,25 @@ impl App {
         state: Option<&Path>,
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();
+        let has_own_state = state.is_some();
         let state = state.unwrap_or(folder.path());
         let mut command = match runtime {
             Runtime::Ours => kgents_command(state),
             Runtime::Spin(spin) => spin_command(spin, state),
         };
+        if !has_own_state {
+            command.env(suite::COMPILE_CACHE, suite::compile_cache());
+        }
+        if !args.contains(&"--listen") {
+            let port = match runtime {
+                Runtime::Ours => 0,
+                // Spin does not accept port 0.
+                Runtime::Spin(_) => crate::process::free_port(),
+            };
+            command.args(["--listen", &format!("127.0.0.1:{port}")]);
+        }
+        // A developer's `.env` in the checkout must not reach the application.
+        command.current_dir(folder.path());
         command.arg("-f").arg(manifest).args(args);
         for (name, value) in variables {
             let name = format!("SPIN_VARIABLE_{}", name.to_uppercase());
@@ -118,6 +132,11 @@ impl App {
         self.child.id()
     }
 
+    /// Sends a signal, such as SIGSTOP.
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
+
     /// A client with an optional token.
     pub fn client(&self, token: Option<&str>) -> Client {
         Client::new(&self.url, token)
@@ -143,16 +162,14 @@ impl App {
 
 fn kgents_command(folder: &Path) -> Command {
     let mut command = Command::new(binary());
-    command.args(["up", "--output", "json", "--listen", "127.0.0.1:0"]);
+    command.args(["up", "--output", "json"]);
     command.arg("--data").arg(folder.join("data"));
     command
 }
 
 fn spin_command(spin: &Path, folder: &Path) -> Command {
-    // Spin does not accept port 0.
-    let address = format!("127.0.0.1:{}", crate::process::free_port());
     let mut command = Command::new(spin);
-    command.args(["up", "--listen", &address]);
+    command.arg("up");
     command.arg("--state-dir").arg(folder.join("state"));
     // `spin up` serves from a child, `spin trigger`, which outlives it unless both are killed.
     command.process_group(0);

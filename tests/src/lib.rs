@@ -24,6 +24,7 @@ pub mod python;
 pub mod relay;
 pub mod scripted;
 pub mod sidecar;
+pub mod suite;
 
 use std::env;
 use std::fs::{self, File};

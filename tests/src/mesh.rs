@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::fs::{self, File};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
@@ -10,8 +11,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::http::{Answer, Client};
-use crate::process::Killed;
-use crate::{Agent, CommandOutput, Postgres, binary, until, until_computed};
+use crate::process::{Killed, free_port};
+use crate::{Agent, CommandOutput, Postgres, binary, suite, until, until_computed};
 
 /// The local operator, unless [`Setup::operator`] names another.
 pub const OPERATOR: &str = "tester";
@@ -50,6 +51,7 @@ pub struct Mesh {
     in_process: Option<Box<dyn Any + Send + Sync>>,
     run: Value,
     database: OnceLock<Option<Postgres>>,
+    nucleus_port: OnceLock<u16>,
 }
 
 impl Mesh {
@@ -79,6 +81,7 @@ impl Mesh {
             in_process: None,
             run: Value::Null,
             database: OnceLock::new(),
+            nucleus_port: OnceLock::new(),
         };
         let dir = mesh.dir();
         mesh.cli(&["init", dir.to_str().unwrap()]).ended(0);
@@ -106,7 +109,12 @@ impl Mesh {
         let pid = child.id();
         self.child = Some(child);
         let file = self.data().join("run.json");
-        self.run = until("the mesh to start", || {
+        let wait = if self.has_suite() {
+            until_computed
+        } else {
+            until
+        };
+        self.run = wait("the mesh to start", || {
             let run = fs::read(&file).ok();
             let run = run.and_then(|text| serde_json::from_slice::<Value>(&text).ok());
             let ended = self.child.as_mut()?.try_wait().unwrap();
@@ -158,7 +166,33 @@ impl Mesh {
         {
             command.args(server.arguments(&server.url()));
         }
+        if self.has_suite() {
+            suite::compile();
+            if !self.setup.env.iter().any(|(name, _)| name == "PATH") {
+                command.env("PATH", suite::path_with_spin());
+            }
+            command.args(["--nucleus-listen", &self.nucleus_listen()]);
+            if !self.has_flag("--spin") {
+                command.arg("--spin");
+            }
+        }
         command
+    }
+
+    fn has_flag(&self, flag: &str) -> bool {
+        self.setup.args.iter().any(|it| it == flag)
+    }
+
+    /// Whether its gateway and deciders run as a Spin application.
+    pub fn has_suite(&self) -> bool {
+        self.has_flag("--spin") || (suite::is_requested() && !self.has_flag("--gateway-only"))
+    }
+
+    /// The address of the nucleus behind a suite. It stays the same after a restart.
+    pub fn nucleus_listen(&self) -> String {
+        let listen = self.setup.listen.as_deref().unwrap_or("127.0.0.1:0");
+        let (host, _) = listen.rsplit_once(':').unwrap();
+        format!("{host}:{}", self.nucleus_port.get_or_init(free_port))
     }
 
     /// The database that `KGENTS_TEST_STATE` asks for.
@@ -196,6 +230,11 @@ impl Mesh {
     /// The URL of the public listener.
     pub fn url(&self) -> &str {
         self.run["listen"].as_str().unwrap()
+    }
+
+    /// The URL of the nucleus, for sidecars and gateways. It is [`Self::url`] without a suite.
+    pub fn nucleus_url(&self) -> &str {
+        self.run["nucleus"].as_str().unwrap_or(self.url())
     }
 
     /// The process id.
@@ -318,6 +357,12 @@ impl Mesh {
         let mut child = self.child.take().unwrap();
         child.kill().unwrap();
         child.wait().unwrap();
+        if self.has_suite() {
+            let address = self.url().trim_start_matches("http://");
+            until("the gateway to end with its nucleus", || {
+                TcpStream::connect(address).err()
+            });
+        }
     }
 
     /// Sends SIGTERM.
@@ -375,6 +420,7 @@ impl Mesh {
             .arg(self.data())
             .env("USER", self.setup.operator.as_deref().unwrap_or(OPERATOR))
             .env("KGENTS_NO_ENCODER", "1")
+            .env(suite::COMPILE_CACHE, suite::compile_cache())
             .env_remove("KGENTS_DATA")
             .env_remove("KGENTS_STATE")
             .env_remove("KGENTS_STATE_KEY")

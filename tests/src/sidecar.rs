@@ -40,7 +40,7 @@ impl Sidecar {
     pub fn new(mesh: &Mesh, arguments: &[&str]) -> Self {
         let common = [
             "--server",
-            mesh.url(),
+            mesh.nucleus_url(),
             "--listen",
             "127.0.0.1:0",
             "--inbound",

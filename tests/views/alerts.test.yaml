@@ -24,6 +24,7 @@ tests:
       - { series: 'kgents_status_alert{alert="ClusterUnreachable",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="DatabaseNotDurable",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="DatabaseUnreachable",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="DecidersUnreachable",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="LoopDetected",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="NoStandby",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="PoliciesInvalid",mesh_cluster="eu"}', values: 1x40 }
@@ -35,7 +36,7 @@ tests:
       - { series: 'up{job="kgents"}', values: 1x40 }
       - { series: kgents_spans_dropped_total, values: 0x40 }
     promql_expr_test:
-      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 16 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 17 }] }
   - name: a missing nucleus and lost spans fire
     interval: 1m
     input_series:

@@ -10,7 +10,8 @@ use std::process::Command;
 use std::thread;
 
 use anyhow::{Context, Result, bail};
-use wit_component::ComponentEncoder;
+use wit_component::{ComponentEncoder, StringEncoding, dummy_module, embed_component_metadata};
+use wit_parser::{ManglingAndAbi, Resolve};
 
 use crate::faces;
 use crate::prerequisites::{self, DECIDER_TARGET, SPIN_TARGET};
@@ -20,8 +21,15 @@ use crate::workspace::{Workspace, headline, read, step, write};
 const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
 /// The Spin components of `spin.toml`: package, and file under `target/components`.
 const SPIN_COMPONENTS: [(&str, &str); 2] = [
-    ("kgents-gateway", "gateway.wasm"),
-    ("kgents-decide", "decide.wasm"),
+    ("kgents-gateway", "suite/gateway.wasm"),
+    ("kgents-decide", "suite/decide.wasm"),
+];
+/// The deciders that the component `decide` imports: package and interface.
+const REMOTE_DECIDERS: [(&str, &str); 4] = [
+    ("router", "routing"),
+    ("policy", "authorization"),
+    ("pheromone", "sensing"),
+    ("health", "judging"),
 ];
 /// Spin components that only tests and benchmarks run, in the same form.
 const TEST_GUESTS: [(&str, &str); 2] = [
@@ -34,10 +42,8 @@ const REFLEXES: &str = "reflexes";
 /// Which components to build. Each scope includes the one before it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// The components that the binary embeds: deciders, reflex HTTP adapters and shipped reflexes.
+    /// The components that the binary embeds: deciders, reflexes and those of `spin.toml`.
     Embedded,
-    /// The components of `spin.toml`.
-    Spin,
     /// The guests of tests and benchmarks.
     Tests,
 }
@@ -45,8 +51,7 @@ pub enum Scope {
 impl Scope {
     fn spin_components(self) -> Vec<(&'static str, &'static str)> {
         match self {
-            Self::Embedded => Vec::new(),
-            Self::Spin => SPIN_COMPONENTS.to_vec(),
+            Self::Embedded => SPIN_COMPONENTS.to_vec(),
             Self::Tests => [SPIN_COMPONENTS, TEST_GUESTS].concat(),
         }
     }
@@ -116,10 +121,7 @@ pub fn cargo_spin(workspace: &Workspace, subcommand: &str, scope: Scope) -> Comm
 /// # Errors
 /// A missing prerequisite, or the first step that failed.
 pub fn components(workspace: &Workspace, scope: Scope) -> Result<()> {
-    prerequisites::ensure(match scope {
-        Scope::Embedded => &[DECIDER_TARGET],
-        Scope::Spin | Scope::Tests => &[DECIDER_TARGET, SPIN_TARGET],
-    })?;
+    prerequisites::ensure(&[DECIDER_TARGET, SPIN_TARGET])?;
     // INVARIANT: the tools share the binary's build of wasmtime. Cranelift then compiles once, and
     // the binary accepts the machine code, which it would refuse with other features.
     let mut tools = workspace.cargo_native("build");
@@ -146,9 +148,6 @@ pub fn components(workspace: &Workspace, scope: Scope) -> Result<()> {
 
 /// Builds the Spin components. This target emits components directly, so they need no wrapping.
 fn spin_components(workspace: &Workspace, scope: Scope) -> Result<()> {
-    if scope == Scope::Embedded {
-        return Ok(());
-    }
     step(
         "spin components",
         &mut cargo_spin(workspace, "build", scope),
@@ -158,7 +157,25 @@ fn spin_components(workspace: &Workspace, scope: Scope) -> Result<()> {
         let bytes = read(&built.join(format!("{}.wasm", package.replace('-', "_"))))?;
         write_if_changed(&workspace.components.join(file), &bytes)?;
     }
-    Ok(())
+    let absent = absent_deciders(&workspace.root.join("wit"))?;
+    write_if_changed(&workspace.components.join("suite/absent.wasm"), &absent)
+}
+
+/// Builds a component that exports the interfaces of the remote deciders, and traps in every
+/// function. Spin needs a dependency for each import of `decide`.
+fn absent_deciders(wit: &Path) -> Result<Vec<u8>> {
+    let mut resolve = Resolve::default();
+    let mut exports = String::new();
+    for (package, interface) in REMOTE_DECIDERS {
+        resolve.push_dir(wit.join(package))?;
+        exports.push_str(&format!("export kgents:{package}/{interface}@0.1.0;\n"));
+    }
+    let text = format!("package kgents:absent;\nworld absent {{\n{exports}}}");
+    let package = resolve.push_str("absent.wit", &text)?;
+    let world = resolve.select_world(&[package], None)?;
+    let mut module = dummy_module(&resolve, world, ManglingAndAbi::Standard32);
+    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false)?;
+    encode(&module)
 }
 
 /// Builds the deciders into `target/components/NAME.wasm`, and the reflex HTTP adapters into

@@ -91,7 +91,7 @@ fn parsers(fuzz: &Path) -> String {
 }
 
 fn properties(workspace: &Workspace, package: Option<&str>, cases: u32) -> Result<()> {
-    build::components(workspace, build::Scope::Spin)?;
+    build::components(workspace, build::Scope::Embedded)?;
     let mut command = workspace.cargo("test");
     command.env("PROPTEST_CASES", cases.to_string());
     // Replaces the fixed seed of `.cargo/config.toml`, so that each run tries new cases.

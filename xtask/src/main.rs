@@ -83,7 +83,7 @@ enum Command {
     Test {
         /// Run only tests whose name contains this; the other steps run too. `all` adds the long
         /// suites, each of which also runs alone: `long` (chaos, random and large runs), `replicas`
-        /// (with PostgreSQL), `third-party` (llama.cpp, SeaweedFS, Keycloak, the OpenTelemetry
+        /// (with PostgreSQL), `spin` (through the Spin suite), `third-party` (llama.cpp, SeaweedFS, Keycloak, the OpenTelemetry
         /// Collector and the conformance suites) and `cluster` (Kubernetes).
         filter: Option<String>,
         /// After `cluster`: run only these scenarios.
@@ -189,8 +189,8 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Build { sidecar: true, .. } => build::sidecar(&workspace).map(success),
         Command::Build {
             components: true, ..
-        } => build::components(&workspace, Scope::Spin).map(success),
-        Command::Build { .. } => build::cli(&workspace, Scope::Spin).map(success),
+        } => build::components(&workspace, Scope::Embedded).map(success),
+        Command::Build { .. } => build::cli(&workspace, Scope::Embedded).map(success),
         Command::Bootstrap => build::components(&workspace, Scope::Embedded).map(success),
         Command::Up { arguments } => launch::run(&workspace, "up", &arguments),
         Command::Demo { arguments } => launch::run(&workspace, "demo", &arguments),

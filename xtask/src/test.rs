@@ -11,16 +11,17 @@ use crate::build::{self, Scope};
 use crate::nextest::Nextest;
 use crate::test_report::TestReport;
 use crate::workspace::{Failed, Workspace, headline, step};
-use crate::{cluster, model, postgres};
+use crate::{cluster, dist, model, postgres};
 
-/// Prefixes of the skips that CI allows: tests that need special privileges, or a program that no
-/// package manager has.
-const MAY_SKIP: [&str; 5] = [
+/// Prefixes of the skips that CI allows: tests that need special privileges or a program that no
+/// package manager has, and those that cannot apply to the Spin suite.
+const MAY_SKIP: [&str; 6] = [
     "full-disk:",
     "network-namespaces:",
     "open-files:",
     "spin:",
     "cluster:",
+    "spin-suite:",
 ];
 
 /// Packages to select along with any other, so that dependencies get the features of the whole
@@ -33,6 +34,13 @@ const SPIN: &str = "KGENTS_SPIN";
 
 /// Environment variable that moves the state of the tests' meshes to a database.
 const TEST_STATE: &str = "KGENTS_TEST_STATE";
+
+/// Environment variable that gives the tests' meshes `--spin`.
+const TEST_SUITE: &str = "KGENTS_TEST_SUITE";
+/// Environment variable that names a Debian package, from which the Spin guide runs.
+const TEST_PACKAGE: &str = "KGENTS_TEST_DEB";
+/// The tests that cannot run through the suite, each with the reason.
+const SPIN_SKIPS: &str = include_str!("../../tests/end-to-end/spin/skipped.txt");
 
 /// A selection of tests.
 #[derive(Debug, PartialEq, Eq)]
@@ -47,6 +55,10 @@ pub enum Suite {
     Replicas,
     /// The end-to-end tests with their meshes on PostgreSQL.
     OnPostgres,
+    /// The end-to-end tests through the Spin gateway, with remote deciders.
+    Spin,
+    /// A few of those.
+    SpinShort,
     /// The tests with other projects' servers and conformance suites.
     ThirdParty,
     /// The first Kubernetes scenario, always in a new cluster.
@@ -60,23 +72,28 @@ pub enum Suite {
 /// # Errors
 /// When scenarios follow another word than `cluster`.
 pub fn suites(filter: Option<String>, scenarios: Vec<String>) -> Result<Vec<Suite>> {
-    use Suite::{Cluster, ClusterSmoke, Default, Long, Named, OnPostgres, Replicas, ThirdParty};
+    use Suite::{
+        Cluster, ClusterSmoke, Default, Long, Named, OnPostgres, Replicas, Spin, SpinShort,
+        ThirdParty,
+    };
     Ok(match filter.as_deref() {
         Some("cluster") => vec![Cluster(scenarios)],
         _ if !scenarios.is_empty() => {
             bail!("`test` takes one filter; only `test cluster` takes scenarios")
         }
-        None => vec![Default, ClusterSmoke],
+        None => vec![Default, SpinShort, ClusterSmoke],
         Some("all") => vec![
             Default,
             Long,
             Replicas,
             OnPostgres,
+            Spin,
             ThirdParty,
             Cluster(scenarios),
         ],
         Some("long") => vec![Long],
         Some("replicas") => vec![Replicas, OnPostgres],
+        Some("spin") => vec![Spin],
         Some("third-party") => vec![ThirdParty],
         Some(name) => vec![Named(name.to_owned())],
     })
@@ -109,6 +126,8 @@ fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Resul
         Suite::Long => ("long", &[]),
         Suite::Replicas => ("replicas", &["--run-ignored=only", "--test-threads=1"]),
         Suite::OnPostgres => ("on-postgres", &[]),
+        Suite::Spin => ("spin", &[]),
+        Suite::SpinShort => ("spin-short", &[]),
         Suite::ThirdParty => ("third-party", &["--run-ignored=only"]),
         Suite::ClusterSmoke => return cluster::run(workspace, &["smoke".to_owned()], false),
         Suite::Cluster(scenarios) => {
@@ -128,7 +147,30 @@ fn run_suite(workspace: &Workspace, suite: &Suite, spin: Option<&Path>) -> Resul
     if let Some(spin) = spin {
         command.env(SPIN, std::path::absolute(spin)?);
     }
-    nextest.run(profile, command)
+    if matches!(suite, Suite::Spin | Suite::SpinShort) {
+        command.env(TEST_SUITE, "1");
+    }
+    if *suite != Suite::Spin {
+        return nextest.run(profile, command);
+    }
+    let packages = tempfile::tempdir_in(&workspace.target)?;
+    command.env(
+        TEST_PACKAGE,
+        dist::test_package(workspace, packages.path())?,
+    );
+    let filters = spin_skips().map(|(name, _)| format!("not test(={name})"));
+    command.args(["-E", &filters.collect::<Vec<_>>().join(" & ")]);
+    let mut report = nextest.run(profile, command)?;
+    for (name, reason) in spin_skips() {
+        report.record_skip(&format!("spin-suite: {name}: {reason}"));
+    }
+    Ok(report)
+}
+
+/// Returns the name and the reason of each test in [`SPIN_SKIPS`].
+fn spin_skips() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let lines = SPIN_SKIPS.lines().filter(|line| !line.starts_with('#'));
+    lines.filter_map(|line| line.split_once(' '))
 }
 
 /// Turns a step that failed into a report of one failure.
@@ -215,7 +257,7 @@ mod tests {
         let suites = |word: &str| suites(Some(word.to_owned()), Vec::new()).unwrap();
         let all = suites("all");
         assert!(all.contains(&Suite::Default));
-        for word in ["long", "replicas", "third-party", "cluster"] {
+        for word in ["long", "replicas", "spin", "third-party", "cluster"] {
             assert!(
                 suites(word).iter().all(|suite| all.contains(suite)),
                 "{word}"

@@ -118,6 +118,11 @@ fn send(answer: &Answer, out: ResponseOutparam) {
 struct Composed;
 
 impl Deciders for Composed {
+    fn digest(&self, decider: &str) -> Option<String> {
+        let digest = std::env::var(format!("KGENTS_DIGEST_{}", decider.to_uppercase()));
+        digest.ok().filter(|digest| !digest.is_empty())
+    }
+
     fn decide(&self, question: &routing::Question, evidence: &routing::Evidence) -> routing::Step {
         routing::decide(question, evidence)
     }

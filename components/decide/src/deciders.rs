@@ -10,6 +10,9 @@ use crate::records::{health, pheromone, policy, router};
 /// The functions of the deciders' WIT interfaces. The policy functions load their policies on
 /// every call, because the component is stateless.
 pub trait Deciders {
+    /// Returns `sha256:HEX` of a decider's component, if it is known.
+    fn digest(&self, decider: &str) -> Option<String>;
+
     /// Returns the routing decision, or the next stage to run.
     fn decide(&self, question: &router::Question, evidence: &router::Evidence) -> router::Step;
 

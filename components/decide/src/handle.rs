@@ -1,6 +1,6 @@
 //! Routes a request by method and path, and calls the decider.
 
-use kgents_decide_wire::{Answer, Body, PATH, Refusal, from_json, to_json};
+use kgents_decide_wire::{Answer, Body, DigestResponse, PATH, Refusal, from_json, to_json};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -24,6 +24,7 @@ enum Route {
     List,
     Decider(Decider),
     Schema(Decider),
+    Digest(Decider),
 }
 
 /// One entry of the list of deciders.
@@ -64,7 +65,7 @@ fn answer(
     let route = route(target)?;
     let allowed = match route {
         Route::Decider(_) => "POST",
-        Route::List | Route::Schema(_) => "GET",
+        Route::List | Route::Schema(_) | Route::Digest(_) => "GET",
     };
     // HEAD is GET without its body, which the server leaves out.
     if method != allowed && (method, allowed) != ("HEAD", "GET") {
@@ -73,6 +74,10 @@ fn answer(
     match route {
         Route::List => list(),
         Route::Schema(decider) => Ok(decider.schema().as_bytes().to_vec()),
+        Route::Digest(decider) => {
+            let digest = deciders.digest(decider.name());
+            to_json(&DigestResponse { digest }).map_err(Refusal::Unwritable)
+        }
         Route::Decider(decider) => decider.call(body.whole()?, deciders),
     }
 }
@@ -87,9 +92,10 @@ fn route(target: &str) -> Result<Route, Refusal> {
     let route = match suffix.strip_prefix('/') {
         None if suffix.is_empty() => Route::List,
         None => return Err(NOT_FOUND),
-        Some(name) => match name.strip_suffix("/schema") {
-            Some(name) => Route::Schema(Decider::named(name)?),
-            None => Route::Decider(Decider::named(name)?),
+        Some(rest) => match rest.split_once('/') {
+            Some((name, "schema")) => Route::Schema(Decider::named(name)?),
+            Some((name, "digest")) => Route::Digest(Decider::named(name)?),
+            _ => Route::Decider(Decider::named(rest)?),
         },
     };
     match query {

@@ -87,7 +87,7 @@ fn authorization(token: &str) -> Result<HeaderValue, NucleusError> {
     let invalid = || {
         fault(
             GATEWAY_TOKEN,
-            "must be a token from `kgents token --gateway NAME`",
+            "must be a key from `kgents keys create --gateway NAME`",
         )
     };
     if token.is_empty() || token.contains(char::is_whitespace) {

@@ -1,4 +1,4 @@
-//! Locates the deciders and reflexes that the binary embeds, and builds them if nothing has.
+//! Locates the deciders, reflexes and Spin components that the binary embeds, and builds them if nothing has.
 //!
 //! They are taken from `KGENTS_COMPONENTS`, else from `target/components`; `cargo xtask build`
 //! provides both. Without either, as under `cargo install`, a nested cargo runs the same xtask
@@ -18,7 +18,15 @@ const REFLEXES: [&str; 4] = [
     "limit-callers",
     "check-health",
 ];
-const WASM_TARGET: &str = "wasm32-unknown-unknown";
+/// The other embedded files.
+const OTHERS: [&str; 5] = [
+    "reflexes.faces",
+    "reflexes/deny-secrets.wasm",
+    "suite/gateway.wasm",
+    "suite/decide.wasm",
+    "suite/absent.wasm",
+];
+const WASM_TARGETS: [&str; 2] = ["wasm32-unknown-unknown", "wasm32-wasip2"];
 /// Everything in the checkout that the nested build reads.
 const SOURCES: [&str; 7] = [
     "Cargo.lock",
@@ -79,14 +87,12 @@ fn embedded_files() -> impl Iterator<Item = String> {
     let reflexes = REFLEXES
         .iter()
         .flat_map(|name| ["wasm", "cwasm"].map(|extension| format!("reflexes/{name}.{extension}")));
-    deciders
-        .chain(reflexes)
-        .chain(["reflexes.faces".to_owned()])
+    deciders.chain(reflexes).chain(OTHERS.map(str::to_owned))
 }
 
 /// Runs `cargo xtask bootstrap` under `OUT_DIR`, and returns the folder that it filled.
 fn build_components(checkout: &Path) -> Result<PathBuf, String> {
-    require_wasm_target()?;
+    WASM_TARGETS.into_iter().try_for_each(require_target)?;
     for source in SOURCES {
         let source = checkout.join(source);
         println!("cargo::rerun-if-changed={}", source.display());
@@ -119,17 +125,17 @@ fn build_components(checkout: &Path) -> Result<PathBuf, String> {
     Ok(target.join("components"))
 }
 
-fn require_wasm_target() -> Result<(), String> {
+fn require_target(target: &str) -> Result<(), String> {
     let libraries = Command::new(variable("RUSTC")?)
-        .args(["--print", "target-libdir", "--target", WASM_TARGET])
+        .args(["--print", "target-libdir", "--target", target])
         .output()
         .map_err(|error| format!("cannot start rustc: {error}"))?;
     if Path::new(String::from_utf8_lossy(&libraries.stdout).trim()).is_dir() {
         return Ok(());
     }
     Err(format!(
-        "kgents embeds WebAssembly, but the Rust target `{WASM_TARGET}` is not installed; \
-         run `rustup target add {WASM_TARGET}` and try again"
+        "kgents embeds WebAssembly, but the Rust target `{target}` is not installed; \
+         run `rustup target add {target}` and try again"
     ))
 }
 

@@ -42,6 +42,11 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "The database does not answer, so calls are refused" }
+      - alert: KgentsDecidersUnreachable
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="DecidersUnreachable"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "A remote decider is down; kgents status names it" }
       - alert: KgentsLoopDetected
         expr: max by (mesh_cluster) (kgents_status_alert{alert="LoopDetected"}) == 1
         for: 0m

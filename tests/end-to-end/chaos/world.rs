@@ -75,8 +75,10 @@ impl World {
         for index in 0..SIDECARS {
             let name = if index < CALLERS { "planner" } else { "parrot" };
             let token = world.mesh.cli(&["identity", "join", name]).ended(0).stdout;
-            let (to_nucleus, inbound) =
-                (Link::to(&world.mesh.url()["http://".len()..]), Link::to(""));
+            let (to_nucleus, inbound) = (
+                Link::to(&world.mesh.nucleus_url()["http://".len()..]),
+                Link::to(""),
+            );
             let card = world.agent.card_url();
             let mut arguments = vec!["--join", token.trim()];
             if index >= CALLERS {

@@ -10,7 +10,8 @@ use kgents_tests::{Agent, Client, Mesh, Postgres, until};
 use super::{SPEND, SetOnDrop, TOKENS, Task, arrivals, call, leads, occurrences, replica, start};
 
 /// What a data folder may hold when the state is in a database.
-const LOCAL_FILES: [&str; 11] = [
+const LOCAL_FILES: [&str; 12] = [
+    "apps",
     "lock",
     "run.json",
     "state.json",

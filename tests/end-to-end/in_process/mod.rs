@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use kgents_config::{Config, Environment, Start};
-use kgents_mesh::Options;
+use kgents_mesh::{Options, SuiteAddresses};
 use kgents_ports::clock::{Clock, SystemClock};
 use kgents_storage_backend::postgres::Settings;
-use kgents_tests::{Mesh, Setup};
+use kgents_tests::process::free_address;
+use kgents_tests::{App, Mesh, Setup, suite};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tracing::Dispatch;
@@ -56,10 +57,22 @@ impl TestClock {
     pub fn up(&self, mesh: &mut Mesh) {
         mesh.up_with(|mesh, setup| {
             let runtime = logging_runtime(mesh);
-            let (config, options) = (config(mesh, setup), self.options(mesh));
+            let (config, mut options) = (config(mesh, setup), self.options(mesh));
+            let mut apps = Vec::new();
+            if mesh.has_suite() {
+                apps.push(start_deciders(mesh, setup, &mut options));
+            }
+            let body_max = config.mesh.limits.body.to_string();
             let starting = runtime.spawn(async move { kgents_mesh::start(&config, options).await });
-            let server = Some(runtime.block_on(starting).unwrap().unwrap());
-            Running { server, runtime }
+            let server = runtime.block_on(starting).unwrap().unwrap();
+            if mesh.has_suite() {
+                apps.push(start_gateway(mesh, &server, &body_max));
+            }
+            Running {
+                server: Some(server),
+                runtime,
+                _apps: apps,
+            }
         });
     }
 
@@ -96,10 +109,41 @@ impl Clock for TestClock {
     }
 }
 
+/// Starts the deciders and sets the options, as `kgents up --spin` does.
+fn start_deciders(mesh: &Mesh, setup: &Setup, options: &mut Options) -> App {
+    suite::compile();
+    let deciders = suite::deciders(&["decide"], "127.0.0.1:0");
+    let gateway = setup.listen.clone().unwrap_or_else(free_address);
+    options.gateway_only = true;
+    options.suite = Some(SuiteAddresses {
+        gateway: gateway.parse().unwrap(),
+        nucleus: mesh.nucleus_listen().parse().unwrap(),
+        deciders: deciders.url().trim_start_matches("http://").parse().ok(),
+    });
+    deciders
+}
+
+/// Starts the gateway and writes `run.json`, as `kgents up --spin` does.
+fn start_gateway(mesh: &Mesh, server: &kgents_mesh::Mesh, body_max: &str) -> App {
+    let run = server.run();
+    let variables = [
+        ("nucleus_url", run.nucleus.as_deref().unwrap()),
+        ("gateway_token", &server.gateway_key().unwrap().secret),
+        ("body_max", body_max),
+    ];
+    let listen = run.listen.trim_start_matches("http://");
+    let args = ["--component-id", "gateway", "--listen", listen];
+    let runtime = kgents_tests::Runtime::Ours;
+    let gateway = App::with(&runtime, &suite::manifest(), &variables, &args);
+    run.write(&mesh.data()).unwrap();
+    gateway
+}
+
 /// A mesh on a runtime of its own. Dropping it stops the mesh.
 struct Running {
     server: Option<kgents_mesh::Mesh>,
     runtime: Runtime,
+    _apps: Vec<App>,
 }
 
 impl Drop for Running {

@@ -308,7 +308,13 @@ fn the_listener_reloads_its_certificate_and_trusts_further_cas() {
     let presents = |signer: &Authorities| {
         let config =
             Credentials::anonymous_client(&bundle(signer), "spiffe://mesh.local/web").unwrap();
-        post(config, &pair.mesh.url()["http://".len()..], "/", &hello()).starts_with("HTTP/1.1 401")
+        post(
+            config,
+            &pair.mesh.nucleus_url()["http://".len()..],
+            "/",
+            &hello(),
+        )
+        .starts_with("HTTP/1.1 401")
     };
     assert!(presents(&first));
     let second = install(&pair.mesh);

@@ -167,7 +167,10 @@ fn startup_probes_do_not_wait_for_the_agent_and_its_own_probes_are_forwarded() {
         (format!("open={}", app.url.replace("http", "tcp")), 200),
         (format!("closed=tcp://{closed}"), 503),
         (
-            format!("tls={}/healthz", mesh.url().replace("http", "https")),
+            format!(
+                "tls={}/healthz",
+                mesh.nucleus_url().replace("http", "https")
+            ),
             200,
         ),
     ];

@@ -34,7 +34,7 @@ impl Pod {
             id: format!("{name}-00000000"),
             items: BTreeMap::new(),
             credentials: svid(mesh, &authorities(mesh), &id, now_ms()),
-            address: mesh.url()["http://".len()..].to_owned(),
+            address: mesh.nucleus_url()["http://".len()..].to_owned(),
             mesh_key: shown["mesh_key"].as_str().unwrap().parse().unwrap(),
             cursor: Cursor::default(),
             shipped: 0,

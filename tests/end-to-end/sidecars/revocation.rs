@@ -41,7 +41,7 @@ fn open(
 fn a_revoked_caller_loses_its_open_calls_and_stays_refused_after_a_restart() {
     let mut pair = Pair::start("");
     let thief = Pod::start(&pair.mesh, "thief.team");
-    let address = pair.mesh.url()["http://".len()..].to_owned();
+    let address = pair.mesh.nucleus_url()["http://".len()..].to_owned();
     let servers = [(PARROT, pair.parrot.inbound()), (NUCLEUS, &*address)];
     let calls = [("SendStreamingMessage", "linger"), ("SendMessage", "hang")];
     let open = servers.map(|server| calls.map(|call| open(&thief.credentials, server, call)));

@@ -228,7 +228,10 @@ fn a_forbidden_tool_or_argument_arrives_by_no_path() {
     let gateway = App::with(
         &Runtime::Ours,
         &root().join("spin.toml"),
-        &[("nucleus_url", eu.url()), ("gateway_token", token.as_str())],
+        &[
+            ("nucleus_url", eu.nucleus_url()),
+            ("gateway_token", token.as_str()),
+        ],
         &["--component-id", "gateway"],
     );
     let at_gateway = gateway.client(Some(&eu.token(&["--user", "ada"])));

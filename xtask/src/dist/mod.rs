@@ -90,6 +90,16 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
+/// Writes a Debian package of the binary under test into `folder`, and returns its path.
+///
+/// # Errors
+/// The first step that failed.
+pub fn test_package(workspace: &Workspace, folder: &Path) -> Result<PathBuf> {
+    let tree = folder.join("tree");
+    stage(&workspace.root, &workspace.binary("kgents"), &tree)?;
+    Ok(folder.join(debian_package(folder, &tree, folder)?))
+}
+
 /// Removes earlier packages, and leaves the rest: Cargo's `dist` profile builds in the same folder.
 fn remove_packages(dist: &Path) -> std::io::Result<()> {
     fs::create_dir_all(dist)?;
@@ -225,6 +235,7 @@ fn verify(dist: &Path) -> Result<()> {
         let mut demo = Command::new(prefix.join(BINARY));
         demo.current_dir(&elsewhere).arg("demo");
         step(&format!("demo from {file}"), &mut demo)?;
+        step(&format!("Spin suite from {file}"), demo.arg("--spin"))?;
         println!("verified {file}");
     }
     Ok(())

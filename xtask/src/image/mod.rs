@@ -69,12 +69,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
         arguments.push.is_none() || succeeds(Command::new("skopeo").arg("--version")),
         "--push needs `skopeo`; install it with your package manager"
     );
-    let scope = if arguments.push.is_some() {
-        Scope::Spin
-    } else {
-        Scope::Embedded
-    };
-    build::cli(workspace, scope)?;
+    build::cli(workspace, Scope::Embedded)?;
     build::sidecar(workspace)?;
     println!("{}", pack(workspace)?.display());
     let Some(registry) = arguments.push.as_deref().map(|to| to.trim_end_matches('/')) else {

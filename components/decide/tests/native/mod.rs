@@ -13,6 +13,10 @@ use kgents_decide::records::{health, pheromone, policy, router};
 pub struct Native;
 
 impl Deciders for Native {
+    fn digest(&self, _decider: &str) -> Option<String> {
+        None
+    }
+
     fn decide(&self, question: &router::Question, evidence: &router::Evidence) -> router::Step {
         let question = kgents_router::question::Question {
             text: question.text.clone(),

@@ -22,15 +22,16 @@ mod name;
 mod read;
 mod write;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 pub use answer::{Answer, Body, Refusal};
 pub use error::Error;
 pub use name::json_name;
 
-/// Largest body of a request, in bytes.
-pub const BODY_BYTES_MAX: usize = 1024 * 1024;
+/// Largest body of a request, in bytes. It fits a tool's arguments of the default `limits.body`,
+/// which escaping may double, and their policies.
+pub const BODY_BYTES_MAX: usize = 10 * 1024 * 1024;
 
 /// The path that lists the deciders. Each decider is served at `PATH/NAME`.
 pub const PATH: &str = "/v1/decide";
@@ -39,6 +40,13 @@ pub const PATH: &str = "/v1/decide";
 #[must_use]
 pub fn path(decider: &str) -> String {
     format!("{PATH}/{decider}")
+}
+
+/// The response to `GET /v1/decide/NAME/digest`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DigestResponse {
+    /// `sha256:HEX` of the decider's component, if the application states it.
+    pub digest: Option<String>,
 }
 
 /// Serializes a decider record.

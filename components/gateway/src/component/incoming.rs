@@ -40,7 +40,8 @@ impl Head {
     /// Whether the request is proxied without decoding. HEAD never is: its response declares the
     /// length of an absent body, which no runtime accepts from a component.
     pub fn is_passed(&self) -> bool {
-        self.method != Method::HEAD && passthrough::is_passed(self.path())
+        let is_console = self.method == Method::GET && passthrough::is_console(self.path());
+        is_console || (self.method != Method::HEAD && passthrough::is_passed(self.path()))
     }
 
     pub fn borrow(&self) -> RequestHead<'_> {

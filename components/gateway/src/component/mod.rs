@@ -1,7 +1,7 @@
 //! The Spin HTTP handler (WASI 0.2). It only does I/O; `kgents-a2a` makes the decisions.
 //!
 //! Reading order: this file, `incoming` (the request), `nucleus` (the call), `outgoing` (the
-//! response), `proxy` (MCP passthrough), `wait` (WASI streams and timers).
+//! response), `proxy` (MCP and the console), `wait` (WASI streams and timers).
 //!
 //! Nothing here panics: a panic would be a trap, and the caller would get an empty 500.
 //! `/healthz` shows that the component runs; `/readyz` fetches the mesh's card from the
@@ -15,7 +15,7 @@ mod wait;
 
 use std::io::Write as _;
 
-use http::StatusCode;
+use http::{Method, StatusCode};
 use spin_sdk::http::{IncomingRequest, ResponseOutparam};
 
 use self::incoming::Head;
@@ -31,6 +31,8 @@ use kgents_types::{Call, Failure, Operation, Payload, ReplyHead, Target};
 
 /// The base URL in cards if the request has no host.
 const DEFAULT_BASE_URL: &str = "http://localhost";
+/// The nucleus's routes for sidecars. They need mutual TLS, which a gateway cannot pass on.
+const SIDECAR_PREFIX: &str = "/v1/sidecar/";
 
 #[spin_sdk::http_component]
 async fn handle(request: IncomingRequest, out: ResponseOutparam) {
@@ -38,8 +40,12 @@ async fn handle(request: IncomingRequest, out: ResponseOutparam) {
     if head.path() == ingress::HEALTH_PATH {
         return outgoing::plain(out, StatusCode::OK, "ok\n").await;
     }
+    if head.path().starts_with(SIDECAR_PREFIX) {
+        let text = "this is a gateway; a sidecar needs the address of the nucleus\n";
+        return outgoing::plain(out, StatusCode::NOT_FOUND, text).await;
+    }
     match Setup::read(variable) {
-        Ok(setup) if head.path() == ingress::READY_PATH => ready(&setup, &head, out).await,
+        Ok(setup) if head.path() == ingress::READY_PATH => ready(&setup, &head, request, out).await,
         Ok(setup) if head.is_passed() => proxy::pass(&setup, &head, request, out).await,
         Ok(setup) => serve(&setup, &head, request, out).await,
         Err(fault) => {
@@ -63,8 +69,8 @@ fn variable(name: &'static str) -> Result<Option<String>, String> {
     }
 }
 
-/// Serves the readiness probe by fetching the mesh's card from the nucleus.
-async fn ready(setup: &Setup, head: &Head, out: ResponseOutparam) {
+/// Serves the readiness probe: fetches the mesh's card, and then the nucleus's own readiness.
+async fn ready(setup: &Setup, head: &Head, probe: IncomingRequest, out: ResponseOutparam) {
     let call = Call {
         target: Target::Mesh,
         operation: Operation::Card,
@@ -75,7 +81,8 @@ async fn ready(setup: &Setup, head: &Head, out: ResponseOutparam) {
         headers: Vec::new(),
     };
     let request = ExchangeRequest::new(None, head.base_url(setup, DEFAULT_BASE_URL), call);
-    match card(setup, request).await {
+    match card(setup, head, request).await {
+        Ok(_) if head.method == Method::GET => proxy::pass(setup, head, probe, out).await,
         Ok(_) => outgoing::plain(out, StatusCode::OK, "ready\n").await,
         Err(failure) => {
             let hint = failure.hint.unwrap_or_default();
@@ -85,8 +92,8 @@ async fn ready(setup: &Setup, head: &Head, out: ResponseOutparam) {
     }
 }
 
-async fn card(setup: &Setup, request: ExchangeRequest) -> Result<Payload, Failure> {
-    match nucleus::ask(setup, request).await {
+async fn card(setup: &Setup, head: &Head, request: ExchangeRequest) -> Result<Payload, Failure> {
+    match nucleus::ask(setup, head, request).await {
         Ok((_, Step::Answer(_, result))) => result,
         Ok(_) => Err(log_failure(
             setup,
@@ -115,7 +122,7 @@ async fn serve(setup: &Setup, head: &Head, request: IncomingRequest, out: Respon
         }
     };
     let exchange = ExchangeRequest::new(token, head.base_url(setup, DEFAULT_BASE_URL), call);
-    match nucleus::ask(setup, exchange).await {
+    match nucleus::ask(setup, head, exchange).await {
         Ok((_, Step::Answer(head, result))) => once(out, &head, &shape, result).await,
         Ok((answer, Step::Begin(head))) => forward_events(setup, out, &head, &shape, answer).await,
         Ok(_) => {

@@ -7,15 +7,19 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use kgents_a2a::exchange_reader::{ExchangeReader, Step};
 use kgents_a2a::exchange_wire::{self, ExchangeRequest, WireError};
 use kgents_a2a::ingress::{HEARTBEAT_AFTER, NucleusError};
+use kgents_a2a::passthrough;
 use kgents_a2a::reply::JSON;
 use spin_sdk::http::{ErrorCode, IncomingResponse, Method, OutgoingRequest, Scheme};
 use spin_sdk::wit::wasi::http0_2_0::outgoing_handler;
 use spin_sdk::wit::wasi::http0_2_0::types::{FutureIncomingResponse, RequestOptions};
 
+use super::incoming::Head;
 use super::outgoing::fields;
 use super::wait::{ReadError, Reader, Writer, wake};
 use crate::setup::{AUTHORIZATION, Setup};
 
+/// The environment variable with this component's digest; see `spin.toml`.
+const DIGEST_VARIABLE: &str = "KGENTS_DIGEST_GATEWAY";
 /// The connect timeout, in nanoseconds. The nucleus is on the local network.
 const CONNECT_NS: u64 = 5_000_000_000;
 /// The idle timeout, in nanoseconds: long enough to miss two heartbeats.
@@ -47,20 +51,31 @@ impl Answer {
 }
 
 /// Calls the nucleus, and waits for the first step of its response.
-pub async fn ask(setup: &Setup, exchange: ExchangeRequest) -> Result<(Answer, Step), NucleusError> {
-    let mut answer = call(setup, &exchange).await?;
+pub async fn ask(
+    setup: &Setup,
+    head: &Head,
+    exchange: ExchangeRequest,
+) -> Result<(Answer, Step), NucleusError> {
+    let headers = match exchange.token {
+        Some(_) => HeaderMap::new(),
+        None => passthrough::origin_headers(&head.headers, head.host.as_deref()),
+    };
+    let mut answer = call(setup, headers, &exchange).await?;
     drop(exchange);
     let step = answer.step().await?;
     Ok((answer, step))
 }
 
-async fn call(setup: &Setup, exchange: &ExchangeRequest) -> Result<Answer, NucleusError> {
+async fn call(
+    setup: &Setup,
+    mut headers: HeaderMap,
+    exchange: &ExchangeRequest,
+) -> Result<Answer, NucleusError> {
     let body = exchange.to_bytes();
-    let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(body.len()));
     headers.insert(AUTHORIZATION, setup.authorization.clone());
-    let request = request(setup, &Method::Post, exchange_wire::PATH, &headers)?;
+    let request = request(setup, &Method::Post, exchange_wire::PATH, headers)?;
     let writer = request.body().ok().and_then(Writer::new);
     let mut writer =
         writer.ok_or_else(|| unreachable("the runtime did not provide a request body"))?;
@@ -97,9 +112,15 @@ pub fn request(
     setup: &Setup,
     method: &Method,
     target: &str,
-    headers: &HeaderMap,
+    mut headers: HeaderMap,
 ) -> Result<OutgoingRequest, NucleusError> {
-    let request = OutgoingRequest::new(fields(headers));
+    let digest = std::env::var(DIGEST_VARIABLE).unwrap_or_default();
+    headers.extend(
+        digest
+            .parse()
+            .map(|digest: HeaderValue| (passthrough::DIGEST, digest)),
+    );
+    let request = OutgoingRequest::new(fields(&headers));
     let scheme = if setup.scheme == http::uri::Scheme::HTTPS {
         Scheme::Https
     } else {

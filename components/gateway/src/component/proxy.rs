@@ -44,7 +44,7 @@ async fn forward_request(
     if !has_body {
         headers.remove(header::CONTENT_LENGTH);
     }
-    let outgoing = nucleus::request(setup, &request.method(), &head.target, &headers);
+    let outgoing = nucleus::request(setup, &request.method(), &head.target, headers);
     let outgoing = outgoing.map_err(log_failure)?;
     let pending = if has_body {
         send_with_body(setup, outgoing, request).await?

@@ -40,10 +40,20 @@ pub struct UpArgs {
     /// Admin listen address, which serves /metrics [default: from mesh.yaml]
     #[arg(long, value_name = "ADDR", conflicts_with = "from")]
     pub admin: Option<Address>,
-    /// Serve only the gateway API (/v1/exchange), for a gateway that runs under Spin, and print
-    /// the variables needed to start that gateway
+    /// Run the gateway and the deciders as a Spin application: on Spin if it is on the PATH, else
+    /// on the kgents runtime
+    #[arg(long = "spin", conflicts_with_all = ["from", "gateway_only"])]
+    pub is_suite: bool,
+    /// With --spin: where sidecars and other replicas reach the nucleus [default: a free local port]
+    #[arg(long, value_name = "ADDR", requires = "is_suite")]
+    pub nucleus_listen: Option<Address>,
+    /// Serve only gateways that you run yourself, and print the variables that they need
     #[arg(long, conflicts_with = "from")]
     pub gateway_only: bool,
+    /// With --gateway-only: write the variables to this file instead. Spin reads `.env` in the
+    /// current folder
+    #[arg(long, value_name = "FILE", requires = "gateway_only")]
+    pub env_file: Option<PathBuf>,
     /// The database for the state.
     #[command(flatten)]
     pub state: StateArgs,
@@ -120,6 +130,9 @@ pub struct DemoArgs {
     /// Show a federation of this many clusters, with a partition
     #[arg(long, value_name = "N", conflicts_with_all = ["agent", "sidecars", "listen"], value_parser = clap::value_parser!(u8).range(3..=8))]
     pub clusters: Option<u8>,
+    /// Run the gateway and the deciders as a Spin application, as `kgents up --spin` does
+    #[arg(long, conflicts_with_all = ["agent", "sidecars", "clusters", "live"])]
+    pub spin: bool,
     /// Keep three clusters running with traffic, for `kgents ui` and `kgents terrarium`
     #[arg(long, conflicts_with_all = ["agent", "sidecars", "listen", "clusters"])]
     pub live: bool,

@@ -27,7 +27,7 @@ pub enum KeysCommand {
 
 /// `kgents keys create`
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("subject").required(true).args(["user", "agent"])))]
+#[command(group(ArgGroup::new("subject").required(true).args(["user", "agent", "gateway"])))]
 pub struct CreateKeyArgs {
     /// The user that the key authenticates as
     #[arg(long, value_name = "NAME")]
@@ -35,6 +35,9 @@ pub struct CreateKeyArgs {
     /// The agent that the key authenticates as
     #[arg(long, value_name = "NAME")]
     pub agent: Option<String>,
+    /// The gateway that the key authenticates as
+    #[arg(long, value_name = "NAME")]
+    pub gateway: Option<String>,
     /// A group that policies see the caller in; repeatable
     #[arg(long = "group", value_name = "GROUP")]
     pub groups: Vec<String>,

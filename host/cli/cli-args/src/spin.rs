@@ -32,6 +32,11 @@ pub struct SpinArgs {
 /// `kgents app …`
 #[derive(Debug, Subcommand)]
 pub enum AppCommand {
+    /// Write the gateway and the deciders as a Spin application
+    #[command(
+        after_help = "Examples:\n  kgents app export suite\n  kgents up my-mesh --gateway-only --env-file suite/.env &\n  cd suite && spin up"
+    )]
+    Export(AppExportArgs),
     /// Push a Spin application to an OCI registry, as `spin registry push` does
     #[command(
         after_help = "Examples:\n  kgents app push registry.example/team/mesh:1.0\n  kgents app push -f my-app 127.0.0.1:5000/my-app:dev"
@@ -40,6 +45,17 @@ pub enum AppCommand {
     /// Pull a Spin application, verify its digests and cache it
     #[command(after_help = "Examples:\n  kgents app pull registry.example/team/mesh:1.0")]
     Pull(AppPullArgs),
+}
+
+/// `kgents app export`
+#[derive(Debug, Args)]
+pub struct AppExportArgs {
+    /// The application's folder; created if it does not exist
+    #[arg(value_name = "DIR")]
+    pub dir: PathBuf,
+    /// Overwrite files that differ, as after an upgrade
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// `kgents app push`

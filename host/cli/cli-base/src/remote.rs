@@ -192,6 +192,8 @@ impl Remote {
             cluster: String::new(),
             version: login.map(|one| one.version.clone()).unwrap_or_default(),
             gateway_only: gateway.is_some(),
+            gateway: None,
+            nucleus: None,
         };
         Mesh::new(run, self.token()?, gateway)
     }

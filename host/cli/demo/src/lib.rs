@@ -70,12 +70,12 @@ async fn serve_agent(listen: Address, context: &Context) -> Result<Exit, Failure
     Ok(Exit::Done)
 }
 
-/// Runs the demo.
+/// Runs the demo. `reflex` is the compiled `reflexes/deny-secrets.yaml`.
 ///
 /// # Errors
 /// When the mesh does not start, or the demo is interrupted. A failed step instead returns exit
 /// code 1.
-pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
+pub async fn run(args: &DemoArgs, reflex: &[u8], context: &Context) -> Result<Exit, Failure> {
     if let Some(listen) = args.listen.filter(|_| args.agent) {
         return serve_agent(listen, context).await;
     }
@@ -95,7 +95,7 @@ pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
         return result;
     }
     let result = match args.clusters {
-        None => one_mesh(args, context, &folder, &mut reporter, &mut facts).await,
+        None => one_mesh(args, reflex, context, &folder, &mut reporter, &mut facts).await,
         Some(count) => tokio::select! {
             biased;
             () = shutdown_signal() => Err(interrupted()),
@@ -121,6 +121,7 @@ pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
 
 async fn one_mesh(
     args: &DemoArgs,
+    reflex: &[u8],
     context: &Context,
     folder: &Folder,
     reporter: &mut Reporter,
@@ -141,11 +142,17 @@ async fn one_mesh(
     };
     let refunds = match args.sidecars {
         true => None,
-        false => Some(scenario::delegation::prepare(folder).await?),
+        false => {
+            scenario::components::deploy_reflex(folder, reflex)?;
+            Some(scenario::delegation::prepare(folder).await?)
+        }
     };
     let signal = shutdown_signal();
     // Dropping `mesh` kills the process, so it is owned outside the cancellable scenario.
-    let mut mesh = MeshProcess::start(folder, &listen)?;
+    let mut mesh = match args.spin {
+        true => MeshProcess::start_with_suite(folder, &listen)?,
+        false => MeshProcess::start(folder, &listen)?,
+    };
     let result = tokio::select! {
         biased;
         () = signal => Err(interrupted()),

@@ -11,8 +11,9 @@ use kgents_cli_base::exit::{Exit, Failure};
 use kgents_config::run::{self, Found, Run};
 use kgents_config::values::Address;
 
-/// How long a mesh may take to start: a second or two, more on a busy machine.
-const START_MAX: Duration = Duration::from_secs(60);
+/// How long a mesh may take to start: a second or two, but minutes if an unoptimised build compiles
+/// the suite on a busy machine.
+pub const START_MAX: Duration = Duration::from_secs(600);
 /// How long a mesh may take to stop: its shutdown grace period plus a margin.
 const STOP_MAX: Duration = Duration::from_secs(15);
 /// The delay between checks of the process's state.
@@ -26,6 +27,7 @@ pub struct MeshProcess {
     data: PathBuf,
     log: PathBuf,
     started: Instant,
+    has_suite: bool,
 }
 
 impl MeshProcess {
@@ -34,6 +36,15 @@ impl MeshProcess {
     /// # Errors
     /// When the binary cannot be run.
     pub fn start(folder: &Folder, listen: &Address) -> Result<Self, Failure> {
+        Self::spawn(folder, listen, &[])
+    }
+
+    /// Like [`Self::start`], with the gateway and the deciders as a Spin application.
+    pub fn start_with_suite(folder: &Folder, listen: &Address) -> Result<Self, Failure> {
+        Self::spawn(folder, listen, &["--spin"])
+    }
+
+    fn spawn(folder: &Folder, listen: &Address, flags: &[&str]) -> Result<Self, Failure> {
         let failed = |what: &str, error: std::io::Error| {
             Failure::new(Exit::Failed, "DEMO_START", format!("{what}: {error}"))
         };
@@ -49,6 +60,7 @@ impl MeshProcess {
             .env_remove("KGENTS_STATE_KEY")
             .arg("up")
             .arg(folder.mesh())
+            .args(flags)
             .args(["--listen", &listen.to_string(), "--admin", "127.0.0.1:0"])
             .arg("--data")
             .arg(folder.data())
@@ -63,12 +75,18 @@ impl MeshProcess {
             data: folder.data(),
             log,
             started,
+            has_suite: flags.contains(&"--spin"),
         })
     }
 
     /// Returns the time when the process was started.
     pub const fn started(&self) -> Instant {
         self.started
+    }
+
+    /// Whether it runs with `--spin`.
+    pub const fn has_suite(&self) -> bool {
+        self.has_suite
     }
 
     /// Its process id.
@@ -79,7 +97,7 @@ impl MeshProcess {
     /// Waits until the mesh is listening.
     ///
     /// # Errors
-    /// When the mesh exits first, or takes over a minute. The error includes the end of its log.
+    /// When the mesh exits first, or takes too long. The error includes the end of its log.
     pub async fn listening(&mut self) -> Result<Run, Failure> {
         loop {
             if let Found::Running(run) = run::find(&self.data)

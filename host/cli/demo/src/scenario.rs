@@ -1,6 +1,7 @@
 //! The demo's steps, in order.
 
 mod authorization;
+pub mod components;
 pub mod delegation;
 mod trail;
 
@@ -80,6 +81,8 @@ pub async fn run(
     list(reporter, &callers).await;
     route_requests(reporter, &callers, facts.encoder.is_some()).await;
     authorization::show(reporter, &callers, facts.encoder.is_some()).await;
+    components::reflex_denies(reporter, &callers).await;
+    components::through_gateway(reporter, &callers, folder, mesh.has_suite()).await;
     delegation::show(reporter, &callers, folder, refunds).await;
     text_stats.close().await;
     authorization::unreachable(reporter, &callers).await;
@@ -105,9 +108,16 @@ async fn start(
     context: &Context,
     folder: &Folder,
 ) -> Result<Callers, Failure> {
-    let mut step = reporter.begin("Start a mesh: one process, one folder");
+    let (title, flag) = match mesh.has_suite() {
+        true => (
+            "Start a mesh whose gateway and deciders are a Spin application",
+            " --spin",
+        ),
+        false => ("Start a mesh: one process, one folder", ""),
+    };
+    let mut step = reporter.begin(title);
     let command = format!(
-        "$ kgents init {mesh} && kgents up {mesh}",
+        "$ kgents init {mesh} && kgents up {mesh}{flag}",
         mesh = folder.mesh().display()
     );
     reporter.command(&mut step, command);

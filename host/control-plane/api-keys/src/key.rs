@@ -15,7 +15,7 @@ const DAY_SECONDS: u64 = 24 * 3600;
 /// A quarter, the usual rotation period.
 const TTL_SECONDS_DEFAULT: u64 = 90 * DAY_SECONDS;
 /// Two years, so that a forgotten key ends some day.
-const TTL_SECONDS_MAX: u64 = 731 * DAY_SECONDS;
+pub const TTL_SECONDS_MAX: u64 = 731 * DAY_SECONDS;
 const GROUPS_MAX: usize = 32;
 const GROUP_BYTES_MAX: usize = 128;
 const DESCRIPTION_CHARS_MAX: usize = 200;
@@ -24,10 +24,13 @@ const DESCRIPTION_CHARS_MAX: usize = 200;
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewKey {
-    /// The user that the key authenticates as. Exactly one of `user` and `agent` is set.
+    /// The user that the key authenticates as. Exactly one of `user`, `agent` and `gateway` is set.
     pub user: Option<String>,
     /// The agent that the key authenticates as.
     pub agent: Option<String>,
+    /// The gateway that the key authenticates as.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<String>,
     /// Its Cedar groups.
     pub groups: Vec<String>,
     /// Its lifetime; 90 days if absent.
@@ -117,8 +120,8 @@ pub struct KeyList {
 impl NewKey {
     /// Returns the caller that the key will authenticate as.
     pub(crate) fn principal(&self, home: &str, reserved: &[String]) -> Result<Principal, Failure> {
-        let path = match (&self.user, &self.agent) {
-            (Some(user), None) => {
+        let path = match (&self.user, &self.agent, &self.gateway) {
+            (Some(user), None, None) => {
                 let is_taken = |prefix: &&String| !prefix.is_empty() && user.starts_with(*prefix);
                 if let Some(prefix) = reserved.iter().find(is_taken) {
                     let message =
@@ -127,12 +130,16 @@ impl NewKey {
                 }
                 format!("users/{user}")
             }
-            (None, Some(agent)) if agent.contains('.') => {
+            (None, Some(agent), None) if agent.contains('.') => {
                 return Err(invalid("agent names with a `.` belong to pods")
                     .hint("use the pod's ServiceAccount token, or a name without a `.`"));
             }
-            (None, Some(agent)) => format!("agents/{agent}"),
-            _ => return Err(invalid("a key needs exactly one of `user` and `agent`")),
+            (None, Some(agent), None) => format!("agents/{agent}"),
+            (None, None, Some(gateway)) => format!("gateways/{gateway}"),
+            _ => {
+                let message = "a key needs exactly one of `user`, `agent` and `gateway`";
+                return Err(invalid(message));
+            }
         };
         check_groups(&self.groups)?;
         let principal = Principal::parse(&format!("spiffe://{home}/{path}"), home)

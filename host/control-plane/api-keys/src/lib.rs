@@ -16,6 +16,8 @@ mod revocations;
 mod tests;
 
 pub use identity::KeyIdentity;
-pub use key::{ApiKey, CreatedKey, KeyList, NewKey, Status, check_groups, is_key_id};
+pub use key::{
+    ApiKey, CreatedKey, KeyList, NewKey, Status, TTL_SECONDS_MAX, check_groups, is_key_id,
+};
 pub use keys::{ApiKeys, Settings};
 pub use revocations::Revocations;

@@ -10,6 +10,7 @@ pub mod approvals;
 pub mod audit;
 pub mod candidate;
 pub mod cards;
+pub mod deciders;
 pub mod delegation;
 #[cfg(test)]
 mod documented;

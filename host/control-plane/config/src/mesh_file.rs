@@ -115,9 +115,9 @@ pub struct MeshFile {
     /// Pages from `public_url` and from this machine may always send requests, but cannot read
     /// responses unless listed.
     pub origins: Vec<HttpUrl>,
-    /// The URL of a deployed `decide` component, to use instead of the built-in deciders. It
-    /// gives the same results, and each costs an HTTP request.
-    pub deciders: Option<HttpUrl>,
+    /// Deployed deciders, to use instead of the built-in ones: one URL, or one for each. They give
+    /// the same results, and each decision costs an HTTP request.
+    pub deciders: Option<crate::deciders::RemoteDeciders>,
     /// An OpenAI-compatible embeddings endpoint to use instead of the installed model.
     pub encoder: Option<EncoderFile>,
     /// The cache of routing decisions.
@@ -467,8 +467,8 @@ mod tests {
         assert_eq!(file.cards.signers.len(), 2);
         assert!(file.cards.required);
         assert_eq!(
-            file.deciders.as_ref().unwrap().get(),
-            "http://decide.example"
+            file.deciders.as_ref().unwrap().urls().last(),
+            Some(("health", "http://decide.example"))
         );
         let encoder = file.encoder.as_ref().unwrap();
         assert_eq!((encoder.batch, encoder.dimensions), (8, Some(384)));

@@ -30,9 +30,15 @@ pub struct Run {
     pub cluster: String,
     /// The version of kgents that runs.
     pub version: String,
-    /// Whether the process serves only gateways, so that CLI commands cannot use it.
+    /// Whether `listen` serves only gateways, so that a command must act as one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub gateway_only: bool,
+    /// With `gateway_only`: the URL of the gateways, if mesh.yaml has a `public_url`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<String>,
+    /// With `--spin`, where `listen` is the gateway: where sidecars and replicas reach the nucleus.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nucleus: Option<String>,
 }
 
 /// The state of a data folder's mesh.
@@ -49,6 +55,14 @@ pub enum Found {
 }
 
 impl Run {
+    /// Returns the URL that serves ordinary callers, if it is known.
+    pub fn url_for_callers(&self) -> Option<&str> {
+        match self.gateway_only {
+            true => self.gateway.as_deref(),
+            false => Some(&self.listen),
+        }
+    }
+
     /// Writes `run.json` to the data folder atomically.
     pub fn write(&self, data_dir: &Path) -> std::io::Result<()> {
         let json = serde_json::to_vec_pretty(self)?;
@@ -103,6 +117,8 @@ mod tests {
             cluster: "local".into(),
             version: "0.1.0".into(),
             gateway_only: false,
+            gateway: None,
+            nucleus: None,
         }
     }
 

@@ -3,6 +3,7 @@
 
 use crate::Pheromones;
 use crate::rows::Row;
+use kgents_engine::deciders::pheromone::Pheromone;
 use kgents_ports::lineage::Lineage;
 use kgents_types::{Failure, PheromoneDraft};
 
@@ -27,6 +28,15 @@ pub enum DeclaredBy {
 }
 
 impl Pheromones {
+    /// Validates a declared pheromone. It needs no remote decider, so a mesh can start without one.
+    ///
+    /// # Errors
+    /// `InvalidParams` lists every invalid field.
+    pub fn accept_declared(&self, declared: &Declared) -> Result<Pheromone, Failure> {
+        let (source, draft) = (&declared.source, &declared.draft);
+        Self::accept_by(&self.decider.local(), source, draft, declared.emitted_at_ms)
+    }
+
     /// Replaces the pheromones declared by one source. Unchanged ones keep their ids.
     ///
     /// # Errors
@@ -40,8 +50,7 @@ impl Pheromones {
                 .iter()
                 .any(|existing| existing.0 == by && existing.1 == *pheromone)
             {
-                let signal =
-                    self.accept(&pheromone.source, &pheromone.draft, pheromone.emitted_at_ms)?;
+                let signal = self.accept_declared(pheromone)?;
                 let payload = pheromone.draft.payload.clone();
                 new.push((pheromone, Row::new(&signal, payload, Lineage::default())));
             }

@@ -22,6 +22,7 @@ pub use record::PheromoneRecord;
 pub use rows::Origin;
 use rows::{Kind, Row, Rows};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Upper bound on a query's `limit`.
 const LIMIT_MAX: u32 = 1000;
@@ -31,6 +32,8 @@ const LIMIT_DEFAULT: u32 = 100;
 const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of active pheromones. Further emissions are rejected.
 const ROWS_MAX: usize = 20_000;
+/// How often an emission also removes the expired pheromones. Reads skip them meanwhile.
+const SWEEP_EVERY_MS: u64 = 10_000;
 
 /// A pheromone as a reflex senses it.
 #[derive(Clone, Debug, PartialEq)]
@@ -54,6 +57,10 @@ pub struct Pheromones {
     rows: RwLock<Rows>,
     /// Serializes writers, so that `rows` stays unlocked for readers during disk I/O.
     emitting: Mutex<()>,
+    /// When the expired rows were last removed.
+    swept_ms: AtomicU64,
+    /// Whether the decider failed when it last sensed.
+    is_failing: AtomicBool,
     history: Option<History>,
     /// The declared pheromones, each with its source and row number.
     declared: Mutex<Vec<(DeclaredBy, Declared, u64)>>,
@@ -77,6 +84,8 @@ impl Pheromones {
             store,
             rows: RwLock::new(rows),
             emitting: Mutex::new(()),
+            swept_ms: AtomicU64::new(0),
+            is_failing: AtomicBool::new(false),
             history: None,
             declared: Mutex::default(),
         })
@@ -93,7 +102,8 @@ impl Pheromones {
         self
     }
 
-    /// Stores a new pheromone and removes the expired ones. Blocks until the commit is durable.
+    /// Stores a new pheromone, and periodically removes the expired ones.
+    /// Blocks until the commit is durable.
     ///
     /// # Errors
     /// `InvalidParams` lists every invalid field. `Unavailable` if the store is full or fails.
@@ -112,7 +122,14 @@ impl Pheromones {
         let _write_guard = self.emitting.lock();
         let (expired, count, number) = {
             let rows = self.rows.read();
-            (self.expired(&rows, now_ms)?, rows.len(), rows.next)
+            // A sweep passes every pheromone to the decider, which may be remote.
+            let swept_ms = self.swept_ms.load(Ordering::Relaxed);
+            let mut expired = Vec::new();
+            if now_ms.abs_diff(swept_ms) >= SWEEP_EVERY_MS || rows.len() >= ROWS_MAX {
+                expired = self.expired(&rows, now_ms)?;
+                self.swept_ms.store(now_ms, Ordering::Relaxed);
+            }
+            (expired, rows.len(), rows.next)
         };
         if count.saturating_sub(expired.len()) >= ROWS_MAX {
             return Err(
@@ -166,6 +183,15 @@ impl Pheromones {
         draft: &PheromoneDraft,
         now_ms: u64,
     ) -> Result<Pheromone, Failure> {
+        Self::accept_by(&self.decider, source, draft, now_ms)
+    }
+
+    fn accept_by(
+        decider: &Decider,
+        source: &str,
+        draft: &PheromoneDraft,
+        now_ms: u64,
+    ) -> Result<Pheromone, Failure> {
         if draft
             .payload
             .as_ref()
@@ -174,7 +200,7 @@ impl Pheromones {
             let message = format!("`payload` exceeds {PAYLOAD_BYTES_MAX} bytes");
             return Err(Failure::new(FailureKind::InvalidParams, message));
         }
-        let accepted = self.decider.accept(
+        let accepted = decider.accept(
             &Draft {
                 kind: draft.kind.clone(),
                 source: source.to_owned(),
@@ -281,7 +307,12 @@ impl Pheromones {
         now_ms: u64,
     ) -> Result<impl Iterator<Item = (&'a (u64, Row), f64)> + use<'a>, Failure> {
         let sensed = self.decider.sense(&kind.signals, filter, now_ms);
-        let sensed = sensed.map_err(|error| decider_failure(&error))?;
+        // Reflexes sense ten times a second, so only the first failure in a row is logged.
+        let was_failing = self.is_failing.swap(sensed.is_err(), Ordering::Relaxed);
+        let sensed = sensed.map_err(|error| match was_failing {
+            true => unavailable(&error),
+            false => decider_failure(&error),
+        })?;
         let row = |s: Sensed| Some((kind.rows.get(s.index as usize)?, s.intensity));
         Ok(sensed.into_iter().filter_map(row))
     }
@@ -335,9 +366,13 @@ fn invalid_params(problems: &[Problem]) -> Failure {
 
 fn decider_failure(error: &kgents_engine::Error) -> Failure {
     tracing::error!(code = error.code(), %error, "the pheromone decider failed");
+    unavailable(error)
+}
+
+fn unavailable(error: &kgents_engine::Error) -> Failure {
     Failure::new(
         FailureKind::Unavailable,
-        "pheromone evaluation is temporarily unavailable",
+        error.for_caller("pheromone evaluation is temporarily unavailable"),
     )
     .hint("try again")
 }

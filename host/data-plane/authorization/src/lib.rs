@@ -268,20 +268,22 @@ impl PolicyStore {
         principal: &Principal,
         queries: &[Query],
     ) -> Result<Vec<PolicyDecision>, Failure> {
-        let verdicts = loaded
-            .shadow
-            .as_ref()
-            .filter(|_| with_shadows)
-            .unwrap_or(&loaded.set)
-            .evaluate(&self.subject(principal), queries)
-            .map_err(|error| {
-                tracing::error!(code = error.code(), %error, "the policy decider failed");
-                Failure::new(
-                    FailureKind::Unavailable,
-                    "the policies cannot be evaluated now",
-                )
-                .hint("try again; requests are denied while policies cannot be evaluated")
-            })?;
+        let shadow = loaded.shadow.as_ref().filter(|_| with_shadows);
+        let (set, subject) = (shadow.unwrap_or(&loaded.set), self.subject(principal));
+        // The status reports that a remote decider is down, so reading it must not need one.
+        let is_observe = |query: &Query| query.action == kgents_ports::Action::Observe.name();
+        let verdicts = match queries.iter().all(is_observe) {
+            true => set.evaluate_locally(&subject, queries),
+            false => set.evaluate(&subject, queries),
+        };
+        let verdicts = verdicts.map_err(|error| {
+            tracing::error!(code = error.code(), %error, "the policy decider failed");
+            Failure::new(
+                FailureKind::Unavailable,
+                error.for_caller("the policies cannot be evaluated now"),
+            )
+            .hint("try again; requests are denied while policies cannot be evaluated")
+        })?;
         Ok(verdicts
             .into_iter()
             .map(|verdict| loaded.judgement(verdict))

@@ -217,7 +217,7 @@ async fn open(
 }
 
 /// Ends an HTTP/1 connection with this response. HTTP/2 can close without a race at any time.
-pub(crate) fn close_after<B>(response: &mut Response<B>, version: Version) {
+pub fn close_after<B>(response: &mut Response<B>, version: Version) {
     if version < Version::HTTP_2 {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(header::CONNECTION, close);

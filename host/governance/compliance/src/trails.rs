@@ -18,7 +18,8 @@ use crate::error::Error;
 pub(crate) use scan::Scanner;
 
 /// The methods of events that the mesh records about itself.
-const NOTICES: [&str; 7] = [
+const NOTICES: [&str; 8] = [
+    "GatewayKey",
     "Sidecar",
     "Federation",
     "Retention",

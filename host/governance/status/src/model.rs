@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const BUCKETS_PER_OCTAVE: f64 = 4.0;
 
 /// The names of all alerts. Each has a Prometheus rule and a runbook entry.
-pub const ALERTS: [&str; 16] = [
+pub const ALERTS: [&str; 17] = [
     "AgentsFailed",
     "Anomalies",
     "AuditFailing",
@@ -16,6 +16,7 @@ pub const ALERTS: [&str; 16] = [
     "ClusterUnreachable",
     "DatabaseNotDurable",
     "DatabaseUnreachable",
+    "DecidersUnreachable",
     "LoopDetected",
     "NoStandby",
     "PoliciesInvalid",
@@ -62,6 +63,23 @@ pub struct Status {
     /// does not answer.
     #[serde(default)]
     pub database: Option<Database>,
+    /// The first cluster's deciders, and the gateways that have called it in the last ten minutes.
+    #[serde(default)]
+    pub components: Vec<Component>,
+}
+
+/// A WebAssembly component of a mesh.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ComponentStatus")]
+pub struct Component {
+    /// `gateway`, or a decider's name.
+    pub name: String,
+    /// Where it runs: `nucleus`, a remote decider's URL, or a gateway's name and IP address.
+    pub location: String,
+    /// `sha256:HEX` of its file. Absent if a remote component does not report one.
+    pub digest: Option<String>,
+    /// Why a remote decider failed its latest probe.
+    pub problem: Option<String>,
 }
 
 /// The database of a mesh, and the replicas that use it.

@@ -173,7 +173,21 @@ impl Status {
         ]
     }
 
-    /// A seventh panel, for a mesh on a database.
+    /// A panel with the location and digest of each component.
+    pub fn components_panel(&self) -> (&'static str, Vec<(String, String)>) {
+        let rows = self.components.iter().map(|component| {
+            let state = match (&component.problem, &component.digest) {
+                (Some(problem), _) => format!("down: {problem}"),
+                (None, Some(digest)) => format!("{digest:.19}"),
+                (None, None) => "no digest reported".to_owned(),
+            };
+            let value = format!("{} ({state})", component.location);
+            (component.name.clone(), value)
+        });
+        ("Components", rows.collect())
+    }
+
+    /// A further panel, for a mesh on a database.
     pub fn database_panel(&self) -> Option<(&'static str, Vec<(String, String)>)> {
         let database = self.database.as_ref()?;
         let replicas = database.replicas.iter().map(|it| {

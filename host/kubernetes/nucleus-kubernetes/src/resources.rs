@@ -237,7 +237,7 @@ impl Resources {
             Kind::Pheromone => {
                 let one = parse::pheromone(content, record.created_ms, tenancy)?;
                 let pheromones = &self.services.pheromones;
-                let accepted = pheromones.accept(&one.source, &one.draft, one.emitted_at_ms);
+                let accepted = pheromones.accept_declared(&one);
                 accepted
                     .map(drop)
                     .map_err(|failure| parse::invalid(&failure))

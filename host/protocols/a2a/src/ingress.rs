@@ -267,7 +267,7 @@ impl NucleusError {
             Self::Refused(StatusCode::PAYLOAD_TOO_LARGE) => return too_large(body_max),
             Self::Refused(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => (
                 "the mesh rejected this gateway's token",
-                "operator: renew `gateway_token` with `kgents token --gateway NAME --ttl 24h`",
+                "operator: replace `gateway_token` with a key from `kgents keys create --gateway NAME`",
             ),
             Self::Refused(status) if status.is_server_error() => (
                 "the mesh behind this gateway is unavailable",

@@ -2,7 +2,7 @@
 //! the caller's, so the gateway sends its own token in another header. It also forwards the
 //! host name that the caller used, which the nucleus validates.
 
-use http::header::HOST;
+use http::header::{HOST, ORIGIN};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use kgents_types::is_label;
 
@@ -17,6 +17,11 @@ pub const METADATA_PATH: &str = "/.well-known/oauth-protected-resource";
 pub const GATEWAY: HeaderName = HeaderName::from_static("kgents-gateway");
 /// The header with the caller's original `Host`; empty if there was none.
 pub const CALLED: HeaderName = HeaderName::from_static("kgents-host");
+
+/// The header in which a gateway reports its component's digest: `sha256:HEX`, or empty.
+pub const DIGEST: HeaderName = HeaderName::from_static("kgents-gateway-digest");
+/// The web console's path.
+pub const CONSOLE_PATH: &str = "/ui";
 
 /// The MCP server that a client addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +58,25 @@ pub fn is_passed(path: &str) -> bool {
     server(path).is_some() || described(path).is_some()
 }
 
+/// Whether a path is the web console's, whose files a gateway fetches from the nucleus.
+#[must_use]
+pub fn is_console(path: &str) -> bool {
+    let below = path.strip_prefix(CONSOLE_PATH);
+    below.is_some_and(|below| below.is_empty() || below.starts_with('/'))
+}
+
+/// Returns the caller's `Host` and `Origin` as headers for the nucleus, which checks them if the
+/// caller is anonymous.
+#[must_use]
+pub fn origin_headers(caller: &HeaderMap, host: Option<&str>) -> HeaderMap {
+    let host = host.and_then(|host| HeaderValue::from_str(host).ok());
+    let origin = caller.get(ORIGIN).cloned();
+    let headers = [(CALLED, host), (ORIGIN, origin)].into_iter();
+    headers
+        .filter_map(|(name, value)| Some((name, value?)))
+        .collect()
+}
+
 /// Builds the headers for proxying a request to the nucleus. `authorization` is the gateway's
 /// token, and `host` is the caller's `Host`.
 #[must_use]
@@ -74,6 +98,7 @@ pub fn proxy_headers(
 /// Restores the caller's headers at the nucleus.
 pub fn arrived(headers: &mut HeaderMap) {
     headers.remove(GATEWAY);
+    headers.remove(DIGEST);
     let host = headers.remove(CALLED);
     headers.insert(HOST, host.unwrap_or(HeaderValue::from_static("")));
 }
@@ -107,6 +132,13 @@ mod tests {
             let path = format!("{METADATA_PATH}{server_path}");
             assert_eq!(described(&path), expected, "{path}");
             assert_eq!(is_passed(&path), expected.is_some(), "{path}");
+        }
+    }
+
+    #[test]
+    fn only_paths_below_ui_are_the_console() {
+        for (path, expected) in [("/ui", true), ("/ui/app.js", true), ("/uix", false)] {
+            assert_eq!(is_console(path), expected, "{path}");
         }
     }
 

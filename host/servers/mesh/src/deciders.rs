@@ -1,16 +1,21 @@
 //! Loads the deciders: those embedded in this binary, or remote ones.
 
 mod remote;
+mod remote_decider;
 
 pub use remote::HttpRemote;
+pub use remote_decider::RemoteDecider;
 
 use anyhow::Context as _;
 use kgents_config::PolicyFile;
+use kgents_config::deciders::RemoteDeciders;
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{
     Artifact, Artifacts, Deciders, Engine, EngineConfig, Error, LoadError, Pheromones, Policy,
-    Precompiled, Router,
+    Precompiled, Router, Stamp,
 };
+use kgents_listener::http_handler::seen_gateways::SeenGateway;
+use kgents_status::Component;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
@@ -33,47 +38,86 @@ macro_rules! embedded {
     };
 }
 
-/// A static, so that every use has the same address. The other deciders are small.
+// Statics, so that the binary holds each decider once.
+static ROUTER: Artifact<'static> = embedded!("router");
 static POLICY: Artifact<'static> = embedded!("policy");
+static PHEROMONE: Artifact<'static> = embedded!("pheromone");
+static HEALTH: Artifact<'static> = embedded!("health");
+static AGENTS: Artifact<'static> = embedded!("agents");
+/// The deciders that can be remote.
+pub(crate) static OF_SUITE: [&Artifact<'static>; 4] = [&ROUTER, &POLICY, &PHEROMONE, &HEALTH];
 
-/// Loads the five embedded deciders, or connects to remote ones without sending a request yet. The
-/// decider of the built-in agents, and a router that evaluates trained models, always run locally.
-pub(crate) fn load(remote_url: Option<&str>) -> anyhow::Result<Deciders> {
-    let Some(url) = remote_url else {
-        return Ok(built_in()?);
+/// Loads the five embedded deciders, and sends the decisions of the remote ones there. It does not
+/// wait for those.
+pub(crate) fn load(
+    remote: Option<&RemoteDeciders>,
+) -> anyhow::Result<(Deciders, Vec<Arc<RemoteDecider>>)> {
+    let mut remotes = Vec::new();
+    for (name, url) in remote.into_iter().flat_map(RemoteDeciders::urls) {
+        let remote = RemoteDecider::new(name, url)
+            .and_then(RemoteDecider::keep_probing)
+            .map_err(anyhow::Error::msg)
+            .with_context(|| format!("`deciders`: cannot use `{url}`"))?;
+        tracing::info!(decider = name, url, "using a remote decider");
+        remotes.push(remote);
+    }
+    let deciders = built_in()?.with_remotes(|name| {
+        let remote = remotes.iter().find(|remote| remote.name() == name)?;
+        Some(Arc::clone(remote) as _)
+    });
+    Ok((deciders, remotes))
+}
+
+/// Lists the gateways and the deciders for the status.
+pub(crate) fn components(
+    remotes: &[Arc<RemoteDecider>],
+    gateways: Vec<SeenGateway>,
+) -> Vec<Component> {
+    let gateway = |SeenGateway { name, ip, digest }| Component {
+        name: "gateway".to_owned(),
+        location: format!("{name} at {ip}"),
+        digest,
+        problem: None,
     };
-    let remote = HttpRemote::new(url)
-        .map_err(anyhow::Error::msg)
-        .with_context(|| format!("`deciders`: cannot use `{url}`"))?;
-    tracing::info!(url, "using remote deciders");
-    let engine = Engine::new(EngineConfig::default())?;
-    Ok(Deciders::remote(
-        &engine,
-        &embedded!("router"),
-        &embedded!("agents"),
-        Arc::new(remote),
-    )?)
+    let decider = |artifact: &Artifact<'_>| {
+        let remote = remotes.iter().find(|remote| remote.name() == artifact.name);
+        let embedded = || Component {
+            name: artifact.name.to_owned(),
+            location: "nucleus".to_owned(),
+            digest: digest(artifact),
+            problem: None,
+        };
+        remote.map_or_else(embedded, |remote| remote.status())
+    };
+    let deciders = OF_SUITE.into_iter().chain([&AGENTS]).map(decider);
+    gateways.into_iter().map(gateway).chain(deciders).collect()
+}
+
+/// Returns the digest that the build recorded. Hashing would make the whole decider resident.
+pub(crate) fn digest(artifact: &Artifact<'_>) -> Option<String> {
+    let stamp = Stamp::parse(artifact.precompiled?.stamp)?;
+    Some(format!("sha256:{}", stamp.wasm))
 }
 
 /// Loads one instance of the embedded router, for evaluation.
 pub fn router() -> Result<Router, Error> {
-    Router::load(&Engine::new(single_instance())?, &embedded!("router"))
+    Router::load(&Engine::new(single_instance())?, &ROUTER)
 }
 
 /// Loads the deciders of a sidecar.
 pub fn sidecar() -> anyhow::Result<kgents_sidecar::Deciders> {
-    let deciders = kgents_sidecar::Deciders::load(&embedded!("router"), &POLICY);
+    let deciders = kgents_sidecar::Deciders::load(&ROUTER, &POLICY);
     release_pages(&POLICY);
     deciders
 }
 
 fn built_in() -> Result<Deciders, Error> {
     let artifacts = Artifacts {
-        router: embedded!("router"),
+        router: ROUTER,
         policy: POLICY,
-        pheromone: embedded!("pheromone"),
-        health: embedded!("health"),
-        agents: embedded!("agents"),
+        pheromone: PHEROMONE,
+        health: HEALTH,
+        agents: AGENTS,
     };
     let deciders = Deciders::load(&Engine::new(EngineConfig::default())?, &artifacts);
     release_pages(&POLICY);
@@ -126,7 +170,7 @@ pub fn router_of(wasm: &[u8]) -> Result<Router, Error> {
 
 /// Loads one instance of the pheromone decider, for replays.
 pub fn pheromones() -> Result<Pheromones, Error> {
-    Pheromones::load(&Engine::new(single_instance())?, &embedded!("pheromone"))
+    Pheromones::load(&Engine::new(single_instance())?, &PHEROMONE)
 }
 
 /// Loads one instance of the policy decider.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use kgents_admin::context::{AdminContext, Peer, Peers};
 use kgents_admin::governance::Governance;
+use kgents_admin::monitor::ListComponents;
 use kgents_admin::review::MeshFolder;
 use kgents_engine::Agents;
 use kgents_engine::deciders::agents::Inquiry;
@@ -114,6 +115,7 @@ pub async fn start(
     reloader: &Arc<Reloader>,
     reflex_loader: &Arc<ReflexLoader>,
     federation: Option<Arc<Federation>>,
+    components: ListComponents,
 ) -> anyhow::Result<Governance> {
     let folder = config.mesh_dir.clone().map(|dir| {
         Arc::new(Folder {
@@ -123,9 +125,16 @@ pub async fn start(
             reflex_loader: Arc::clone(reflex_loader),
         }) as _
     });
-    Ok(open(config, nucleus, federation, folder, risk_decider)
-        .await
-        .map_err(|message| Failure::new("UP", message))?)
+    Ok(open(
+        config,
+        nucleus,
+        federation,
+        folder,
+        risk_decider,
+        components,
+    )
+    .await
+    .map_err(|message| Failure::new("UP", message))?)
 }
 
 /// Opens the governance services, passing each the subsystems that it uses.
@@ -135,6 +144,7 @@ async fn open(
     federation: Option<Arc<Federation>>,
     folder: Option<Arc<dyn MeshFolder>>,
     risk_decider: Agents,
+    components: ListComponents,
 ) -> Result<Governance, String> {
     let context = AdminContext::new(
         nucleus.exchange.clone(),
@@ -152,6 +162,7 @@ async fn open(
         pheromones: Arc::clone(&nucleus.pheromones),
         subjects: nucleus.subjects.clone(),
         store: Arc::clone(&nucleus.store),
+        components,
         warn_of_anomalies: config.mesh.audit.warn_of_anomalies,
     };
     let retention = kgents_admin::retention::Handles {

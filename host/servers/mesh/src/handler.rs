@@ -1,26 +1,34 @@
 //! Builds the request handler and the contents of `run.json`.
 
+use crate::Options;
 use crate::layers::Layers;
+use crate::listener::Addresses;
 use kgents_authorization::PolicyStore;
 use kgents_config::Config;
 use kgents_config::run::Run;
 use kgents_exchange::Exchange;
 use kgents_listener::http_handler::HttpHandler;
 use kgents_mcp::legacy::Sessions;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// Returns the contents of `run.json`.
-pub fn describe(config: &Config, listen: SocketAddr, admin: SocketAddr, gateway_only: bool) -> Run {
+pub fn describe(config: &Config, addresses: Addresses, options: &Options) -> Run {
+    let gateway_only = options.gateway_only && options.suite.is_none();
+    let public_url = config.mesh.public_url.as_ref();
+    let gateway = public_url.map(|url| url.get().trim_end_matches('/').to_owned());
     Run {
-        listen: format!("http://{listen}"),
-        admin: format!("http://{admin}"),
+        listen: format!("http://{}", addresses.public),
+        admin: format!("http://{}", addresses.admin),
         pid: std::process::id(),
         mesh_dir: config.mesh_dir.clone(),
         trust_domain: config.mesh.trust_domain.get().to_owned(),
         cluster: config.mesh.cluster.get().to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         gateway_only,
+        gateway: gateway.filter(|_| gateway_only),
+        nucleus: options
+            .suite
+            .map(|_| format!("http://{}", addresses.listen)),
     }
 }
 
@@ -30,6 +38,7 @@ pub fn build(config: &Config, run: &Run, layers: &Layers) -> HttpHandler {
     let mut handler = for_calls(config, run, exchange.clone(), Arc::clone(policies));
     handler.mcp.sessions = Sessions::saved_in(layers.nucleus.session_files.clone());
     handler.sidecars = Some(Arc::clone(&layers.sidecars) as _);
+    handler.gateways = Arc::clone(&layers.gateways);
     handler.console = Some(kgents_listener::console::file);
     handler
 }
@@ -60,7 +69,8 @@ pub fn for_calls(
             ..kgents_mcp::Endpoint::default()
         },
         listen_url: run.listen.clone(),
-        gateway_only: run.gateway_only,
+        gateway_only: run.gateway_only || run.nucleus.is_some(),
+        gateways: Arc::default(),
         sidecars: None,
         agent: None,
         console: None,

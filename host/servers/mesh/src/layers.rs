@@ -9,6 +9,7 @@ use crate::{Failure, Options, deciders, governance, kubernetes, remote_reflexes,
 use kgents_admin::governance::Governance;
 use kgents_config::Config;
 use kgents_federation::Federation;
+use kgents_listener::http_handler::seen_gateways::SeenGateways;
 use kgents_nucleus::admin::Extensions;
 use kgents_nucleus::nucleus::{self, Nucleus};
 use kgents_nucleus_kubernetes::Cluster;
@@ -25,6 +26,7 @@ pub(crate) struct Layers {
     pub cluster: Option<Arc<Cluster>>,
     pub federation: Option<Arc<Federation>>,
     pub governance: Governance,
+    pub gateways: Arc<SeenGateways>,
     pub card_loader: CardLoader,
     pub reloader: Arc<Reloader>,
     pub reflex_loader: Arc<ReflexLoader>,
@@ -44,8 +46,8 @@ impl Layers {
         let mut nucleus_settings = settings::nucleus(config, state, addresses)?;
         let sidecar_settings = settings::sidecars::settings(config, addresses.listen)?;
         let stored = block_in_place(|| kubernetes::open(config, &mut nucleus_settings))?;
-        let remote_url = config.mesh.deciders.as_ref().map(|url| url.get());
-        let deciders = block_in_place(|| deciders::load(remote_url))?;
+        let remote = options.deciders(&config.mesh)?;
+        let (deciders, remotes) = block_in_place(|| deciders::load(remote.as_ref()))?;
         let clock = Arc::clone(&options.clock);
         let nucleus = block_in_place(|| Nucleus::open(nucleus_settings, &deciders, clock, metrics))
             .map_err(with_repair_hint)?;
@@ -92,6 +94,9 @@ impl Layers {
             .transpose()?;
         let accounts = Arc::clone(&nucleus.journal);
         let inference = crate::inference::gateway(config, accounts, metrics)?;
+        let gateways = Arc::<SeenGateways>::default();
+        let (seen, clock) = (Arc::clone(&gateways), Arc::clone(&options.clock));
+        let components = move || deciders::components(&remotes, seen.list(clock.now_ms()));
         let governance = governance::start(
             config,
             &nucleus,
@@ -99,6 +104,7 @@ impl Layers {
             &reloader,
             &reflex_loader,
             federation.clone(),
+            Box::new(components),
         )
         .await?;
         governance.register(metrics);
@@ -114,6 +120,7 @@ impl Layers {
             cluster,
             federation,
             governance,
+            gateways,
             card_loader,
             reloader,
             reflex_loader,

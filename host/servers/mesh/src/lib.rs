@@ -2,8 +2,8 @@
 //! running [`Mesh`]. Signals, logging and terminal output are left to the caller.
 //!
 //! Reading order: `server` (start and stop), `layers` (builds the subsystems), [`settings`]
-//! (converts mesh.yaml for each), `watch`, `reload` and `agents` (the mesh folder), [`reflexes`]
-//! and [`deciders`] (the Wasm components), `admin` and `problems` (the admin listener).
+//! (converts mesh.yaml for each), `watch`, `reload` and `agents` (the mesh folder), [`reflexes`],
+//! [`deciders`] and [`suite`] (the Wasm components), `admin` and `problems` (the admin listener).
 //!
 //! Invariants:
 //! - Meshes in one process share no state, apart from the trace exporter.
@@ -17,6 +17,7 @@ mod data_dir;
 pub mod deciders;
 mod error;
 mod front;
+mod gateway_key;
 mod governance;
 mod handler;
 mod inference;
@@ -33,11 +34,13 @@ mod server;
 pub mod settings;
 mod standby;
 mod standby_calls;
+pub mod suite;
 mod watch;
 
 pub use error::{Error, Failure};
-pub use listener::bind;
-pub use options::Options;
+pub use gateway_key::GatewayKey;
+pub use listener::{bind, cannot_listen};
+pub use options::{Options, SuiteAddresses};
 pub use problems::{Problem, Subject};
 pub use server::{Mesh, start};
 pub use settings::encoder::EncoderStatus;

@@ -1,6 +1,6 @@
 //! Binds the listeners.
 
-use crate::Failure;
+use crate::{Failure, SuiteAddresses};
 use kgents_config::MeshFile;
 use std::net::SocketAddr;
 use tokio::net::TcpListener;
@@ -10,20 +10,27 @@ pub(crate) struct Listeners {
     pub listen: TcpListener,
     pub admin: TcpListener,
     pub federation: Option<TcpListener>,
+    suite: Option<SuiteAddresses>,
 }
 
 /// The bound addresses of [`Listeners`].
 #[derive(Clone, Copy)]
 pub(crate) struct Addresses {
     pub listen: SocketAddr,
+    /// Where callers connect: the suite's gateway, or else `listen`.
+    pub public: SocketAddr,
     pub admin: SocketAddr,
     pub federation: Option<SocketAddr>,
 }
 
 impl Listeners {
-    pub async fn bind(mesh: &MeshFile) -> Result<Self, Failure> {
+    pub async fn bind(mesh: &MeshFile, suite: Option<SuiteAddresses>) -> Result<Self, Failure> {
         Ok(Self {
-            listen: bind(mesh.listen.get(), "listen").await?,
+            suite,
+            listen: match suite {
+                Some(suite) => bind(suite.nucleus, "nucleus-listen").await?,
+                None => bind(mesh.listen.get(), "listen").await?,
+            },
             admin: bind(mesh.admin.get(), "admin").await?,
             federation: match &mesh.federation {
                 Some(federation) => Some(bind(federation.listen.get(), "federation.listen").await?),
@@ -33,8 +40,10 @@ impl Listeners {
     }
 
     pub fn addresses(&self) -> std::io::Result<Addresses> {
+        let listen = self.listen.local_addr()?;
         Ok(Addresses {
-            listen: self.listen.local_addr()?,
+            listen,
+            public: self.suite.map_or(listen, |suite| suite.gateway),
             admin: self.admin.local_addr()?,
             federation: self
                 .federation
@@ -50,18 +59,22 @@ pub async fn bind(address: SocketAddr, setting: &str) -> Result<TcpListener, Fai
     if (1..1024).contains(&address.port()) {
         raise_bind_capability();
     }
-    TcpListener::bind(address).await.map_err(|error| {
-        let message = format!("`{setting}`: cannot listen on {address}: {error}");
-        let other = match setting.contains('.') {
-            true => "set another address in mesh.yaml".to_owned(),
-            false => format!("use another address: --{setting} 127.0.0.1:0"),
-        };
-        Failure::new("ADDRESS", message).hint(match error.kind() {
-            std::io::ErrorKind::AddrInUse => {
-                format!("stop the program that uses the port, such as another mesh, or {other}")
-            }
-            _ => other,
-        })
+    let bound = TcpListener::bind(address).await;
+    bound.map_err(|error| cannot_listen(address, setting, &error))
+}
+
+/// Describes why the address of the flag `--{setting}` cannot be bound.
+pub fn cannot_listen(address: SocketAddr, setting: &str, error: &std::io::Error) -> Failure {
+    let message = format!("`{setting}`: cannot listen on {address}: {error}");
+    let other = match setting.contains('.') {
+        true => "set another address in mesh.yaml".to_owned(),
+        false => format!("use another address: --{setting} 127.0.0.1:0"),
+    };
+    Failure::new("ADDRESS", message).hint(match error.kind() {
+        std::io::ErrorKind::AddrInUse => {
+            format!("stop the program that uses the port, such as another mesh, or {other}")
+        }
+        _ => other,
     })
 }
 

@@ -1,6 +1,9 @@
 //! The settings that the embedding program chooses.
 
+use kgents_config::MeshFile;
+use kgents_config::deciders::RemoteDeciders;
 use kgents_ports::clock::{Clock, SystemClock};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The settings of a mesh that are not in its mesh folder.
@@ -10,6 +13,8 @@ pub struct Options {
     pub clock: Arc<dyn Clock>,
     /// Whether the listener serves only gateways.
     pub gateway_only: bool,
+    /// Set if the caller runs the gateway and the deciders for this mesh.
+    pub suite: Option<SuiteAddresses>,
     /// Whether to install the trace exporter that the `OTEL_*` variables configure. It is global to
     /// the process, so enable it for at most one mesh.
     pub export_traces: bool,
@@ -20,11 +25,35 @@ pub struct Options {
     pub advertise: Option<std::net::IpAddr>,
 }
 
+/// The addresses of a mesh whose gateway and deciders run as a Spin application. The caller writes
+/// `run.json` once the gateway serves.
+#[derive(Clone, Copy, Debug)]
+pub struct SuiteAddresses {
+    /// Where callers reach the gateway.
+    pub gateway: SocketAddr,
+    /// Where the nucleus listens, instead of at `listen` of mesh.yaml.
+    pub nucleus: SocketAddr,
+    /// The deciders, unless mesh.yaml names others.
+    pub deciders: Option<SocketAddr>,
+}
+
+impl Options {
+    /// Returns the remote deciders of a mesh: the suite's, or else those of mesh.yaml.
+    pub(crate) fn deciders(&self, mesh: &MeshFile) -> anyhow::Result<Option<RemoteDeciders>> {
+        let Some(address) = self.suite.and_then(|suite| suite.deciders) else {
+            return Ok(mesh.deciders.clone());
+        };
+        let url = format!("http://{address}").parse();
+        Ok(Some(RemoteDeciders::All(url.map_err(anyhow::Error::msg)?)))
+    }
+}
+
 impl Default for Options {
     fn default() -> Self {
         Self {
             clock: Arc::new(SystemClock),
             gateway_only: false,
+            suite: None,
             export_traces: false,
             database: None,
             advertise: None,

@@ -4,7 +4,9 @@ use crate::admin::Admin;
 use crate::front::Front;
 use crate::layers::Layers;
 use crate::standby::{self, Standby};
-use crate::{EncoderStatus, Error, Failure, Options, backups, handler, standby_calls, watch};
+use crate::{
+    EncoderStatus, Error, Failure, GatewayKey, Options, backups, handler, standby_calls, watch,
+};
 use anyhow::Context as _;
 use futures_util::future::{FusedFuture as _, FutureExt as _};
 use kgents_config::Config;
@@ -33,6 +35,7 @@ pub struct Mesh {
     data_dir: PathBuf,
     drain_timeout: std::time::Duration,
     nucleus: Arc<Nucleus>,
+    gateway_key: Option<GatewayKey>,
     handler: Arc<HttpHandler>,
     telemetry: Option<Telemetry>,
     stop: tokio::sync::watch::Sender<bool>,
@@ -115,6 +118,10 @@ impl Mesh {
         layers.nucleus.trainer.begin();
 
         backups::record_restore(&layers, &state, &run.trust_domain).await?;
+        let gateway_key = match options.gateway_only {
+            true => Some(GatewayKey::ensure(&layers.nucleus).await?),
+            false => None,
+        };
         let mut handler = handler::build(config, &run, &layers);
         let mesh_dir = config.mesh_dir.as_deref();
         let admin = Arc::new(Admin::new(&layers, handler.clone(), metrics, mesh_dir));
@@ -151,8 +158,10 @@ impl Mesh {
             )),
             None => background.spawn(backups::serve(&layers, config.data_dir.clone())),
         };
-        run.write(&config.data_dir)
-            .with_context(|| format!("cannot write `{RUN_FILE}`"))?;
+        if options.suite.is_none() {
+            run.write(&config.data_dir)
+                .with_context(|| format!("cannot write `{RUN_FILE}`"))?;
+        }
 
         let mut servers = JoinSet::new();
         if let Some((federation, listener)) = layers.federation.zip(listeners.federation) {
@@ -179,6 +188,7 @@ impl Mesh {
             data_dir: config.data_dir.clone(),
             drain_timeout: config.mesh.drain_timeout.get(),
             nucleus: layers.nucleus,
+            gateway_key,
             handler,
             telemetry,
             stop,
@@ -214,6 +224,11 @@ impl Mesh {
     /// The issuer of this mesh's tokens.
     pub fn authority(&self) -> &Authority {
         &self.nucleus.authority
+    }
+
+    /// The API key for this mesh's gateways, if it serves only those.
+    pub const fn gateway_key(&self) -> Option<&GatewayKey> {
+        self.gateway_key.as_ref()
     }
 
     /// Whether routing can use embeddings.

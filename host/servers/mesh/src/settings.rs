@@ -46,8 +46,8 @@ pub(crate) fn nucleus(
         trust_domain: config.mesh.trust_domain.get().to_owned(),
         cluster: config.mesh.cluster.get().to_owned(),
         anonymous: config.mesh.anonymous == Anonymous::Allow,
-        issuer: oauth::settings(config, addresses.listen)?,
-        reached_at: reached_at(config, addresses.listen),
+        issuer: oauth::settings(config, addresses.public)?,
+        reached_at: reached_at(config, addresses.public),
         notify: allow(&config.mesh.notifications.allow, addresses),
         allow: allow(&config.mesh.upstreams.allow, addresses),
         timeouts: timeouts(config),
@@ -61,7 +61,7 @@ pub(crate) fn nucleus(
         strict: config.mesh.audit.strict,
         approval_ttl: config.mesh.approvals.ttl.get(),
         probe_every: config.mesh.health.every.get(),
-        cards: cards::settings(config, addresses.listen)?,
+        cards: cards::settings(config, addresses.public)?,
         policies: deciders::sources(&config.policies),
         budgets: reload::budgets(&config.budgets),
         shares: config
@@ -80,7 +80,7 @@ pub(crate) fn nucleus(
 /// Allows these ranges, except the mesh's own listeners.
 pub(crate) fn allow(ranges: &[Range], addresses: Addresses) -> Allow {
     let rules = ranges.iter().map(Range::rule).collect();
-    Allow::new(rules).except(vec![addresses.listen, addresses.admin])
+    Allow::new(rules).except(vec![addresses.listen, addresses.public, addresses.admin])
 }
 
 pub(crate) fn timeouts(config: &Config) -> Timeouts {

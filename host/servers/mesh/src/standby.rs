@@ -23,7 +23,7 @@ use tokio::task::block_in_place;
 
 use crate::front::Front;
 use crate::listener::Listeners;
-use crate::{Error, Failure, Options, data_dir, handler, standby_calls};
+use crate::{Error, Failure, GatewayKey, Options, data_dir, handler, standby_calls};
 
 /// How long a replica that stops ends its connections with their next responses, before it closes
 /// the idle ones. It is also the time for standbys to see that a leader stops.
@@ -67,7 +67,7 @@ impl Standby {
     pub async fn open(config: &Config, options: Options) -> Result<Self, Error> {
         let opening = async {
             let lock = block_in_place(|| data_dir::open(&config.data_dir))?;
-            let listeners = Listeners::bind(&config.mesh).await?;
+            let listeners = Listeners::bind(&config.mesh, options.suite).await?;
             let addresses = listeners.addresses()?;
             let state =
                 block_in_place(|| State::for_mesh(&config.data_dir, options.database.as_ref()))
@@ -97,12 +97,7 @@ impl Standby {
                 .then(|| Telemetry::start("kgents", config.mesh.cluster.get(), &mut metrics));
             let telemetry = telemetry.transpose().map_err(anyhow::Error::msg)?;
             Ok(Self {
-                run: handler::describe(
-                    config,
-                    addresses.listen,
-                    addresses.admin,
-                    options.gateway_only,
-                ),
+                run: handler::describe(config, addresses, &options),
                 state,
                 listeners,
                 options,
@@ -124,6 +119,19 @@ impl Standby {
     /// The contents of `run.json`, by which commands find this replica.
     pub const fn run(&self) -> &Run {
         &self.run
+    }
+
+    /// The address of the nucleus's listener.
+    ///
+    /// # Errors
+    /// If the system cannot tell.
+    pub fn listen_address(&self) -> std::io::Result<SocketAddr> {
+        self.listeners.listen.local_addr()
+    }
+
+    /// Resolves with the mesh's gateway key, once a leader that serves only gateways has made one.
+    pub fn gateway_key(&self) -> impl Future<Output = GatewayKey> + use<> {
+        GatewayKey::wait_for(self.state.documents())
     }
 
     /// Returns whether this replica leads, after one look at the lease. If not, it gets ready to

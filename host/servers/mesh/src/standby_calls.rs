@@ -42,8 +42,8 @@ pub fn server(
     let (mesh, clock) = (&config.mesh, &replica.options.clock);
     let (trust_domain, cluster) = (mesh.trust_domain.get(), mesh.cluster.get());
     let region = mesh.region.as_ref().map(|region| region.get().to_owned());
-    let decider = deciders::load(mesh.deciders.as_ref().map(|url| url.get()))?.policy;
-    let policies = PolicyStore::open(decider, &[], cluster, trust_domain)?;
+    let (deciders, _) = deciders::load(mesh.deciders.as_ref())?;
+    let policies = PolicyStore::open(deciders.policy, &[], cluster, trust_domain)?;
     let policies = Arc::new(policies.in_region(region.clone()));
     let identity = replica.state.documents().folder("identity");
     let authority = Arc::new(Authority::open(identity.clone(), trust_domain)?);

@@ -190,6 +190,7 @@ impl Wiring {
             public_url: None,
             listen_url: self.listening.listen.clone(),
             gateway_only: false,
+            gateways: Arc::default(),
             mcp: kgents_mcp::Endpoint::default(),
             oauth: None,
             sidecars: None,

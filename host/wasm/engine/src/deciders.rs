@@ -138,23 +138,22 @@ impl Deciders {
         })
     }
 
-    /// Uses remote router, policy, pheromone and health deciders. Sends no request yet.
-    ///
-    /// The agents decider is always local. The router is also loaded locally, to evaluate routing
-    /// models (see [`Router::remote`]).
-    pub fn remote(
-        engine: &Engine,
-        router: &Artifact<'_>,
-        agents: &Artifact<'_>,
-        remote: Arc<dyn Remote>,
-    ) -> Result<Self, Error> {
-        Ok(Self {
-            router: Router::remote(engine, router, Arc::clone(&remote))?,
-            policy: Policy::remote(Arc::clone(&remote)),
-            pheromone: Pheromones::remote(Arc::clone(&remote)),
-            health: Health::remote(remote),
-            agents: Agents::load(engine, agents)?,
-        })
+    /// Sends the decisions of each decider that has a transport to it. Sends no request yet.
+    #[must_use]
+    pub fn with_remotes(mut self, remote_of: impl Fn(&str) -> Option<Arc<dyn Remote>>) -> Self {
+        if let Some(remote) = remote_of("router") {
+            self.router = self.router.with_remote(remote);
+        }
+        if let Some(remote) = remote_of("policy") {
+            self.policy = self.policy.with_remote(remote);
+        }
+        if let Some(remote) = remote_of("pheromone") {
+            self.pheromone = self.pheromone.with_remote(remote);
+        }
+        if let Some(remote) = remote_of("health") {
+            self.health = Health::remote(remote);
+        }
+        self
     }
 }
 

@@ -103,6 +103,17 @@ impl Error {
         }
     }
 
+    /// Returns a message for callers: `summary`, and the cause if a remote decider failed. Other
+    /// causes, and the decider's URL, are only for the log.
+    pub fn for_caller(&self, summary: &str) -> String {
+        match self {
+            Self::Remote {
+                decider, detail, ..
+            } => format!("{summary}: the remote decider `{decider}` failed: {detail}"),
+            _ => summary.to_owned(),
+        }
+    }
+
     /// Returns the decider's name; `None` if the engine itself failed.
     pub fn decider(&self) -> Option<&str> {
         match self {

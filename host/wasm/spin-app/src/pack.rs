@@ -119,12 +119,16 @@ impl Packer {
     ) -> Result<LockedComponent, AppError> {
         let location = format!("component.{id}");
         let wasm = self.wasm(&component.source, &format!("{location}.source"))?;
+        let mut env = component.environment.clone();
+        set_digest(&mut env, &component.source, &wasm);
         let mut dependencies = Vec::with_capacity(component.dependencies.len());
         for (name, dependency) in &component.dependencies {
             let at = format!("{location}.dependencies.{}", quoted(&name.to_string()));
+            let wasm = self.wasm(&dependency.source, &at)?;
+            set_digest(&mut env, &dependency.source, &wasm);
             dependencies.push(Dependency {
                 name: name.clone(),
-                wasm: self.wasm(&dependency.source, &at)?,
+                wasm,
                 export: dependency.export.clone(),
                 inherit: dependency.inherit.clone(),
             });
@@ -152,7 +156,7 @@ impl Packer {
             id: id.to_owned(),
             metadata: component_metadata(component, &location)?,
             source,
-            env: component.environment.clone(),
+            env,
             files,
             config: component.variables.clone(),
             dependencies: BTreeMap::new(),
@@ -173,6 +177,16 @@ impl Packer {
             inline: None,
             digest: Some(digest.to_string()),
         }
+    }
+}
+
+/// Sets `KGENTS_DIGEST_NAME` to the digest of `name.wasm`, if the component declares that variable.
+/// A component cannot read its own code.
+fn set_digest(environment: &mut BTreeMap<String, String>, source: &Source, wasm: &[u8]) {
+    let name = Path::new(&source.0).file_stem().unwrap_or_default();
+    let variable = format!("KGENTS_DIGEST_{}", name.to_string_lossy().to_uppercase());
+    if let Some(value) = environment.get_mut(&variable) {
+        *value = Digest::of(wasm).to_string();
     }
 }
 

@@ -1,6 +1,6 @@
-//! `kgents app push|pull`: Spin applications in OCI registries.
+//! `kgents app`: exports the suite, and moves Spin applications to and from OCI registries.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr as _;
 
 use kgents_oci::{Credentials, OciError, Reference, Settings};
@@ -8,8 +8,9 @@ use kgents_spin_app::{AppError, PackOptions, Packed};
 use serde::Serialize;
 
 use super::Context;
-use crate::cli::{AppCommand, AppPullArgs, AppPushArgs};
+use crate::cli::{AppCommand, AppExportArgs, AppPullArgs, AppPushArgs};
 use crate::exit::{Exit, Failure};
+use crate::output::{safe, shell_word};
 
 /// The cache of pulled blobs, relative to the data folder.
 const CACHE_DIR: &str = "apps/oci";
@@ -29,15 +30,62 @@ struct TransferReport {
 
 pub async fn run(command: AppCommand, context: &Context) -> Result<Exit, Failure> {
     match command {
+        AppCommand::Export(args) => export(&args, context),
         AppCommand::Push(args) => push(&args, context).await,
         AppCommand::Pull(args) => pull(&args, context).await,
     }
 }
 
+fn export(args: &AppExportArgs, context: &Context) -> Result<Exit, Failure> {
+    let files = write_suite(&args.dir, args.force)?;
+    let report = serde_json::json!({ "dir": args.dir, "files": files });
+    context.output.show(&report, |_| {
+        let (kgents, dir) = (
+            context.environment.invocation(&context.data_dir),
+            args.dir.to_string_lossy(),
+        );
+        let env_file = shell_word(&args.dir.join(".env").to_string_lossy());
+        format!(
+            "wrote the Spin application to {}\nrun it:\n  {kgents} up MESH_DIR --gateway-only \
+             --env-file {env_file} &\n  cd {} && spin up",
+            safe(&dir),
+            shell_word(&dir)
+        )
+    });
+    Ok(Exit::Done)
+}
+
+/// Writes the embedded application, and returns its files. Unless `force` is set, it writes nothing
+/// if a file exists with other contents.
+pub fn write_suite(dir: &Path, force: bool) -> Result<Vec<String>, Failure> {
+    let files = kgents_mesh::suite::files();
+    let mut outdated = Vec::new();
+    for (name, bytes) in &files {
+        let path = dir.join(name);
+        match std::fs::read(&path) {
+            Ok(existing) if existing == **bytes || name == ".gitignore" => {}
+            Ok(_) if !force => {
+                let message = format!("`{}` exists with other contents", path.display());
+                return Err(Failure::new(Exit::Failed, "EXISTS", message)
+                    .hint("choose another folder, or overwrite the file with --force"));
+            }
+            _ => outdated.push((path, bytes)),
+        }
+    }
+    for (path, bytes) in outdated {
+        let written = kgents_atomic_file::write(&path, bytes, kgents_atomic_file::ORDINARY);
+        written.map_err(|error| {
+            let message = format!("cannot write `{}`: {error}", path.display());
+            Failure::new(Exit::Failed, "APP_EXPORT", message).hint("choose a writable folder")
+        })?;
+    }
+    Ok(files.into_iter().map(|(name, _)| name).collect())
+}
+
 async fn push(args: &AppPushArgs, context: &Context) -> Result<Exit, Failure> {
     let reference = reference(&args.reference)?;
     require_tag(&reference)?;
-    let packed = pack(&args.from)?;
+    let packed = pack(&args.from, &[])?;
     let settings = settings(args.insecure, context);
     let digest = kgents_oci::push(&packed, &reference, &settings)
         .await
@@ -95,10 +143,13 @@ fn show_report(
     });
 }
 
-/// Packs a local application from its folder or manifest.
-pub fn pack(from: &std::path::Path) -> Result<Packed, Failure> {
-    Packed::from_folder_or_manifest(from, &PackOptions::default())
-        .map_err(|error| failure_of_app(&error))
+/// Packs these components of a local application, or all, from its folder or manifest.
+pub fn pack(from: &Path, component_ids: &[String]) -> Result<Packed, Failure> {
+    let options = PackOptions {
+        component_ids: component_ids.to_vec(),
+        ..PackOptions::default()
+    };
+    Packed::from_folder_or_manifest(from, &options).map_err(|error| failure_of_app(&error))
 }
 
 /// Pulls an application. Blobs are cached, so a repeated pull fetches only the manifest.

@@ -34,6 +34,7 @@ async fn create(args: CreateKeyArgs, context: &Context) -> Result<(), Failure> {
     let request = NewKey {
         user: args.user,
         agent: args.agent,
+        gateway: args.gateway,
         groups: args.groups,
         ttl_seconds: Some(args.ttl.as_secs()),
         description: args.description,

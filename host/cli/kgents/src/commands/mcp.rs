@@ -39,7 +39,11 @@ pub async fn run(command: McpCommand, context: &Context) -> Result<Exit, Failure
     if stdio {
         return StdioProxy::new(context, path).serve().await;
     }
-    let url = format!("{}{path}", mesh.run().listen);
+    let base = mesh.run().url_for_callers();
+    let url = base.map(|base| format!("{base}{path}"));
+    let place = url
+        .clone()
+        .unwrap_or_else(|| format!("{path} of its gateway"));
     let program = context.environment.program.clone();
     let mut args = match &context.remote {
         Some(remote) => remote.target.arguments(),
@@ -59,7 +63,7 @@ pub async fn run(command: McpCommand, context: &Context) -> Result<Exit, Failure
         format!(
             "the mesh serves MCP at {}; authenticate with `Authorization: Bearer $(kgents \
              token)`\nconfiguration for stdio clients:\n{config:#}",
-            style.bold(&url)
+            style.bold(&place)
         )
     });
     Ok(Exit::Done)

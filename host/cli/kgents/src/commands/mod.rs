@@ -122,7 +122,14 @@ pub async fn run(
             "internal error: `up` must be handled before other commands",
         )),
         // Boxed because its future is large.
-        Command::Demo(args) => Box::pin(kgents_demo::run(&args, context)).await,
+        Command::Demo(args) => {
+            Box::pin(kgents_demo::run(
+                &args,
+                kgents_mesh::suite::DEMO_REFLEX,
+                context,
+            ))
+            .await
+        }
         Command::App(command) => app::run(command, context).await,
         Command::Agents(command) => agents::run(command, context).await,
         Command::Card(command) => card::run(command, context).await,

@@ -1,6 +1,7 @@
 //! `kgents up -f APP`: runs a Spin application instead of a mesh, like `spin up`. This is also
 //! how spin-operator starts an executor.
 
+use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::ExitCode;
@@ -8,6 +9,7 @@ use std::str::FromStr as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kgents_listener::serve::close_after;
 use kgents_oci::Reference;
 use kgents_spin_app::{App, Packed, Route, RuntimeConfig};
 use kgents_spin_runtime::{Engine, EngineSettings, RunError, Runner, RunnerSettings};
@@ -38,6 +40,14 @@ const STORES_DIR: &str = "stores";
 const NAME_BYTES_MAX: usize = 64;
 /// How long components get to stop after the listener has drained its requests.
 const GRACE: Duration = Duration::from_millis(500);
+
+/// The variable that moves the cache of compiled components, so that processes can share it.
+const CACHE_VARIABLE: &str = "KGENTS_COMPILE_CACHE";
+/// The variable that Kubernetes sets in every pod.
+pub const POD_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
+/// How long a pod serves after SIGTERM, until every node has removed it from its Service. A SpinApp
+/// cannot have a `preStop` hook.
+const POD_STOP_DELAY: Duration = Duration::from_secs(5);
 
 /// The startup announcement of a running application.
 #[derive(Serialize)]
@@ -93,17 +103,32 @@ async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> an
     let runner = start(app, &args.spin, context, address).await?;
     let (stop, stopping) = signal::channel(false);
     let answering = runner.clone();
+    let (close, is_closing) = signal::channel(false);
     let accepting = tokio::spawn(serve(listener, stopping, move |request, client| {
-        let runner = answering.clone();
-        async move { runner.answer(request, client).await }
+        let (runner, is_closing) = (answering.clone(), is_closing.clone());
+        async move {
+            let version = request.version();
+            let mut response = runner.answer(request, client).await;
+            if *is_closing.borrow() {
+                close_after(&mut response, version);
+            }
+            response
+        }
     }));
     let stop_signal = shutdown_signal();
     announce(&serving, context.output);
     stop_signal.await;
     tracing::info!("stopping");
-    let _ = stop.send(true);
+    let drained = async {
+        let _ = close.send(true);
+        if std::env::var_os(POD_VARIABLE).is_some() {
+            tokio::time::sleep(POD_STOP_DELAY).await;
+        }
+        let _ = stop.send(true);
+        accepting.await
+    };
     tokio::select! {
-        _ = accepting => {}
+        _ = drained => {}
         () = shutdown_signal() => tracing::warn!("second stop signal: aborting requests in flight"),
     }
     runner.close(GRACE).await;
@@ -113,7 +138,7 @@ async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> an
 /// Loads the application from a local path if it exists, or else from a registry.
 async fn packed(from: &str, spin: &SpinArgs, context: &Context) -> Result<Packed, Failure> {
     if Path::new(from).exists() {
-        return app::pack(Path::new(from));
+        return app::pack(Path::new(from), &spin.component_ids);
     }
     if !Reference::is_likely(from) {
         let message = format!("application `{}` not found", safe(from));
@@ -171,14 +196,17 @@ async fn start(
                 .hint("choose a writable folder with --data DIR")
         })?;
     }
+    let cache = std::env::var_os(CACHE_VARIABLE).filter(|path| !path.is_empty());
     let engine = EngineSettings {
-        cache: Some(folder.join(COMPILED_DIR)),
+        cache: Some(cache.map_or_else(|| folder.join(COMPILED_DIR), Into::into)),
         ..EngineSettings::default()
     };
     let engine = Engine::new(&engine).map_err(|error| failure(&error))?;
+    let from_file = read_env_file();
+    let environment = move |name: &str| std::env::var(name).ok().or(from_file.get(name).cloned());
     let settings = RunnerSettings {
         runtime,
-        environment: Arc::new(|name| std::env::var(name).ok()),
+        environment: Arc::new(environment),
         data: Some(data),
         origin: Some(address.to_string()),
         ..RunnerSettings::new(engine)
@@ -186,6 +214,26 @@ async fn start(
     Runner::new(app, settings)
         .await
         .map_err(|error| failure(&error))
+}
+
+/// Reads `.env` in the current folder, as Spin does.
+fn read_env_file() -> HashMap<String, String> {
+    // An error may quote a secret, so it is not logged.
+    let warn = || tracing::warn!("ignoring a part of `.env` that cannot be read or parsed");
+    match std::fs::read_to_string(".env") {
+        Ok(text) => {
+            let lines = dotenvy::from_read_iter(text.trim_start_matches('\u{feff}').as_bytes());
+            lines
+                .filter_map(|line| line.map_err(|_| warn()).ok())
+                .collect()
+        }
+        Err(error) => {
+            if error.kind() != std::io::ErrorKind::NotFound {
+                warn();
+            }
+            HashMap::new()
+        }
+    }
 }
 
 /// Returns a unique folder name for an application: its name if that is safe, or else the name's

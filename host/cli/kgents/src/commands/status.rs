@@ -20,7 +20,11 @@ pub async fn show(args: &StatusArgs, context: &Context) -> Result<Exit, Failure>
             "Clusters: {}",
             status.clusters.join(", ")
         ))];
-        for (title, rows) in status.panels().into_iter().chain(status.database_panel()) {
+        let panels = status
+            .panels()
+            .into_iter()
+            .chain([status.components_panel()]);
+        for (title, rows) in panels.chain(status.database_panel()) {
             lines.push(format!("\n{}", style.bold(title)));
             lines.extend(rows.iter().map(|(label, value)| {
                 format!(

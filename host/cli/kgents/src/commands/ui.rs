@@ -19,30 +19,33 @@ const OPEN_WAIT: Duration = Duration::from_secs(5);
 
 pub async fn run(args: &UiArgs, context: &Context) -> Result<Exit, Failure> {
     let run = context.mesh()?.run().clone();
-    if run.gateway_only {
-        return Err(Failure::new(
-            Exit::Failed,
-            "GATEWAY_ONLY",
-            "a mesh that serves only gateways has no console",
-        )
-        .hint("use `kgents terrarium`"));
-    }
+    let issue = |path: String| -> Result<String, ConnectError> {
+        let grant = Grant {
+            path,
+            audience: run.trust_domain.clone(),
+            ttl: TOKEN_TTL,
+        };
+        authority(&context.data_dir, &run.trust_domain)?
+            .issue(&grant, crate::clock::now_ms())
+            .map_err(ConnectError::Token)
+    };
     let token = match &context.remote {
         Some(remote) => remote.token()?.unwrap_or_default(),
-        None => {
-            let grant = Grant {
-                path: format!("/users/{}", context.environment.operator()),
-                audience: run.trust_domain.clone(),
-                ttl: TOKEN_TTL,
-            };
-            authority(&context.data_dir, &run.trust_domain)?
-                .issue(&grant, crate::clock::now_ms())
-                .map_err(ConnectError::Token)?
-        }
+        None => issue(format!("/users/{}", context.environment.operator()))?,
     };
+    // Like the other commands, the console is its own gateway if the mesh serves only gateways.
+    let gateway = match &context.remote {
+        Some(remote) => remote
+            .login
+            .as_ref()
+            .and_then(|login| login.gateway.clone()),
+        None if run.gateway_only => Some(issue("/gateways/cli".to_owned())?),
+        None => None,
+    };
+    let gateway = gateway.map_or_else(String::new, |token| format!("&gateway={token}"));
     // A browser does not send the fragment, so the token reaches no access log.
     let fragment = if token.is_empty() { "" } else { "#token=" };
-    let url = format!("{}/ui/{fragment}{token}", run.listen);
+    let url = format!("{}/ui/{fragment}{token}{gateway}", run.listen);
     context
         .output
         .show(&serde_json::json!({ "url": url }), |_| url.clone());
@@ -69,7 +72,7 @@ async fn open(url: &str) -> std::io::Result<()> {
     write!(
         page,
         "<meta http-equiv=\"refresh\" content=\"0;url={}\">",
-        url.replace('"', "%22")
+        url.replace('"', "%22").replace('&', "&amp;")
     )?;
     Command::new(if cfg!(target_os = "macos") {
         "open"

@@ -1,13 +1,14 @@
 //! `kgents up`: runs a mesh until the process receives a stop signal.
 
-mod gateway_only;
+mod announce;
+mod gateway_variables;
 pub mod logs;
+mod suite;
 
 pub use kgents_cli_base::signal::shutdown_signal;
 pub use kgents_listener::serve::serve;
 pub use kgents_mesh::deciders::{
-    HttpRemote, pheromones, policy, router, router_of, sidecar as sidecar_deciders, sources,
-    validate_policies,
+    pheromones, policy, router, router_of, sidecar as sidecar_deciders, sources, validate_policies,
 };
 pub use kgents_mesh::reflexes::find_active as in_force;
 pub use kgents_mesh::settings::encoder::open_endpoint;
@@ -17,18 +18,19 @@ pub use kgents_mesh::{Problem, Subject};
 use crate::cli::UpArgs;
 use crate::config::Config;
 use crate::config::mesh_file::Cards;
-use crate::config::run::{LISTEN_ERROR_FILE, Run};
+use crate::config::run::LISTEN_ERROR_FILE;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
-use gateway_only::GatewayEnv;
+use announce::Announcer;
 use kgents_identity::IssuerSettings;
-use kgents_mesh::{EncoderStatus, Error, Mesh, Options, Standby, settings};
+use kgents_mesh::{Error, Mesh, Options, Standby, settings};
 use kgents_registry::trust::Signer;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
+use suite::Suite;
 use tokio::net::TcpListener;
 
 /// Runs a mesh on a runtime of its own.
@@ -37,53 +39,103 @@ pub fn run(args: &UpArgs, config: Config, output: Output) -> anyhow::Result<Exit
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
-    let stopped = runtime.block_on(serve_until_stopped(&config, args, output));
+    let stopped = runtime.block_on(serve_with_suite(&config, args, output));
     runtime.shutdown_timeout(Duration::from_secs(1));
     // All state is flushed and the process is exiting. Dropping would wait for a training run.
     std::mem::forget(stopped?);
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the stopped mesh; `None` if this replica never led.
-async fn serve_until_stopped(
+/// Runs the mesh, and stops the suite of `--spin` after it.
+async fn serve_with_suite(
     config: &Config,
     args: &UpArgs,
     output: Output,
 ) -> anyhow::Result<Option<Mesh>> {
+    let listen_error = config.data_dir.join(LISTEN_ERROR_FILE);
+    let _ = std::fs::remove_file(&listen_error);
+    let mut suite = None;
+    let result = async {
+        suite = args
+            .is_suite
+            .then(|| Suite::prepare(config, args))
+            .transpose()?;
+        serve_until_stopped(
+            &Announcer {
+                config,
+                args,
+                output,
+            },
+            &mut suite,
+        )
+        .await
+    };
+    let result = result.await;
+    if let Some(suite) = suite {
+        suite.stop().await;
+    }
+    if let Some(failure) = result.as_ref().err().and_then(anyhow::Error::downcast_ref) {
+        record_listen_error(&listen_error, failure);
+    }
+    result
+}
+
+fn options(args: &UpArgs, suite: Option<&Suite>) -> Options {
     let database = args.state.state.clone().zip(args.state.state_key.clone());
-    let options = Options {
-        gateway_only: args.gateway_only,
+    Options {
+        gateway_only: args.gateway_only || args.is_suite,
+        suite: suite.map(Suite::addresses),
         export_traces: true,
         database: database
             .map(|(url, key_file)| kgents_storage_backend::postgres::Settings { url, key_file }),
         advertise: args.advertise,
         ..Options::default()
-    };
-    let listen_error = config.data_dir.join(LISTEN_ERROR_FILE);
-    let _ = std::fs::remove_file(&listen_error);
-    let not_started = |error| -> anyhow::Error {
-        match error {
-            Error::Failure(error) => {
-                let failure = failure(error);
-                record_listen_error(&listen_error, &failure);
-                failure.into()
-            }
-            Error::Kubernetes(error) => Failure::from(error).into(),
-            Error::Other(error) => error,
-        }
-    };
+    }
+}
+
+fn not_started(error: Error) -> anyhow::Error {
+    match error {
+        Error::Failure(error) => failure(error).into(),
+        Error::Kubernetes(error) => Failure::from(error).into(),
+        Error::Other(error) => error,
+    }
+}
+
+/// Returns the stopped mesh; `None` if this replica never led.
+async fn serve_until_stopped(
+    announcer: &Announcer<'_>,
+    suite: &mut Option<Suite>,
+) -> anyhow::Result<Option<Mesh>> {
+    let (config, options) = (announcer.config, options(announcer.args, suite.as_ref()));
     let mut standby = Standby::open(config, options).await.map_err(not_started)?;
-    let was_standby = !standby.try_to_lead(config).map_err(not_started)?;
     // Before `run.json` is written, by which others find this process.
     let mut signal = pin!(shutdown_signal());
-    if was_standby {
-        announce_standby(&standby, config, output)?;
+    if let Some(suite) = suite {
         tokio::select! {
-            elected = standby.elected() => elected.map_err(not_started)?,
-            () = &mut signal => {
-                standby.stop(shutdown_signal()).await;
-                return Ok(None);
-            }
+            serving = suite.serve_deciders(config) => serving?,
+            () = &mut signal => return Ok(None),
+        }
+    }
+    let was_standby = !standby.try_to_lead(config).map_err(not_started)?;
+    let mut is_announced = false;
+    if was_standby {
+        let (run, listen) = (standby.run().clone(), standby.listen_address()?);
+        let key = standby.gateway_key();
+        let failed = async {
+            announcer.standby(&run, listen, key, suite.as_mut()).await?;
+            is_announced = true;
+            Err(suite_ended(suite).await)
+        };
+        let stopped = tokio::select! {
+            // Announcing comes first, so that `run.json` precedes the first call.
+            biased;
+            result = failed => Some(result),
+            () = &mut signal => Some(Ok(None)),
+            elected = standby.elected() => elected.map(|()| None).map_err(not_started)?,
+        };
+        if let Some(result) = stopped {
+            standby.stop(shutdown_signal()).await;
+            return result;
         }
     }
     let mut mesh = tokio::select! {
@@ -95,19 +147,20 @@ async fn serve_until_stopped(
     // The allocator purges freed memory only during later use, so an idle mesh would keep what
     // its start needed.
     mimalloc::collect(true);
-    let mut result = if was_standby {
-        Ok(())
-    } else {
-        announce(&mesh, config, output)
-    };
-    if result.is_ok() {
-        tokio::select! {
-            () = signal => {}
-            deposed = mesh.deposed() => {
-                result = Err(Failure { exit: Exit::Unavailable, ..failure(deposed) }.into());
-            }
+    let failed = async {
+        if !is_announced {
+            announcer.leader(&mesh, suite.as_mut()).await?;
         }
-    }
+        Err(suite_ended(suite).await)
+    };
+    let result = tokio::select! {
+        biased;
+        () = signal => Ok(()),
+        result = failed => result,
+        deposed = mesh.deposed() => {
+            Err(Failure { exit: Exit::Unavailable, ..failure(deposed) }.into())
+        }
+    };
     // A replica that no longer leads cannot record its calls, so it does not wait for them.
     let has_failed = result.is_err();
     mesh.stop_or_abort(async {
@@ -119,18 +172,12 @@ async fn serve_until_stopped(
     result.map(|()| Some(mesh))
 }
 
-fn announce_standby(standby: &Standby, config: &Config, output: Output) -> anyhow::Result<()> {
-    let run = standby.run();
-    run.write(&config.data_dir)?;
-    output.show_next(run, |style| {
-        format!(
-            "kgents {} listens on {}\n  metrics   {}/metrics\n  role      standby: it serves calls, and takes over if the leader stops\nCtrl-C stops it.",
-            run.version,
-            style.bold(&run.listen),
-            run.admin
-        )
-    });
-    Ok(())
+/// Resolves when a process of the suite ends; never without a suite.
+async fn suite_ended(suite: &mut Option<Suite>) -> anyhow::Error {
+    match suite {
+        Some(suite) => suite.ended().await.into(),
+        None => std::future::pending().await,
+    }
 }
 
 /// Leaves the error for the next command, since nobody sees that of a mesh in the background.
@@ -163,47 +210,4 @@ fn failure(error: kgents_mesh::Failure) -> Failure {
         hint: error.hint,
         ..Failure::new(Exit::Failed, error.code, error.message)
     }
-}
-
-fn announce(mesh: &Mesh, config: &Config, output: Output) -> anyhow::Result<()> {
-    if mesh.run().gateway_only {
-        let now_ms = crate::clock::now_ms();
-        let gateway = GatewayEnv::new(config, mesh.listen_address(), mesh.authority(), now_ms)?;
-        gateway.announce(mesh.run(), output, &config.invocation);
-        return Ok(());
-    }
-    let routing = match mesh.encoder_status() {
-        EncoderStatus::Ready => "by meaning and keywords",
-        EncoderStatus::Waiting => {
-            "by keywords only, until the embeddings endpoint responds (see the log)"
-        }
-        EncoderStatus::Missing => {
-            "by keywords only (`kgents encoder install` adds routing by meaning)"
-        }
-    };
-    print_banner(mesh.run(), output, &config.invocation, routing);
-    Ok(())
-}
-
-/// Prints the addresses and an example request.
-fn print_banner(run: &Run, output: Output, invocation: &str, routing: &str) {
-    output.show_next(run, |style| {
-        let mut text = format!(
-            "kgents {} listens on {}\n  metrics   {}/metrics\n",
-            run.version,
-            style.bold(&run.listen),
-            run.admin
-        );
-        if let Some(dir) = &run.mesh_dir {
-            text.push_str(&format!("  folder    {} (watched)\n", dir.display()));
-        }
-        text.push_str(&format!("  routing   {routing}\ntry:\n"));
-        text.push_str(&format!(
-            "  curl -s {}/v1/route -H \"Authorization: Bearer $({invocation} token)\" \
-             -H 'Content-Type: application/json' -d '{{\"text\": \"how many tokens are left?\"}}'\n",
-            run.listen
-        ));
-        text.push_str("Ctrl-C stops it.");
-        text
-    });
 }

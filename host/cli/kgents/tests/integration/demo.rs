@@ -20,6 +20,11 @@ fn demo(home: &Path, arguments: &[&str]) -> Command {
         .env("XDG_DATA_HOME", home.join("data"))
         // An empty cache has no model, so the test is the same on every machine.
         .env("XDG_CACHE_HOME", home.join("cache"))
+        // The folder in which the end-to-end tests compile the suite.
+        .env(
+            "KGENTS_COMPILE_CACHE",
+            concat!(env!("CARGO_TARGET_TMPDIR"), "/../compiled-apps"),
+        )
         .env_remove("KGENTS_DATA")
         .current_dir(home);
     command
@@ -34,8 +39,17 @@ fn left_over(home: &Path) -> Vec<String> {
 
 #[test]
 fn the_demo_passes_every_step_and_leaves_nothing() {
+    check_demo(&["--output", "json"]);
+}
+
+#[test]
+fn the_demo_passes_every_step_through_the_suite() {
+    check_demo(&["--output", "json", "--spin"]);
+}
+
+fn check_demo(arguments: &[&str]) {
     let home = tempfile::tempdir().unwrap();
-    let output = demo(home.path(), &["--output", "json"]).output().unwrap();
+    let output = demo(home.path(), arguments).output().unwrap();
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     let problems: Vec<&Value> = report["steps"]
         .as_array()
@@ -61,6 +75,8 @@ fn piped_output_has_every_step_and_no_colours() {
         "$ kgents call b-gent \"allocate 2000 tokens to translation\"",
         "allowed by operator",
         "refused:",
+        "Do not send passwords to agents.",
+        "demo at 127.0.0.1 (sha256:",
         "$ kgents audit tree evt-",
         "model:order-reader",
         "`visitor`, on whose behalf `clerk` calls, may not",

@@ -9,6 +9,7 @@ use kgents_directory::{Agent, Directory};
 use kgents_engine::deciders::pheromone;
 use kgents_engine::reflexes::{ReflexAction, Trigger};
 use kgents_ports::{Action, PolicyRequest, Resource};
+use std::cell::Cell;
 use std::sync::Arc;
 
 /// Maximum number of reflexes to report. Each costs a policy query per agent.
@@ -116,10 +117,23 @@ impl Reflexes {
         let needed = needed_actions(&version);
         let ignores_agents =
             |action: &Action| matches!(action, Action::Sense | Action::Report | Action::Emit);
+        let has_failed = Cell::new(false);
+        // While the policy decider fails, no permission is known to be missing. Each action is
+        // still authorized when the reflex fires.
+        let is_allowed = |request: PolicyRequest<'_>| {
+            has_failed.get()
+                || match self.executor.policy.judge(&reflex.principal, &[request]) {
+                    Ok(decisions) => decisions.iter().any(|one| one.allowed),
+                    Err(_) => !has_failed.replace(true),
+                }
+        };
         let is_permitted =
-            |action: &&Action| self.is_permitted(reflex, &version, **action, &directory);
+            |action: &&Action| Self::is_permitted(is_allowed, &version, **action, &directory);
         let missing = needed.iter().filter(|action| !is_permitted(action));
         let names: Vec<&str> = missing.map(|action| action.name()).collect();
+        if has_failed.get() {
+            return names;
+        }
         let is_independent_of_agents = names.is_empty() && needed.iter().all(ignores_agents);
         *cached = Some(MissingActions {
             policy_generation,
@@ -131,16 +145,11 @@ impl Reflexes {
 
     /// Whether policies permit an action on any resource that the reflex can act on.
     fn is_permitted(
-        &self,
-        reflex: &Deployed,
+        is_allowed: impl Fn(PolicyRequest<'_>) -> bool,
         version: &Version,
         action: Action,
         directory: &Directory,
     ) -> bool {
-        let is_allowed = |request: PolicyRequest<'_>| {
-            let decisions = self.executor.policy.judge(&reflex.principal, &[request]);
-            decisions.is_ok_and(|decisions| decisions.iter().any(|one| one.allowed))
-        };
         let on_mesh = || is_allowed(PolicyRequest::new(action, Resource::Mesh));
         let on_agent = |agent: &Agent| {
             is_allowed(PolicyRequest {

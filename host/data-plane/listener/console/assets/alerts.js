@@ -26,6 +26,7 @@ function cause({ name, message }, { agents, at_ms }) {
     case "BudgetProjectedOver": return anchor("#/budgets", "Show the budgets");
     case "ClusterUnreachable": return anchor("#/?cluster=all", "Show all clusters");
     case "DatabaseNotDurable": return "Check fsync and synchronous_standby_names in PostgreSQL.";
+    case "DecidersUnreachable": return "The list of components below has the cause.";
     case "LoopDetected": return anchor("#/audit?outcome=denied", "Show the denied calls");
     case "NoStandby": return "Start another replica of the nucleus.";
     case "PoliciesInvalid": return anchor("#/policies", "Show the errors");

@@ -22,10 +22,18 @@ function parse(text) {
 /** Moves a token from the URL's fragment to this tab's storage. @returns {string | null} */
 export function token() {
   if (location.hash.startsWith("#token=")) {
-    sessionStorage.setItem("token", location.hash.slice("#token=".length));
+    const [own, gateway] = location.hash.slice("#token=".length).split("&gateway=");
+    sessionStorage.setItem("token", own ?? "");
+    sessionStorage.setItem("gateway", gateway ?? "");
     history.replaceState(null, "", "#/");
   }
   return sessionStorage.getItem("token");
+}
+
+/** The headers with which the console is its own gateway, for a nucleus that serves only gateways. @returns {Record<string, string>} */
+function asGateway() {
+  const gateway = sessionStorage.getItem("gateway");
+  return gateway ? { "kgents-gateway": `Bearer ${gateway}`, "kgents-host": location.host } : {};
 }
 
 /** Stores or removes the token, and shows the matching page. @param {string | null} value */
@@ -46,7 +54,7 @@ export const describe = (error) => [error.message, error.hint ?? error.details?.
 export async function request(path, { body, method = body ? "POST" : "GET", headers, signal = AbortSignal.timeout(TIMEOUT_MS) }) {
   const response = await fetch(`../${path}`, {
     method,
-    headers: { Authorization: `Bearer ${token()}`, "Content-Type": "application/json", ...headers },
+    headers: { Authorization: `Bearer ${token()}`, "Content-Type": "application/json", ...asGateway(), ...headers },
     body: body && JSON.stringify(body),
     signal,
   }).catch(() => {

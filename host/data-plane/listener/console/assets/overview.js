@@ -1,4 +1,4 @@
-// The six panels of the status, the rate of calls, and the call graph.
+// The six panels of the status, the rate of calls, the call graph and the components.
 import { html } from "./vendor/preact.js";
 import { nextStep } from "./agents.js";
 import { alerts } from "./alerts.js";
@@ -41,7 +41,15 @@ function panels(status, ownCluster) {
     <div class="grid two">
       ${card("Calls per second", rate(status))}
       ${card(`Who calls whom in ${status.clusters[0]}, last five minutes`, status.requests ? graph(status.calls) : NO_DATA)}
-    </div>`;
+    </div>
+    ${components(status.components ?? [])}`;
+}
+
+/** @param {Json[]} all */
+function components(all) {
+  const state = (/** @type {Json} */ { problem, digest }) =>
+    problem ? html`${badge("failed")} ${problem}` : html`<span class="dim" title=${digest}>${digest?.slice(0, 19) ?? "no digest reported"}</span>`;
+  return card("Components", facts(all.map((one) => [one.name, html`${one.location} ${state(one)}`])));
 }
 
 /** @param {Json} agents */

@@ -14,7 +14,10 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 pub(super) fn answer(files: Files, request: &Request<Incoming>) -> Option<Response<Body>> {
-    let below = request.uri().path().strip_prefix("/ui")?;
+    let below = request
+        .uri()
+        .path()
+        .strip_prefix(kgents_a2a::passthrough::CONSOLE_PATH)?;
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         return None;
     }

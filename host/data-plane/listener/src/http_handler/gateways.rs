@@ -3,6 +3,7 @@
 //! `spiffe://<trust domain>/gateways/<name>` may call it. The original caller's token travels
 //! inside and is verified here.
 
+use super::seen_gateways::SeenGateway;
 use super::{Body, HttpHandler, gateway_required, refused, streamed, text, whole};
 use crate::heartbeat::{with_heartbeats, with_keep_alives};
 use bytes::{Bytes, BytesMut};
@@ -28,11 +29,12 @@ pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Respon
             "/v1/exchange only accepts POST\n",
         );
     }
-    if let Err(failure) = admit(handler, bearer(request.headers()).as_deref()) {
+    if let Err(failure) = admit(handler, &request, bearer(request.headers())) {
         return refused(&failure);
     }
     let max = ExchangeRequest::bytes_max_with_models(handler.body_max);
-    let body = match handler.read(request.into_body(), max).await {
+    let (mut parts, body) = request.into_parts();
+    let body = match handler.read(body, max).await {
         Ok(body) => body,
         Err(failure) => return refused(&failure),
     };
@@ -44,9 +46,16 @@ pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Respon
     if body.len() > max && !matches!(decoded.call.operation, Operation::Infer(_)) {
         return refused(&too_large(max));
     }
+    // A gateway reports the `Host` and `Origin` of an anonymous caller.
+    let mut call = Ok(decoded.call);
+    if parts.headers.contains_key(passthrough::CALLED) {
+        passthrough::arrived(&mut parts.headers);
+        let checked = handler.check_origin(decoded.token.as_deref(), &parts.headers, None);
+        call = checked.and(call);
+    }
     let inbound = InboundCall {
         peer: None,
-        call: Ok(decoded.call),
+        call,
         token: decoded.token,
         base_url: decoded.base_url.into(),
     };
@@ -67,7 +76,7 @@ pub fn unwrap_passthrough(
         };
     }
     let token = bearer_in(request.headers(), passthrough::GATEWAY);
-    if let Err(failure) = admit(handler, token.as_deref()) {
+    if let Err(failure) = admit(handler, &request, token) {
         let mut response = refused(&failure);
         // Marks the refusal as being about the gateway's token, not the caller's.
         let marker = HeaderValue::from_static("refused");
@@ -80,22 +89,39 @@ pub fn unwrap_passthrough(
 
 /// Whether a request carries a gateway's token beside its caller's. The command line does this
 /// to reach a mesh that serves only gateways.
-pub fn is_from_gateway(handler: &HttpHandler, headers: &http::HeaderMap) -> bool {
-    let token = bearer_in(headers, passthrough::GATEWAY);
-    token.is_some() && admit(handler, token.as_deref()).is_ok()
+pub fn is_from_gateway(handler: &HttpHandler, request: &Request<Incoming>) -> bool {
+    let token = bearer_in(request.headers(), passthrough::GATEWAY);
+    token.is_some() && admit(handler, request, token).is_ok()
 }
 
-fn admit(handler: &HttpHandler, token: Option<&str>) -> Result<(), Failure> {
+/// Authenticates a gateway, and notes its component for the status.
+fn admit<B>(
+    handler: &HttpHandler,
+    request: &Request<B>,
+    token: Option<String>,
+) -> Result<(), Failure> {
     let now = handler.exchange.clock.now_ms();
-    let principal = handler.exchange.identity.identify(token, now)?;
+    let principal = handler.exchange.identity.identify(token.as_deref(), now)?;
     if principal.kind() == PrincipalKind::Gateway {
+        if let Some(ip) = request.extensions().get().copied() {
+            let (name, digest) = (principal.name().to_owned(), digest(request.headers()));
+            handler.gateways.note(SeenGateway { name, ip, digest }, now);
+        }
         return Ok(());
     }
     Err(Failure::new(
         FailureKind::Denied,
         format!("`{}` is not a gateway", principal.name()),
     )
-    .hint("this needs a gateway token: kgents token --gateway NAME"))
+    .hint("this needs a gateway's key: kgents keys create --gateway NAME"))
+}
+
+/// Returns the digest that a gateway reports, if it is well-formed.
+fn digest(headers: &http::HeaderMap) -> Option<String> {
+    let text = headers.get(passthrough::DIGEST)?.to_str().ok()?;
+    let digits = text.strip_prefix("sha256:")?;
+    let is_valid = digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_valid.then(|| text.to_owned())
 }
 
 /// Sends a reply in the line format of `exchange_wire`. With `activity`, a heartbeat is sent only

@@ -8,6 +8,7 @@ mod grpc;
 mod mcp;
 mod metrics;
 pub mod peers;
+pub mod seen_gateways;
 
 pub use gateways::respond_in_lines;
 pub use metrics::metrics;
@@ -21,8 +22,8 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
-use http::request::Parts;
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use http::uri::Authority;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use kgents_a2a::ingress::{self, UnaryReply};
@@ -69,6 +70,8 @@ pub struct HttpHandler {
     pub listen_url: String,
     /// Whether direct callers are refused, so that all must come through a gateway.
     pub gateway_only: bool,
+    /// The gateways that have called recently.
+    pub gateways: Arc<seen_gateways::SeenGateways>,
     /// The MCP endpoint.
     pub mcp: kgents_mcp::Endpoint,
     /// An external OAuth server that issues tokens for the mesh.
@@ -99,20 +102,28 @@ impl HttpHandler {
         tls: Option<Arc<dyn Tls>>,
         stop: watch::Receiver<bool>,
     ) -> BoxFuture<'static, ()> {
-        Box::pin(serve_with(listener, tls, stop, move |mut request, _| {
-            let handler = select(&mut request);
-            let is_last = request.extensions().get::<LastRequest>().is_some()
-                && request.uri().path() != peers::STANDBY_PATH;
-            let version = request.version();
-            // Boxed, since a connection would keep room for it while it is idle or streams.
-            Box::pin(async move {
-                let mut response = handler.answer(request).await;
-                if is_last {
-                    close_after(&mut response, version);
+        Box::pin(serve_with(
+            listener,
+            tls,
+            stop,
+            move |mut request, remote| {
+                if request.headers().contains_key(passthrough::DIGEST) {
+                    request.extensions_mut().insert(remote.ip());
                 }
-                response
-            })
-        }))
+                let handler = select(&mut request);
+                let is_last = request.extensions().get::<LastRequest>().is_some()
+                    && request.uri().path() != peers::STANDBY_PATH;
+                let version = request.version();
+                // Boxed, since a connection would keep room for it while it is idle or streams.
+                Box::pin(async move {
+                    let mut response = handler.answer(request).await;
+                    if is_last {
+                        close_after(&mut response, version);
+                    }
+                    response
+                })
+            },
+        ))
     }
 
     /// Answers one request.
@@ -143,7 +154,7 @@ impl HttpHandler {
             path if self.gateway_only
                 && !passthrough::is_passed(path)
                 && !path.starts_with(ingress::NOTIFICATIONS_PATH)
-                && !gateways::is_from_gateway(self, request.headers()) =>
+                && !gateways::is_from_gateway(self, &request) =>
             {
                 refused(&gateway_required())
             }
@@ -178,7 +189,7 @@ impl HttpHandler {
         };
         let (call, shape) = ingress::read_request(head, read).await;
         let call = self
-            .check_origin(token.as_deref(), &parts)
+            .check_origin(token.as_deref(), &parts.headers, parts.uri.authority())
             .and(call)
             .map(|call| self.addressed(call));
         let reply = self
@@ -205,16 +216,21 @@ impl HttpHandler {
 
     /// Checks the origin of an anonymous request. Anonymous access relies on network locality, which
     /// a foreign web page could exploit through a local browser (CSRF, DNS rebinding).
-    fn check_origin(&self, token: Option<&str>, parts: &Parts) -> Result<(), Failure> {
+    fn check_origin(
+        &self,
+        token: Option<&str>,
+        headers: &HeaderMap,
+        authority: Option<&Authority>,
+    ) -> Result<(), Failure> {
         let now = self.exchange.clock.now_ms();
-        let authority = parts.uri.authority().map(|authority| authority.as_str());
+        let authority = authority.map(Authority::as_str);
         // Browsers always send a host.
-        let may_be_browser = authority.is_some() || parts.headers.contains_key(header::HOST);
+        let may_be_browser = authority.is_some() || headers.contains_key(header::HOST);
         if !may_be_browser || token.is_some() || self.exchange.identity.identify(None, now).is_err()
         {
             return Ok(());
         }
-        let checked = self.mcp.guard.check(&parts.headers, authority);
+        let checked = self.mcp.guard.check(headers, authority);
         checked.map_err(|why| Failure::new(FailureKind::Denied, why))
     }
 
@@ -302,7 +318,7 @@ pub(super) fn gateway_required() -> Failure {
     let message =
         "this mesh has no public listener; it serves only /v1/exchange and /mcp, for gateways";
     Failure::new(FailureKind::UnknownMethod, message)
-        .hint("it was started with `kgents up --gateway-only`; call its gateway instead")
+        .hint("it was started with `--gateway-only` or `--spin`; call its gateway instead")
 }
 
 /// Encodes a reply in the request's protocol binding.

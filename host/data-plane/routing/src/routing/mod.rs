@@ -327,7 +327,7 @@ fn router_failed(error: kgents_engine::Error) -> Failure {
     tracing::error!(code = error.code(), %error, "the router decider failed");
     Failure::new(
         FailureKind::Unavailable,
-        "the router is temporarily unavailable",
+        error.for_caller("the router is temporarily unavailable"),
     )
     .hint("try again")
 }

@@ -43,6 +43,9 @@ use budgets::Budgets;
 use follower::Follower;
 use status::Statuses;
 
+/// Lists the components of a mesh.
+pub type ListComponents = Box<dyn Fn() -> Vec<kgents_status::Component> + Send + Sync>;
+
 /// The subsystems and settings that the monitor uses.
 pub struct Handles {
     /// Authorization, the state, the clock and the other clusters.
@@ -63,6 +66,8 @@ pub struct Handles {
     pub pheromones: Arc<Pheromones>,
     /// The keys of data subjects, for searches by subject.
     pub subjects: Subjects,
+    /// Read for the status and the `DecidersUnreachable` alert.
+    pub components: ListComponents,
     /// Whether an anomaly emits a `WARNING` pheromone.
     pub warn_of_anomalies: bool,
 }

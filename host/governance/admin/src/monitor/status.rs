@@ -59,6 +59,8 @@ impl Statuses {
         include_peers: bool,
     ) -> Result<Status, Failure> {
         let (handles, mut status) = (&self.handles, self.local());
+        // Not the cached list: the gateway of this very request may be new.
+        status.components = (handles.components)();
         let directory = handles.registry.directory();
         let may_list = |name: &str| {
             directory.agent(name).is_some_and(|agent| {
@@ -77,10 +79,8 @@ impl Statuses {
             let request = PolicyRequest::new(Action::Balance, Resource::Account(&budget.account));
             handles.context.may(principal, request).unwrap_or(false)
         });
-        if !handles
-            .context
-            .may(principal, PolicyRequest::new(Action::Audit, Resource::Mesh))?
-        {
+        let audit = PolicyRequest::new(Action::Audit, Resource::Mesh);
+        if !handles.context.may(principal, audit).unwrap_or(false) {
             status.calls.clear();
         } else if let Some(change) = self.recent_tool_change(status.at_ms)
             && let Some(alert) = status
@@ -157,6 +157,7 @@ impl Statuses {
             proposals: self.proposal_counts(now_ms),
             peers: handles.context.peers(),
             database: self.database.lock().database(Instant::now()),
+            components: (handles.components)(),
             ..Status::default()
         };
         let last_anomaly_ms = {
@@ -274,6 +275,9 @@ impl Statuses {
             .map(|peer| peer.cluster.as_str())
             .collect();
 
+        let failing = status.components.iter().filter(|one| one.problem.is_some());
+        let down: Vec<&str> = failing.map(|one| one.name.as_str()).collect();
+
         let join_refused_ms = self.follower.state.lock().join_refused_ms;
         let is_join_refused =
             join_refused_ms.is_some_and(|at| status.at_ms.saturating_sub(at) < JOIN_REFUSED_MS);
@@ -317,6 +321,11 @@ impl Statuses {
                 "ClusterUnreachable",
                 !silent.is_empty(),
                 format!("not live: {}", silent.join(", ")),
+            ),
+            (
+                "DecidersUnreachable",
+                !down.is_empty(),
+                format!("remote deciders that are down: {}", down.join(", ")),
             ),
             (
                 "PoliciesInvalid",

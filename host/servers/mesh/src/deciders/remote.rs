@@ -8,7 +8,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, Response, header};
+use http::{Method, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use kgents_engine::Remote;
 use kgents_http_client::Roots;
@@ -21,14 +21,12 @@ use kgents_client::chain;
 
 /// Short, since remote deciders run in the same cluster.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Long enough to load the largest set of policies that fits into a request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Long enough to evaluate the most policies that a set can have.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Fits the largest response: every policy listed for every query of the largest request.
 const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How much of an error response is quoted in a message.
 const QUOTED_CHARS_MAX: usize = 200;
-/// The deciders that a remote server must offer.
-const REQUIRED_DECIDERS: [&str; 4] = ["router", "policy", "pheromone", "health"];
 
 type Answer = Result<Bytes, String>;
 
@@ -36,14 +34,17 @@ type Answer = Result<Bytes, String>;
 pub struct HttpRemote {
     /// The base URL, without a trailing slash.
     url: String,
+    /// How often a request is sent if its connection fails.
+    attempts: usize,
     jobs: UnboundedSender<Job>,
 }
 
 struct Job {
     method: Method,
     url: String,
-    body: Vec<u8>,
+    body: Bytes,
     timeout: Duration,
+    attempts: usize,
     answer: SyncSender<Answer>,
 }
 
@@ -69,24 +70,15 @@ impl HttpRemote {
             .map_err(|error| error.to_string())?;
         Ok(Self {
             url: url.trim_end_matches('/').to_owned(),
+            attempts: 1,
             jobs,
         })
     }
 
-    /// Checks that the server offers all required deciders. Blocks.
-    pub fn check(&self) -> Result<(), String> {
-        let body = self.ask(kgents_decide_wire::PATH, None)?;
-        let list: List = serde_json::from_slice(&body).map_err(|_| {
-            format!(
-                "the response from {} is not a list of deciders",
-                kgents_decide_wire::PATH
-            )
-        })?;
-        let is_offered = |name: &&str| list.deciders.iter().any(|decider| decider.name == **name);
-        match REQUIRED_DECIDERS.iter().find(|name| !is_offered(name)) {
-            None => Ok(()),
-            Some(missing) => Err(format!("the decider `{missing}` is missing")),
-        }
+    /// Sends a request up to `attempts` times within its timeout, if its connection fails.
+    #[must_use]
+    pub(super) fn with_attempts(self, attempts: usize) -> Self {
+        Self { attempts, ..self }
     }
 
     /// Like [`Remote::ask`], with the given timeout.
@@ -100,8 +92,9 @@ impl HttpRemote {
         let job = Job {
             method: body.as_ref().map_or(Method::GET, |_| Method::POST),
             url: format!("{}{path}", self.url),
-            body: body.unwrap_or_default(),
+            body: body.unwrap_or_default().into(),
             timeout,
+            attempts: self.attempts,
             answer,
         };
         let stopped = || "the HTTP client thread has stopped".to_owned();
@@ -124,17 +117,6 @@ impl Remote for HttpRemote {
     fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
         self.ask_with_timeout(REQUEST_TIMEOUT, path, body)
     }
-}
-
-/// The response that lists the deciders.
-#[derive(Deserialize)]
-struct List {
-    deciders: Vec<ListEntry>,
-}
-
-#[derive(Deserialize)]
-struct ListEntry {
-    name: String,
 }
 
 /// An error response.
@@ -165,7 +147,7 @@ async fn run_jobs(http: Client, mut receiver: UnboundedReceiver<Job>) {
     while let Some(job) = receiver.recv().await {
         let http = http.clone();
         tokio::spawn(async move {
-            let request = send(&http, job.method, &job.url, job.body);
+            let request = send(&http, &job);
             let answer = tokio::time::timeout(job.timeout, request).await;
             let timed_out = || Err(format!("timed out after {}", format_duration(job.timeout)));
             // Fails only if the caller has stopped waiting.
@@ -174,20 +156,14 @@ async fn run_jobs(http: Client, mut receiver: UnboundedReceiver<Job>) {
     }
 }
 
-async fn send(http: &Client, method: Method, url: &str, body: Vec<u8>) -> Answer {
-    let request = http
-        .request(method, url)
-        .header(header::CONTENT_TYPE, "application/json")
-        .header(header::ACCEPT, "application/json")
-        .body(body);
-    let response = request.send().await;
-    let response = Response::from(response.map_err(|error| chain(&error.without_url()))?);
-    let status = response.status();
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
-        .collect()
-        .await
-        .map_err(|error| format!("cannot read the response: {}", chain(&*error)))?
-        .to_bytes();
+async fn send(http: &Client, job: &Job) -> Answer {
+    let mut result = attempt(http, job).await;
+    for _ in 1..job.attempts {
+        if result.is_err() {
+            result = attempt(http, job).await;
+        }
+    }
+    let (status, body) = result?;
     if status.is_success() {
         return Ok(body);
     }
@@ -197,6 +173,23 @@ async fn send(http: &Client, method: Method, url: &str, body: Vec<u8>) -> Answer
     };
     let message: String = message.chars().take(QUOTED_CHARS_MAX).collect();
     Err(format!("the server returned {status}: {}", message.trim()))
+}
+
+/// Sends a request once. Fails if no complete response arrives.
+async fn attempt(http: &Client, job: &Job) -> Result<(StatusCode, Bytes), String> {
+    let request = http
+        .request(job.method.clone(), &job.url)
+        .header(header::CONTENT_TYPE, "application/json")
+        .header(header::ACCEPT, "application/json")
+        .body(job.body.clone());
+    let response = request.send().await;
+    let response = Response::from(response.map_err(|error| chain(&error.without_url()))?);
+    let status = response.status();
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|error| format!("cannot read the response: {}", chain(&*error)))?;
+    Ok((status, body.to_bytes()))
 }
 
 fn format_duration(duration: Duration) -> String {
@@ -230,8 +223,6 @@ mod tests {
         });
         (url, serving)
     }
-
-    const LIST: &str = "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{\"deciders\":[{\"name\":\"router\"},{\"name\":\"policy\"},{\"name\":\"pheromone\"},{\"name\":\"health\",\"url\":\"x\"}]}";
 
     #[test]
     fn a_request_is_posted_and_its_response_returned() {
@@ -306,7 +297,7 @@ mod tests {
     #[test]
     fn a_refused_connection_is_reported() {
         let url = format!("http://{}", kgents_free_port::free_address());
-        let message = HttpRemote::new(&url).unwrap().check().unwrap_err();
+        let message = HttpRemote::new(&url).unwrap().ask("/", None).unwrap_err();
         assert!(message.contains("refused"), "{message}");
     }
 
@@ -321,24 +312,19 @@ mod tests {
     }
 
     #[test]
-    fn the_check_requires_all_four_deciders() {
-        let other = "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n";
-        for (answer, message) in [
-            (LIST.to_owned(), None),
-            (
-                LIST.replace("pheromone", "x"),
-                Some("the decider `pheromone` is missing"),
-            ),
-            (
-                format!("{other}hello"),
-                Some("the response from /v1/decide is not a list of deciders"),
-            ),
-        ] {
-            let (url, serving) = serve_once(answer.leak());
-            let checked = HttpRemote::new(&url).unwrap().check();
-            assert_eq!(checked.err().as_deref(), message);
-            serving.join().unwrap();
-        }
+    fn a_request_whose_connection_fails_is_sent_again() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let serving = std::thread::spawn(move || {
+            for answer in ["", "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}"] {
+                let (mut stream, _) = listener.accept().unwrap();
+                assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
+                stream.write_all(answer.as_bytes()).unwrap();
+            }
+        });
+        let remote = HttpRemote::new(&url).unwrap().with_attempts(2);
+        assert_eq!(remote.ask("/", None), Ok(b"{}".to_vec()));
+        serving.join().unwrap();
     }
 
     #[test]

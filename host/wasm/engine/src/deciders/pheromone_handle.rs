@@ -12,9 +12,15 @@ use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
 
+/// Pheromones in one request. That many fit into it even with the longest source and target.
+const BATCH_MAX: usize = 1000;
+
 /// The pheromone decider, local or remote.
 #[derive(Clone)]
-pub struct Pheromones(Backing<World>);
+pub struct Pheromones {
+    backing: Backing<World>,
+    local: Handle<World>,
+}
 
 /// Wire format of a remote call. Each variant has a response type below.
 #[derive(Serialize)]
@@ -29,7 +35,7 @@ enum Request<'a> {
         now_ms: u64,
     },
     Sense {
-        pheromones: &'a [Pheromone],
+        pheromones: Vec<&'a Pheromone>,
         filter: &'a Filter,
         now_ms: u64,
     },
@@ -56,22 +62,39 @@ impl Pheromones {
         Handle::open(engine, artifact, WorldPre::new, |world, store| {
             world.instantiate(store)
         })
-        .map(|handle| Self(Backing::Local(handle)))
+        .map(|local| Self {
+            backing: Backing::Local(local.clone()),
+            local,
+        })
     }
 
     /// Uses a remote decider.
-    pub fn remote(remote: Arc<dyn Remote>) -> Self {
-        Self(Backing::Remote(RemoteClient::new("pheromone", remote)))
+    #[must_use]
+    pub fn with_remote(self, remote: Arc<dyn Remote>) -> Self {
+        Self {
+            backing: Backing::Remote(RemoteClient::new("pheromone", remote)),
+            ..self
+        }
+    }
+
+    /// Returns the decider in this process. It validates configuration, which must load while a
+    /// remote decider is down.
+    #[must_use]
+    pub fn local(&self) -> Self {
+        Self {
+            backing: Backing::Local(self.local.clone()),
+            local: self.local.clone(),
+        }
     }
 
     /// Returns the origin of its machine code.
     pub fn origin(&self) -> Origin {
-        self.0.origin()
+        self.backing.origin()
     }
 
     /// Creates and drops an instance, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
-        self.0.instantiate()
+        self.backing.instantiate()
     }
 
     /// Validates a draft and returns the pheromone, or the problems with its fields. `own_kinds`
@@ -82,7 +105,7 @@ impl Pheromones {
         own_kinds: &[String],
         now_ms: u64,
     ) -> Result<Result<Pheromone, Vec<Problem>>, Error> {
-        match &self.0 {
+        match &self.backing {
             Backing::Local(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_pheromone_sensing()
@@ -101,7 +124,7 @@ impl Pheromones {
 
     /// Computes the intensity, 0.0 to 1.0, at Unix time `now_ms`.
     pub fn intensity(&self, pheromone: &Pheromone, now_ms: u64) -> Result<f64, Error> {
-        match &self.0 {
+        match &self.backing {
             Backing::Local(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_pheromone_sensing()
@@ -123,20 +146,49 @@ impl Pheromones {
         filter: &Filter,
         now_ms: u64,
     ) -> Result<Vec<Sensed>, Error> {
-        match &self.0 {
+        match &self.backing {
             Backing::Local(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_pheromone_sensing()
                     .call_sense(store, pheromones, filter, now_ms)
             }),
-            Backing::Remote(client) => {
-                let SenseResponse::Sense(sensed) = client.ask(&Request::Sense {
-                    pheromones,
-                    filter,
-                    now_ms,
-                })?;
-                Ok(sensed)
-            }
+            Backing::Remote(client) => sense_remotely(client, pheromones, filter, now_ms),
         }
     }
+}
+
+/// Sends only the pheromones of the filter's kind and target, in batches, and merges the results.
+fn sense_remotely(
+    client: &RemoteClient,
+    pheromones: &[Pheromone],
+    filter: &Filter,
+    now_ms: u64,
+) -> Result<Vec<Sensed>, Error> {
+    let is_needed = |(_, pheromone): &(u32, &Pheromone)| {
+        let targets = filter.target.as_ref().zip(pheromone.target.as_ref());
+        targets.is_none_or(|(wanted, target)| wanted == target)
+            && filter
+                .kind
+                .as_ref()
+                .is_none_or(|kind| *kind == pheromone.kind)
+    };
+    let needed: Vec<(u32, &Pheromone)> = (0..).zip(pheromones).filter(is_needed).collect();
+    let mut merged = Vec::new();
+    for batch in needed.chunks(BATCH_MAX) {
+        let SenseResponse::Sense(sensed) = client.ask(&Request::Sense {
+            pheromones: batch.iter().map(|(_, pheromone)| *pheromone).collect(),
+            filter,
+            now_ms,
+        })?;
+        for Sensed { index, intensity } in sensed {
+            let unknown = || client.failed("the response names an unknown pheromone".to_owned());
+            let (index, _) = *batch.get(index as usize).ok_or_else(unknown)?;
+            merged.push(Sensed { index, intensity });
+        }
+    }
+    merged.sort_by(|a, b| (b.intensity.total_cmp(&a.intensity)).then(a.index.cmp(&b.index)));
+    if filter.limit > 0 {
+        merged.truncate(filter.limit as usize);
+    }
+    Ok(merged)
 }

@@ -1,16 +1,19 @@
 //! Handle of the policy decider. Loading policies is expensive, so each policy set has its
 //! own instance pool, which lives as long as a caller holds the set.
+//!
+//! Policies are always validated and indexed locally, so they load while a remote decider is down.
+//! A remote decider only evaluates them.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use wasmtime::component::ResourceAny;
+use wasmtime::component::{Instance, ResourceAny};
 use wasmtime::{Result as Outcome, Store};
 
 use super::bindings::policy::{Policy as World, PolicyPre as WorldPre};
 use super::bindings::policy_tools::{Tools, ToolsPre};
 use super::policy::{Problem, Query, Source, Subject, ToolRule, Verdict};
-use super::policy_remote::{self, RemoteSet};
+use super::policy_remote;
 use super::remote::{Remote, RemoteClient};
 use super::{bind_world, instance_error};
 use crate::artifact::{Artifact, Origin, prepare};
@@ -19,6 +22,10 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::pool::{Pool, PooledInstance, failure};
 use crate::store::StoreData;
+
+/// The interface that selects the policies for a remote decider. Its resource is that of
+/// `authorization`, which generated bindings of another world could not share.
+const SLICING: &str = "kgents:policy/slicing@0.1.0";
 
 /// A policy set failed to load. The active set is unaffected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -43,12 +50,9 @@ impl LoadError {
 
 /// The policy decider, which loads policy sets.
 #[derive(Clone)]
-pub struct Policy(Backing);
-
-#[derive(Clone)]
-enum Backing {
-    Local(Arc<Factory>),
-    Remote(RemoteClient),
+pub struct Policy {
+    factory: Arc<Factory>,
+    remote: Option<RemoteClient>,
 }
 
 struct Factory {
@@ -60,6 +64,7 @@ struct Factory {
 
 /// An instance with its policy set loaded.
 struct Loaded {
+    instance: Instance,
     guest: World,
     set: ResourceAny,
 }
@@ -73,24 +78,31 @@ impl Policy {
         let prepared = prepare(engine, artifact)?;
         let origin = prepared.origin;
         let (decider, world) = bind_world(prepared, WorldPre::new)?;
-        Ok(Self(Backing::Local(Arc::new(Factory {
-            engine: engine.clone(),
-            decider,
-            origin,
-            world,
-        }))))
+        Ok(Self {
+            factory: Arc::new(Factory {
+                engine: engine.clone(),
+                decider,
+                origin,
+                world,
+            }),
+            remote: None,
+        })
     }
 
-    /// Uses a remote decider.
-    pub fn remote(remote: Arc<dyn Remote>) -> Self {
-        Self(Backing::Remote(RemoteClient::new("policy", remote)))
+    /// Makes the sets that it loads from now on evaluate their queries in a remote decider.
+    #[must_use]
+    pub fn with_remote(self, remote: Arc<dyn Remote>) -> Self {
+        Self {
+            remote: Some(RemoteClient::new("policy", remote)),
+            ..self
+        }
     }
 
-    /// Returns the origin of its machine code.
+    /// Returns the origin of the machine code that evaluates queries.
     pub fn origin(&self) -> Origin {
-        match &self.0 {
-            Backing::Local(factory) => factory.origin,
-            Backing::Remote(_) => Origin::Remote,
+        match self.remote {
+            Some(_) => Origin::Remote,
+            None => self.factory.origin,
         }
     }
 
@@ -106,13 +118,7 @@ impl Policy {
         sources: &[Source],
         instances_max: NonZeroUsize,
     ) -> Result<PolicySet, LoadError> {
-        let factory = match &self.0 {
-            Backing::Local(factory) => factory,
-            Backing::Remote(client) => {
-                let set = policy_remote::load(client, sources)?;
-                return Ok(PolicySet(Set::Remote(set)));
-            }
-        };
+        let factory = &self.factory;
         let (first, ids) = factory.first_instance(sources)?;
         let make = {
             let (factory, sources) = (Arc::clone(factory), sources.to_vec());
@@ -127,15 +133,13 @@ impl Policy {
             Some(first),
             Box::new(make),
         )?;
-        Ok(PolicySet(Set::Local { pool, ids }))
+        let remote = self.remote.clone();
+        Ok(PolicySet { pool, ids, remote })
     }
 
     /// Returns the Cedar schema that policies are validated against, as text.
     pub fn schema(&self) -> Result<String, Error> {
-        let factory = match &self.0 {
-            Backing::Local(factory) => factory,
-            Backing::Remote(client) => return policy_remote::schema(client),
-        };
+        let factory = &self.factory;
         let limits = factory.limits();
         let mut text = String::new();
         PooledInstance::load(&factory.engine, &limits, |store| {
@@ -150,8 +154,7 @@ impl Policy {
 }
 
 impl Policy {
-    /// Returns, for each name, the ids of the policies with that annotation. Fails if the decider
-    /// is remote.
+    /// Returns, for each name, the ids of the policies with that annotation.
     pub fn annotated(
         &self,
         sources: &[Source],
@@ -168,7 +171,7 @@ impl Policy {
         })
     }
 
-    /// Describes the policies that read a call or have `@approval`. Fails if the decider is remote.
+    /// Describes the policies that read a call or have `@approval`.
     pub fn tool_rules(&self, sources: &[Source]) -> Result<Vec<ToolRule>, Error> {
         let sources: Vec<_> = sources
             .iter()
@@ -181,7 +184,7 @@ impl Policy {
         })
     }
 
-    /// Formats Cedar text, or returns its parse error. Fails if the decider is remote.
+    /// Formats Cedar text, or returns its parse error.
     pub fn format(&self, text: &str) -> Result<Result<String, String>, Error> {
         self.with_tools(|tools, store| tools.kgents_policy_tooling().call_format(store, text))
     }
@@ -190,10 +193,7 @@ impl Policy {
         &self,
         call: impl FnOnce(&Tools, &mut Store<StoreData>) -> Outcome<T>,
     ) -> Result<T, Error> {
-        let factory = match &self.0 {
-            Backing::Local(factory) => factory,
-            Backing::Remote(client) => return Err(client.failed("`@shadow`, `@audit`, `@approval` and policies about tools need the built-in deciders; remove `deciders` from mesh.yaml".to_owned())),
-        };
+        let factory = &self.factory;
         let (limits, mut result) = (factory.limits(), None);
         let loaded = PooledInstance::load(&factory.engine, &limits, |store| {
             let tools =
@@ -217,10 +217,15 @@ impl Factory {
         store: &mut Store<StoreData>,
         sources: &[Source],
     ) -> Outcome<LoadResult> {
-        let guest = self.world.instantiate(&mut *store)?;
+        let instance = self.world.instance_pre().instantiate(&mut *store)?;
+        let guest = World::new(&mut *store, &instance)?;
         let sets = guest.kgents_policy_authorization().policy_set();
         let loaded = sets.call_load(store, sources)?;
-        Ok(loaded.map(|set| Loaded { guest, set }))
+        Ok(loaded.map(|set| Loaded {
+            instance,
+            guest,
+            set,
+        }))
     }
 
     /// Creates the first instance, which validates the policies and reports their ids.
@@ -272,46 +277,56 @@ impl Factory {
 
 /// A validated policy set, local or remote. Cheap to clone.
 #[derive(Clone)]
-pub struct PolicySet(Set);
-
-#[derive(Clone)]
-enum Set {
-    Local {
-        pool: Pool<Loaded>,
-        ids: Arc<[String]>,
-    },
-    Remote(RemoteSet),
+pub struct PolicySet {
+    pool: Pool<Loaded>,
+    ids: Arc<[String]>,
+    remote: Option<RemoteClient>,
 }
 
 impl PolicySet {
     /// Returns the sorted ids of all policies. A verdict's `checked` holds indices into them.
     pub fn ids(&self) -> &[String] {
-        match &self.0 {
-            Set::Local { ids, .. } => ids,
-            Set::Remote(set) => set.ids(),
-        }
+        &self.ids
     }
 
     /// Creates and drops an instance with these policies, to benchmark the cost of replacing one.
     pub fn instantiate(&self) -> Result<(), Error> {
-        match &self.0 {
-            Set::Local { pool, .. } => pool.instantiate_and_drop(),
-            Set::Remote(_) => Ok(()),
-        }
+        self.pool.instantiate_and_drop()
     }
 
     /// Returns one verdict per query, in order. Callers must treat an error as a denial.
     pub fn evaluate(&self, subject: &Subject, queries: &[Query]) -> Result<Vec<Verdict>, Error> {
-        let pool = match &self.0 {
-            Set::Local { pool, .. } => pool,
-            Set::Remote(set) => return set.evaluate(subject, queries),
-        };
-        pool.call(|store, loaded| {
+        match &self.remote {
+            Some(client) => policy_remote::evaluate(client, self, subject, queries),
+            None => self.evaluate_locally(subject, queries),
+        }
+    }
+
+    /// Like [`Self::evaluate`], but never in a remote decider.
+    pub fn evaluate_locally(
+        &self,
+        subject: &Subject,
+        queries: &[Query],
+    ) -> Result<Vec<Verdict>, Error> {
+        self.pool.call(|store, loaded| {
             loaded
                 .guest
                 .kgents_policy_authorization()
                 .policy_set()
                 .call_evaluate(store, loaded.set, subject, queries)
+        })
+    }
+
+    /// Returns the policies whose scope matches one of the queries.
+    pub(super) fn slice(&self, subject: &Subject, queries: &[Query]) -> Result<Vec<Source>, Error> {
+        self.pool.call(|store, Loaded { instance, set, .. }| {
+            let interface = instance.get_export_index(&mut *store, None, SLICING);
+            let export = interface
+                .and_then(|at| instance.get_export_index(&mut *store, Some(&at), "slice"))
+                .ok_or_else(|| wasmtime::format_err!("the component does not export {SLICING}"))?;
+            let slice = instance.get_typed_func(&mut *store, export)?;
+            let (sources,) = slice.call(store, (*set, subject, queries))?;
+            Ok(sources)
         })
     }
 }

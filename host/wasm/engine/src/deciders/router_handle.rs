@@ -54,18 +54,14 @@ impl Router {
 
     /// Uses a remote decider for routing decisions. Sends no request yet.
     ///
-    /// Models are still evaluated locally, in `artifact`, and only their output is sent as
-    /// evidence. A remote decider is stateless, so each request would otherwise carry the whole
-    /// model, which may be megabytes.
-    pub fn remote(
-        engine: &Engine,
-        artifact: &Artifact<'_>,
-        remote: Arc<dyn Remote>,
-    ) -> Result<Self, Error> {
-        Ok(Self {
+    /// Models are still evaluated locally, and only their output is sent as evidence. A remote
+    /// decider is stateless, so each request would otherwise carry megabytes of tables.
+    #[must_use]
+    pub fn with_remote(self, remote: Arc<dyn Remote>) -> Self {
+        Self {
             backing: Backing::Remote(RemoteClient::new("router", remote)),
-            ..Self::load(engine, artifact)?
-        })
+            ..self
+        }
     }
 
     /// Returns the origin of the machine code that makes routing decisions.

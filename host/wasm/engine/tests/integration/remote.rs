@@ -2,12 +2,10 @@
 
 use std::sync::{Arc, LazyLock, Mutex};
 
-use kgents_engine::deciders::{health, pheromone, policy, router};
-use kgents_engine::{
-    Engine, EngineConfig, Error, Health, LoadError, Origin, Pheromones, Policy, Remote, Router,
-};
+use kgents_engine::deciders::{health, pheromone, router};
+use kgents_engine::{Engine, EngineConfig, Health, Origin, Pheromones, Remote, Router};
 
-use crate::hostile::wat_component::{artifact, component};
+use crate::hostile::wat_component::{artifact, component, trapping};
 
 const URL: &str = "http://decide.example";
 
@@ -58,7 +56,15 @@ static ENGINE: LazyLock<Engine> = LazyLock::new(|| Engine::new(EngineConfig::def
 /// Builds a router that sends its decisions to `remote`.
 fn router_at(remote: Arc<MockRemote>) -> Router {
     let wasm = component("router", include_str!("hostile/router.wat"));
-    Router::remote(&ENGINE, &artifact("router", &wasm), remote).unwrap()
+    let local = Router::load(&ENGINE, &artifact("router", &wasm));
+    local.unwrap().with_remote(remote)
+}
+
+/// Builds a pheromone decider that sends its decisions to `remote`.
+fn pheromones_at(remote: Arc<MockRemote>) -> Pheromones {
+    let wasm = trapping("pheromone");
+    let local = Pheromones::load(&ENGINE, &artifact("pheromone", &wasm));
+    local.unwrap().with_remote(remote)
 }
 
 fn question() -> router::Question {
@@ -89,36 +95,6 @@ fn signal() -> pheromone::Pheromone {
         half_life_ms: 2,
         target: None,
         ttl_ms: Some(3),
-    }
-}
-
-fn source(text: impl Into<String>) -> policy::Source {
-    policy::Source {
-        name: "a.cedar".into(),
-        text: text.into(),
-    }
-}
-
-fn subject() -> policy::Subject {
-    policy::Subject {
-        kind: policy::Kind::User,
-        id: "ada".into(),
-        groups: vec!["everyone".into()],
-        attributes: vec![policy::Attribute {
-            name: "cluster".into(),
-            value: policy::Value::Text("eu".into()),
-        }],
-    }
-}
-
-fn query(agent: impl Into<String>) -> policy::Query {
-    policy::Query {
-        action: "invoke".into(),
-        resource_kind: policy::Kind::Agent,
-        resource_id: agent.into(),
-        resource_groups: Vec::new(),
-        resource_attributes: Vec::new(),
-        context: Vec::new(),
     }
 }
 
@@ -239,7 +215,7 @@ fn every_pheromone_function_is_called_remotely() {
         ttl_seconds: None,
     };
     let remote = always(&format!(r#"{{"accept":{{"ok":{expected_text}}}}}"#));
-    let accepted = Pheromones::remote(remote.clone()).accept(&draft, &["MINE".into()], 9);
+    let accepted = pheromones_at(remote.clone()).accept(&draft, &["MINE".into()], 9);
     assert_eq!(accepted, Ok(Ok(signal())));
     assert_eq!(
         remote.last().1,
@@ -247,11 +223,11 @@ fn every_pheromone_function_is_called_remotely() {
     );
 
     let refused = r#"{"accept":{"err":[{"field":"intensity","message":"is wrong"}]}}"#;
-    let refused = Pheromones::remote(always(refused)).accept(&draft, &[], 9);
+    let refused = pheromones_at(always(refused)).accept(&draft, &[], 9);
     assert_eq!(refused.unwrap().unwrap_err().len(), 1);
 
     let remote = always(r#"{"intensity":0.30000000000000004}"#);
-    let intensity = Pheromones::remote(remote.clone()).intensity(&signal(), 9);
+    let intensity = pheromones_at(remote.clone()).intensity(&signal(), 9);
     assert_eq!(intensity, Ok(0.1 + 0.2));
     let requests = format!(r#"{{"intensity":{{"pheromone":{expected_text},"nowMs":9}}}}"#);
     assert_eq!(remote.last(), ("/v1/decide/pheromone".to_owned(), requests));
@@ -263,7 +239,7 @@ fn every_pheromone_function_is_called_remotely() {
         limit: 2,
     };
     let remote = always(r#"{"sense":[{"index":0,"intensity":0.25}]}"#);
-    let sensed = Pheromones::remote(remote.clone()).sense(&[signal()], &filter, 9);
+    let sensed = pheromones_at(remote.clone()).sense(&[signal()], &filter, 9);
     let expected = pheromone::Sensed {
         index: 0,
         intensity: 0.25,
@@ -273,6 +249,36 @@ fn every_pheromone_function_is_called_remotely() {
         r#"{{"sense":{{"pheromones":[{expected_text}],"filter":{{"target":"b","minIntensity":0.0,"limit":2}},"nowMs":9}}}}"#
     );
     assert_eq!(remote.last().1, requests);
+}
+
+#[test]
+fn only_the_pheromones_of_a_filter_are_sent_in_batches() {
+    let remote = always(r#"{"sense":[{"index":1,"intensity":0.5}]}"#);
+    let all: Vec<_> = (0..3000)
+        .map(|number| pheromone::Pheromone {
+            target: Some(["a", "b"][number % 2].to_owned()),
+            ..signal()
+        })
+        .collect();
+    let filter = pheromone::Filter {
+        kind: None,
+        target: Some("b".into()),
+        min_intensity: 0.0,
+        limit: 0,
+    };
+    let sensed = pheromones_at(remote.clone())
+        .sense(&all, &filter, 9)
+        .unwrap();
+    assert_eq!(
+        sensed.iter().map(|one| one.index).collect::<Vec<_>>(),
+        [3, 2003]
+    );
+    let requests = remote.requests.lock().unwrap();
+    assert!(
+        requests
+            .iter()
+            .all(|(_, body)| !body.contains(r#""target":"a""#))
+    );
 }
 
 #[test]
@@ -295,104 +301,6 @@ fn the_health_decider_receives_the_probes() {
     assert_eq!(
         remote.last().1,
         r#"{"judge":{"probes":[{"atMs":5,"outcome":{"timedOut":6}},{"atMs":5,"outcome":"unreachable"}],"limits":{"slowMs":1,"failures":2,"staleMs":3},"nowMs":7}}"#
-    );
-}
-
-/// A mock policy decider with one policy, which allows agents whose name ends in `0`.
-fn judge(body: &str) -> Result<String, String> {
-    if body.starts_with(r#"{"schema""#) {
-        return Ok(r#"{"schema":"entity User;"}"#.to_owned());
-    }
-    if body.starts_with(r#"{"load""#) {
-        return Ok(r#"{"load":{"ok":{"ids":["p"]}}}"#.to_owned());
-    }
-    let verdicts: Vec<String> = body
-        .split(r#""resourceId":""#)
-        .skip(1)
-        .map(|rest| {
-            let allowed = rest.split('"').next().unwrap().ends_with('0');
-            format!(r#"{{"allowed":{allowed},"policy":"p","checked":[0],"errors":[]}}"#)
-        })
-        .collect();
-    let verdicts = verdicts.join(",");
-    Ok(format!(
-        r#"{{"evaluate":{{"ok":{{"ids":["p"],"verdicts":[{verdicts}]}}}}}}"#
-    ))
-}
-
-#[test]
-fn every_request_carries_the_policies() {
-    let remote = mock_remote(judge);
-    let decider = Policy::remote(remote.clone());
-    assert_eq!(decider.schema().as_deref(), Ok("entity User;"));
-    let set = decider.load(&[source("permit(…);")]).unwrap();
-    assert_eq!(set.ids(), ["p"]);
-    let verdicts = set
-        .evaluate(&subject(), &[query("a0"), query("b1")])
-        .unwrap();
-    let allowed: Vec<bool> = verdicts.iter().map(|verdict| verdict.allowed).collect();
-    assert_eq!(allowed, [true, false]);
-    assert_eq!(
-        remote.last().1,
-        "{\"evaluate\":{\"sources\":[{\"name\":\"a.cedar\",\"text\":\"permit(…);\"}],\
-         \"subject\":{\"kind\":\"user\",\"id\":\"ada\",\"groups\":[\"everyone\"],\
-         \"attributes\":[{\"name\":\"cluster\",\"value\":{\"text\":\"eu\"}}]},\
-         \"queries\":[{\"action\":\"invoke\",\"resourceKind\":\"agent\",\"resourceId\":\"a0\",\
-         \"resourceGroups\":[],\"resourceAttributes\":[],\"context\":[]},\
-         {\"action\":\"invoke\",\"resourceKind\":\"agent\",\"resourceId\":\"b1\",\
-         \"resourceGroups\":[],\"resourceAttributes\":[],\"context\":[]}]}}"
-    );
-    assert_eq!(set.evaluate(&subject(), &[]), Ok(Vec::new()));
-}
-
-#[test]
-fn invalid_policies_are_reported_with_their_line() {
-    let problems = r#"{"load":{"err":[{"source":"a.cedar","line":3,"message":"no"}]}}"#;
-    let loaded = Policy::remote(always(problems)).load(&[source("x")]);
-    let Err(LoadError::Problems(problems)) = loaded else {
-        panic!("invalid policies should not load")
-    };
-    assert_eq!(problems.first().unwrap().line, Some(3));
-    assert_eq!(problems.first().unwrap().policy, None);
-}
-
-#[test]
-fn oversized_policies_are_refused_with_their_size() {
-    let decider = Policy::remote(mock_remote(judge));
-    let loaded = decider.load(&[source("x".repeat(1_000_000))]);
-    let Err(LoadError::Engine(error)) = loaded else {
-        panic!("oversized policies should not load")
-    };
-    assert_eq!(error.code(), "decider-remote");
-    assert_eq!(
-        error.to_string(),
-        "request to decider `policy` at http://decide.example failed: the policies are too large \
-         for a remote decider (1000051 bytes, limit 917504); use fewer policies, or remove \
-         `deciders` from mesh.yaml to use the built-in deciders"
-    );
-}
-
-#[test]
-fn a_large_batch_is_split_over_several_requests() {
-    let remote = mock_remote(judge);
-    let set = Policy::remote(remote.clone())
-        .load(&[source("x".repeat(900_000))])
-        .unwrap();
-    let queries: Vec<_> = (0..2_000).map(|number| query(number.to_string())).collect();
-    let verdicts = set.evaluate(&subject(), &queries).unwrap();
-    let allowed = verdicts.iter().filter(|verdict| verdict.allowed).count();
-    assert_eq!((verdicts.len(), allowed), (2_000, 200));
-    assert!(verdicts.iter().step_by(10).all(|verdict| verdict.allowed));
-    let requests = remote.requests.lock().unwrap();
-    assert!(requests.len() > 2);
-    assert!(requests.iter().all(|(_, body)| body.len() <= 1024 * 1024));
-
-    let error = set
-        .evaluate(&subject(), &[query("y".repeat(500_000))])
-        .unwrap_err();
-    assert!(
-        error.to_string().contains("bytes, limit 1048576)"),
-        "{error}"
     );
 }
 
@@ -426,32 +334,6 @@ fn an_invalid_response_names_the_decider_and_its_url() {
         assert_eq!(
             decide(always(answer)).to_string(),
             format!("{expected_text}{detail}")
-        );
-    }
-}
-
-#[test]
-fn verdicts_that_do_not_match_the_queries_are_an_error() {
-    for (answer, expected) in [
-        (
-            r#"{"evaluate":{"ok":{"ids":["q"],"verdicts":[{"allowed":true,"policy":"q","checked":[],"errors":[]}]}}}"#,
-            "different policies",
-        ),
-        (
-            r#"{"evaluate":{"ok":{"ids":["p"],"verdicts":[]}}}"#,
-            "one verdict per query",
-        ),
-        (r#"{"evaluate":{"err":[]}}"#, "rejects policies"),
-    ] {
-        let remote = mock_remote(move |body| match body.starts_with(r#"{"load""#) {
-            true => judge(body),
-            false => Ok(answer.to_owned()),
-        });
-        let set = Policy::remote(remote).load(&[]).unwrap();
-        let error = set.evaluate(&subject(), &[query("a0")]).unwrap_err();
-        assert!(
-            matches!(&error, Error::Remote { detail, .. } if detail.contains(expected)),
-            "{error}"
         );
     }
 }

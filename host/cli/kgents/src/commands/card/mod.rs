@@ -69,13 +69,12 @@ async fn verify(args: &CardVerifyArgs, context: &Context) -> Result<Exit, Failur
 /// Returns the trusted signers: the `--key` arguments, else the mesh's keys for a card that it
 /// serves, else the signers in mesh.yaml.
 fn trust(args: &CardVerifyArgs, card: &Card, context: &Context) -> Result<Trust, Failure> {
-    let mut keys = args.keys.clone();
-    if let (Some(mesh_keys), true) = (&card.served_with, keys.is_empty()) {
-        keys.push(
-            mesh_keys
-                .parse()
-                .map_err(|why: String| failed("KEY", why))?,
-        );
+    let keys = &args.keys;
+    if let (Some((url, text)), true) = (&card.served_with, keys.is_empty()) {
+        let keys = KeySet::read(text.get().as_bytes());
+        let keys = SignerKeys::Known(keys.map_err(|error| failed("KEY", error.to_string()))?);
+        let name = url.clone();
+        return Ok(Trust::new(&[Signer { name, keys }], &[]));
     }
     if keys.is_empty() {
         let (cards, dir) = configured_signers(context)?;

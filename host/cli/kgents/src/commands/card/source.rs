@@ -25,8 +25,8 @@ pub struct Card {
     pub bytes: Vec<u8>,
     /// The file, URL or agent name from the command line.
     pub from: String,
-    /// The URL of the mesh's public keys, if the mesh served and signed the card.
-    pub served_with: Option<String>,
+    /// The URL and the text of the mesh's public keys, if the mesh served and signed the card.
+    pub served_with: Option<(String, Box<RawValue>)>,
 }
 
 /// Fetches URLs that the user typed. There is no SSRF allowlist for these.
@@ -124,10 +124,13 @@ pub async fn read(
         format!("/v1/agents/{name}/card")
     };
     let raw: Box<RawValue> = mesh.get(&path).await?;
+    let mut served_with = None;
+    if args.served {
+        let base = mesh.run().url_for_callers().unwrap_or_default();
+        served_with = Some((format!("{base}{KEYS_PATH}"), mesh.get(KEYS_PATH).await?));
+    }
     Ok(Card {
-        served_with: args
-            .served
-            .then(|| format!("{}{KEYS_PATH}", mesh.run().listen)),
+        served_with,
         ..card(raw.get().as_bytes().to_vec())
     })
 }

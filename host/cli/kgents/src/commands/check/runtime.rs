@@ -76,7 +76,12 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
     let mut findings = Vec::new();
     let cli_version = env!("CARGO_PKG_VERSION");
     if run.version == cli_version {
-        let message = format!("running at {} (process {})", run.listen, run.pid);
+        let only = if run.gateway_only {
+            " for gateways"
+        } else {
+            ""
+        };
+        let message = format!("running at {}{only} (process {})", run.listen, run.pid);
         findings.push(Finding::ok(subject, message));
     } else {
         let message = format!(

@@ -16,7 +16,13 @@ const DISTINCT_MAX: usize = 50_000;
 /// Maximum sidecar events waiting for the other end's event. Beyond that, a call may count twice.
 const UNPAIRED_MAX: usize = 1 << 18;
 /// The methods of events that the mesh records about itself, without evaluating a policy.
-const NOTICES: [&str; 4] = ["Sidecar", "Federation", "Retention", "Proposal"];
+const NOTICES: [&str; 5] = [
+    "Sidecar",
+    "Federation",
+    "Retention",
+    "Proposal",
+    "GatewayKey",
+];
 /// The rules of delegation that an event names in place of a policy.
 const RULES: [&str; 4] = [
     "invalid-chain",

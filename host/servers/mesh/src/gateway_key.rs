@@ -1,0 +1,106 @@
+//! The API key that a mesh makes for its own gateways. The secret is stored beside the signing key,
+//! which can issue gateway tokens anyway, so that restarts and replicas use the same key.
+
+use std::time::Duration;
+
+use kgents_api_keys::{NewKey, TTL_SECONDS_MAX};
+use kgents_audit::DecisionOutcome;
+use kgents_exchange::Notice;
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_ports::Effects;
+use kgents_ports::principal::Principal;
+use kgents_storage_api::Documents;
+use serde::{Deserialize, Serialize};
+use tokio::task::block_in_place;
+
+const FILE: &str = "identity/gateway-key.json";
+/// The gateway's name in the key.
+const GATEWAY: &str = "spin";
+/// A start replaces a key that has less than half of its lifetime left, which is a year.
+const LEFT_MS_MIN: u64 = TTL_SECONDS_MAX / 2 * 1000;
+/// How often a standby looks for the key.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+
+/// A gateway's API key. It holds the secret, so it has no `Debug`.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct GatewayKey {
+    /// The id that `kgents keys revoke` takes.
+    pub id: String,
+    /// The bearer token.
+    pub secret: String,
+    /// When it expires, in milliseconds since the Unix epoch.
+    pub expires_ms: u64,
+}
+
+impl GatewayKey {
+    /// Returns the stored key, or makes one if that is missing, revoked or near its expiry.
+    pub(crate) async fn ensure(nucleus: &Nucleus) -> anyhow::Result<Self> {
+        let (exchange, documents) = (&nucleus.exchange, nucleus.state.documents());
+        let now_ms = exchange.clock.now_ms();
+        let is_usable = |key: &Self| {
+            key.expires_ms.saturating_sub(now_ms) >= LEFT_MS_MIN
+                && exchange
+                    .identity
+                    .identify(Some(&key.secret), now_ms)
+                    .is_ok()
+        };
+        if let Some(key) = Self::read(&documents)?.filter(is_usable) {
+            return Ok(key);
+        }
+        let trust_domain = nucleus.authority.trust_domain();
+        let creator = format!("spiffe://{trust_domain}/gateways/{GATEWAY}");
+        let request = NewKey {
+            gateway: Some(GATEWAY.to_owned()),
+            ttl_seconds: Some(TTL_SECONDS_MAX),
+            description: Some("made by `kgents up`".to_owned()),
+            ..NewKey::default()
+        };
+        let principal = Principal::parse(&creator, trust_domain)?;
+        let mut created = nucleus.api_keys.generate(&request, &principal, now_ms)?;
+        created.details.created_by = format!("spiffe://{trust_domain}/nucleus");
+        let mut event = exchange.event(Notice {
+            kind: "CREATE_KEY",
+            svid: &created.details.created_by,
+            target: &created.details.id,
+            operation: &created.details.subject,
+            outcome: DecisionOutcome::Allowed,
+            reason: None,
+        });
+        "GatewayKey".clone_into(&mut event.spec.action.method);
+        let position = exchange.audit.conclude(event, Effects::default())?;
+        exchange.audit.durable(position).await?;
+        block_in_place(|| nucleus.api_keys.add(&created))?;
+        let key = Self {
+            id: created.details.id,
+            secret: created.key,
+            expires_ms: created.details.expires_ms,
+        };
+        let json = serde_json::to_vec(&key)?;
+        block_in_place(|| documents.write(FILE, &json))?;
+        tracing::info!(id = key.id, "created an API key for the gateway");
+        Ok(key)
+    }
+
+    /// Waits until a leader has stored a key.
+    pub(crate) async fn wait_for(documents: Documents) -> Self {
+        let mut has_warned = false;
+        loop {
+            // The database's connection logs an outage.
+            if let Ok(Some(key)) = Self::read(&documents) {
+                return key;
+            }
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    "waiting for the gateway's key; the leader must run with --spin or --gateway-only"
+                );
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    /// A damaged file counts as missing, since a new key can replace it.
+    fn read(documents: &Documents) -> std::io::Result<Option<Self>> {
+        let bytes = block_in_place(|| documents.read(FILE))?;
+        Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
+    }
+}

@@ -1,0 +1,55 @@
+//! The files of the Spin application that the binary embeds: the checkout's `spin.toml`, the
+//! gateway and the deciders.
+
+use std::borrow::Cow;
+
+use kgents_engine::checksummed::Digest;
+
+use crate::deciders;
+
+macro_rules! embedded {
+    ($path:literal) => {
+        include_bytes!(concat!(env!("KGENTS_COMPONENTS"), "/", $path))
+    };
+}
+
+const MANIFEST: &str = include_str!("../../../../spin.toml");
+const HEADER: &str = "# The gateway and the deciders of kgents, written by `kgents app export`.
+# `kgents up --gateway-only --env-file .env` writes the variables; `spin up` then serves them.
+";
+static GATEWAY: &[u8] = embedded!("suite/gateway.wasm");
+static DECIDE: &[u8] = embedded!("suite/decide.wasm");
+static ABSENT: &[u8] = embedded!("suite/absent.wasm");
+/// The compiled `reflexes/deny-secrets.yaml`, for the demo.
+pub static DEMO_REFLEX: &[u8] = embedded!("reflexes/deny-secrets.wasm");
+
+/// Returns the application's files by their relative paths, the manifest last.
+pub fn files() -> Vec<(String, Cow<'static, [u8]>)> {
+    let deciders = deciders::OF_SUITE.map(|decider| (decider.name, decider.wasm));
+    let own = [("gateway", GATEWAY), ("decide", DECIDE), ("absent", ABSENT)];
+    let file =
+        |(name, wasm): (&str, &'static [u8])| (format!("components/{name}.wasm"), wasm.into());
+    let mut files: Vec<_> = own.into_iter().chain(deciders).map(file).collect();
+    files.push((".gitignore".to_owned(), b".env\n.spin\n".into()));
+    files.push(("spin.toml".to_owned(), manifest().into_bytes().into()));
+    files
+}
+
+/// Returns the manifest without its build commands, and with the paths and digests of [`files`].
+fn manifest() -> String {
+    let is_build = |table: &&str| table.lines().any(|line| line.ends_with(".build]"));
+    let start = MANIFEST.find("\nspin_manifest_version").unwrap_or_default();
+    let tables = MANIFEST.get(start..).unwrap_or_default().split("\n\n");
+    let tables: Vec<&str> = tables.filter(|table| !is_build(table)).collect();
+    let text = format!("{HEADER}{}", tables.join("\n\n"))
+        .replace("target/components/suite/", "components/")
+        .replace("target/components/", "components/");
+    let of_deciders = deciders::OF_SUITE.into_iter();
+    let digests =
+        of_deciders.filter_map(|decider| Some((decider.name, deciders::digest(decider)?)));
+    let gateway = ("gateway", format!("sha256:{}", Digest::of(GATEWAY)));
+    digests.chain([gateway]).fold(text, |text, (name, digest)| {
+        let key = format!("KGENTS_DIGEST_{}", name.to_uppercase());
+        text.replace(&format!("{key} = \"\""), &format!("{key} = \"{digest}\""))
+    })
+}

@@ -1,0 +1,36 @@
+# The policy decider alone, for `deciders.policy` in mesh.yaml. It has no authentication, so
+# keep it inside the cluster.
+apiVersion: core.spinkube.dev/v1alpha1
+kind: SpinApp
+metadata:
+  name: policy
+  labels:
+    app.kubernetes.io/part-of: kgents
+spec:
+  image: kgents.invalid/suite:0.1.0
+  # The overlay of the executor that runs it says which.
+  executor: containerd-shim-spin
+  components:
+    - policy
+  replicas: 2
+  variables:
+    # The suite requires both of every pod; this component sees neither.
+    - name: nucleus_url
+      value: http://unused.invalid
+    - name: gateway_token
+      value: unused
+  checks:
+    # The process lives.
+    liveness:
+      httpGet:
+        path: /.well-known/spin/health
+    # The component answers.
+    readiness:
+      httpGet:
+        path: /v1/decide/policy/schema
+  resources:
+    requests:
+      cpu: 100m
+      memory: 128Mi
+    limits:
+      memory: 1Gi
