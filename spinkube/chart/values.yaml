@@ -167,7 +167,11 @@ networkPolicy:
 
 # Needs spin-operator.
 spinkube:
+  # Deploys the gateway, and the deciders as one SpinApp. The nucleus does not depend on them.
   enabled: false
+  # Deploys the gateway and a SpinApp for each decider, and uses them: the nucleus then serves
+  # only the gateway, and sends its decisions to the deciders.
+  serve: false
   # `kgents` runs SpinApps in pods of the image above; `containerd-shim-spin` needs the shim.
   executor: kgents
   runtimeClassName: wasmtime-spin-v2
@@ -180,7 +184,14 @@ spinkube:
   # A Secret with the registry's CA under the key `ca-certificates.crt`.
   caCertSecret: ""
   gatewayReplicas: 2
+  # Of the one SpinApp of `enabled`.
   deciderReplicas: 1
+  # The SpinApps of `serve`. Each also takes `resources`.
+  deciders:
+    router: { replicas: 2 }
+    policy: { replicas: 2 }
+    pheromone: { replicas: 2 }
+    health: { replicas: 2 }
   resources:
     requests: { cpu: 50m, memory: 96Mi }
     limits: { memory: 1Gi }

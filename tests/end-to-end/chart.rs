@@ -1,4 +1,4 @@
-//! Renders the Helm chart with a database. The cluster scenario `database` installs it.
+//! Renders the Helm chart with a database, and with SpinKube. Cluster scenarios install both.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -98,4 +98,49 @@ fn values_that_would_split_or_lose_a_mesh_are_refused() {
     assert_eq!(volume["persistentVolumeClaim"]["claimName"], "old");
     let done = helm.render(&format!("{with_claim},state.migration=done"));
     assert_eq!(spec(&done.unwrap(), "Deployment")["replicas"], 3);
+}
+
+/// The JSON under a key of the ConfigMap with this name.
+fn config(objects: &[Value], name: &str, key: &str) -> Value {
+    let is_map =
+        |object: &&Value| object["kind"] == "ConfigMap" && object["metadata"]["name"] == name;
+    let text = &objects.iter().find(is_map).unwrap()["data"][key];
+    serde_json::from_str(text.as_str().unwrap()).unwrap()
+}
+
+#[test]
+fn one_value_puts_the_gateway_and_a_spinapp_for_each_decider_to_use() {
+    let Some(helm) = Helm::find() else { return };
+    let args = |objects: &[Value]| {
+        spec(objects, "StatefulSet")["template"]["spec"]["containers"][0]["args"].take()
+    };
+    let objects = helm
+        .render("spinkube.serve=true,spinkube.deciders.policy.replicas=5")
+        .unwrap();
+    assert_eq!(args(&objects)[2], "--gateway-only");
+    let mesh = config(&objects, "kgents", "mesh.yaml");
+    assert_eq!(
+        mesh["public_url"],
+        "http://kgents-gateway.default.svc.cluster.local"
+    );
+    let apps = config(&objects, "kgents-spinkube", "spinkube.json")["deciders"].take();
+    assert_eq!(apps.as_array().unwrap().len(), 4);
+    for app in apps.as_array().unwrap() {
+        let decider = app["spec"]["components"][0].as_str().unwrap();
+        let service = app["metadata"]["name"].as_str().unwrap();
+        assert_eq!(
+            mesh["deciders"][decider],
+            format!("http://{service}.default.svc.cluster.local")
+        );
+        assert_eq!(
+            app["spec"]["replicas"],
+            if decider == "policy" { 5 } else { 2 }
+        );
+    }
+
+    let objects = helm.render("spinkube.enabled=true").unwrap();
+    assert_eq!(args(&objects), json!(["up", "/etc/kgents"]));
+    assert!(config(&objects, "kgents", "mesh.yaml")["deciders"].is_null());
+    let app = config(&objects, "kgents-spinkube", "spinkube.json")["deciders"].take();
+    assert_eq!(app["metadata"]["name"], "kgents-deciders");
 }

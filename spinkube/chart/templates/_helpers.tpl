@@ -96,11 +96,30 @@ capabilities: { drop: [ALL] }
 {{ $found }}
 {{- end }}
 
+{{/* Not empty if the controller deploys SpinApps. */}}
+{{- define "kgents.hasSpinKube" -}}
+{{ if or .Values.spinkube.enabled .Values.spinkube.serve }}true{{ end }}
+{{- end }}
+
+{{/* The deciders that have a SpinApp of their own, as a JSON list. `mesh.deciders` replaces them. */}}
+{{- define "kgents.ownDeciders" -}}
+{{ if and .Values.spinkube.serve (not .Values.mesh.deciders) }}["router", "policy", "pheromone", "health"]{{ else }}[]{{ end }}
+{{- end }}
+
 {{- define "kgents.meshFile" -}}
 {{- $host := include "kgents.host" . -}}
 {{- $fixed := dict "listen" (print $host ":8420") "admin" (print $host ":8421") "kubernetes" (dict "namespace" .Release.Namespace "domain" .Values.clusterDomain "proposals" .Values.proposals.namespaces) -}}
 {{- $_ := merge $fixed.kubernetes (pick .Values.budget "share" "shares") -}}
 {{- $defaults := dict "public_url" (printf "http://kgents.%s:8420" (include "kgents.domain" .)) -}}
+{{- if .Values.spinkube.serve -}}
+{{- $_ := set $defaults "public_url" (printf "http://kgents-gateway.%s" (include "kgents.domain" .)) -}}
+{{- if dig "tls" "required" false .Values.mesh -}}
+{{- fail "the gateway calls the nucleus in plain HTTP; unset spinkube.serve or mesh.tls.required" -}}
+{{- end -}}
+{{- end -}}
+{{- range include "kgents.ownDeciders" . | fromJsonArray -}}
+{{- $_ := merge $defaults (dict "deciders" (dict . (printf "http://kgents-%s.%s" . (include "kgents.domain" $)))) -}}
+{{- end -}}
 {{- if .Values.federation.enabled -}}
 {{- $advertise := required "set federation.advertise to the HOST:PORT at which other clusters reach this one" .Values.federation.advertise -}}
 {{- $federation := dict "listen" (print $host ":8425") "advertise" $advertise -}}

@@ -1,6 +1,7 @@
 {{- $spinkube := .Values.spinkube -}}
-{{- $hasCa := and $spinkube.enabled $spinkube.caCertSecret -}}
-{{- $hasLogin := and $spinkube.enabled $spinkube.registrySecret -}}
+{{- $hasSpinKube := include "kgents.hasSpinKube" . -}}
+{{- $hasCa := and $hasSpinKube $spinkube.caCertSecret -}}
+{{- $hasLogin := and $hasSpinKube $spinkube.registrySecret -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -40,7 +41,7 @@ spec:
             - --token-file=/var/run/secrets/kgents/token
             - --identity=$(POD_NAME)
             - --listen={{ include "kgents.host" . }}:8421
-            {{- if $spinkube.enabled }}
+            {{- if $hasSpinKube }}
             - --spinkube=kgents-spinkube
             {{- end }}
           env:

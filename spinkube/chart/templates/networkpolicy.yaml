@@ -28,6 +28,22 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
 ---
+{{- if and .Values.spinkube.serve .Values.networkPolicy.callers }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "kgents.metadata" (list . "kgents-gateway") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "kgents.selector" "gateway" | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector: {}
+        {{- toYaml .Values.networkPolicy.callers | nindent 8 }}
+---
+{{- end }}
 # The deciders and reflexes ask for no identity, and nothing calls the controller.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

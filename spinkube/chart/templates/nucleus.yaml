@@ -117,7 +117,7 @@ spec:
         - name: nucleus
           image: {{ include "kgents.image" (list . "base") | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [up, /etc/kgents]
+          args: [up, /etc/kgents{{ if .Values.spinkube.serve }}, --gateway-only{{ end }}]
           terminationMessagePolicy: FallbackToLogsOnError
           {{- if $hasDatabase }}
           env:

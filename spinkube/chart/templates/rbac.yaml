@@ -52,7 +52,7 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
-  {{- if .Values.spinkube.enabled }}
+  {{- if include "kgents.hasSpinKube" . }}
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [kgents-spinkube]

@@ -1,15 +1,16 @@
-{{- /* The fields that all SpinApps share. Takes the root context, a component and a probe's path. */ -}}
+{{- /* The fields that all SpinApps share. Takes the root context, a component, a probe's path and the resources. */ -}}
 {{- define "kgents.spinApp" -}}
 {{- $values := (index . 0).Values.spinkube -}}
 executor: {{ $values.executor }}
 podLabels:
   {{- include "kgents.selector" (index . 1) | nindent 2 }}
-resources: {{ toJson $values.resources }}
+resources: {{ toJson (index . 3 | default $values.resources) }}
 # Without `httpHeaders`, spin-operator's webhook sets it to null on an update, which its CRD refuses.
 checks:
   liveness:
     httpGet: { path: /.well-known/spin/health, httpHeaders: [] }
-    initialDelaySeconds: 60
+    # A new pod compiles its components, perhaps beside many others.
+    initialDelaySeconds: 300
   readiness:
     httpGet: { path: {{ index . 2 }}, httpHeaders: [] }
     initialDelaySeconds: 1
@@ -30,6 +31,22 @@ volumeMounts:
 {{- with $secrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
+{{- end }}
+
+{{- /* Takes the root context, the image, a name, a component, its replicas, its resources and a probe's path. */ -}}
+{{- define "kgents.decider" -}}
+apiVersion: core.spinkube.dev/v1alpha1
+kind: SpinApp
+metadata: { name: kgents-{{ index . 2 }} }
+spec:
+  image: {{ index . 1 | quote }}
+  components: [{{ index . 3 }}]
+  replicas: {{ index . 4 }}
+  # The application requires both; this component sees neither.
+  variables:
+    - { name: nucleus_url, value: "http://unused.invalid" }
+    - { name: gateway_token, value: unused }
+  {{- include "kgents.spinApp" (list (index . 0) "deciders" (index . 6) (index . 5)) | nindent 2 }}
 {{- end }}
 
 {{- define "kgents.spinkube" -}}
@@ -71,26 +88,20 @@ gateway:
       {{- with .Values.mesh.public_url }}
       - { name: public_url, value: {{ quote . }} }
       {{- end }}
-    {{- include "kgents.spinApp" (list . "gateway" "/healthz") | nindent 4 }}
+    {{- include "kgents.spinApp" (list . "gateway" "/healthz" dict) | nindent 4 }}
 deciders:
-  apiVersion: core.spinkube.dev/v1alpha1
-  kind: SpinApp
-  metadata: { name: kgents-deciders }
-  spec:
-    image: {{ quote $image }}
-    components: [decide]
-    replicas: {{ $values.deciderReplicas }}
-    # The application requires both; this component sees neither.
-    variables:
-      - { name: nucleus_url, value: "http://unused.invalid" }
-      - { name: gateway_token, value: unused }
-    {{- include "kgents.spinApp" (list . "deciders" "/v1/decide") | nindent 4 }}
+  {{- range include "kgents.ownDeciders" . | fromJsonArray }}
+  {{- $own := get ($values.deciders | default dict) . | default dict }}
+  - {{ include "kgents.decider" (list $ $image . . ($own.replicas | default 2) $own.resources (printf "/v1/decide/%s/schema" .)) | indent 4 | trim }}
+  {{- else }}
+  {{- include "kgents.decider" (list . $image "deciders" "decide" $values.deciderReplicas dict "/v1/decide") | nindent 2 }}
+  {{- end }}
 reflex:
   replicas: 1
-  {{- include "kgents.spinApp" (list . "reflex" "/reflexes") | nindent 2 }}
+  {{- include "kgents.spinApp" (list . "reflex" "/reflexes" dict) | nindent 2 }}
 {{- end }}
 
-{{- if .Values.spinkube.enabled }}
+{{- if include "kgents.hasSpinKube" . }}
 # The controller creates these objects, in the order that spin-operator's webhook needs.
 apiVersion: v1
 kind: ConfigMap

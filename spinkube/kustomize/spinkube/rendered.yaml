@@ -198,7 +198,7 @@ data:
                 "httpHeaders": [],
                 "path": "/.well-known/spin/health"
               },
-              "initialDelaySeconds": 60
+              "initialDelaySeconds": 300
             },
             "readiness": {
               "httpGet": {
@@ -267,7 +267,7 @@ data:
                 "httpHeaders": [],
                 "path": "/.well-known/spin/health"
               },
-              "initialDelaySeconds": 60
+              "initialDelaySeconds": 300
             },
             "readiness": {
               "httpGet": {
@@ -321,7 +321,7 @@ data:
               "httpHeaders": [],
               "path": "/.well-known/spin/health"
             },
-            "initialDelaySeconds": 60
+            "initialDelaySeconds": 300
           },
           "readiness": {
             "httpGet": {

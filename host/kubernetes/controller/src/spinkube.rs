@@ -35,8 +35,9 @@ const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 struct Config {
     /// A SpinAppExecutor.
     executor: Value,
-    /// SpinApps.
+    /// A SpinApp.
     gateway: Value,
+    /// A SpinApp, or a list of them.
     deciders: Value,
     /// The `spec` of a reflex's SpinApp, without the image.
     reflex: Value,
@@ -166,8 +167,15 @@ async fn reconcile(
     shared
         .apply(&spinkube("SpinAppExecutor"), namespace, &executor)
         .await?;
-    let deciders = owned(config.deciders.clone(), &config.owner);
-    let mut names = BTreeSet::from([shared.apply(&apps, namespace, &deciders).await?.name_any()]);
+    let deciders = match &config.deciders {
+        Value::Array(each) => each.as_slice(),
+        all => std::slice::from_ref(all),
+    };
+    let mut names = BTreeSet::new();
+    for object in deciders {
+        let object = owned(object.clone(), &config.owner);
+        names.insert(shared.apply(&apps, namespace, &object).await?.name_any());
+    }
     let Some(reflexes) = reflexes else {
         return Ok(());
     };

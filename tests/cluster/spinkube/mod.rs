@@ -1,6 +1,8 @@
 //! The gateway, the deciders and a reflex as SpinApps, under the real spin-operator with its
 //! webhooks, from a registry with TLS.
 
+mod serving;
+
 use std::path::Path;
 use std::process::Command;
 
@@ -129,6 +131,9 @@ pub fn run(cluster: &Cluster) {
             .ok_or(format!("{part} is left"))
     };
     eventually(|| is_gone("reflex-"));
+
+    serving::run(cluster, &values, &ip, &token);
+    eventually(|| is_gone("kgents-deciders"));
 
     cluster.helm(&[]);
     eventually(|| is_gone("kgents-"));
