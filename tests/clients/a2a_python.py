@@ -251,7 +251,7 @@ class Script:
             path = f"/agents/{self.agent}/.well-known/agent-card.json"
             card = (await http.get(self.mesh + path)).json()
         listed = {one["protocolBinding"]: one for one in card["supportedInterfaces"]}
-        assert set(listed) == set(BINDINGS), card
+        assert set(listed) == set(os.environ["KGENTS_BINDINGS"].split()), card
         for binding, interface in listed.items():
             if binding == "GRPC":
                 assert interface["url"] == self.mesh.removeprefix("http://"), card

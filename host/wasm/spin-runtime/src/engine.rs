@@ -16,7 +16,6 @@ use wasmtime::{
 };
 
 use crate::error::RunError;
-use crate::low_priority_pool::LowPriorityPool;
 
 /// Interval at which busy guests yield, as in Spin. It is precise enough for timeouts, and 100
 /// wake-ups a second have no measurable cost.
@@ -79,7 +78,6 @@ pub struct Engine {
     instances: u32,
     instance_permits: Arc<Semaphore>,
     idle: Arc<Semaphore>,
-    low_priority_pool: Arc<LowPriorityPool>,
 }
 
 impl Engine {
@@ -105,9 +103,6 @@ impl Engine {
             .map_err(|error| RunError::Engine {
                 detail: error.to_string(),
             })?;
-        let low_priority_pool = LowPriorityPool::new().map_err(|error| RunError::Engine {
-            detail: error.to_string(),
-        })?;
         let semaphore = |count: u32| Arc::new(Semaphore::new(count as usize));
         Ok(Self {
             compatibility: fingerprint(&wasmtime).into(),
@@ -116,7 +111,6 @@ impl Engine {
             instance_permits: semaphore(instances),
             idle: semaphore(IDLE_INSTANCES_MAX),
             instances,
-            low_priority_pool: Arc::new(low_priority_pool),
         })
     }
 
@@ -139,11 +133,6 @@ impl Engine {
     /// Returns the semaphore that limits idle instances.
     pub(crate) fn idle(&self) -> &Arc<Semaphore> {
         &self.idle
-    }
-
-    /// Returns the threads that run CPU-bound guests.
-    pub(crate) fn low_priority_pool(&self) -> &Arc<LowPriorityPool> {
-        &self.low_priority_pool
     }
 
     /// Loads a component from the cache, or compiles and caches it. May block for seconds.

@@ -34,11 +34,17 @@ pub(crate) struct LowPriorityPool {
 }
 
 impl LowPriorityPool {
-    pub(crate) fn new() -> io::Result<Self> {
+    /// Starts the pool for an application of `components` components. The threads of a lone
+    /// component keep their priority, which it would lose only to other processes.
+    pub(crate) fn new(components: usize) -> io::Result<Self> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(available_parallelism().map_or(1, usize::from))
             .thread_name("kgents-compute")
-            .on_thread_start(lower_priority)
+            .on_thread_start(move || {
+                if components > 1 {
+                    lower_priority();
+                }
+            })
             // Demoted guests still need timers and I/O.
             .enable_all()
             .build()?;
@@ -243,7 +249,7 @@ mod tests {
     }
 
     fn cpu_usage() -> Arc<CpuUsage> {
-        Arc::new(CpuUsage::new(Arc::new(LowPriorityPool::new().unwrap())))
+        Arc::new(CpuUsage::new(Arc::new(LowPriorityPool::new(2).unwrap())))
     }
 
     fn work(time: Duration) -> Pin<Box<dyn Future<Output = String> + Send>> {
@@ -292,6 +298,18 @@ mod tests {
             cpu_bound_at_ms: AtomicU64::new(1),
         };
         assert!(!later.is_demoted());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_lone_component_keeps_its_priority() {
+        let niceness = || rustix::process::nice(0).unwrap();
+        let usual = niceness();
+        for (components, expected) in [(1, usual), (2, (usual + NICENESS).min(19))] {
+            let pool = LowPriorityPool::new(components).unwrap();
+            let found = pool.spawn(async move { niceness() }).unwrap().await;
+            assert_eq!(found.unwrap(), expected);
+        }
     }
 
     #[tokio::test]

@@ -18,7 +18,7 @@ use crate::error::RunError;
 use crate::files;
 use crate::guest_stdio::{GuestLogger, LogBudget};
 use crate::link;
-use crate::low_priority_pool::CpuUsage;
+use crate::low_priority_pool::{CpuUsage, LowPriorityPool};
 use crate::outbound::Client;
 use crate::permissions::Permissions;
 use crate::settings::RunnerSettings;
@@ -51,6 +51,10 @@ pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner
     };
     let mut components = BTreeMap::new();
     let instances_max = engine.instances_per_component(app.components.len());
+    let pool = LowPriorityPool::new(app.components.len()).map_err(|error| RunError::Engine {
+        detail: error.to_string(),
+    })?;
+    let pool = Arc::new(pool);
     for component in &app.components {
         // Resolve permissions first, so that a mistake fails before seconds of compiling.
         let permitted = resolver.resolve(component)?;
@@ -59,7 +63,7 @@ pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner
             idle: InstancePool::new(permitted.limits.reuse.is_some()),
             permissions: Arc::new(permitted),
             pre,
-            cpu_usage: Arc::new(CpuUsage::new(Arc::clone(engine.low_priority_pool()))),
+            cpu_usage: Arc::new(CpuUsage::new(Arc::clone(&pool))),
             engine: engine.clone(),
             concurrency: Arc::new(Semaphore::new(instances_max)),
         };
