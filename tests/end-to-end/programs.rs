@@ -76,6 +76,22 @@ fn a_reflex_sees_the_tool_that_will_run_however_it_is_named() {
 }
 
 #[test]
+fn a_program_is_added_although_a_policy_hides_one_of_its_tools() {
+    if !has("python3") {
+        return;
+    }
+    let policy = r#"forbid (principal, action, resource) when { context has tool && context.tool == "post" };"#;
+    let mesh = Mesh::with(Setup {
+        files: vec![("policies/a.cedar".into(), policy.into())],
+        ..Setup::default()
+    });
+    let tools = json!([tool("search", "query", true), tool("post", "text", false)]);
+    add_tools(&mesh, "tiny", &tools);
+    let skills = mesh.json(&["agents", "show", "tiny"])["skills"].take();
+    assert_eq!(skills.as_array().unwrap().len(), 1, "{skills}");
+}
+
+#[test]
 fn a_program_that_does_not_start_is_not_added_and_its_stderr_is_shown() {
     let mesh = Mesh::start();
     let failing = ["sh", "-c", "printf 'API_KEY is not set' >&2; exit 1"];

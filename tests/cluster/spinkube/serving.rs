@@ -51,12 +51,15 @@ fn send(request: Request, expected: &str) -> Result<(), String> {
     has(answer.text(), expected)
 }
 
-/// Makes calls that no cache can decide: a routed question, a tool call and a list of pheromones.
+/// Makes calls that need the deciders: routed questions, a tool call and a list of pheromones.
 fn call_each(client: &Client, number: u32) -> Result<(), String> {
-    let question = message(&format!("What is the sum of 1000 and {number}?"));
+    let question = message("What is the sum of 17 and 391?");
+    send(client.rpc_request("/", "SendMessage", &question), "408")?;
+    // The first route is cached. This question is new each time.
+    let question = message(&format!("polish zorkmid {number}"));
     send(
         client.rpc_request("/", "SendMessage", &question),
-        &(1000 + number).to_string(),
+        "NOBODY_FOUND",
     )?;
     send(refund(client, number % 100), "refunded")?;
     send(
@@ -146,7 +149,7 @@ pub fn run(cluster: &Cluster, values: &str, node_ip: &str, token: &str) {
     );
     println!(
         "spinkube: {} calls while one pod of each SpinApp was replaced",
-        3 * results.len()
+        4 * results.len()
     );
     cluster.kubectl("-n kgents delete policy refunds");
 }

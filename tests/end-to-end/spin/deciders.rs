@@ -30,7 +30,7 @@ fn until_alert(mesh: &Mesh, fires: bool) {
 #[test]
 fn a_mesh_starts_without_its_deciders_refuses_calls_and_recovers() {
     let address = free_address();
-    let yaml = format!("deciders: http://{address}");
+    let yaml = format!("deciders: http://{address}/v1/decide");
     let mesh = Mesh::with(setup(&yaml, &[("pheromones/outage.yaml", PHEROMONE)]));
     let refusal = mesh.client().say("/agents/echo", "hello").refusal();
     assert_eq!(refusal.reason, "UNAVAILABLE");

@@ -30,6 +30,18 @@ fn an_export_overwrites_no_changed_file_without_force() {
 }
 
 #[test]
+fn an_export_adds_the_env_file_to_an_existing_gitignore() {
+    let mesh = Mesh::folders(Setup::default());
+    let file = mesh.scratch().join(".gitignore");
+    fs::write(&file, ".spin\r\nsecrets/").unwrap();
+    for _ in 0..2 {
+        mesh.cli(&["app", "export", "."]).ended(0);
+        let text = fs::read_to_string(&file).unwrap();
+        assert_eq!(text, ".spin\r\nsecrets/\n.env\n");
+    }
+}
+
+#[test]
 fn the_env_file_is_private_and_stays_valid_after_a_restart() {
     let mut mesh = Mesh::folders(Setup {
         listen: Some(free_address()),

@@ -145,18 +145,26 @@ fn a_suite_that_cannot_serve_says_why() {
     assert_has(mesh.refuses_to_start().stdout, "sets `tls`");
 }
 
+/// Revokes the key through `mesh`, and waits until the gateway of each replica has a new one.
+fn revoke_the_gateways_key(mesh: &Mesh, replicas: &[&Mesh]) {
+    let keys = mesh.json(&["keys", "list"])["keys"].take();
+    mesh.cli(&["keys", "revoke", keys[0]["id"].as_str().unwrap()])
+        .ended(0);
+    for replica in replicas {
+        until("a gateway with a new key", || {
+            let has_restarted = replica.log().contains("restarting the gateway");
+            (has_restarted && replica.cli(&["call", "echo", "hello"]).code == 0).then_some(())
+        });
+    }
+}
+
 #[test]
-fn the_gateways_key_is_kept_until_it_is_revoked() {
+fn the_gateways_key_is_kept_until_it_is_revoked_and_then_replaced() {
     let mut mesh = Mesh::with(with_flags("", &["--spin"]));
     let keys = |mesh: &Mesh| mesh.json(&["keys", "list"])["keys"].take();
-    let id = keys(&mesh)[0]["id"].as_str().unwrap().to_owned();
     mesh.restart();
     assert_eq!(keys(&mesh).as_array().unwrap().len(), 1);
-    mesh.cli(&["keys", "revoke", &id]).ended(0);
-    assert_has(
-        mesh.client().say("/agents/echo", "hello").text(),
-        "rejected this gateway's token",
-    );
+    revoke_the_gateways_key(&mesh, &[&mesh]);
     mesh.restart();
     assert_eq!(mesh.client().say("/agents/echo", "hello").status, 200);
     let mut created = mesh.trail();
@@ -214,16 +222,13 @@ fn the_suite_of_a_standby_serves_before_and_after_its_election() {
     };
     let (mut leader, standby) = (replica(), replica());
     assert_eq!(standby.client().say("/agents/echo", "hello").status, 200);
+    revoke_the_gateways_key(&standby, &[&leader, &standby]);
     leader.stop();
     until("the election", || {
         kgents_tests::mesh::leads(&standby).then_some(())
     });
     assert_eq!(standby.client().say("/agents/echo", "hello").status, 200);
-    assert_eq!(
-        standby.json(&["keys", "list"])["keys"]
-            .as_array()
-            .unwrap()
-            .len(),
-        1
-    );
+    let mut created = standby.trail();
+    created.retain(|event| event["spec"]["action"]["type"] == "CREATE_KEY");
+    assert_eq!(created.len(), 2);
 }

@@ -93,6 +93,13 @@ impl Reporter {
         entries.map(Entry::event).collect()
     }
 
+    /// Counts the events of calls. The mesh makes its gateway's key without a call.
+    pub fn calls(&self) -> usize {
+        let is_call = |entry: &&Entry| !matches!(entry, Entry::Ended(event) if event.spec.action.method == "GatewayKey");
+        let entries = self.steps.iter().flat_map(|step| &step.events);
+        entries.filter(is_call).count()
+    }
+
     /// Returns the output's style.
     pub const fn style(&self) -> &Style {
         &self.output.style

@@ -30,11 +30,14 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 /// The capacity of the decision cache, at about 200 bytes an entry.
 const CACHE_CAPACITY: usize = 65_536;
 /// Decisions about tools with longer names are not cached.
 const TOOL_BYTES_MAX: usize = 128;
+/// While a remote decider is down, every request fails the same way.
+const LOG_FAILURE_EVERY: Duration = Duration::from_secs(10);
 
 /// The result of loading the policies.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -57,6 +60,7 @@ pub struct PolicyStore {
     answers: quick_cache::sync::Cache<CacheKey, PolicyDecision>,
     problems: Mutex<Vec<String>>,
     loading: Mutex<()>,
+    failure_logged_at: Mutex<Option<Instant>>,
 }
 
 struct Generation {
@@ -144,6 +148,7 @@ impl PolicyStore {
             answers: quick_cache::sync::Cache::new(CACHE_CAPACITY),
             problems: Mutex::new(problems),
             loading: Mutex::new(()),
+            failure_logged_at: Mutex::new(None),
         })
     }
 
@@ -277,7 +282,11 @@ impl PolicyStore {
             false => set.evaluate(&subject, queries),
         };
         let verdicts = verdicts.map_err(|error| {
-            tracing::error!(code = error.code(), %error, "the policy decider failed");
+            let mut logged_at = self.failure_logged_at.lock();
+            if logged_at.is_none_or(|at| at.elapsed() >= LOG_FAILURE_EVERY) {
+                *logged_at = Some(Instant::now());
+                tracing::error!(code = error.code(), %error, "the policy decider failed");
+            }
             Failure::new(
                 FailureKind::Unavailable,
                 error.for_caller("the policies cannot be evaluated now"),

@@ -1,6 +1,7 @@
 //! The API key that a mesh makes for its own gateways. The secret is stored beside the signing key,
 //! which can issue gateway tokens anyway, so that restarts and replicas use the same key.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_api_keys::{NewKey, TTL_SECONDS_MAX};
@@ -11,15 +12,15 @@ use kgents_ports::Effects;
 use kgents_ports::principal::Principal;
 use kgents_storage_api::Documents;
 use serde::{Deserialize, Serialize};
-use tokio::task::block_in_place;
+use tokio::task::{block_in_place, spawn_blocking};
 
 const FILE: &str = "identity/gateway-key.json";
 /// The gateway's name in the key.
 const GATEWAY: &str = "spin";
 /// A start replaces a key that has less than half of its lifetime left, which is a year.
 const LEFT_MS_MIN: u64 = TTL_SECONDS_MAX / 2 * 1000;
-/// How often a standby looks for the key.
-const POLL_EVERY: Duration = Duration::from_millis(500);
+/// How often a replica checks whether its gateway needs another key.
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// A gateway's API key. It holds the secret, so it has no `Debug`.
 #[derive(Clone, Serialize, Deserialize)]
@@ -39,12 +40,9 @@ impl GatewayKey {
         let now_ms = exchange.clock.now_ms();
         let is_usable = |key: &Self| {
             key.expires_ms.saturating_sub(now_ms) >= LEFT_MS_MIN
-                && exchange
-                    .identity
-                    .identify(Some(&key.secret), now_ms)
-                    .is_ok()
+                && is_accepted(nucleus, &key.secret)
         };
-        if let Some(key) = Self::read(&documents)?.filter(is_usable) {
+        if let Some(key) = Self::read(documents.clone()).await?.filter(is_usable) {
             return Ok(key);
         }
         let trust_domain = nucleus.authority.trust_domain();
@@ -81,26 +79,62 @@ impl GatewayKey {
         Ok(key)
     }
 
-    /// Waits until a leader has stored a key.
-    pub(crate) async fn wait_for(documents: Documents) -> Self {
+    /// A damaged file counts as missing, since a new key can replace it.
+    async fn read(documents: Documents) -> std::io::Result<Option<Self>> {
+        let bytes = spawn_blocking(move || documents.read(FILE)).await??;
+        Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
+    }
+}
+
+/// Where a replica gets the key for its gateway.
+#[derive(Clone)]
+pub enum GatewayKeySource {
+    /// A leader makes a key when one is needed.
+    Leader(Arc<Nucleus>),
+    /// A standby reads the key that the leader has stored.
+    Standby(Documents),
+}
+
+impl GatewayKeySource {
+    /// Resolves with a key. With `in_use`, the secret of a running gateway, it resolves only when
+    /// another key has to replace that one.
+    pub async fn next(&self, in_use: Option<&str>) -> GatewayKey {
         let mut has_warned = false;
         loop {
-            // The database's connection logs an outage.
-            if let Ok(Some(key)) = Self::read(&documents) {
-                return key;
+            let problem = match self.current(in_use).await {
+                Ok(Some(key)) if Some(key.secret.as_str()) != in_use => return key,
+                Ok(None) if in_use.is_none() => {
+                    Some("the leader must run with --spin or --gateway-only".to_owned())
+                }
+                Ok(_) => None,
+                Err(error) => Some(format!("{error:#}")),
+            };
+            if let Some(problem) = problem.as_ref().filter(|_| !has_warned) {
+                tracing::warn!(problem, "cannot get the gateway's key; retrying");
             }
-            if !std::mem::replace(&mut has_warned, true) {
-                tracing::warn!(
-                    "waiting for the gateway's key; the leader must run with --spin or --gateway-only"
-                );
-            }
+            has_warned = problem.is_some();
             tokio::time::sleep(POLL_EVERY).await;
         }
     }
 
-    /// A damaged file counts as missing, since a new key can replace it.
-    fn read(documents: &Documents) -> std::io::Result<Option<Self>> {
-        let bytes = block_in_place(|| documents.read(FILE))?;
-        Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
+    async fn current(&self, in_use: Option<&str>) -> anyhow::Result<Option<GatewayKey>> {
+        match self {
+            Self::Standby(documents) => Ok(GatewayKey::read(documents.clone()).await?),
+            Self::Leader(nucleus) if in_use.is_some_and(|key| is_accepted(nucleus, key)) => {
+                Ok(None)
+            }
+            // On a task of its own, so that a cancelled caller leaves no key half made.
+            Self::Leader(nucleus) => {
+                let nucleus = Arc::clone(nucleus);
+                let ensuring = tokio::spawn(async move { GatewayKey::ensure(&nucleus).await });
+                ensuring.await?.map(Some)
+            }
+        }
     }
+}
+
+fn is_accepted(nucleus: &Nucleus, secret: &str) -> bool {
+    let exchange = &nucleus.exchange;
+    let now_ms = exchange.clock.now_ms();
+    exchange.identity.identify(Some(secret), now_ms).is_ok()
 }

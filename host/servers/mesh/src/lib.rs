@@ -38,7 +38,7 @@ pub mod suite;
 mod watch;
 
 pub use error::{Error, Failure};
-pub use gateway_key::GatewayKey;
+pub use gateway_key::{GatewayKey, GatewayKeySource};
 pub use listener::{bind, cannot_listen};
 pub use options::{Options, SuiteAddresses};
 pub use problems::{Problem, Subject};

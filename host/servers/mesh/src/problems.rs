@@ -109,9 +109,15 @@ impl Inspector {
     pub fn servers(&self) -> BTreeMap<String, ServerStatus> {
         let directory = self.registry.directory();
         let servers = directory.agents().filter(|agent| agent.card.is_server());
-        servers
-            .map(|agent| (agent.name.clone(), self.upstream.server_status(agent)))
-            .collect()
+        let status = |agent: &Arc<Agent>| {
+            let mut status = self.upstream.server_status(agent);
+            // Tools count as listed once they are the agent's skills, and so can be called.
+            status.tools = status
+                .tools
+                .filter(|tools| *tools == agent.card.skills.len());
+            (agent.name.clone(), status)
+        };
+        servers.map(status).collect()
     }
 
     fn folder_problems(&self, dir: &Path, started_with: &MeshFile) -> Vec<Problem> {

@@ -5,7 +5,8 @@ use crate::front::Front;
 use crate::layers::Layers;
 use crate::standby::{self, Standby};
 use crate::{
-    EncoderStatus, Error, Failure, GatewayKey, Options, backups, handler, standby_calls, watch,
+    EncoderStatus, Error, Failure, GatewayKey, GatewayKeySource, Options, backups, handler,
+    standby_calls, watch,
 };
 use anyhow::Context as _;
 use futures_util::future::{FusedFuture as _, FutureExt as _};
@@ -229,6 +230,11 @@ impl Mesh {
     /// The API key for this mesh's gateways, if it serves only those.
     pub const fn gateway_key(&self) -> Option<&GatewayKey> {
         self.gateway_key.as_ref()
+    }
+
+    /// Returns the source of later keys for the gateway.
+    pub fn gateway_keys(&self) -> GatewayKeySource {
+        GatewayKeySource::Leader(Arc::clone(&self.nucleus))
     }
 
     /// Whether routing can use embeddings.

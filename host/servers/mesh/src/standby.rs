@@ -23,7 +23,7 @@ use tokio::task::block_in_place;
 
 use crate::front::Front;
 use crate::listener::Listeners;
-use crate::{Error, Failure, GatewayKey, Options, data_dir, handler, standby_calls};
+use crate::{Error, Failure, GatewayKeySource, Options, data_dir, handler, standby_calls};
 
 /// How long a replica that stops ends its connections with their next responses, before it closes
 /// the idle ones. It is also the time for standbys to see that a leader stops.
@@ -129,9 +129,9 @@ impl Standby {
         self.listeners.listen.local_addr()
     }
 
-    /// Resolves with the mesh's gateway key, once a leader that serves only gateways has made one.
-    pub fn gateway_key(&self) -> impl Future<Output = GatewayKey> + use<> {
-        GatewayKey::wait_for(self.state.documents())
+    /// Returns the source of the gateway's key.
+    pub fn gateway_keys(&self) -> GatewayKeySource {
+        GatewayKeySource::Standby(self.state.documents())
     }
 
     /// Returns whether this replica leads, after one look at the lease. If not, it gets ready to

@@ -324,6 +324,12 @@ impl Identity {
                 .await;
             let response =
                 response.with_context(|| format!("cannot reach the nucleus at {}", self.server))?;
+            anyhow::ensure!(
+                response.status() != 404,
+                "{} is not a nucleus; behind a Spin gateway, pass the mesh's `--nucleus-listen` \
+                 address as `--server`",
+                self.server
+            );
             read_body(response)
                 .await
                 .map_err(|failure| match failure.kind {

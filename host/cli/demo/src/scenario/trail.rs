@@ -171,7 +171,7 @@ pub async fn metrics(reporter: &mut Reporter, callers: &Callers) {
         Ok(text) => {
             let lines = text.lines().filter(|line| !line.starts_with('#')).count();
             let interactions = total(&text, "kgents_interactions_total");
-            let recorded = reporter.events().len() as f64;
+            let recorded = reporter.calls() as f64;
             reporter.print(&safe(&format!(
                 "{lines} series; {interactions} interactions, {} routing decisions",
                 total(&text, "kgents_routing_decisions_total"),

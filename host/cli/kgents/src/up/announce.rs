@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use kgents_mesh::{EncoderStatus, GatewayKey, Mesh};
 use serde::Serialize;
 
-use super::gateway_variables::{self, variables};
+use super::gateway_variables;
 use super::suite::Suite;
 use crate::cli::UpArgs;
 use crate::config::Config;
@@ -39,7 +39,7 @@ impl Announcer<'_> {
         match (&mut suite, mesh.gateway_key()) {
             (Some(suite), Some(key)) => {
                 suite
-                    .serve_gateway(&variables(self.config, listen, &key.secret))
+                    .serve_gateway(self.config, listen, &key.secret)
                     .await?;
                 self.write_run_file(run)?;
             }
@@ -79,7 +79,7 @@ impl Announcer<'_> {
     ) -> anyhow::Result<()> {
         if let Some(suite) = &mut suite {
             suite
-                .serve_gateway(&variables(self.config, listen, &key.await.secret))
+                .serve_gateway(self.config, listen, &key.await.secret)
                 .await?;
         } else if self.args.env_file.is_some() {
             self.write_run_file(run)?;

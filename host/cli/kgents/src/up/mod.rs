@@ -23,7 +23,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use announce::Announcer;
 use kgents_identity::IssuerSettings;
-use kgents_mesh::{Error, Mesh, Options, Standby, settings};
+use kgents_mesh::{Error, GatewayKeySource, Mesh, Options, Standby, settings};
 use kgents_registry::trust::Signer;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -120,11 +120,13 @@ async fn serve_until_stopped(
     let mut is_announced = false;
     if was_standby {
         let (run, listen) = (standby.run().clone(), standby.listen_address()?);
-        let key = standby.gateway_key();
+        let keys = standby.gateway_keys();
         let failed = async {
-            announcer.standby(&run, listen, key, suite.as_mut()).await?;
+            announcer
+                .standby(&run, listen, keys.next(None), suite.as_mut())
+                .await?;
             is_announced = true;
-            Err(suite_ended(suite).await)
+            Err(supervise(suite, config, listen, &keys).await)
         };
         let stopped = tokio::select! {
             // Announcing comes first, so that `run.json` precedes the first call.
@@ -151,7 +153,7 @@ async fn serve_until_stopped(
         if !is_announced {
             announcer.leader(&mesh, suite.as_mut()).await?;
         }
-        Err(suite_ended(suite).await)
+        Err(supervise(suite, config, mesh.listen_address(), &mesh.gateway_keys()).await)
     };
     let result = tokio::select! {
         biased;
@@ -172,10 +174,15 @@ async fn serve_until_stopped(
     result.map(|()| Some(mesh))
 }
 
-/// Resolves when a process of the suite ends; never without a suite.
-async fn suite_ended(suite: &mut Option<Suite>) -> anyhow::Error {
+/// Resolves when a process of the suite fails; never without a suite.
+async fn supervise(
+    suite: &mut Option<Suite>,
+    config: &Config,
+    nucleus: SocketAddr,
+    keys: &GatewayKeySource,
+) -> anyhow::Error {
     match suite {
-        Some(suite) => suite.ended().await.into(),
+        Some(suite) => suite.supervise(config, nucleus, keys).await.into(),
         None => std::future::pending().await,
     }
 }

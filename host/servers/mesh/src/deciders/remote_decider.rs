@@ -38,6 +38,8 @@ impl RemoteDecider {
     /// # Errors
     /// As [`HttpRemote::new`].
     pub fn new(name: &'static str, url: &str) -> Result<Self, String> {
+        // People copy the URL of the list of deciders.
+        let url = url.trim_end_matches('/').trim_end_matches("/v1/decide");
         Ok(Self {
             name,
             http: HttpRemote::new(url)?.with_attempts(ATTEMPTS),
@@ -73,7 +75,7 @@ impl RemoteDecider {
     /// The cause, if it does not answer or is no decider.
     pub fn probe(&self) -> Result<Option<String>, String> {
         let get = |page| self.http.ask(&format!("{}/{page}", path(self.name)), None);
-        if !get("schema")?.starts_with(b"{") {
+        if !String::from_utf8_lossy(&get("schema")?).contains("\"oneOf\"") {
             return Err("the response is not from a decider".to_owned());
         }
         // Earlier releases do not have this page.

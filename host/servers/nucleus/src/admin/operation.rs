@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 /// The description in the mesh's card.
 const MESH_DESCRIPTION: &str =
-    "An agent mesh: policy_request in plain language, and the agent that fits answers.";
+    "An agent mesh: ask in plain language, and the agent that fits answers.";
 
 /// The policy resource that stands for all pheromone types.
 const EVERY_KIND: &str = "*";

@@ -116,15 +116,9 @@ async fn wait_for_tools(
         if let Some(error) = status.error {
             break format!("`{name}` failed to start: {error}");
         }
-        if let Some(tools) = status.tools {
-            let agent = get_agent(name, context).await?.unwrap_or_default();
-            if agent.get("skills").and_then(Value::as_array).map(Vec::len) == Some(tools) {
-                return Ok(status
-                    .left_out
-                    .iter()
-                    .map(|item| format!("left out {item}"))
-                    .collect());
-            }
+        if status.tools.is_some() {
+            let left_out = status.left_out.iter();
+            return Ok(left_out.map(|item| format!("left out {item}")).collect());
         }
         if started.elapsed() >= timeout {
             let timeout = humantime::format_duration(timeout);

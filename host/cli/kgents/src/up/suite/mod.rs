@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::ValueEnum as _;
-use kgents_mesh::SuiteAddresses;
+use kgents_mesh::{GatewayKeySource, SuiteAddresses};
 use tokio::process::Command;
 
 use super::gateway_variables::{Variables, variables};
@@ -30,6 +30,8 @@ pub struct Suite {
     launcher: Launcher,
     nucleus: SocketAddr,
     gateway: Part,
+    /// The secret that the gateway was started with.
+    gateway_key: Option<String>,
     /// `None` if mesh.yaml names other deciders.
     deciders: Option<Part>,
 }
@@ -80,6 +82,7 @@ impl Suite {
             },
             nucleus: args.nucleus_listen.map_or(ANY_LOCAL_PORT, |at| at.get()),
             gateway: part("gateway", config.mesh.listen.get())?,
+            gateway_key: None,
             deciders: has_deciders
                 .then(|| part("decide", ANY_LOCAL_PORT))
                 .transpose()?,
@@ -114,13 +117,47 @@ impl Suite {
         deciders.serve(&self.launcher, &unused).await
     }
 
-    /// Starts the gateway unless it runs, and waits until it serves. Safe to cancel.
-    pub async fn serve_gateway(&mut self, variables: &Variables) -> Result<(), Failure> {
-        self.gateway.serve(&self.launcher, variables).await
+    /// Starts the gateway unless it runs with `key`, and waits until it serves. Safe to cancel.
+    pub async fn serve_gateway(
+        &mut self,
+        config: &Config,
+        nucleus: SocketAddr,
+        key: &str,
+    ) -> Result<(), Failure> {
+        if self.gateway_key.as_deref() != Some(key) {
+            self.gateway_key = None;
+            if let Some(process) = self.gateway.process.take() {
+                tracing::info!("restarting the gateway with a new key");
+                process.stop().await;
+            }
+            self.gateway_key = Some(key.to_owned());
+        }
+        let variables = variables(config, nucleus, key);
+        self.gateway.serve(&self.launcher, &variables).await
+    }
+
+    /// Restarts the gateway whenever its key is replaced, since every command passes through the
+    /// gateway. Resolves when one of the processes ends. Safe to cancel.
+    pub async fn supervise(
+        &mut self,
+        config: &Config,
+        nucleus: SocketAddr,
+        keys: &GatewayKeySource,
+    ) -> Failure {
+        loop {
+            let in_use = self.gateway_key.clone();
+            let key = tokio::select! {
+                failure = self.ended() => return failure,
+                key = keys.next(in_use.as_deref()) => key,
+            };
+            if let Err(failure) = self.serve_gateway(config, nucleus, &key.secret).await {
+                return failure;
+            }
+        }
     }
 
     /// Resolves when one of the processes ends.
-    pub async fn ended(&mut self) -> Failure {
+    async fn ended(&mut self) -> Failure {
         let deciders = async {
             match &mut self.deciders {
                 Some(deciders) => deciders.ended(&self.launcher).await,
@@ -177,8 +214,9 @@ impl Launcher {
         let mut command = match self.runtime {
             Runtime::Spin(_) => {
                 let mut spin = Command::new("spin");
-                // The output is inherited. Spin's own log files would grow without limit.
-                spin.args(["up", "--log-dir", ""]);
+                // Without a state folder Spin writes no log files, which would grow without limit.
+                // Spin 4.0.2 refuses an empty `--log-dir`.
+                spin.args(["up", "--state-dir", ""]);
                 spin
             }
             Runtime::Own(_) => {
