@@ -524,7 +524,7 @@ mod tests {
                 .filter(|line| line.trim_start().starts_with("kgents "))
             {
                 for part in line.split("&&") {
-                    let words = words(part.split(['>', '#', '|']).next().unwrap());
+                    let words = words(part.split(['>', '#', '|', '&']).next().unwrap());
                     Cli::try_parse_from(&words)
                         .unwrap_or_else(|error| panic!("{words:?}: {error}"));
                     *seen += 1;

@@ -43,8 +43,6 @@ const GRACE: Duration = Duration::from_millis(500);
 
 /// The variable that moves the cache of compiled components, so that processes can share it.
 const CACHE_VARIABLE: &str = "KGENTS_COMPILE_CACHE";
-/// The variable that Kubernetes sets in every pod.
-pub const POD_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
 /// How long a pod serves after SIGTERM, until every node has removed it from its Service. A SpinApp
 /// cannot have a `preStop` hook.
 const POD_STOP_DELAY: Duration = Duration::from_secs(5);
@@ -121,7 +119,7 @@ async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> an
     tracing::info!("stopping");
     let drained = async {
         let _ = close.send(true);
-        if std::env::var_os(POD_VARIABLE).is_some() {
+        if std::env::var_os(crate::up::POD_VARIABLE).is_some() {
             tokio::time::sleep(POD_STOP_DELAY).await;
         }
         let _ = stop.send(true);

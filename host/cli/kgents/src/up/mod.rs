@@ -14,6 +14,7 @@ pub use kgents_mesh::reflexes::find_active as in_force;
 pub use kgents_mesh::settings::encoder::open_endpoint;
 pub use kgents_mesh::settings::{federation, sidecars};
 pub use kgents_mesh::{Problem, Subject};
+pub use suite::files::write_suite;
 
 use crate::cli::UpArgs;
 use crate::config::Config;
@@ -32,6 +33,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 use suite::Suite;
 use tokio::net::TcpListener;
+
+/// The variable that Kubernetes sets in every pod.
+pub const POD_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
 
 /// Runs a mesh on a runtime of its own.
 pub fn run(args: &UpArgs, config: Config, output: Output) -> anyhow::Result<ExitCode> {

@@ -3,6 +3,7 @@
 //! Each has a process of its own. So the deciders, which have no authentication, are never behind
 //! `--listen`, and open streams cannot take the instances that they need.
 
+pub mod files;
 mod process;
 mod runtime;
 
@@ -15,7 +16,6 @@ use tokio::process::Command;
 
 use super::gateway_variables::{Variables, variables};
 use crate::cli::{LogFormat, UpArgs};
-use crate::commands::{app, spin_up};
 use crate::config::Config;
 use crate::exit::{Exit, Failure};
 use process::{Process, Reservation};
@@ -104,7 +104,7 @@ impl Suite {
 
     /// Writes the application, and waits until the deciders serve. The data folder must be locked.
     pub async fn serve_deciders(&mut self, config: &Config) -> Result<(), Failure> {
-        app::write_suite(&self.launcher.data_dir.join(APP_DIR), true)?;
+        files::write_suite(&self.launcher.data_dir.join(APP_DIR), true)?;
         tracing::info!(
             runtime = self.runtime(),
             "starting the suite; the first start compiles it"
@@ -238,7 +238,7 @@ impl Launcher {
             "SPIN_TLS_CERT",
             "SPIN_TLS_KEY",
         ];
-        for name in foreign.into_iter().chain([spin_up::POD_VARIABLE]) {
+        for name in foreign.into_iter().chain([super::POD_VARIABLE]) {
             command.env_remove(name);
         }
         Ok(command)
