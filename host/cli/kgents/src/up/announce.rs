@@ -25,7 +25,7 @@ pub struct Announcer<'a> {
 struct Announcement<'a> {
     #[serde(flatten)]
     run: &'a Run,
-    /// What runs the suite.
+    /// The name of the suite's runtime.
     #[serde(skip_serializing_if = "Option::is_none")]
     runtime: Option<String>,
     /// The URL of the suite's deciders.
