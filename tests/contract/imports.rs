@@ -78,7 +78,7 @@ fn a_decider_has_the_types_of_its_world() {
 /// that package, so each decider has to be one package and one import.
 #[test]
 fn decide_imports_only_its_four_deciders_and_wasi() {
-    let (imports, exports) = names(&decoded("decide"));
+    let (imports, exports) = names(&decoded("suite/decide"));
     let (system, mut deciders): (Vec<_>, Vec<_>) = imports
         .into_iter()
         .partition(|name| name.starts_with("wasi:"));
