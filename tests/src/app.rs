@@ -10,7 +10,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::http::Client;
-use crate::{binary, suite, until, until_computed};
+use crate::poll::until_started;
+use crate::{binary, suite, until};
 
 /// Environment variable that names Spin's binary, as `cargo xtask test --spin`
 /// sets it.
@@ -114,7 +115,7 @@ impl App {
             is_group_leader: matches!(runtime, Runtime::Spin(_)),
             url: String::new(),
         };
-        app.url = until_computed("the application to listen", || {
+        app.url = until_started("the application to listen", || {
             let exit_status = app.child.try_wait().unwrap();
             assert_eq!(exit_status, None, "{}", app.log());
             address(&fs::read_to_string(&stdout).unwrap())

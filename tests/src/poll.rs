@@ -12,6 +12,8 @@ const INTERVAL: Duration = Duration::from_millis(10);
 const COMPUTATION_TIMEOUT: Duration = Duration::from_secs(600);
 /// Long, so that polling leaves the CPU to the computation.
 const COMPUTATION_INTERVAL: Duration = Duration::from_millis(100);
+/// Short, because benchmarks time the wait.
+const START_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Polls until the closure returns a value. Panics after two minutes, naming `what`.
 #[track_caller]
@@ -24,6 +26,12 @@ pub fn until<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
 #[track_caller]
 pub fn until_computed<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
     poll_within(COMPUTATION_TIMEOUT, COMPUTATION_INTERVAL, what, poll)
+}
+
+/// Like [`until_computed`], for the start of a process. The closure must be cheap.
+#[track_caller]
+pub(crate) fn until_started<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    poll_within(COMPUTATION_TIMEOUT, START_INTERVAL, what, poll)
 }
 
 #[track_caller]
