@@ -64,8 +64,8 @@ impl Sidecar {
         assert!(self.try_up(), "{}", self.log());
     }
 
-    /// Like [`Sidecar::up`], but returns false if the process exits.
-    pub fn try_up(&mut self) -> bool {
+    /// Starts it without waiting.
+    pub fn start(&mut self) {
         let (out, log) = (
             self.folder.path().join("out"),
             self.folder.path().join("log"),
@@ -82,7 +82,14 @@ impl Sidecar {
             .stdin(Stdio::null())
             .stdout(File::create(&out).unwrap());
         command.stderr(File::options().create(true).append(true).open(log).unwrap());
-        let child = self.child.insert(command.spawn().unwrap());
+        self.child = Some(command.spawn().unwrap());
+    }
+
+    /// Like [`Sidecar::up`], but returns false if the process exits.
+    pub fn try_up(&mut self) -> bool {
+        self.start();
+        let out = self.folder.path().join("out");
+        let child = self.child.as_mut().unwrap();
         let announced = until("a sidecar to start or exit", || {
             let text = fs::read_to_string(&out).unwrap();
             let is_complete = text.ends_with('\n');

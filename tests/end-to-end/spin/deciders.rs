@@ -1,6 +1,9 @@
 //! A mesh whose remote deciders are down, hang, or run apart.
 
+use std::time::Instant;
+
 use kgents_tests::process::free_address;
+use kgents_tests::scripted::Scripted;
 use kgents_tests::{Mesh, suite, until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -71,6 +74,30 @@ fn a_mesh_starts_without_its_deciders_refuses_calls_and_recovers() {
         mesh.client().say("/", "how many tokens are left?").status,
         200
     );
+}
+
+#[test]
+fn an_outage_of_the_policy_decider_is_logged_once_in_ten_seconds() {
+    let began = Instant::now();
+    let yaml = format!("deciders: {{ policy: 'http://{}' }}", free_address());
+    let mesh = Mesh::with(setup(&yaml, &[]));
+    let client = mesh.client();
+    for _ in 0..20 {
+        assert_has(client.get("/v1/agents").text(), "`policy` failed");
+    }
+    let count = || mesh.log().matches("the policy decider failed").count() as u64;
+    let lines = until("the log line", || Some(count()).filter(|lines| *lines > 0));
+    assert!(lines <= 1 + began.elapsed().as_secs() / 10, "{lines} lines");
+}
+
+#[test]
+fn another_json_server_does_not_pass_as_a_decider() {
+    let server = Scripted::start(|_, reply| reply.json(&json!({ "status": "ok" })));
+    let mesh = Mesh::with(setup(&format!("deciders: {}", server.url), &[]));
+    until_alert(&mesh, true);
+    assert_has(mesh.cli(&["check"]).stdout, "is not from a decider");
+    let refusal = mesh.client().say("/agents/echo", "hello").refusal();
+    assert_eq!(refusal.reason, "UNAVAILABLE");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use kgents_tests::process::{free_address, free_port};
-use kgents_tests::{Agent, Client, Mesh, Postgres, Setup, until};
+use kgents_tests::{Agent, Client, Mesh, Postgres, Setup, Sidecar, until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
@@ -143,6 +143,21 @@ fn a_suite_that_cannot_serve_says_why() {
     assert_eq!(mesh.refuses_to_start().json()["error"]["code"], "ADDRESS");
     let mesh = Mesh::folders(with_flags("tls: { required: true }", &["--spin"]));
     assert_has(mesh.refuses_to_start().stdout, "sets `tls`");
+}
+
+#[test]
+fn a_sidecar_that_is_given_the_gateways_address_says_which_address_it_needs() {
+    let mesh = Mesh::with(with_flags("", &["--spin"]));
+    let token = mesh.cli(&["identity", "join", "planner"]).ended(0).stdout;
+    let mut sidecar = Sidecar::new(&mesh, &["--join", token.trim()]);
+    sidecar.set_argument("--server", mesh.url());
+    sidecar.start();
+    until("the hint", || {
+        sidecar.log().contains("`--nucleus-listen`").then_some(())
+    });
+    sidecar.kill();
+    sidecar.set_argument("--server", mesh.nucleus_url());
+    sidecar.up();
 }
 
 /// Revokes the key through `mesh`, and waits until the gateway of each replica has a new one.
