@@ -71,6 +71,22 @@ fn the_env_file_is_private_and_stays_valid_after_a_restart() {
 }
 
 #[test]
+fn check_reports_a_revoked_gateway_key_until_a_start_replaces_it() {
+    let mut mesh = Mesh::with(with_flags("", &["--gateway-only"]));
+    let is_reported = |mesh: &Mesh| mesh.cli(&["check"]).stdout.contains("is revoked");
+    assert!(!is_reported(&mesh));
+    let keys = mesh.json(&["keys", "list"])["keys"].take();
+    let id = keys[0]["id"].as_str().unwrap();
+    mesh.cli(&["keys", "revoke", id]).ended(0);
+    assert_has(
+        mesh.cli(&["check"]).stdout,
+        &format!("the gateway's API key {id} is revoked"),
+    );
+    mesh.restart();
+    assert!(!is_reported(&mesh));
+}
+
+#[test]
 fn a_nucleus_that_serves_only_gateways_prints_no_url_that_it_refuses() {
     let mesh = Mesh::with(with_flags("", &["--gateway-only"]));
     assert!(mesh.json(&["mcp", "serve"])["url"].is_null());

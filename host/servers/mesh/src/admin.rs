@@ -15,7 +15,6 @@ use kgents_reflex_host::reflexes::Reflexes;
 use prometheus_client::registry::Registry as Metrics;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
 /// The handler of the admin listener.
@@ -42,7 +41,7 @@ impl Admin {
         layers: &Layers,
         handler: HttpHandler,
         metrics: Metrics,
-        mesh_dir: Option<&Path>,
+        inspector: Inspector,
     ) -> Self {
         let nucleus = &layers.nucleus;
         Self {
@@ -57,7 +56,7 @@ impl Admin {
             remote_reflex_problems: Arc::clone(&layers.remote_reflex_problems),
             sidecars: Arc::clone(&layers.sidecars),
             federation: layers.federation.clone(),
-            inspector: Inspector::new(layers, mesh_dir),
+            inspector,
             cluster: layers.cluster.clone(),
         }
     }

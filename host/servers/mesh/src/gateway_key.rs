@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kgents_api_keys::{NewKey, TTL_SECONDS_MAX};
 use kgents_audit::DecisionOutcome;
-use kgents_exchange::Notice;
+use kgents_exchange::{Exchange, Notice};
 use kgents_nucleus::nucleus::Nucleus;
 use kgents_ports::Effects;
 use kgents_ports::principal::Principal;
@@ -39,8 +39,7 @@ impl GatewayKey {
         let (exchange, documents) = (&nucleus.exchange, nucleus.state.documents());
         let now_ms = exchange.clock.now_ms();
         let is_usable = |key: &Self| {
-            key.expires_ms.saturating_sub(now_ms) >= LEFT_MS_MIN
-                && is_accepted(nucleus, &key.secret)
+            key.expires_ms.saturating_sub(now_ms) >= LEFT_MS_MIN && key.is_accepted(exchange)
         };
         if let Some(key) = Self::read(documents.clone()).await?.filter(is_usable) {
             return Ok(key);
@@ -77,6 +76,11 @@ impl GatewayKey {
         block_in_place(|| documents.write(FILE, &json))?;
         tracing::info!(id = key.id, "created an API key for the gateway");
         Ok(key)
+    }
+
+    /// Whether the key is neither revoked nor expired.
+    pub(crate) fn is_accepted(&self, exchange: &Exchange) -> bool {
+        is_accepted(exchange, &self.secret)
     }
 
     /// A damaged file counts as missing, since a new key can replace it.
@@ -120,7 +124,9 @@ impl GatewayKeySource {
     async fn current(&self, in_use: Option<&str>) -> anyhow::Result<Option<GatewayKey>> {
         match self {
             Self::Standby(documents) => Ok(GatewayKey::read(documents.clone()).await?),
-            Self::Leader(nucleus) if in_use.is_some_and(|key| is_accepted(nucleus, key)) => {
+            Self::Leader(nucleus)
+                if in_use.is_some_and(|key| is_accepted(&nucleus.exchange, key)) =>
+            {
                 Ok(None)
             }
             // On a task of its own, so that a cancelled caller leaves no key half made.
@@ -133,8 +139,7 @@ impl GatewayKeySource {
     }
 }
 
-fn is_accepted(nucleus: &Nucleus, secret: &str) -> bool {
-    let exchange = &nucleus.exchange;
+fn is_accepted(exchange: &Exchange, secret: &str) -> bool {
     let now_ms = exchange.clock.now_ms();
     exchange.identity.identify(Some(secret), now_ms).is_ok()
 }

@@ -1,10 +1,12 @@
 //! Collects the known problems of a running mesh. The admin listener serves them at `/problems`,
 //! and `kgents check` shows them.
 
+use crate::GatewayKey;
 use crate::agents::CardLoader;
 use crate::layers::Layers;
 use kgents_config::{Card, MeshFile, folder};
 use kgents_directory::{Agent, Status};
+use kgents_exchange::Exchange;
 use kgents_ports::{ServerStatus, Upstream};
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::health::Health;
@@ -41,6 +43,8 @@ pub enum Subject {
     Encoder,
     /// Reflexes.
     Reflexes,
+    /// The Spin gateway.
+    Gateway,
 }
 
 /// Inspects a running mesh.
@@ -52,11 +56,14 @@ pub(super) struct Inspector {
     upstream: Arc<dyn Upstream>,
     /// The mesh folder, and its mesh.yaml when the mesh started.
     folder: Option<(PathBuf, MeshFile)>,
+    exchange: Exchange,
+    /// The key of the gateways that the user runs. Only a start replaces it.
+    gateway_key: Option<GatewayKey>,
 }
 
 impl Inspector {
     /// Call this at startup: it remembers mesh.yaml, to detect later changes.
-    pub fn new(layers: &Layers, mesh_dir: Option<&Path>) -> Self {
+    pub fn new(layers: &Layers, mesh_dir: Option<&Path>, gateway_key: Option<GatewayKey>) -> Self {
         let nucleus = &layers.nucleus;
         let folder =
             mesh_dir.map(|dir| (dir.to_owned(), folder::read_mesh(dir).unwrap_or_default()));
@@ -67,6 +74,8 @@ impl Inspector {
             health: Arc::clone(&nucleus.health),
             upstream: Arc::clone(&nucleus.upstream) as _,
             folder,
+            exchange: nucleus.exchange.clone(),
+            gateway_key,
         }
     }
 
@@ -102,7 +111,22 @@ impl Inspector {
                 "add that policy to policies/, or remove the reflex",
             )
         }));
+        problems.extend(self.gateway_problem());
         problems
+    }
+
+    fn gateway_problem(&self) -> Option<Problem> {
+        let key = self.gateway_key.as_ref()?;
+        (!key.is_accepted(&self.exchange)).then(|| {
+            let message = format!(
+                "the gateway's API key {} is revoked or has expired, so gateways that use it \
+                 cannot serve calls",
+                key.id
+            );
+            let fix = "restart the mesh, which makes a new key, and then restart the gateways with \
+                       the new variables";
+            warning(Subject::Gateway, message, fix)
+        })
     }
 
     /// The status of each MCP server, by name.

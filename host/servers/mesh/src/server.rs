@@ -3,6 +3,7 @@
 use crate::admin::Admin;
 use crate::front::Front;
 use crate::layers::Layers;
+use crate::problems::Inspector;
 use crate::standby::{self, Standby};
 use crate::{
     EncoderStatus, Error, Failure, GatewayKey, GatewayKeySource, Options, backups, handler,
@@ -124,8 +125,10 @@ impl Mesh {
             false => None,
         };
         let mut handler = handler::build(config, &run, &layers);
-        let mesh_dir = config.mesh_dir.as_deref();
-        let admin = Arc::new(Admin::new(&layers, handler.clone(), metrics, mesh_dir));
+        // The suite replaces a revoked key by itself.
+        let exported_key = gateway_key.clone().filter(|_| options.suite.is_none());
+        let inspector = Inspector::new(&layers, config.mesh_dir.as_deref(), exported_key);
+        let admin = Arc::new(Admin::new(&layers, handler.clone(), metrics, inspector));
         if let Some((key, lease)) = key.zip(lease.clone()) {
             let leader = standby_calls::leader(key, lease, Arc::clone(&admin), &layers)?;
             handler.sidecars = Some(Arc::new(leader));

@@ -29,6 +29,7 @@ fn finding(problem: Problem) -> Finding {
         Subject::Agents => "agents",
         Subject::Encoder => "encoder",
         Subject::Reflexes => "reflexes",
+        Subject::Gateway => "gateway",
     };
     match problem.is_error {
         true => Finding::fail(subject, problem.message, problem.fix),
