@@ -1,7 +1,7 @@
 //! Repeated `kill -9` under load loses no acknowledged write.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
 use kgents_tests::{Agent, Client, Mesh, until};
@@ -52,17 +52,20 @@ fn nothing_that_was_acknowledged_is_lost_when_the_mesh_is_killed_under_load() {
 /// Sends load until there are enough responses, then kills the mesh mid-flight.
 fn load_and_kill(mesh: &mut Mesh, acknowledged: &mut Acknowledged) {
     let answered = AtomicUsize::new(0);
+    let is_gateway_orphaned = AtomicBool::new(false);
     let client = mesh.client();
     let callers: Vec<Acknowledged> = thread::scope(|scope| {
         let callers: Vec<_> = (0..CALLERS)
             .map(|caller| {
                 let (client, answered) = (client.clone(), &answered);
-                scope.spawn(move || load(&client, caller, answered))
+                let is_gateway_orphaned = &is_gateway_orphaned;
+                scope.spawn(move || load(&client, caller, answered, is_gateway_orphaned))
             })
             .collect();
         until("answers", || {
             (answered.load(Ordering::SeqCst) >= ANSWERS).then_some(())
         });
+        is_gateway_orphaned.store(kgents_tests::suite::is_requested(), Ordering::SeqCst);
         mesh.kill();
         callers
             .into_iter()
@@ -78,7 +81,12 @@ fn load_and_kill(mesh: &mut Mesh, acknowledged: &mut Acknowledged) {
 }
 
 /// Calls until the mesh is gone.
-fn load(client: &Client, caller: usize, answered: &AtomicUsize) -> Acknowledged {
+fn load(
+    client: &Client,
+    caller: usize,
+    answered: &AtomicUsize,
+    is_gateway_orphaned: &AtomicBool,
+) -> Acknowledged {
     let mut acknowledged = Acknowledged::default();
     for turn in caller.. {
         let (path, text) = match turn % 4 {
@@ -88,9 +96,20 @@ fn load(client: &Client, caller: usize, answered: &AtomicUsize) -> Acknowledged 
             _ => ("/agents/nobody", "hello"),
         };
         let request = client.rpc_request(path, "SendMessage", &kgents_tests::http::message(text));
-        // A gateway outlives its nucleus for a moment, and says that it has lost it.
-        let answer = request.try_send().ok();
-        let Some(answer) = answer.filter(|answer| !answer.text().contains("this gateway")) else {
+        let answer = request.try_send().ok().filter(|answer| {
+            let is_audited = answer.header("kgents-event").is_some();
+            if !is_audited {
+                // A gateway outlives its nucleus for a moment. Only then may it answer by itself.
+                let text = answer.text();
+                assert!(is_gateway_orphaned.load(Ordering::SeqCst), "{text}");
+                assert!(
+                    answer.status == 503 || text.contains("UNAVAILABLE"),
+                    "{text}"
+                );
+            }
+            is_audited
+        });
+        let Some(answer) = answer else {
             acknowledged.in_doubt += if turn % 4 == 1 { 7 } else { 0 };
             break;
         };
