@@ -43,7 +43,7 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every fuzz target.
-pub const TARGETS: [Target; 23] = [
+pub const TARGETS: [Target; 24] = [
     ("documents", documents),
     ("manifest", manifest),
     ("lock", lock),
@@ -54,6 +54,7 @@ pub const TARGETS: [Target; 23] = [
     ("agent", agent),
     ("ask", ask),
     ("inquiry", inquiry),
+    ("excerpts", excerpts),
     ("reflex", reflex),
     ("card", card),
     ("history", history),
@@ -68,6 +69,14 @@ pub const TARGETS: [Target; 23] = [
     ("witness", clusters::witness),
     ("delegation", delegation::headers),
 ];
+
+/// A routed text, from which the router takes the parts that may be its request.
+pub fn excerpts(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let excerpts = kgents_router::excerpt::excerpts(&text);
+    assert!(excerpts.len() <= 5);
+    assert!(excerpts.iter().all(|excerpt| excerpt.len() < text.len()));
+}
 
 /// A user's YAML file. Splitting it into documents must be idempotent. Also runs variable
 /// expansion and endpoint resolution on it.

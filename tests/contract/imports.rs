@@ -29,10 +29,10 @@ fn decoded(name: &str) -> (Resolve, WorldId) {
 fn declared(name: &str) -> (Resolve, WorldId) {
     let mut resolve = Resolve::default();
     let (package, _) = resolve.push_dir(root().join("wit").join(name)).unwrap();
-    let name = if name == "policy" {
-        "policy-with-tools"
-    } else {
-        name
+    let name = match name {
+        "policy" => "policy-with-tools",
+        "router" => "contextual-router",
+        name => name,
     };
     let world = resolve.select_world(&[package], Some(name)).unwrap();
     (resolve, world)
@@ -89,6 +89,7 @@ fn decide_imports_only_its_four_deciders_and_wasi() {
             "kgents:health/judging@0.1.0",
             "kgents:pheromone/sensing@0.1.0",
             "kgents:policy/authorization@0.1.0",
+            "kgents:router/contextual@0.1.0",
             "kgents:router/routing@0.1.0",
         ]
     );

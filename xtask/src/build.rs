@@ -25,11 +25,11 @@ const SPIN_COMPONENTS: [(&str, &str); 2] = [
     ("kgents-decide", "suite/decide.wasm"),
 ];
 /// The deciders that the component `decide` imports: package and interface.
-const REMOTE_DECIDERS: [(&str, &str); 4] = [
-    ("router", "routing"),
-    ("policy", "authorization"),
-    ("pheromone", "sensing"),
-    ("health", "judging"),
+const REMOTE_DECIDERS: [(&str, &[&str]); 4] = [
+    ("router", &["routing", "contextual"]),
+    ("policy", &["authorization"]),
+    ("pheromone", &["sensing"]),
+    ("health", &["judging"]),
 ];
 /// Spin components that only tests and benchmarks run, in the same form.
 const TEST_GUESTS: [(&str, &str); 2] = [
@@ -166,9 +166,11 @@ fn spin_components(workspace: &Workspace, scope: Scope) -> Result<()> {
 fn absent_deciders(wit: &Path) -> Result<Vec<u8>> {
     let mut resolve = Resolve::default();
     let mut exports = String::new();
-    for (package, interface) in REMOTE_DECIDERS {
+    for (package, interfaces) in REMOTE_DECIDERS {
         resolve.push_dir(wit.join(package))?;
-        exports.push_str(&format!("export kgents:{package}/{interface}@0.1.0;\n"));
+        for interface in interfaces {
+            exports.push_str(&format!("export kgents:{package}/{interface}@0.1.0;\n"));
+        }
     }
     let text = format!("package kgents:absent;\nworld absent {{\n{exports}}}");
     let package = resolve.push_str("absent.wit", &text)?;

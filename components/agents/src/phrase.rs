@@ -160,8 +160,28 @@ fn top_consumers(consumers: &[Consumer]) -> (String, Object) {
     (text, data)
 }
 
+/// Keeps the agents that fit a task, if it is likely that one of them does. The router also lists
+/// near misses, however far off they are.
+fn fitting(listings: &[Listing]) -> Vec<&Listing> {
+    const CONFIDENCE_MIN: f32 = 0.2;
+    const TOGETHER_MIN: f32 = 0.6;
+    let confidence = |listing: &Listing| listing.confidence.unwrap_or(1.0);
+    let mut fitting: Vec<&Listing> = listings.iter().collect();
+    fitting.retain(|listing| confidence(listing) >= CONFIDENCE_MIN);
+    if fitting
+        .iter()
+        .map(|listing| confidence(listing))
+        .sum::<f32>()
+        < TOGETHER_MIN
+    {
+        fitting.clear();
+    }
+    fitting
+}
+
 fn found(listings: &[Listing]) -> (String, Object) {
-    let text = match listings {
+    let listings = fitting(listings);
+    let text = match listings.as_slice() {
         [] => String::from(
             "Nobody you may call does this. Ask for the list of agents, or say it in other words.",
         ),

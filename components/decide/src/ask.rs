@@ -17,6 +17,15 @@ pub enum RouterAsk {
         /// The results of the routing stages so far.
         evidence: router::Evidence,
     },
+    /// Like `decide`, with what the caller knows about the conversation and the candidates.
+    DecideInContext {
+        /// The question to route.
+        question: router::Question,
+        /// The results of the routing stages so far.
+        evidence: router::Evidence,
+        /// The state of the conversation, and the agents with similar skills.
+        context: router::Context,
+    },
 }
 
 /// The router's response.
@@ -25,6 +34,8 @@ pub enum RouterAsk {
 pub enum RouterAnswer {
     /// The decision, or the next stage to run.
     Decide(router::Step),
+    /// The same, with the agents that an ambiguous question could be for.
+    DecideInContext(router::Outcome),
 }
 
 /// A request to the policy decider.

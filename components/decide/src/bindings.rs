@@ -14,6 +14,7 @@ macro_rules! bindings {
 
                 world deciders {
                     import kgents:router/routing@0.1.0;
+                    import kgents:router/contextual@0.1.0;
                     import kgents:policy/authorization@0.1.0;
                     import kgents:pheromone/sensing@0.1.0;
                     import kgents:health/judging@0.1.0;

@@ -13,7 +13,7 @@ use crate::ask::{Judged, Loaded};
 use crate::bindings::kgents::health::judging;
 use crate::bindings::kgents::pheromone::sensing;
 use crate::bindings::kgents::policy::authorization::{self, PolicySet};
-use crate::bindings::kgents::router::routing;
+use crate::bindings::kgents::router::{contextual, routing};
 use crate::deciders::Deciders;
 use crate::handle::{handle, has_body};
 
@@ -125,6 +125,15 @@ impl Deciders for Composed {
 
     fn decide(&self, question: &routing::Question, evidence: &routing::Evidence) -> routing::Step {
         routing::decide(question, evidence)
+    }
+
+    fn decide_in_context(
+        &self,
+        question: &routing::Question,
+        evidence: &routing::Evidence,
+        context: &contextual::Context,
+    ) -> contextual::Outcome {
+        contextual::decide_in_context(question, evidence, context)
     }
 
     fn load(

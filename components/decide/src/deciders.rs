@@ -16,6 +16,14 @@ pub trait Deciders {
     /// Returns the routing decision, or the next stage to run.
     fn decide(&self, question: &router::Question, evidence: &router::Evidence) -> router::Step;
 
+    /// Like [`Deciders::decide`], with a context.
+    fn decide_in_context(
+        &self,
+        question: &router::Question,
+        evidence: &router::Evidence,
+        context: &router::Context,
+    ) -> router::Outcome;
+
     /// Validates policies. Returns their ids, or all errors.
     fn load(&self, sources: &[policy::Source]) -> Result<Loaded, Vec<policy::Problem>>;
 
@@ -64,6 +72,11 @@ pub fn router(deciders: &impl Deciders, request: &RouterAsk) -> RouterAnswer {
         RouterAsk::Decide { question, evidence } => {
             RouterAnswer::Decide(deciders.decide(question, evidence))
         }
+        RouterAsk::DecideInContext {
+            question,
+            evidence,
+            context,
+        } => RouterAnswer::DecideInContext(deciders.decide_in_context(question, evidence, context)),
     }
 }
 

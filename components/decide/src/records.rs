@@ -2,6 +2,7 @@
 
 /// Records of the router.
 pub mod router {
+    pub use crate::bindings::kgents::router::contextual::{Context, Outcome, Overlap};
     pub use crate::bindings::kgents::router::routing::{
         Alternative, Candidate, Classed, Classified, Decision, Evidence, Features, Found, Holder,
         Method, Named, Question, Remembered, Ruled, Rung, Similar, Step, Tier,

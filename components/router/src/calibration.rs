@@ -1,5 +1,6 @@
-//! The weights that turn scores into a ranking and a probability. `calibration.json` holds them
-//! with their provenance and metrics, and `build.rs` generates the constants from it.
+//! The weights that turn scores into a ranking and a probability. `calibration.json` and
+//! `calibration-multilingual.json` hold them with their provenance and metrics, and `build.rs`
+//! generates the constants from these files.
 
 /// How scores are fused into one score to rank by: a weighted sum of the cosine,
 /// the coverage, and the BM25 score as a share of the best BM25 score.
@@ -49,6 +50,32 @@ pub struct Tier {
 }
 
 include!(concat!(env!("OUT_DIR"), "/calibration.rs"));
+
+/// The start of the name of the multilingual sentence encoder.
+const MULTILINGUAL_NAME: &str = "paraphrase-multilingual-minilm-l12-v2/";
+
+/// The start of the name of an embeddings endpoint.
+const ENDPOINT_NAME: &str = "openai:";
+
+/// Returns the weights for the cosines of the named encoder.
+#[must_use]
+pub fn tier_of(encoder: &str) -> &'static Tier {
+    match encoder.starts_with(MULTILINGUAL_NAME) {
+        true => &MULTILINGUAL,
+        false => &ENCODER,
+    }
+}
+
+/// Returns the cosine from which two skills do the same work. An installed encoder's cosines are
+/// whitened, and 0.55 is above all but 8 of the 29,403 pairs of agents in the calibration set. An
+/// endpoint's are not, so unrelated texts can come close to 0.8.
+#[must_use]
+pub fn equivalent_min(encoder: &str) -> f32 {
+    match encoder.starts_with(ENDPOINT_NAME) {
+        true => 0.85,
+        false => 0.55,
+    }
+}
 
 /// The logistic function: log-odds to a probability, 0.0 to 1.0.
 #[must_use]

@@ -23,6 +23,10 @@ const EXAMPLES_ENOUGH: usize = 64;
 /// this many logits of the best are compared too. That is a thousandth of its softmax share.
 const RIVAL_LOGITS: f32 = 7.0;
 
+/// An agent counts as equivalent to the best one only with at least this fraction of its share.
+/// With less, the classifier has learnt to tell the two apart for this request.
+const EQUIVALENT_SHARE_MIN: f32 = 0.02;
+
 /// Maximum number of agents in a result.
 pub const AGENTS_MAX: usize = 6;
 
@@ -63,7 +67,8 @@ pub struct Classed {
     pub cluster: String,
     /// The skill of its best route.
     pub skill: String,
-    /// Calibrated probability that it is the right one, 0.0 to 1.0.
+    /// Calibrated probability that it can do the job, 0.0 to 1.0. Agents that do the same work as
+    /// the best have its value.
     pub confidence: f32,
     /// Whether its best route was trained on examples.
     pub is_taught: bool,
@@ -192,7 +197,8 @@ impl Model {
         }
     }
 
-    /// Groups routes by agent. An agent's share is the sum of its routes' shares.
+    /// Groups routes by agent. An agent's share is the sum of its routes' shares, and the best agent's
+    /// includes those of the agents that do the same work.
     fn agents(
         &self,
         ranked: &[(u32, f32)],
@@ -215,26 +221,41 @@ impl Model {
                 *place = sums.len() as u32;
             }
         }
-        let best = sorted(sums.into_iter());
-        let shares: Vec<f32> = best.iter().map(|(_, share)| *share).collect();
-        let Some(confidence) = Confidence::of(&shares, scope, calibration) else {
+        let route_at = |(place, share): (u32, f32)| Some((ranked.get(place as usize)?.0, share));
+        let by_agent: Vec<(u32, f32)> = sorted(sums.into_iter())
+            .into_iter()
+            .filter_map(route_at)
+            .collect();
+        let Some(&(best, best_share)) = by_agent.first() else {
             return Vec::new();
         };
-        let agents = best.into_iter().take(AGENTS_MAX).enumerate();
-        let classed = agents.filter_map(|(at, (place, share))| {
-            let route = self
-                .tables
-                .routes
-                .get(ranked.get(place as usize)?.0 as usize)?;
+        // Adding shares never changes the winner, or many similar cards could outvote a better one.
+        let is_equivalent = |(route, share): &(u32, f32)| {
+            *route == best
+                || *share >= EQUIVALENT_SHARE_MIN * best_share
+                    && self.centroids.are_equivalent(best, *route)
+        };
+        let (equivalents, rivals): (Vec<_>, Vec<_>) = by_agent.into_iter().partition(is_equivalent);
+        let together = equivalents.iter().map(|(_, share)| share).sum();
+        let shares = std::iter::once(together).chain(rivals.iter().map(|(_, share)| *share));
+        let Some(confidence) = Confidence::of(&shares.collect::<Vec<f32>>(), scope, calibration)
+        else {
+            return Vec::new();
+        };
+        let equivalents = equivalents
+            .into_iter()
+            .map(|(route, _)| (route, confidence.best));
+        let rivals = rivals
+            .into_iter()
+            .map(|(route, share)| (route, share * confidence.others));
+        let members = equivalents.chain(rivals);
+        let classed = members.take(AGENTS_MAX).filter_map(|(route, confidence)| {
+            let route = self.tables.routes.get(route as usize)?;
             Some(Classed {
                 agent: route.agent.clone(),
                 cluster: route.cluster.clone(),
                 skill: route.skill.clone(),
-                confidence: if at == 0 {
-                    confidence.best
-                } else {
-                    share * confidence.others
-                },
+                confidence,
                 is_taught: route.is_taught,
             })
         });

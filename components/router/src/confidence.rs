@@ -5,8 +5,8 @@ use crate::model::{Calibration, Logistic};
 use crate::softmax;
 
 /// Exponent for the cap on the best agent's confidence: the cap is its fraction of all shares raised
-/// to this power. So `n` identical agents get at most 1/`n` each. The calibration alone would not
-/// ensure that, because it was fitted on distinct agents.
+/// to this power. So `n` tied agents that do different things get at most 1/`n` each. The
+/// calibration alone would not ensure that, because it was fitted on few ties.
 const SHARPENING_EXPONENT: i32 = 4;
 
 /// Log-odds of 0.999999. Clamping to it loses no information and keeps later results finite.
@@ -24,7 +24,7 @@ pub(crate) fn shares(ranked: &[(u32, f32)]) -> (f32, Vec<f32>) {
     (max_logit + libm::logf(total), shares)
 }
 
-/// Calibrated confidences for a set of agents, of which at most one is right.
+/// Calibrated confidences for groups of equivalent agents, of which at most one is right.
 pub(crate) struct Confidence {
     /// Calibrated probability that the best one is right.
     pub best: f32,

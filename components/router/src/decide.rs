@@ -1,41 +1,48 @@
 //! The routing cascade: exact, rule, conversation, cache, similar, classifier, search,
 //! fallback. Each stage (a rung, in the API) decides or defers to the next; missing evidence is
 //! requested from the host. A conversation is resolved last: its agent keeps it unless the
-//! later stages find the question more likely to belong to another agent, or to none.
+//! later stages accept another agent.
 
+use crate::context::{Context, Outcome};
 use crate::conversation;
 use crate::exact::{self, Exact};
 use crate::question::{
-    Alternative, Decision, Evidence, Holder, Method, NearMisses, Question, Ruled, Rung, Step,
+    Alternative, Decision, Evidence, Method, NearMisses, Question, Ruled, Rung, Step,
     distinct_agents,
 };
 use crate::reason;
 use crate::stages::{StageOutcome, Stages};
 
+/// [`decide_in_context`] with an empty context.
+#[must_use]
+pub fn decide(question: &Question, evidence: &Evidence) -> Step {
+    decide_in_context(question, evidence, &Context::default()).step
+}
+
 /// Returns a decision, or the stage whose evidence is still needed. Never fails: invalid input ends
 /// in a visible fallback. An unknown `target` is never routed to another agent.
 #[must_use]
-pub fn decide(question: &Question, evidence: &Evidence) -> Step {
+pub fn decide_in_context(question: &Question, evidence: &Evidence, context: &Context) -> Outcome {
     if !(0.0..=1.0).contains(&question.accept) {
         let safe = Question {
             accept: threshold(question.accept),
             ..question.clone()
         };
-        return decide(&safe, evidence);
+        return decide_in_context(&safe, evidence, context);
     }
     // Without text or a target, only a rule, the conversation or the fallback can decide.
     let is_empty = question.text.trim().is_empty() && question.target.is_none();
     let mut namesakes = Vec::new();
     if !is_empty {
         let Some(matches) = &evidence.exact else {
-            return Step::Need(Rung::Exact);
+            return Step::Need(Rung::Exact).into();
         };
         match (exact::resolve(matches), &question.target) {
-            (Exact::One(decision), _) => return Step::Decided(decision),
+            (Exact::One(decision), _) => return Step::Decided(decision).into(),
             (Exact::Several(several), _) => namesakes = several,
             (Exact::NoMatch, Some(target)) => {
                 let reason = reason::unknown_target(target);
-                return Step::Decided(no_agent(reason, NearMisses::default()));
+                return Step::Decided(no_agent(reason, NearMisses::default())).into();
             }
             (Exact::NoMatch, None) => {}
         }
@@ -43,16 +50,17 @@ pub fn decide(question: &Question, evidence: &Evidence) -> Step {
     let stages = Stages {
         question,
         evidence,
+        context,
         namesakes,
     };
     let Some(rule) = &evidence.rule else {
-        return Step::Need(Rung::Rule);
+        return Step::Need(Rung::Rule).into();
     };
     if let Some(decision) = rule.as_ref().and_then(|ruled| apply_rule(&stages, ruled)) {
-        return Step::Decided(decision);
+        return Step::Decided(decision).into();
     }
     let Some(holder) = &evidence.conversation else {
-        return Step::Need(Rung::Conversation);
+        return Step::Need(Rung::Conversation).into();
     };
     let outcome = if is_empty {
         StageOutcome::Missed(NearMisses::default())
@@ -62,44 +70,19 @@ pub fn decide(question: &Question, evidence: &Evidence) -> Step {
     // Naming an agent leaves a conversation with any other agent.
     let holder = holder.as_ref();
     let holder = holder.filter(|holder| stages.may_choose(&holder.agent, &holder.cluster));
-    match (recheck_cached(&stages, outcome, holder), holder) {
-        (StageOutcome::Need(rung), _) => Step::Need(rung),
-        (StageOutcome::Chose(decision), None) => Step::Decided(decision),
-        (StageOutcome::Missed(near), None) => fall_back(&stages, near),
+    match (outcome, holder) {
+        (StageOutcome::Need(rung), _) => Step::Need(rung).into(),
+        (StageOutcome::Chose(decision), None) => Step::Decided(decision).into(),
         (StageOutcome::Chose(decision), Some(holder)) => {
-            Step::Decided(conversation::apply(holder, question, decision))
+            conversation::apply(&stages, holder, decision).into()
         }
         (StageOutcome::Missed(near), Some(holder)) => {
-            let resumed = conversation::resume(holder, question, near.clone());
-            if conversation::is_over(&stages, &resumed) {
-                return conversation::end(holder, fall_back(&stages, near));
-            }
-            Step::Decided(resumed)
+            Step::Decided(conversation::resume(&stages, holder, near)).into()
         }
-    }
-}
-
-/// Consults the classifier and the search if a cached decision points to another agent, but not
-/// confidently enough to leave the conversation.
-fn recheck_cached(
-    stages: &Stages<'_>,
-    outcome: StageOutcome,
-    holder: Option<&Holder>,
-) -> StageOutcome {
-    let (StageOutcome::Chose(decision), Some(holder)) = (&outcome, holder) else {
-        return outcome;
-    };
-    let is_cached = matches!(decision.method, Method::Cache | Method::Similar);
-    let is_holder = decision.agent.as_ref() == Some(&holder.agent);
-    if !is_cached
-        || is_holder
-        || conversation::leaves_conversation(holder, stages.question, decision)
-    {
-        return outcome;
-    }
-    match stages.score() {
-        StageOutcome::Missed(_) => outcome,
-        scored => scored,
+        (StageOutcome::Missed(near), None) => Outcome {
+            ambiguous: near.ambiguous.iter().map(|one| one.agent.clone()).collect(),
+            step: fall_back(&stages, near),
+        },
     }
 }
 

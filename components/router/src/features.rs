@@ -18,8 +18,7 @@ const COVERAGE_MARGIN_MAX: f32 = 0.5;
 /// least this, so that a lone agent does not win every request.
 const COSINE_RIVAL_MIN: f32 = 0.15;
 
-/// A mesh counts as small up to this many candidates, and as large from twice as many, which is
-/// all that the host returns.
+/// A mesh counts as small up to this many candidates, and as large from twice as many.
 const SMALL_MESH_AGENTS: f32 = 16.0;
 
 /// A candidate with sanitised scores: finite and in range. NaN counts as zero.

@@ -4,9 +4,9 @@
 //! Pure, with no imports: no clock, network or randomness, so the same arguments give the same
 //! result on every machine. It never fails: invalid input ends in a visible fallback.
 //!
-//! Reading order: [`question`] (inputs and outputs), [`decide`] (the cascade), [`exact`],
-//! [`stages`], [`conversation`] with [`follow_up`], [`search`] with [`features`] and
-//! [`calibration`]; the classifier in [`model`], [`rank`], [`classify`], `confidence` and
+//! Reading order: [`question`] (inputs and outputs), [`context`], [`decide`] (the cascade), [`exact`],
+//! [`stages`], [`conversation`], [`excerpt`] (pasted text), [`search`] with [`features`] and
+//! [`calibration`]; the classifier in [`model`], [`rank`], [`classify`], `equivalence`, `confidence` and
 //! `neighbours`; [`fast_path`] (classifier and cascade in one call); [`reason`] (explanations);
 //! [`locality`] (other clusters); [`builtin`] (keyword rules); numeric support in `quantized`, `softmax`, `top_k` and
 //! [`sort`]; `allocator`.
@@ -24,12 +24,14 @@ pub mod builtin;
 pub mod calibration;
 pub mod classify;
 mod confidence;
+pub mod context;
 pub mod conversation;
 pub mod decide;
+mod equivalence;
 pub mod exact;
+pub mod excerpt;
 pub mod fast_path;
 pub mod features;
-pub mod follow_up;
 pub mod locality;
 mod mesh_question;
 pub mod model;
@@ -47,4 +49,4 @@ mod top_k;
 #[cfg(target_family = "wasm")]
 mod component;
 
-pub use decide::decide;
+pub use decide::{decide, decide_in_context};

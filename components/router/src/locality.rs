@@ -1,10 +1,10 @@
 //! Chooses between this cluster's best agent and the best one in other clusters.
 //!
-//! Each side is decided as if the other did not exist. Decided together, an agent and its twin
-//! in another cluster would each get half the probability, and neither would be accepted.
+//! All agents are scored together, so both sides are on one scale. An agent that does the same work
+//! as the best one has the same confidence, and wins if it is the local one.
 
 use crate::builtin::{self, LIBRARY, is_builtin};
-use crate::question::{Alternative, Decision, Method, alternatives, probability};
+use crate::question::{Alternative, Decision, Method, Question, alternatives, probability};
 use crate::reason::percent;
 
 /// Settings for preferring the local cluster.
@@ -40,6 +40,84 @@ pub struct Located {
     pub is_remote: bool,
     /// Why that side won, in a phrase.
     pub why: String,
+}
+
+/// Applies [`locate`] to a decision among the agents of all clusters. `cluster` is the caller's own.
+#[must_use]
+pub fn localize(
+    question: &Question,
+    decision: Decision,
+    cluster: &str,
+    locality: Locality,
+) -> Located {
+    let is_pinned = matches!(
+        decision.method,
+        Method::Exact | Method::Rule | Method::Conversation
+    );
+    let is_remote = decision
+        .cluster
+        .as_deref()
+        .is_some_and(|own| own != cluster);
+    let is_lookup = is_lookup(&question.text, &decision);
+    // The alternatives of a lookup share what its own confidence leaves.
+    let scale = if is_lookup {
+        1.0 - decision.confidence
+    } else {
+        1.0
+    };
+    let other_side = decision.alternatives.iter().find(|other| {
+        (other.cluster == cluster) == is_remote
+            && !is_builtin(&other.agent)
+            && other.confidence >= question.accept * scale
+    });
+    let other_side = other_side
+        .filter(|_| !is_pinned && !decision.fallback)
+        .map(|other| {
+            let (agent, confidence) = (&other.agent, probability(other.confidence / scale));
+            let reason = match is_lookup {
+                true => format!("`{agent}` matches with {} confidence", percent(confidence)),
+                false => format!("{}; `{agent}` does the same work", decision.reason),
+            };
+            Decision {
+                agent: Some(agent.clone()),
+                cluster: Some(other.cluster.clone()),
+                confidence,
+                reason,
+                alternatives: Vec::new(),
+                ..decision.clone()
+            }
+        });
+    let other_side = other_side.unwrap_or_else(|| Decision {
+        agent: None,
+        cluster: None,
+        method: Method::Fallback,
+        confidence: 0.0,
+        in_scope: 0.0,
+        fallback: true,
+        reason: "no agent of another cluster reaches the threshold".to_owned(),
+        alternatives: Vec::new(),
+    });
+    let (local, remote) = match is_remote && !is_pinned && !decision.fallback {
+        true => (other_side, decision.clone()),
+        false => (decision.clone(), other_side),
+    };
+    let sides = Sides {
+        text: question.text.clone(),
+        local,
+        failed: None,
+        remote: Some(remote),
+        is_twin: false,
+    };
+    locate(&sides, locality).unwrap_or(Located {
+        decision,
+        is_remote,
+        why: String::new(),
+    })
+}
+
+/// Whether `l-gent` was chosen for "who handles X?".
+fn is_lookup(text: &str, decision: &Decision) -> bool {
+    decision.agent.as_deref() == Some(LIBRARY) && builtin::asks_who_can(text)
 }
 
 /// The final decision; `None` if it needs `sides.remote`.
@@ -107,11 +185,11 @@ pub fn locate(sides: &Sides, locality: Locality) -> Option<Located> {
 /// chooses `l-gent`, which says nothing about that, so the best other agent's share of the
 /// remaining probability is used.
 fn local_score(Sides { text, local, .. }: &Sides) -> f32 {
-    let is_lookup = local.agent.as_deref() == Some(LIBRARY) && builtin::asks_who_can(text);
+    let is_lookup = is_lookup(text, local);
     let best_other = local
         .alternatives
         .iter()
-        .find(|other_agent| !is_builtin(&other_agent.agent));
+        .find(|other| !is_builtin(&other.agent) && Some(&other.cluster) == local.cluster.as_ref());
     probability(match best_other {
         _ if local.fallback => 0.0,
         _ if !is_lookup => local.confidence,

@@ -1,5 +1,6 @@
 //! The trained classifier model. It is validated on load, so inference cannot fail.
 
+use crate::equivalence::Centroids;
 use crate::quantized::{BYTE_MAX, Rows};
 use std::collections::BTreeMap;
 
@@ -115,6 +116,8 @@ pub struct Model {
     pub(crate) agents: Vec<usize>,
     /// How many different agents there are.
     pub(crate) agents_count: usize,
+    /// In the sentence encoder, or else the untuned static one.
+    pub(crate) centroids: Centroids,
 }
 
 impl Model {
@@ -154,6 +157,11 @@ impl Model {
             finite("sentences.mix", &[sentences.mix])?;
         }
         let (agents, agents_count) = index_agents(&tables.routes);
+        let (untuned, head) = match &tables.sentences {
+            Some(sentences) => (&sentences.examples, &sentences.head),
+            None => (&tables.plain_examples, &tables.words),
+        };
+        let centroids = Centroids::of(untuned, &example_offsets, head.dimensions as usize);
         let words = rows(&mut tables.words);
         let sentences = tables
             .sentences
@@ -164,6 +172,7 @@ impl Model {
             sentences,
             agents,
             agents_count,
+            centroids,
             example_offsets,
             tables,
         })

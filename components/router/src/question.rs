@@ -276,4 +276,6 @@ pub struct NearMisses {
     pub misses: Vec<Alternative>,
     /// Probability, 0.0 to 1.0, that any agent handles the request; at least the best confidence.
     pub in_scope: f32,
+    /// The misses that do different things and are too close to choose among; else empty.
+    pub ambiguous: Vec<Alternative>,
 }

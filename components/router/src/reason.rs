@@ -11,9 +11,6 @@ use crate::search::Judgement;
 /// Maximum number of characters of the request that a reason quotes.
 const QUOTE_CHARS_MAX: usize = 60;
 
-/// Two agents count as tied if one has at least this fraction of the other's confidence.
-const TIE_RATIO: f32 = 0.8;
-
 /// Explains an exact match.
 pub fn exact(chosen: &Named) -> String {
     let (agent, via) = (&chosen.agent, &chosen.via);
@@ -66,16 +63,6 @@ pub fn classified(best: &Classed, all: &Classified) -> String {
         Tier::Words => "static encoder",
         Tier::Sentences => "sentence encoder",
     };
-    let is_tied = |other: &&Classed| {
-        other.agent != best.agent && other.confidence >= TIE_RATIO * best.confidence
-    };
-    let tie = all
-        .agents
-        .iter()
-        .find(is_tied)
-        .map_or_else(String::new, |rival| {
-            format!("; `{}` matches about equally", rival.agent)
-        });
     // `format!` would take a fifteenth of the guest's time for a typical request.
     [
         "`",
@@ -89,7 +76,6 @@ pub fn classified(best: &Classed, all: &Classified) -> String {
         "; ",
         &percent(all.in_scope),
         " likely in scope)",
-        &tie,
     ]
     .concat()
 }
@@ -100,14 +86,16 @@ pub fn conversation_matches(holder: &Holder, confidence: f32) -> String {
     format!("the conversation stays with `{agent}`, which matches with {confidence} confidence")
 }
 
-/// Explains that another agent matches, but not well enough to take over the conversation.
-pub fn below_switch_threshold(holder: &Holder, rival: &Alternative, threshold: f32) -> String {
+/// Explains that another agent matches, but the message probably continues the conversation.
+pub fn same_subject(holder: &Holder, rival: &Alternative, new_subject: f32, needed: f32) -> String {
     format!(
-        "the conversation stays with `{}`; `{}` matches at {}, below the {} needed to switch",
+        "the conversation stays with `{}`; `{}` matches at {}, but a new subject is {} likely, \
+         below the {} needed to switch",
         holder.agent,
         rival.agent,
         percent(rival.confidence),
-        percent(threshold)
+        percent(new_subject),
+        percent(needed)
     )
 }
 
@@ -168,7 +156,7 @@ pub fn ambiguous(question: &Question, shared_by: usize, best: Option<&Alternativ
 pub fn fallback(agent: &str, question: &Question, near: &NearMisses) -> String {
     let accept = percent(question.accept);
     let why = match tie(near) {
-        Some(tie) => format!("{tie}, so none reaches the {accept} threshold"),
+        Some(tie) => format!("{tie}; none reaches the {accept} threshold"),
         None => {
             let closest = near.misses.first().map_or_else(String::new, closest);
             format!("no agent reaches the {accept} threshold{closest}")
@@ -184,7 +172,7 @@ pub fn no_match(question: &Question, near: &NearMisses) -> String {
     }
     let accept = percent(question.accept);
     match (tie(near), near.misses.first()) {
-        (Some(tie), _) => format!("{tie}, so none reaches the {accept} threshold"),
+        (Some(tie), _) => format!("{tie}; none reaches the {accept} threshold"),
         (None, Some(best)) if near.in_scope >= question.accept => format!(
             "the request is in scope, but no agent reaches the {accept} threshold{}",
             closest(best)
@@ -197,19 +185,14 @@ pub fn no_match(question: &Question, near: &NearMisses) -> String {
     }
 }
 
-/// Describes a tie between the best agents for an in-scope request. Tied agents split the
-/// probability that one alone would have.
+/// Names the agents that an ambiguous request could be for.
 fn tie(near: &NearMisses) -> Option<String> {
-    let first = near.misses.first().filter(|_| near.in_scope >= 0.5)?;
-    let is_tied = |other: &&Alternative| {
-        other.agent != first.agent && other.confidence >= TIE_RATIO * first.confidence
-    };
-    let mut rivals = near.misses.iter().filter(is_tied);
-    let second = rivals.next()?;
-    let others = rivals.next().map_or("", |_| " and others");
-    let and = if others.is_empty() { " and" } else { "," };
-    let (first, second) = (with_confidence(first), with_confidence(second));
-    Some(format!("{first}{and} {second}{others} match about equally"))
+    let (last, others) = near.ambiguous.split_last()?;
+    let others: Vec<String> = others.iter().map(with_confidence).collect();
+    let (others, last) = (others.join(", "), with_confidence(last));
+    Some(format!(
+        "the request is ambiguous between {others} and {last}"
+    ))
 }
 
 fn closest(best: &Alternative) -> String {

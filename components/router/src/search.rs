@@ -1,16 +1,29 @@
 //! The search stage: turns scores into a ranked list of calibrated probabilities.
 
 use crate::builtin::is_builtin;
-use crate::calibration::{ENCODER, LEXICAL, Tier, logistic};
+use crate::calibration::{LEXICAL, Tier, equivalent_min, logistic, tier_of};
+use crate::context::Context;
 use crate::features::{Features, Scored, features, has_vectors, rank};
 use crate::question::{
     ALTERNATIVES_MAX, Alternative, Candidate, Found, Named, alternatives, distinct_agents,
 };
-use crate::sort::ordered;
 use crate::top_k::larger;
 
 /// The search never claims certainty; only an exact match or a rule does.
 pub const CONFIDENCE_MAX: f32 = 0.999;
+
+/// An agent that does the same work as the best shares its confidence if its score is at most this
+/// much lower.
+const EQUIVALENT_GAP_MAX: f32 = 0.1;
+
+/// Inverse temperature of the softmax that caps the best agent's confidence among rivals. A lead
+/// of 0.02 allows 0.8, and `n` tied rivals get 1/`n` each.
+const TIE_SHARPNESS: f32 = 70.0;
+
+/// The weights for cards without examples apply in full up to this many candidates, and not at all
+/// from twice as many, which is all that the host returns. On MetaTool their precision is .92 among
+/// 30 agents and .79 among 80.
+const THIN_AGENTS: f32 = 32.0;
 
 /// The search's best agent, with its confidence and features.
 #[derive(Debug, Clone, PartialEq)]
@@ -21,7 +34,7 @@ pub struct Judgement {
     pub cluster: String,
     /// Its skill that scored best.
     pub skill: String,
-    /// Calibrated probability that it is the right agent, 0.0 to 0.999.
+    /// Calibrated probability that it can do the job, 0.0 to 0.999.
     pub confidence: f32,
     /// The inputs of that probability; `None` if only a shared name matched.
     pub features: Option<Features>,
@@ -29,6 +42,8 @@ pub struct Judgement {
     pub vectors: bool,
     /// The others, best first.
     pub alternatives: Vec<Alternative>,
+    /// The other agents that do the same work.
+    pub equivalents: Vec<String>,
 }
 
 impl Judgement {
@@ -54,20 +69,26 @@ impl Judgement {
 /// Agents whose cards are not embedded yet are scored lexically, and the most confident result of
 /// either kind wins.
 #[must_use]
-pub fn judge(found: &Found) -> Option<Judgement> {
+pub fn judge(found: &Found, context: &Context) -> Option<Judgement> {
     let is_encoded = |one: &&Candidate| one.vector.is_some();
     if !has_vectors(found) || found.candidates.iter().all(|one| is_encoded(&one)) {
-        return judge_with_one_tier(found);
+        return judge_with_one_tier(found, context);
     }
     let encoded = found.candidates.iter().filter(is_encoded).cloned();
-    let semantic = judge_with_one_tier(&Found {
-        candidates: encoded.collect(),
-        encoder: found.encoder.clone(),
-    });
-    let lexical_only = judge_with_one_tier(&Found {
-        candidates: found.candidates.clone(),
-        encoder: None,
-    });
+    let semantic = judge_with_one_tier(
+        &Found {
+            candidates: encoded.collect(),
+            encoder: found.encoder.clone(),
+        },
+        context,
+    );
+    let lexical_only = judge_with_one_tier(
+        &Found {
+            candidates: found.candidates.clone(),
+            encoder: None,
+        },
+        context,
+    );
     let is_new = |agent: &str, cluster: &str| {
         let mut same = found.candidates.iter();
         same.any(|one| one.agent == agent && one.cluster == cluster && one.vector.is_none())
@@ -94,68 +115,92 @@ pub fn judge(found: &Found) -> Option<Judgement> {
 
 /// Scores candidates with one set of weights: for vectors, or lexical only.
 ///
-/// The top candidate uses the `best` weights and the others the `rest` weights, capped at the
-/// remaining probability since only one agent is right. The same agent in another cluster gets the
-/// top candidate's confidence, and so does an agent with identical scores.
-fn judge_with_one_tier(found: &Found) -> Option<Judgement> {
+/// The top candidate uses the `best` weights, against the agents that do other work. Those that do
+/// the same work, and score about as well, get its confidence; with a lower score they are judged
+/// against the same rivals. The others use the `rest` weights, capped at the remaining probability.
+fn judge_with_one_tier(found: &Found, context: &Context) -> Option<Judgement> {
     let vectors = has_vectors(found);
-    let tier = if vectors { &ENCODER } else { &LEXICAL };
+    let encoder = found.encoder.as_deref().filter(|_| vectors);
+    let tier = encoder.map_or(&LEXICAL, tier_of);
     let ranked = rank(found, &tier.ranking);
     let (best, rest) = ranked.split_first()?;
-    let evidence = features(best, &ranked);
-    let first = best_probability(tier, best, &ranked);
-    let confidence = first.min(1.0 / count_copies(best, &ranked) as f32);
-    let others = rest.iter().take(ALTERNATIVES_MAX).map(|other| Alternative {
-        agent: other.candidate.agent.clone(),
-        cluster: other.candidate.cluster.clone(),
-        confidence: if other.candidate.agent == best.candidate.agent || has_same_scores(other, best)
-        {
-            confidence
+    let similar = encoder.map_or_else(Vec::new, |encoder| {
+        context.similar_to(&best.candidate.agent, equivalent_min(encoder))
+    });
+    let is_equivalent = |other: &Scored<'_>| {
+        let agent = other.candidate.agent.as_str();
+        agent == best.candidate.agent || similar.contains(&agent) || is_copy(other, best)
+    };
+    let rivals = rest.iter().filter(|other| !is_equivalent(other));
+    let contest: Vec<Scored<'_>> = std::iter::once(best).chain(rivals).cloned().collect();
+    // Without a readable text, only the share of its words that a card has is evidence.
+    let capped = |confidence: f32, of: &Scored<'_>| match context.is_unreadable {
+        true => confidence.min(of.coverage),
+        false => confidence,
+    };
+    let first = best_probability(tier, best, &contest);
+    let others = rest.iter().take(ALTERNATIVES_MAX).map(|other| {
+        let is_same_agent = other.candidate.agent == best.candidate.agent;
+        let is_close = is_same_agent || best.score - other.score <= EQUIVALENT_GAP_MAX;
+        let confidence = if is_equivalent(other) && is_close || other.score == best.score {
+            first
+        } else if is_equivalent(other) {
+            logistic(
+                tier.best
+                    .log_odds(&features(other, contest.get(1..).unwrap_or_default())),
+            )
+            .min(first)
         } else {
             rest_probability(tier, other, &ranked, first)
-        },
+        };
+        Alternative {
+            agent: other.candidate.agent.clone(),
+            cluster: other.candidate.cluster.clone(),
+            confidence: capped(capped(confidence, other), best),
+        }
     });
+    let equivalents = rest.iter().filter(|other| is_equivalent(other));
+    let equivalents = equivalents.map(|other| &other.candidate.agent);
     Some(Judgement {
         agent: best.candidate.agent.clone(),
         cluster: best.candidate.cluster.clone(),
         skill: best.candidate.skill.clone(),
-        confidence,
-        features: Some(evidence),
+        confidence: capped(first, best),
+        features: Some(features(best, &contest)),
         vectors,
         alternatives: alternatives(others.collect(), None),
+        equivalents: equivalents
+            .filter(|agent| **agent != best.candidate.agent)
+            .cloned()
+            .collect(),
     })
 }
 
-/// Counts the agents with the same scores as `best`, including itself. They split the confidence,
-/// so that copying a card does not capture the original's requests.
-fn count_copies(best: &Scored<'_>, ranked: &[Scored<'_>]) -> usize {
-    let copies = ranked.iter().filter(|one| has_same_scores(one, best));
-    let mut names = ordered(copies.map(|one| one.candidate.agent.as_str()), Ord::cmp);
-    names.dedup();
-    names.len().max(1)
+/// Whether both have exactly the same cosine and coverage, as only the same text has.
+fn is_copy(one: &Scored<'_>, other: &Scored<'_>) -> bool {
+    other.cosine > 0.0 && one.cosine == other.cosine && one.coverage == other.coverage
 }
 
-/// Whether both have exactly the same scores, which is rare unless one card copies the other. With
-/// vectors, a copied text is detected whatever else the card contains.
-fn has_same_scores(one: &Scored<'_>, other: &Scored<'_>) -> bool {
-    let is_near = if other.cosine > 0.0 {
-        one.cosine == other.cosine
-    } else {
-        one.lexical == other.lexical
-    };
-    is_near && one.coverage == other.coverage
-}
-
-/// Probability that `best`, the first of `ranked`, is the right agent, 0.0 to 0.999.
+/// Probability that `best`, the first of `ranked`, can do the job, 0.0 to 0.999. The other agents of
+/// `ranked` are its rivals.
 #[must_use]
 pub fn best_probability(tier: &Tier, best: &Scored<'_>, ranked: &[Scored<'_>]) -> f32 {
     let features = features(best, ranked);
     let is_thin = !best.candidate.is_taught && !is_builtin(&best.candidate.agent);
     let mut log_odds = tier.best.log_odds(&features);
-    if is_thin {
-        log_odds += features.small_mesh * larger(0.0, tier.thin.log_odds(&features) - log_odds);
+    if is_thin && best.cosine > 0.0 {
+        let weight = (2.0 - ranked.len() as f32 / THIN_AGENTS).clamp(0.0, 1.0);
+        log_odds += weight * larger(0.0, tier.thin.log_odds(&features) - log_odds);
     }
-    logistic(log_odds).min(CONFIDENCE_MAX)
+    let rivals = ranked
+        .iter()
+        .filter(|other| other.candidate.agent != best.candidate.agent);
+    let ties = rivals.map(|other| TIE_SHARPNESS * (other.score - best.score));
+    // The ranking is sorted, and smaller terms vanish beside 1.0.
+    let ties: f32 = ties.take_while(|tie| *tie > -8.0).map(libm::expf).sum();
+    logistic(log_odds)
+        .min(1.0 / (1.0 + ties))
+        .min(CONFIDENCE_MAX)
 }
 
 /// Probability, 0.0 to `1.0 - first`, that the lower-ranked `other` is the right agent. `first` is
@@ -168,24 +213,30 @@ pub fn rest_probability(tier: &Tier, other: &Scored<'_>, ranked: &[Scored<'_>], 
 /// Chooses among agents that share a name, by normalising their search probabilities. They are
 /// equally likely if the search found none of them. `namesakes` is sorted by name and has no duplicates.
 #[must_use]
-pub fn judge_among(namesakes: &[&Named], found: Found) -> Option<Judgement> {
+pub fn judge_among(namesakes: &[&Named], found: Found, context: &Context) -> Option<Judgement> {
     let may_choose = |c: &Candidate| {
         namesakes
             .iter()
             .any(|m| m.agent == c.agent && m.cluster == c.cluster)
     };
     let candidates = found.candidates.into_iter().filter(may_choose).collect();
-    let judged = judge(&Found {
-        candidates,
-        encoder: found.encoder,
-    });
+    let judged = judge(
+        &Found {
+            candidates,
+            encoder: found.encoder,
+        },
+        context,
+    );
+    let equivalents = judged
+        .as_ref()
+        .map_or_else(Vec::new, |judged| judged.equivalents.clone());
     let known = judged.as_ref().map_or_else(Vec::new, Judgement::misses);
     let even = 1.0 / distinct_agents(namesakes).max(1) as f32;
     let mut total = 0.0;
     let mut last = None;
     for one in namesakes {
-        // Count an agent once, however many clusters it runs in.
-        if last != Some(&one.agent) {
+        // Count an agent once, however many clusters it runs in and however many do its work.
+        if last != Some(&one.agent) && !equivalents.contains(&one.agent) {
             total += confidence_of(&known, &one.agent);
         }
         last = Some(&one.agent);
@@ -199,8 +250,11 @@ pub fn judge_among(namesakes: &[&Named], found: Found) -> Option<Judgement> {
         cluster: m.cluster.clone(),
         confidence: share(&m.agent),
     });
-    let mut all = alternatives(all.collect(), None).into_iter();
-    let first = all.next()?;
+    let mut all = alternatives(all.collect(), None);
+    // An equivalent agent has the confidence of the best, and may sort before it.
+    let best = judged.as_ref().map(|judged| &judged.agent);
+    let place = all.iter().position(|one| Some(&one.agent) == best);
+    let first = (!all.is_empty()).then(|| all.remove(place.unwrap_or(0)))?;
     let judged = judged.filter(|j| j.agent == first.agent);
     Some(Judgement {
         features: judged.as_ref().and_then(|j| j.features),
@@ -209,7 +263,8 @@ pub fn judge_among(namesakes: &[&Named], found: Found) -> Option<Judgement> {
         agent: first.agent,
         cluster: first.cluster,
         confidence: first.confidence,
-        alternatives: all.collect(),
+        alternatives: all,
+        equivalents,
     })
 }
 

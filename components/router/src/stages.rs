@@ -1,9 +1,11 @@
 //! The stages that use the content of a question: cache, similar, classifier and search.
 
 mod about_mesh;
+mod near_misses;
 
 use crate::builtin::{self, LIBRARY, is_builtin};
 use crate::classify::{Classed, Classified};
+use crate::context::Context;
 use crate::features::has_vectors;
 use crate::question::{
     Alternative, Candidate, Decision, Evidence, Found, Method, Named, NearMisses, Question,
@@ -12,7 +14,6 @@ use crate::question::{
 use crate::reason;
 use crate::search::{Judgement, judge, judge_among};
 use crate::sort::ordered;
-use crate::top_k::larger;
 
 /// Static-encoder cosine from which a request counts as a paraphrase of an example. Operators
 /// can teach a built-in agent requests that have none of its keywords.
@@ -39,6 +40,8 @@ pub struct Stages<'a> {
     pub question: &'a Question,
     /// Everything gathered so far.
     pub evidence: &'a Evidence,
+    /// What the host knows besides.
+    pub context: &'a Context,
     /// If the request is a name that several agents share, those agents, sorted by name. Only they
     /// may be chosen. Otherwise empty.
     pub namesakes: Vec<&'a Named>,
@@ -99,8 +102,8 @@ impl Stages<'_> {
         }
         let found = &self.on_topic(found);
         let judged = match distinct_agents(&self.namesakes) {
-            0 => judge(found),
-            _ => judge_among(&self.namesakes, found.clone()),
+            0 => judge(found, self.context),
+            _ => judge_among(&self.namesakes, found.clone(), self.context),
         };
         let judged = judged.map(|mut judged| {
             judged
@@ -167,7 +170,7 @@ impl Stages<'_> {
         confidence: f32,
         found: &Found,
     ) -> Decision {
-        let mut others = judge(found).map_or_else(Vec::new, |judged| judged.misses());
+        let mut others = judge(found, self.context).map_or_else(Vec::new, |judged| judged.misses());
         for other in &mut others {
             other.confidence *= 1.0 - confidence;
         }
@@ -358,31 +361,6 @@ impl Stages<'_> {
             candidate.is_taught && candidate.agent == agent && candidate.cluster == cluster
         };
         is_best_trained && found.candidates.iter().any(is_taught)
-    }
-
-    /// Merges the near misses of the classifier and the search, keeping each agent's higher confidence.
-    /// Omits search results on which the classifier is final. The classifier never accepts an agent
-    /// without examples, so if its best is one, it contributes only the conversation's agent.
-    fn near_misses(&self, found: &Found, judged: Option<&Judgement>) -> NearMisses {
-        let classified = self.evidence.classifier.iter().flatten();
-        let classes = classified.flat_map(|all| self.classes(all));
-        let on_topic = classes.filter(|candidate| !self.is_off_topic(&candidate.agent));
-        let mut classes: Vec<&Classed> = on_topic.collect();
-        let mut all = judged.map_or_else(Vec::new, Judgement::misses);
-        all.retain(|miss| !self.is_off_topic(&miss.agent));
-        all.retain(|miss| !self.is_classifier_final(found, &miss.agent, &miss.cluster));
-        if classes.first().is_none_or(|best| !best.is_taught) {
-            let holder = self.evidence.conversation.iter().flatten().next();
-            classes
-                .retain(|candidate| holder.is_some_and(|holder| holder.agent == candidate.agent));
-        }
-        all.extend(to_alternatives(&classes));
-        let misses = alternatives(all, None);
-        let nearest = misses.first().map_or(0.0, |nearest| nearest.confidence);
-        NearMisses {
-            in_scope: larger(self.in_scope().unwrap_or(0.0), nearest),
-            misses,
-        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::thread;
 use kgents_tests::{Agent, Client, Mesh, Postgres, until};
 
 use super::{SPEND, SetOnDrop, TOKENS, Task, arrivals, call, leads, occurrences, replica, start};
+use crate::routing::{Agents, FLIGHTS, HOTELS, turn};
 
 /// What a data folder may hold when the state is in a database.
 const LOCAL_FILES: [&str; 12] = [
@@ -24,6 +25,31 @@ const LOCAL_FILES: [&str; 12] = [
     "sidecars",
     "replaced",
 ];
+
+#[test]
+fn a_conversations_agent_survives_a_failover() {
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let (agent, agents) = (Agent::start(), Agents::start());
+    let setup = || {
+        agents.with(
+            replica(&server, &server.url(), 3 * TOKENS),
+            &[FLIGHTS, HOTELS],
+        )
+    };
+    let [mut first, second] = start(&agent, setup);
+    for (replica, context) in [(&first, "at-leader"), (&second, "at-standby")] {
+        for name in ["hotels", "flights"] {
+            assert_eq!(turn(&replica.client(), context, name), name);
+        }
+    }
+    first.kill();
+    until("the standby to lead", || leads(&second).then_some(()));
+    for context in ["at-leader", "at-standby"] {
+        assert_eq!(turn(&second.client(), context, "on the ninth"), "flights");
+    }
+}
 
 #[test]
 fn a_standby_takes_over_with_all_state_after_a_kill_and_fails_no_call_in_a_stop() {

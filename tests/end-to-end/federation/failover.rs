@@ -19,8 +19,6 @@ const POLICY: &str = r#"
 fn cluster(name: &str) -> (Mesh, Agent) {
     let mut setup = setup(name, "");
     setup.yaml = setup.yaml.replace("200ms", "1h").replace("2s", "1h");
-    // The local agent's confidence varies during training, and a twin must not win by score.
-    setup.yaml += "thresholds: { locality_penalty: 0.5 }\n";
     setup
         .files
         .push(("policies/twins.cedar".to_owned(), POLICY.to_owned()));

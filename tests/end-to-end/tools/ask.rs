@@ -1,14 +1,14 @@
 //! `kgents ask` with a question that reaches a tool that needs arguments and may write.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use kgents_tests::process::{has, run};
-use kgents_tests::{Mesh, binary, until};
+use kgents_tests::{Mesh, until};
 use serde_json::json;
 
 use super::server::{DONE, Server};
 use crate::governance::setup;
+use crate::terminal::Terminal;
 
 const QUESTION: &str = "Returns money to a customer";
 
@@ -29,66 +29,13 @@ fn shop() -> Shop {
     shop
 }
 
-/// A private tmux server.
-struct Terminal(PathBuf);
-
-impl Terminal {
-    fn tmux(&self, args: &[&str]) -> Result<String, String> {
-        run(Command::new("tmux")
-            .args(["-u", "-f", "/dev/null", "-S"])
-            .arg(&self.0)
-            .args(args))
-    }
-
-    /// Waits until `prompt` is on the screen's last line, and then types a line.
-    #[track_caller]
-    fn answer(&self, prompt: &str, line: &str) {
-        until(prompt, || {
-            let screen = self.tmux(&["capture-pane", "-p"]).unwrap();
-            screen
-                .trim_end()
-                .lines()
-                .last()?
-                .contains(prompt)
-                .then_some(())
-        });
-        self.tmux(&["send-keys", line, "Enter"]).unwrap();
-    }
-}
-
-impl Drop for Terminal {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("{:?}", self.tmux(&["capture-pane", "-p"]));
-        }
-        let _ = self.tmux(&["kill-server"]);
-    }
-}
-
 #[test]
 fn a_terminal_prompts_for_the_arguments_and_confirms() {
     if !has("tmux") {
         return;
     }
     let shop = shop();
-    let terminal = Terminal(shop.mesh.scratch().join("tmux"));
-    let script = format!(
-        "while :; do USER=tester {} --data {} ask '{QUESTION}'; echo \"exit $?\"; read _ || exit; done",
-        binary().display(),
-        shop.mesh.data().display()
-    );
-    let session = [
-        "new-session",
-        "-d",
-        "-x",
-        "200",
-        "-y",
-        "50",
-        "sh",
-        "-c",
-        &script,
-    ];
-    terminal.tmux(&session).unwrap();
+    let terminal = Terminal::asking(&shop.mesh, QUESTION);
     for (confirmation, exit) in [("n", "exit 1"), ("y", "exit 0")] {
         terminal.answer("order (string, required)", "17");
         terminal.answer("amount (integer, required)", "many");

@@ -18,15 +18,41 @@ impl Deciders for Native {
     }
 
     fn decide(&self, question: &router::Question, evidence: &router::Evidence) -> router::Step {
+        let context = router::Context {
+            has_asked: false,
+            is_unreadable: false,
+            overlaps: Vec::new(),
+        };
+        self.decide_in_context(question, evidence, &context).step
+    }
+
+    fn decide_in_context(
+        &self,
+        question: &router::Question,
+        evidence: &router::Evidence,
+        context: &router::Context,
+    ) -> router::Outcome {
         let question = kgents_router::question::Question {
             text: question.text.clone(),
             target: question.target.clone(),
             accept: question.accept,
         };
-        ladder::step(kgents_router::decide(
-            &question,
-            &ladder::evidence(evidence),
-        ))
+        let overlap = |pair: &router::Overlap| kgents_router::context::Overlap {
+            agent: pair.agent.clone(),
+            other: pair.other.clone(),
+            cosine: pair.cosine,
+        };
+        let context = kgents_router::context::Context {
+            has_asked: context.has_asked,
+            is_unreadable: context.is_unreadable,
+            overlaps: context.overlaps.iter().map(overlap).collect(),
+        };
+        let evidence = ladder::evidence(evidence);
+        let outcome = kgents_router::decide_in_context(&question, &evidence, &context);
+        router::Outcome {
+            step: ladder::step(outcome.step),
+            ambiguous: outcome.ambiguous,
+        }
     }
 
     fn load(&self, sources: &[policy::Source]) -> Result<Loaded, Vec<policy::Problem>> {

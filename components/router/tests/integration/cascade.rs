@@ -581,7 +581,9 @@ fn a_fallback_agent_found_by_search_has_a_cluster_and_is_not_an_alternative() {
 fn an_agent_without_vectors_is_scored_lexically() {
     let known = |agent, vector| candidate(agent, 0.5, 0.1, Some(vector));
     let new = |lexical, coverage| candidate("new", lexical, coverage, None);
-    let first = |candidates| judge(&found(candidates)).unwrap_or_else(|| panic!("nobody"));
+    let first = |candidates| {
+        judge(&found(candidates), &Default::default()).unwrap_or_else(|| panic!("nobody"))
+    };
     let sure = first(vec![known("a", 0.2), known("b", 0.15), new(20.0, 1.0)]);
     assert_eq!((sure.agent.as_str(), sure.vectors), ("new", false));
     assert!(sure.confidence > 0.5, "{sure:?}");
@@ -688,35 +690,9 @@ fn invalid_scores_are_ignored() {
 }
 
 #[test]
-fn a_copied_card_does_not_win_the_originals_requests() {
-    let alone = vec![candidate("a", 9.0, 1.0, Some(1.0))];
-    check(&ask("x"), &searched(alone, None), Some("a"), Method::Search);
-    for count in [2_u8, 3, 100] {
-        for (vector, padded) in [(Some(1.0), 1.0), (Some(1.0), 0.9), (None, 1.0)] {
-            let copy = |n: u8| candidate(&format!("a{n}"), 9.0, 1.0, vector);
-            let mut copies: Vec<Candidate> = (0..count).map(copy).collect();
-            // The copy's card is longer, so its lexical score is lower.
-            copies[0].lexical *= padded;
-            let decision = check(&ask("x"), &searched(copies, None), None, Method::Fallback);
-            let share = 1.0 / f32::from(count);
-            let shares = decision.alternatives.iter().map(|one| one.confidence);
-            assert!(shares.clone().count() > 1 && shares.clone().all(|one| one == share));
-        }
-    }
-    // Cards that are only similar are still distinguished.
-    let near = vec![
-        candidate("a", 9.0, 1.0, Some(1.0)),
-        candidate("b", 9.0, 1.0, Some(0.98)),
-    ];
-    check(&ask("x"), &searched(near, None), Some("a"), Method::Search);
-}
-
-#[test]
 fn ties_break_by_name() {
     let tied = |names: [&str; 2]| {
-        let candidates = names
-            .map(|name| candidate(name, 2.0, 0.3, Some(0.4)))
-            .to_vec();
+        let candidates = names.map(|name| candidate(name, 2.0, 0.3, None)).to_vec();
         decided(&ask("x"), &searched(candidates, None)).alternatives[0]
             .agent
             .clone()

@@ -11,6 +11,9 @@
 mod builtin;
 mod calibration;
 mod cascade;
+mod conversation;
+mod equivalents;
+mod excerpts;
 mod model;
 mod properties;
 mod stages;

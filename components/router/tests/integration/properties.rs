@@ -2,10 +2,9 @@
 
 use kgents_router::calibration::{ENCODER, LEXICAL};
 use kgents_router::classify::{Classed, Classified, Features, Tier};
-use kgents_router::conversation::LEAVE_MIN;
+use kgents_router::context::Context;
 use kgents_router::decide;
 use kgents_router::features::{features, rank};
-use kgents_router::follow_up::is_self_contained;
 use kgents_router::question::{
     ALTERNATIVES_MAX, Alternative, Candidate, Decision, Evidence, Found, Holder, Method, Named,
     Question, Remembered, Ruled, Rung, Similar, Step, probability,
@@ -280,7 +279,7 @@ proptest! {
     }
 
     #[test]
-    fn a_conversation_switches_only_by_name_or_high_confidence(
+    fn a_conversation_never_ends_and_switches_only_to_an_accepted_agent(
         question in question(), evidence in evidence(),
     ) {
         let evidence = Evidence { exact: Some(vec![]), rule: Some(None), ..full(evidence) };
@@ -289,10 +288,9 @@ proptest! {
             return Ok(());
         }
         let decision = decided(&question, &evidence)?;
-        if decision.fallback {
-            prop_assert!(is_self_contained(&question.text) && evidence.classifier.flatten().is_some());
-        } else if decision.agent != Some(holder.agent) {
-            prop_assert!(decision.confidence >= LEAVE_MIN || is_self_contained(&question.text));
+        prop_assert!(!decision.fallback);
+        if decision.agent != Some(holder.agent) {
+            prop_assert!(decision.confidence >= probability(question.accept));
             prop_assert!(decision.method != Method::Conversation);
         } else {
             prop_assert_eq!(decision.method, Method::Conversation);
@@ -333,14 +331,15 @@ proptest! {
             rotated.candidates.rotate_left(middle);
         }
         // Of equal entries for one agent the first stays; only its skill may differ.
-        let summary = |found: &Found| judge(found).map(|j| (j.agent, j.cluster, j.alternatives.len()));
+        let summary = |found: &Found| judge(found, &Context::default()).map(|j| (j.agent, j.cluster, j.alternatives.len()));
         prop_assert_eq!(summary(&found), summary(&rotated));
     }
 
     #[test]
-    fn probabilities_of_different_agents_never_exceed_certainty(found in found()) {
-        if let Some(judged) = judge(&found) {
+    fn probabilities_of_agents_that_do_different_things_never_exceed_certainty(found in found()) {
+        if let Some(judged) = judge(&found, &Context::default()) {
             let others = judged.alternatives.iter().filter(|a| a.agent != judged.agent);
+            let others = others.filter(|a| !judged.equivalents.contains(&a.agent));
             for other in others {
                 prop_assert!(judged.confidence + other.confidence <= 1.0 + 1e-6);
             }
@@ -367,7 +366,7 @@ proptest! {
         // One entry per agent and cluster, as the interface promises.
         let mut seen = BTreeSet::new();
         found.candidates.retain(|c| seen.insert((c.agent.clone(), c.cluster.clone())));
-        let Some(before) = judge(&found).filter(|j| j.vectors) else { return Ok(()) };
+        let Some(before) = judge(&found, &Context::default()).filter(|j| j.vectors) else { return Ok(()) };
         let mut raised = found.clone();
         for one in &mut raised.candidates {
             if one.agent == before.agent && one.cluster == before.cluster {
@@ -375,7 +374,7 @@ proptest! {
                 one.vector = Some(old.max(better));
             }
         }
-        let after = judge(&raised);
+        let after = judge(&raised, &Context::default());
         let after = after.filter(|j| j.agent == before.agent && j.cluster == before.cluster);
         prop_assert!(after.is_some_and(|j| j.confidence >= before.confidence - 1e-6));
     }

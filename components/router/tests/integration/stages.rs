@@ -1,4 +1,4 @@
-//! Tests the similarity cache, classifier and conversation stages.
+//! Tests the similarity cache and classifier stages, and when a conversation consults them.
 
 #![expect(clippy::panic, reason = "a test's own functions may fail it")]
 
@@ -9,7 +9,7 @@ use kgents_router::question::{
     Similar, Step,
 };
 
-fn ask(text: &str) -> Question {
+pub fn ask(text: &str) -> Question {
     Question {
         text: text.into(),
         target: None,
@@ -18,7 +18,7 @@ fn ask(text: &str) -> Question {
 }
 
 /// Evidence with an empty result from every stage.
-fn nothing() -> Evidence {
+pub fn nothing() -> Evidence {
     Evidence {
         exact: Some(vec![]),
         rule: Some(None),
@@ -34,14 +34,14 @@ fn nothing() -> Evidence {
     }
 }
 
-fn holder(agent: &str) -> Option<Option<Holder>> {
+pub fn holder(agent: &str) -> Option<Option<Holder>> {
     Some(Some(Holder {
         agent: agent.into(),
         cluster: "home".into(),
     }))
 }
 
-fn remembered(agent: &str, confidence: f32) -> Option<Option<Remembered>> {
+pub fn remembered(agent: &str, confidence: f32) -> Option<Option<Remembered>> {
     Some(Some(Remembered {
         agent: agent.into(),
         cluster: "home".into(),
@@ -68,7 +68,7 @@ fn alike() -> Similar {
     }
 }
 
-fn classed(agent: &str, confidence: f32) -> Classed {
+pub fn classed(agent: &str, confidence: f32) -> Classed {
     Classed {
         agent: agent.into(),
         cluster: "home".into(),
@@ -78,7 +78,7 @@ fn classed(agent: &str, confidence: f32) -> Classed {
     }
 }
 
-fn classified(in_scope: f32, agents: Vec<Classed>) -> Option<Option<Classified>> {
+pub fn classified(in_scope: f32, agents: Vec<Classed>) -> Option<Option<Classified>> {
     Some(Some(Classified {
         tier: Tier::Words,
         in_scope,
@@ -88,7 +88,7 @@ fn classified(in_scope: f32, agents: Vec<Classed>) -> Option<Option<Classified>>
 }
 
 /// Lexical search results from (agent, coverage) pairs. Coverage near 1.0 is a good match.
-fn found(candidates: &[(&str, f32)]) -> Option<Found> {
+pub fn found(candidates: &[(&str, f32)]) -> Option<Found> {
     let candidate = |(agent, coverage): &(&str, f32)| Candidate {
         agent: (*agent).into(),
         cluster: "home".into(),
@@ -326,42 +326,8 @@ fn near_misses_merge_classifier_and_search_without_duplicates() {
     let books = decision.alternatives.iter().find(|a| a.agent == "books");
     assert!(books.is_some_and(|books| books.confidence > 0.01));
     assert_eq!(decision.in_scope, 0.7, "who is right for it does it");
-    let expected = "`music` at 70 % and `books` at 68 % match about equally, so none reaches the 80 % threshold";
+    let expected = "the request is ambiguous between `music` at 70 % and `books` at 68 %; none reaches the 80 % threshold";
     assert_eq!(decision.reason, expected);
-}
-
-#[test]
-fn the_reason_reports_near_ties() {
-    let check = |accept, in_scope, agents: &[(&str, f32)], expected: &str| {
-        let agents = agents.iter().map(|(agent, at)| classed(agent, *at));
-        let evidence = Evidence {
-            classifier: classified(in_scope, agents.collect()),
-            ..nothing()
-        };
-        let question = Question { accept, ..ask("x") };
-        let Step::Decided(decision) = decide(&question, &evidence) else {
-            panic!("undecided");
-        };
-        assert_eq!(decision.reason, expected);
-    };
-    let (two, three) = (
-        [("a", 0.49), ("b", 0.48)],
-        [("a", 0.3), ("b", 0.3), ("c", 0.3)],
-    );
-    let reason =
-        "`a` at 49 % and `b` at 48 % match about equally, so none reaches the 80 % threshold";
-    check(0.8, 0.98, &two, reason);
-    let reason = "`a` at 30 %, `b` at 30 % and others match about equally, so none reaches the 80 % threshold";
-    check(0.8, 0.98, &three, reason);
-    let reason =
-        "no agent handles this request; the closest is `a` at 49 %, below the 80 % threshold";
-    check(0.8, 0.3, &two, reason);
-    let reason = "the request is in scope, but no agent reaches the 80 % threshold; \
-                the closest is `a` at 60 %";
-    check(0.8, 0.98, &[("a", 0.6), ("b", 0.3)], reason);
-    let reason = "`a` matches on skill `do it` with 49 % confidence (trained on its examples, static encoder; \
-                98 % likely in scope); `b` matches about equally";
-    check(0.4, 0.98, &two, reason);
 }
 
 #[test]
@@ -398,89 +364,9 @@ fn an_unmatched_follow_up_stays_in_its_conversation() {
         ..nothing()
     };
     let decision = check(&evidence, Some("books"), Method::Conversation);
-    assert_eq!(decision.confidence, 0.8, "what follow-ups are, and no more");
+    assert_eq!(decision.confidence, 0.999);
     let expected = "the conversation stays with `books`: no other agent matches";
     assert_eq!(decision.reason, expected);
-}
-
-/// Routes `text` in a conversation with `books`, given the classifier's scores.
-fn in_conversation(
-    text: &str,
-    in_scope: f32,
-    holder_confidence: f32,
-    fallback: Option<&str>,
-) -> Decision {
-    let evidence = Evidence {
-        conversation: holder("books"),
-        classifier: classified(
-            in_scope,
-            vec![classed("books", holder_confidence), classed("music", 0.01)],
-        ),
-        fallback: Some(fallback.map(Into::into)),
-        ..nothing()
-    };
-    match decide(&ask(text), &evidence) {
-        Step::Decided(decision) => decision,
-        Step::Need(rung) => panic!("still needs {rung:?}"),
-    }
-}
-
-#[test]
-fn an_out_of_scope_standalone_question_leaves_for_the_fallback() {
-    let text = "compile the linux kernel for arm64";
-    for fallback in [Some("desk"), None] {
-        let decision = in_conversation(text, 0.02, 0.01, fallback);
-        let actual = (decision.agent.as_deref(), decision.method);
-        assert_eq!(actual, (fallback, Method::Fallback));
-        assert!(decision.fallback && decision.confidence == 0.0);
-        let leaves = "; this leaves the conversation with `books`";
-        assert!(decision.reason.ends_with(leaves), "{}", decision.reason);
-    }
-    let decision = in_conversation(text, 0.02, 0.01, Some("books"));
-    assert!(decision.fallback, "also where that has the conversation");
-    assert!(!decision.reason.contains("leaves"), "{}", decision.reason);
-}
-
-#[test]
-fn conversation_confidence_falls_with_similarity() {
-    let sure = |text, in_scope, holder_confidence| {
-        let decision = in_conversation(text, in_scope, holder_confidence, None);
-        assert_eq!(decision.method, Method::Conversation, "{text}");
-        decision.confidence
-    };
-    let follow_up = sure("and without garlic?", 0.02, 0.01);
-    assert!((0.7..0.85).contains(&follow_up), "{follow_up}");
-    let standalone = "how long does the dough rest";
-    let (near, less) = (sure(standalone, 0.8, 0.7), sure(standalone, 0.6, 0.4));
-    assert!(near > 0.7 && less < 0.6, "{near} {less}");
-}
-
-#[test]
-fn an_unrelated_standalone_question_is_routed_as_a_new_request() {
-    let text = "how fast does an airplane travel";
-    for (in_scope, holder_confidence) in [(0.9, 0.3), (0.2, 0.1)] {
-        let decision = in_conversation(text, in_scope, holder_confidence, None);
-        assert_eq!(decision.method, Method::Fallback, "{holder_confidence}");
-    }
-}
-
-#[test]
-fn an_untrained_current_agent_keeps_its_classifier_confidence() {
-    let untrained = Classed {
-        is_taught: false,
-        ..classed("books", 0.7)
-    };
-    let evidence = Evidence {
-        conversation: holder("books"),
-        classifier: classified(0.9, vec![untrained, classed("music", 0.1)]),
-        ..nothing()
-    };
-    let step = decide(&ask("how fast does an airplane travel"), &evidence);
-    let Step::Decided(decision) = step else {
-        panic!("it needs nothing more")
-    };
-    assert_eq!(decision.method, Method::Conversation);
-    assert!((0.7..0.8).contains(&decision.confidence), "{decision:?}");
 }
 
 #[test]
@@ -524,63 +410,10 @@ fn a_request_that_matches_the_current_agent_stays_with_it() {
         ..nothing()
     };
     let decision = check(&evidence, Some("books"), Method::Conversation);
-    assert_eq!(decision.confidence, 0.95, "as likely as nobody else is");
+    assert_eq!(decision.confidence, 0.86);
     assert_eq!(decision.alternatives.len(), 1);
-    let expected = "the conversation stays with `books`, which matches with 95 % confidence";
+    let expected = "the conversation stays with `books`, which matches with 86 % confidence";
     assert_eq!(decision.reason, expected);
-}
-
-#[test]
-fn another_agent_that_is_not_sure_enough_does_not_end_a_conversation() {
-    let evidence = Evidence {
-        conversation: holder("books"),
-        cache: remembered("music", 0.85),
-        ..nothing()
-    };
-    let decision = check(&evidence, Some("books"), Method::Conversation);
-    assert!((decision.confidence - 0.15).abs() < 1e-6);
-    assert_eq!(decision.alternatives[0].agent, "music");
-    let expected = "the conversation stays with `books`; `music` matches at 85 %, below the 90 % needed to switch";
-    assert_eq!(decision.reason, expected);
-}
-
-#[test]
-fn a_standalone_question_switches_to_any_accepted_agent() {
-    let evidence = Evidence {
-        conversation: holder("books"),
-        classifier: classified(0.95, vec![classed("music", 0.81), classed("books", 0.1)]),
-        ..nothing()
-    };
-    for (text, agent) in [
-        ("give me a recipe for lentil soup", "music"),
-        ("and without garlic?", "books"),
-    ] {
-        let Step::Decided(decision) = decide(&ask(text), &evidence) else {
-            panic!("it needs nothing more")
-        };
-        assert_eq!(decision.agent.as_deref(), Some(agent), "{text}");
-    }
-}
-
-#[test]
-fn a_cached_route_too_weak_to_switch_also_runs_the_classifier() {
-    let of_music = Similar {
-        agent: "music".into(),
-        ..alike()
-    };
-    let mut evidence = Evidence {
-        conversation: holder("books"),
-        similar: Some(Some(of_music)),
-        classifier: None,
-        search: None,
-        ..nothing()
-    };
-    let question = ask("find me a book");
-    assert_eq!(decide(&question, &evidence), Step::Need(Rung::Classifier));
-    evidence.classifier = classified(0.99, vec![classed("music", 0.99)]);
-    check(&evidence, Some("music"), Method::Classifier);
-    evidence.classifier = classified(0.9, vec![classed("books", 0.85)]);
-    check(&evidence, Some("books"), Method::Conversation);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use serde_json::Value;
 use serde_json::value::to_raw_value;
 
 use super::tool_arguments::{self, Tool};
-use super::{Context, message_text};
+use super::{Context, choice, message_text};
 use kgents_cli_args::{AskArgs, CallArgs};
 use kgents_cli_base::client::{Answer, Error, Head, Mesh, Message, MessageId, Stream};
 use kgents_cli_base::clock;
@@ -47,6 +47,16 @@ pub async fn ask(args: &AskArgs, context: &Context) -> Result<Exit, Failure> {
     let error = match try_deliver(&mesh, None, &question, should_wait, context).await {
         Ok(ended) => return ended,
         Err(error) => error,
+    };
+    let error = match choice::of_agents(&error, context) {
+        None => error,
+        // Reconnect, because the prompt can outlast a token.
+        Some(agent) => {
+            match try_deliver(&connect()?, Some(&agent), &question, should_wait, context).await {
+                Ok(ended) => return ended,
+                Err(error) => error,
+            }
+        }
     };
     let Some(tool) = Tool::of(&error) else {
         return Err(with_candidates(error, &text));

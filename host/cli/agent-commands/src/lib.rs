@@ -8,6 +8,7 @@
 pub mod agents;
 pub mod allow;
 pub mod ask;
+mod choice;
 pub mod language_model;
 pub mod model;
 pub mod route;

@@ -358,7 +358,12 @@ pub enum ModelCommand {
 /// `kgents encoder install`
 #[derive(Debug, Args)]
 pub struct ModelInstallArgs {
-    /// Install from a folder with model.safetensors and vocab.txt instead of downloading
+    /// Install paraphrase-multilingual-MiniLM-L12-v2 (a 480 MB download) instead of the English
+    /// encoder. A mesh uses the one that was installed last
+    #[arg(long)]
+    pub multilingual: bool,
+    /// Install from a folder with model.safetensors and vocab.txt (multilingual: tokenizer.json)
+    /// instead of downloading
     #[arg(long, value_name = "DIR")]
     pub from: Option<PathBuf>,
 }

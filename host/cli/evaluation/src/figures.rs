@@ -11,6 +11,7 @@ use kgents_routing::routing::method_name;
 use serde::Serialize;
 
 use crate::clock::Times;
+use crate::conversations::{Conversations, Player};
 use crate::error::Error;
 use crate::fleet::Fleet;
 use crate::lines::{FileError, Labelled, clipped};
@@ -54,6 +55,8 @@ pub struct Evaluation {
     pub threshold: Threshold,
     /// Coverage and precision at the default `thresholds.accept`.
     pub accepted: Accepted,
+    /// Where the turns of conversations went; `None` without conversations.
+    pub conversations: Option<Conversations>,
     /// The size of the data set.
     pub counts: Counts,
     /// The number of decisions per stage.
@@ -146,10 +149,9 @@ pub fn check_routes<'a>(
 ) -> Result<(), FileError> {
     let names: BTreeSet<&str> = names.collect();
     for line in lines {
-        let Some(route) = &line.route else { continue };
-        if names.contains(route.as_str()) {
+        let Some(route) = line.routes().find(|route| !names.contains(route.as_str())) else {
             continue;
-        }
+        };
         let some: Vec<String> = names
             .iter()
             .take(NAMES_MAX)
@@ -238,6 +240,7 @@ pub fn evaluate(
         encoder: trial.encoder(),
         threshold,
         accepted: routed.accepted(),
+        conversations: routed.conversations,
         counts: counts(trial.fleet(), lines),
         methods: routed.methods.clone(),
         confusions: routed.confusions(),
@@ -254,6 +257,7 @@ pub(crate) struct Routed {
     chosen: Vec<bool>,
     times: Vec<Times>,
     methods: BTreeMap<&'static str, usize>,
+    conversations: Option<Conversations>,
 }
 
 /// Route indexes by agent name.
@@ -277,7 +281,11 @@ impl RouteIndex {
             ),
         };
         Outcome {
-            right: line.route.as_ref().and_then(index),
+            right: line
+                .routes()
+                .find(|route| Some(*route) == best)
+                .or(line.route.as_ref())
+                .and_then(index),
             best: best.and_then(index),
             in_scope: decision.in_scope,
             confidence,
@@ -300,15 +308,21 @@ pub(crate) fn route(
         chosen: Vec::with_capacity(lines.len()),
         times: Vec::with_capacity(lines.len()),
         methods: BTreeMap::new(),
+        conversations: None,
     };
+    let mut player = Player::default();
     for (done, line) in lines.iter().enumerate() {
         progress.at(step, done, lines.len());
-        let (decision, times) = trial.decide(&line.query)?;
+        let (decision, times) = match &line.conversation {
+            Some(id) => player.play(trial, id, line)?,
+            None => trial.decide(&line.query)?,
+        };
         routed.outcomes.push(indexes.outcome(line, &decision));
         routed.chosen.push(decision.agent.is_some());
         routed.times.push(times);
         *routed.methods.entry(method_name(&decision)).or_default() += 1;
     }
+    routed.conversations = player.finish();
     Ok(routed)
 }
 
@@ -405,6 +419,7 @@ mod tests {
             query: String::new(),
             route: route.map(str::to_owned),
             line,
+            ..Labelled::default()
         };
         let lines = [line(Some("b c"), 1), line(None, 2), line(Some("d"), 4)];
         let file = Path::new("d.jsonl");

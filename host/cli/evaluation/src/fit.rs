@@ -128,6 +128,7 @@ pub fn hold_out(agents: &mut [(String, Card)]) -> Vec<Labelled> {
         query,
         route: route.cloned(),
         line: 0,
+        ..Labelled::default()
     };
     let mut lines = Vec::new();
     for (name, card) in agents {
@@ -270,6 +271,7 @@ mod tests {
             query: String::new(),
             route: (line >= outside).then(|| "a".to_owned()),
             line,
+            ..Labelled::default()
         };
         (0..200).map(line).collect()
     }

@@ -139,7 +139,7 @@ fn catch_up(
 pub fn of_examples(lines: &[Labelled]) -> Result<Vec<(String, Card)>, Error> {
     let mut routes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for line in lines {
-        if let Some(route) = &line.route {
+        for route in line.routes() {
             routes.entry(route).or_default().push(line.query.clone());
         }
     }
@@ -265,6 +265,7 @@ mod tests {
             query: query.to_owned(),
             route: route.map(str::to_owned),
             line: 1,
+            ..Labelled::default()
         }
     }
 

@@ -4,7 +4,7 @@
 //! In reading order:
 //! - [`lines`] and [`fleet`]: input files, and the directory built from them;
 //! - [`trial`], with [`clock`] and [`allow_all`]: routing one question;
-//! - [`figures`], [`fit`](mod@fit) and [`lint`](mod@lint): metrics, threshold fitting and card
+//! - [`figures`] with [`conversations`], [`fit`](mod@fit) and [`lint`](mod@lint): metrics, threshold fitting and card
 //!   checks;
 //! - [`replay`] and [`reflex_replay`]: history replayed under other settings, or through a
 //!   reflex.
@@ -14,6 +14,7 @@
 
 pub mod allow_all;
 pub mod clock;
+pub mod conversations;
 pub mod error;
 pub mod figures;
 pub mod fit;

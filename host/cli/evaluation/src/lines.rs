@@ -16,21 +16,33 @@ pub const FILE_BYTES_MAX: u64 = 256 << 20;
 const QUOTE_CHARS_MAX: usize = 80;
 
 /// The expected format of a labelled line, for error messages.
-const LABELLED: &str =
-    r#"{"query": "…", "route": "NAME"}, with a null route if no agent answers it"#;
+const LABELLED: &str = r#"{"query": "…", "route": "NAME"}, with a list if several agents are right, and a null route if none is"#;
 /// The expected format of an agent line, for error messages.
 const DESCRIBED: &str =
     r#"{"name": "…", "description": "…"}, with "skills" as on a card if it has any"#;
 
 /// A question with its expected route.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Labelled {
     /// The request text.
     pub query: String,
     /// The right route; `None` if the question is out of scope.
     pub route: Option<String>,
+    /// Further routes that are right as well.
+    pub also: Vec<String>,
+    /// The conversation that the question is the next turn of, if any.
+    pub conversation: Option<String>,
+    /// What the right agent answers, if that is known.
+    pub reply: Option<String>,
     /// Its line in the file, from 1.
     pub line: usize,
+}
+
+impl Labelled {
+    /// All routes that are right.
+    pub fn routes(&self) -> impl Iterator<Item = &String> {
+        self.route.iter().chain(&self.also)
+    }
 }
 
 /// An agent from a line of a descriptions file.
@@ -106,26 +118,34 @@ pub fn clipped(text: &str) -> String {
 pub fn labelled(file: &Path) -> Result<Vec<Labelled>, FileError> {
     read(file, LABELLED, |line, object| {
         let fields = Fields(object);
-        let route = match fields.0.get("route") {
-            None => {
-                return Err("`route` is missing".to_owned());
-            }
-            Some(Value::Null) => None,
-            Some(Value::String(route)) if !route.trim().is_empty() => Some(route.clone()),
-            Some(Value::String(_)) => return Err("`route` is empty".to_owned()),
-            Some(other) => {
-                return Err(format!(
-                    "`route` must be a string or null, found {}",
-                    kind(other)
-                ));
-            }
+        let mut routes = fields.routes()?.into_iter();
+        let conversation = match fields.0.get("conversation") {
+            Some(Value::Number(number)) => Some(number.to_string()),
+            _ => fields.optional_text("conversation")?,
         };
         Ok(Labelled {
             query: fields.text("query")?,
-            route,
+            route: routes.next(),
+            also: routes.collect(),
+            conversation,
+            reply: fields.optional_text("reply")?,
             line,
         })
     })
+}
+
+/// Refuses the turns of conversations, where each line must stand for itself. `purpose` names that
+/// use of the file.
+///
+/// # Errors
+/// Reports the first such line.
+pub fn check_single(file: &Path, lines: &[Labelled], purpose: &str) -> Result<(), FileError> {
+    let Some(turn) = lines.iter().find(|line| line.conversation.is_some()) else {
+        return Ok(());
+    };
+    let problem = format!("`conversation`: {purpose} takes only single questions");
+    let fix = "remove the conversations, or pass them to `kgents router eval --data`";
+    Err(FileError::at(file, turn.line, problem, fix))
 }
 
 /// Reads agent descriptions, skipping blank lines.
@@ -169,6 +189,29 @@ pub fn described(file: &Path) -> Result<Vec<Described>, FileError> {
 struct Fields(Map<String, Value>);
 
 impl Fields {
+    fn routes(&self) -> Result<Vec<String>, String> {
+        let route = |value: &Value| match value {
+            Value::String(route) if !route.trim().is_empty() => Ok(route.clone()),
+            Value::String(_) => Err("`route` is empty".to_owned()),
+            other => Err(format!(
+                "`route` must be a string, a list of strings or null, found {}",
+                kind(other)
+            )),
+        };
+        match self.0.get("route") {
+            None => Err("`route` is missing".to_owned()),
+            Some(Value::Null) => Ok(Vec::new()),
+            Some(Value::Array(routes)) if routes.is_empty() => Err("`route` is empty".to_owned()),
+            Some(Value::Array(routes)) => routes.iter().map(route).collect(),
+            Some(one) => Ok(vec![route(one)?]),
+        }
+    }
+
+    fn optional_text(&self, field: &str) -> Result<Option<String>, String> {
+        let is_set = self.0.get(field).is_some_and(|value| !value.is_null());
+        is_set.then(|| self.text(field)).transpose()
+    }
+
     fn text(&self, field: &str) -> Result<String, String> {
         match self.0.get(field) {
             Some(Value::String(text)) => Ok(text.clone()),
@@ -296,6 +339,7 @@ mod tests {
             query: query.to_owned(),
             route: route.map(str::to_owned),
             line,
+            ..Labelled::default()
         };
         assert_eq!(
             lines,
@@ -317,7 +361,7 @@ mod tests {
             ("{\"query\": \"a\"}", "`route` is missing"),
             (
                 "{\"query\": \"a\", \"route\": 7}",
-                "`route` must be a string or null, found a number",
+                "`route` must be a string, a list of strings or null, found a number",
             ),
             ("{\"query\": \"a\", \"route\": \" \"}", "`route` is empty"),
             ("{\"query\": \"a\", \"label\": 1}", "`route` is missing"),

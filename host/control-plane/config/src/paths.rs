@@ -137,24 +137,29 @@ impl Environment {
     }
 
     /// Returns the path of the sentence encoder, which all data folders share: the user's copy,
-    /// else the package's, else where the user's copy would be installed.
+    /// else the package's, else where the user's copy would be installed. In each place the
+    /// multilingual model comes before the English one.
     pub fn model_path(&self) -> Option<PathBuf> {
         let cached = self.cached_model_path();
-        if cached.as_deref().is_some_and(Path::is_file) {
-            return cached;
-        }
-        self.packaged_model_path().or(cached)
+        let folders = [cached.clone(), self.packaged_model_path()];
+        let mut files = folders.into_iter().flatten().flat_map(|english| {
+            [
+                english.with_file_name(kgents_encoder::MULTILINGUAL.packed_file),
+                english,
+            ]
+        });
+        files.find(|file| file.is_file()).or(cached)
     }
 
-    /// Returns where `kgents encoder install` writes the sentence encoder.
+    /// Returns where `kgents encoder install` writes the English sentence encoder.
     pub fn cached_model_path(&self) -> Option<PathBuf> {
         kgents_encoder::default_path(self.cache_home.as_deref(), self.home.as_deref())
     }
 
-    /// Finds the sentence encoder in `PREFIX/share`, if the program is in `PREFIX/bin`.
+    /// Returns the English sentence encoder's place in `PREFIX/share`, if the program is in `PREFIX/bin`.
     fn packaged_model_path(&self) -> Option<PathBuf> {
         let share = self.program_file()?.parent()?.parent()?.join("share");
-        kgents_encoder::default_path(Some(share.as_os_str()), None).filter(|path| path.is_file())
+        kgents_encoder::default_path(Some(share.as_os_str()), None)
     }
 }
 

@@ -9,7 +9,7 @@ use kgents_budget::Entry;
 use kgents_budget::lease::{LeaseLimits, Renewal};
 use kgents_directory::Directory;
 use kgents_peer::messages::{
-    Acknowledgement, Batch, LeaseAnswer, LeaseRequest, OwnersRequest, PermitsAnswer,
+    Acknowledgement, Batch, HolderRequest, LeaseAnswer, LeaseRequest, OwnersRequest, PermitsAnswer,
 };
 use kgents_peer::receipt::ReceiptKey;
 use kgents_peer::server::json;
@@ -231,6 +231,15 @@ impl Sidecars {
             Ok(json(&owners))
         })
         .await
+    }
+
+    /// Records the holder of one of the sidecar's own conversations, if that agent exists. The next
+    /// checkpoint stores it.
+    pub(crate) fn store_holder(&self, principal: &Principal, request: HolderRequest) -> Bytes {
+        let catalog = &self.services.exchange.catalog;
+        let is_known = catalog.directory().agent(&request.holder.agent).is_some();
+        let record = TaskOwner::of_holder(caller(principal), &request.context, request.holder);
+        json(&record.is_some_and(|record| is_known && catalog.own(&record)))
     }
 
     /// Returns the registered agent that this identity belongs to.

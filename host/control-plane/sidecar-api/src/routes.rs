@@ -125,6 +125,9 @@ impl Sidecars {
                 self.owners((principal, permit), read(handler, request, small).await?)
                     .await
             }
+            messages::HOLDER => {
+                Ok(self.store_holder(&principal, read(handler, request, small).await?))
+            }
             messages::EMBED => {
                 // JSON escapes take up to six bytes for each byte of text.
                 let text = read(handler, request, 6 * messages::EMBED_BYTES_MAX + 2).await?;

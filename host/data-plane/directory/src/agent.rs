@@ -1,5 +1,6 @@
 //! A registered agent: its card, origin, signature status and health.
 
+use crate::content::{Content, content};
 use crate::renewal::Renewal;
 use crate::signature::SignatureStatus;
 use kgents_a2a::card::Card;
@@ -7,8 +8,8 @@ use kgents_search::Availability;
 use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 /// The names of built-in agents that no card may use. A card named `n-gent` or `t-gent` replaces
@@ -149,6 +150,8 @@ pub struct Agent {
     pub uses_a2a_03: std::sync::atomic::AtomicBool,
     status: AtomicU8,
     number: u64,
+    content: Content,
+    language: OnceLock<Option<&'static str>>,
 }
 
 impl Agent {
@@ -166,6 +169,8 @@ impl Agent {
             Status::Unknown
         };
         Self {
+            content: content(&card, origin == Origin::Own),
+            language: OnceLock::new(),
             name,
             card,
             origin,
@@ -183,6 +188,22 @@ impl Agent {
     /// An id that is unique in this process, starting at 1. It changes when the card changes.
     pub const fn number(&self) -> u64 {
         self.number
+    }
+
+    /// A digest of the texts on its card that routing scores. Copies of an agent share it.
+    pub const fn content(&self) -> &Content {
+        &self.content
+    }
+
+    /// The English name of its card's language, unless that is English.
+    pub fn foreign_language(&self) -> Option<&'static str> {
+        *self.language.get_or_init(|| {
+            let skills = self.card.skills.iter();
+            let texts =
+                skills.flat_map(|skill| std::iter::once(&skill.description).chain(&skill.examples));
+            let texts = std::iter::once(&self.card.description).chain(texts);
+            kgents_classifier::language::foreign_language(texts.map(String::as_str))
+        })
     }
 
     /// Whether it is a built-in agent.

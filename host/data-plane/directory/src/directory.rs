@@ -2,36 +2,17 @@
 //! from their cards.
 
 use crate::agent::Agent;
+use crate::content::Content;
+use crate::copies::Copies;
 use crate::embeddings::Embeddings;
 use crate::exact_names::{ExactName, Via, exact_names_of, short_examples};
 use crate::sorted::{Sorted, Text};
-use kgents_a2a::card::{Card, Skill};
+use crate::texts;
+use kgents_a2a::card::Skill;
 use kgents_encoder::Whitening;
-use kgents_search::{AgentDoc, AgentKey, Candidate, Hit, Index, SkillDoc};
+use kgents_search::{AgentDoc, AgentKey, Availability, Candidate, Hit, Index, SkillDoc};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// Returns every text of a card that is embedded: each skill's summary and examples.
-pub fn all_texts(card: &Card) -> impl Iterator<Item = String> {
-    card.skills.iter().flat_map(|skill| texts(card, skill))
-}
-
-/// Returns a skill's searchable texts: a summary of all its fields, then each example.
-fn texts(card: &Card, skill: &Skill) -> Vec<String> {
-    // A repeated description would outweigh the skill's name in the embedding.
-    let is_repeated = skill.description.trim() == card.description.trim();
-    let all = format!(
-        "{}. {}. {}. {}. {}",
-        card.description,
-        skill.name,
-        if is_repeated { "" } else { &skill.description },
-        skill.tags.join(" "),
-        skill.examples.join(". ")
-    );
-    std::iter::once(all)
-        .chain(skill.examples.iter().cloned())
-        .collect()
-}
 
 /// An agent, and which of its names matched.
 type Named = (Arc<Agent>, Via);
@@ -39,7 +20,7 @@ type Named = (Arc<Agent>, Via);
 /// A tool for [`Directory::relevance`].
 #[derive(Clone, Copy, Debug)]
 pub struct ToolText<'a> {
-    /// Its name and description.
+    /// Its name, description and parameters.
     pub text: &'a str,
     /// Its agent's name and its skill id; `None` if it is on no card.
     pub skill: Option<(&'a str, &'a str)>,
@@ -62,6 +43,8 @@ pub struct Directory {
     exact: Sorted<ExactName, Named>,
     /// Examples on cards that are as short as names.
     examples: Sorted<ExactName, ()>,
+    copies: Sorted<Content, Arc<Copies>>,
+    /// Has one document for each group of copies, under the name of its first agent.
     index: Index,
     /// The number of agents in other clusters.
     remote: usize,
@@ -89,15 +72,15 @@ impl Directory {
         add: Vec<Arc<Agent>>,
         embedder: &dyn Embeddings,
     ) -> Result<Changed, kgents_search::Error> {
-        let remove: Vec<AgentKey> = remove.iter().map(|name| AgentKey::from(*name)).collect();
-        let mut agents: BTreeMap<AgentKey, Option<Arc<Agent>>> =
-            remove.iter().map(|key| (Arc::clone(key), None)).collect();
+        let mut agents: BTreeMap<AgentKey, Option<Arc<Agent>>> = remove
+            .iter()
+            .map(|name| (AgentKey::from(*name), None))
+            .collect();
         for agent in add {
             agents.insert(agent.name.as_str().into(), Some(agent));
         }
         let mut exact: BTreeMap<ExactName, Option<Named>> = BTreeMap::new();
         let mut examples: BTreeMap<ExactName, Option<()>> = BTreeMap::new();
-        let (mut documents, mut waiting) = (Vec::new(), Vec::new());
         let mut remote = self.remote;
         for (key, agent) in &agents {
             if let Some(old) = self.agent(key) {
@@ -113,9 +96,21 @@ impl Directory {
             let named = |(naming, via)| (naming, Some((Arc::clone(agent), via)));
             exact.extend(matches.into_iter().map(named));
             examples.extend(short_examples(key, agent).map(|example| (example, Some(()))));
-            let (document, is_waiting) = document(key, agent, embedder);
+        }
+        let groups = self.regroup(&agents);
+        let (mut unindexed, mut documents, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
+        for (content, group) in &groups {
+            let old = self.group(content).first();
+            unindexed.extend(old.map(|first| AgentKey::from(first.name.as_str())));
+            let Some((document, is_waiting)) =
+                group.as_ref().and_then(|group| document(group, embedder))
+            else {
+                continue;
+            };
             documents.push(document);
-            waiting.extend(is_waiting.then(|| Arc::clone(key)));
+            let members = group.iter().flat_map(|group| group.agents());
+            let names = members.map(|agent| AgentKey::from(agent.name.as_str()));
+            waiting.extend(names.filter(|_| is_waiting));
         }
         let agents = agents
             .into_iter()
@@ -123,13 +118,69 @@ impl Directory {
         let directory = Self {
             revision,
             remote,
-            index: self.index.change(&remove, documents)?,
+            index: self.index.change(&unindexed, documents)?,
+            copies: self.copies.changed(groups),
             whitening: embedder.whitening(),
             exact: self.exact.changed(exact),
             examples: self.examples.changed(examples),
             agents: self.agents.changed(agents.collect()),
         };
         Ok(Changed { directory, waiting })
+    }
+
+    /// Returns the groups of copies that these changes of agents affect, as they will be.
+    fn regroup(
+        &self,
+        changes: &BTreeMap<AgentKey, Option<Arc<Agent>>>,
+    ) -> BTreeMap<Content, Option<Arc<Copies>>> {
+        let mut groups: BTreeMap<Content, Vec<Arc<Agent>>> = BTreeMap::new();
+        let unchanged = |content: &Content| {
+            let old = self.group(content).iter();
+            old.filter(|agent| !changes.contains_key(agent.name.as_str()))
+                .cloned()
+                .collect()
+        };
+        for (key, agent) in changes {
+            if let Some(old) = self.agent(key) {
+                groups.entry(*old.content()).or_insert_with_key(unchanged);
+            }
+            if let Some(agent) = agent {
+                let group = groups.entry(*agent.content()).or_insert_with_key(unchanged);
+                group.push(Arc::clone(agent));
+            }
+        }
+        let groups = groups.into_iter();
+        groups
+            .map(|(content, agents)| (content, Copies::of(agents)))
+            .collect()
+    }
+
+    fn group(&self, content: &Content) -> &[Arc<Agent>] {
+        let found = self.copies.from(|known| known < content).next();
+        let found = found.filter(|(known, _)| known == content);
+        found.map_or(&[], |(_, group)| group.agents())
+    }
+
+    /// Returns the agents whose cards have the same texts as this one's, including itself, in order
+    /// of preference: local before remote, and then the longest unchanged.
+    pub fn copies<'a>(&'a self, agent: &'a Arc<Agent>) -> &'a [Arc<Agent>] {
+        match self.copies.len() == self.agents.len() {
+            true => std::slice::from_ref(agent),
+            false => self.group(agent.content()),
+        }
+    }
+
+    /// Returns the key of an agent's document in the index, and the position of one of its skills.
+    fn indexed(&self, agent: &str, is_skill: impl Fn(&Skill) -> bool) -> Option<(&str, usize)> {
+        let agent = self.agent(agent)?;
+        let position = agent.card.skills.iter().position(is_skill)?;
+        Some((&self.copies(agent).first()?.name, position))
+    }
+
+    /// Returns the vector of the text of a hit's skill, if it is embedded.
+    pub fn skill_vector(&self, hit: &Hit) -> Option<&kgents_encoder::Quantized> {
+        let skill = self.indexed(&hit.agent, |skill| skill.name == hit.skill)?;
+        self.index.vectors(skill)?.first()
     }
 
     /// One agent by name.
@@ -165,14 +216,15 @@ impl Directory {
         let text = Text::new(normalised);
         let is_claimed = move |owner: &Agent| {
             let mut examples = of_text(&self.examples, text);
-            examples.any(|(agent, ())| **agent != *owner.name)
+            let is_other = |agent: &Arc<Agent>| agent.content() != owner.content();
+            examples.any(|(agent, ())| self.agent(agent).is_some_and(is_other))
         };
         let named = of_text(&self.exact, text).map(|(_, (agent, via))| (agent, *via));
         named.filter(move |(agent, via)| *via == Via::Name || !is_claimed(agent))
     }
 
-    /// Searches the agents' skills, skipping failed agents unless they are deprecated. See
-    /// [`Index::search`].
+    /// Searches the agents' skills, skipping failed agents unless they are deprecated. Copies
+    /// follow one another with the same scores, and count once towards `limit`. See [`Index::search`].
     pub fn search(
         &self,
         text: &str,
@@ -181,11 +233,21 @@ impl Directory {
     ) -> Vec<(&Arc<Agent>, Hit)> {
         let whitened = self.whitening.as_ref().zip(query);
         let whitened = whitened.map(|(whitening, query)| whitening.request(query));
-        self.index
-            .search(text, whitened.as_ref().or(query), limit)
-            .into_iter()
-            .filter_map(|hit| Some((self.agent(&hit.agent)?, hit)))
-            .collect()
+        let hits = self.index.search(text, whitened.as_ref().or(query), limit);
+        let mut found = Vec::with_capacity(hits.len());
+        for hit in hits {
+            match self.agent(&hit.agent).map(|first| self.copies(first)) {
+                Some([agent]) => found.push((agent, hit)),
+                copies => {
+                    let available = copies
+                        .into_iter()
+                        .flatten()
+                        .filter(|agent| agent.is_available());
+                    found.extend(available.map(|agent| (agent, hit.clone())));
+                }
+            }
+        }
+        found
     }
 
     /// Scores each tool against a query. See [`Index::relevance`].
@@ -197,10 +259,9 @@ impl Directory {
     ) -> Vec<f32> {
         let candidates = tools.iter().map(|tool| Candidate {
             text: tool.text,
-            skill: tool.skill.and_then(|(agent, id)| {
-                let mut skills = self.agent(agent)?.card.skills.iter();
-                Some((agent, skills.position(|skill| skill.id == id)?))
-            }),
+            skill: tool
+                .skill
+                .and_then(|(agent, id)| self.indexed(agent, |skill| skill.id == id)),
         });
         let candidates: Vec<Candidate<'_>> = candidates.collect();
         let whitened = self.whitening.as_ref().zip(query);
@@ -233,18 +294,18 @@ fn of_text<'a, V: Clone>(
     same.map(|((_, agent), value)| (agent, value))
 }
 
-/// Builds the agent's index document, and returns whether any embedding is missing. If so, the
+/// Builds a group's index document, and returns whether any embedding is missing. If so, the
 /// document gets no embeddings, since a partial set would skew its score.
-fn document(key: &AgentKey, agent: &Arc<Agent>, embedder: &dyn Embeddings) -> (AgentDoc, bool) {
+fn document(group: &Arc<Copies>, embedder: &dyn Embeddings) -> Option<(AgentDoc, bool)> {
+    let agent = group.agents().first()?;
     let mut is_waiting = false;
     let mut skill = |skill: &Skill| {
-        let texts = texts(&agent.card, skill);
-        let vectors = embedder.cached(&texts);
+        let vectors = embedder.cached(&texts::embedded(&agent.card, skill));
         is_waiting |= vectors.is_none();
         SkillDoc {
             name: skill.name.clone(),
             vectors: vectors.unwrap_or_default(),
-            text: texts.into_iter().next().unwrap_or_default(),
+            text: texts::lexical(&agent.card, skill),
         }
     };
     let mut skills: Vec<SkillDoc> = agent.card.skills.iter().map(&mut skill).collect();
@@ -256,11 +317,11 @@ fn document(key: &AgentKey, agent: &Arc<Agent>, embedder: &dyn Embeddings) -> (A
             skill.vectors = whitening.skill(&skill.vectors);
         }
     }
-    let availability = Arc::clone(agent);
+    let availability = Arc::clone(group);
     let document = AgentDoc {
-        agent: Arc::clone(key),
+        agent: agent.name.as_str().into(),
         availability,
         skills,
     };
-    (document, is_waiting)
+    Some((document, is_waiting))
 }

@@ -34,3 +34,9 @@ impl Embeddings for KeywordsOnly {
         None
     }
 }
+
+/// Whether the named sentence encoder, or the static one if there is none, reads only English. An
+/// embeddings endpoint is assumed to read every language.
+pub fn reads_only_english(encoder: Option<&str>) -> bool {
+    encoder.is_none_or(|name| name == kgents_encoder::ENGLISH.name)
+}

@@ -4,6 +4,8 @@
 //! It does no I/O. The nucleus builds it from its registry, and a sidecar from a snapshot.
 
 mod agent;
+mod content;
+mod copies;
 mod directory;
 mod embeddings;
 mod exact_names;
@@ -11,13 +13,16 @@ mod renewal;
 mod signature;
 mod sorted;
 mod successor;
+mod texts;
 
 pub use agent::{
     Agent, BUILTIN_AGENTS, CLUSTER_SEPARATOR, Origin, SIDECAR_SOURCE, Status, remote_name, unknown,
 };
-pub use directory::{Changed, Directory, ToolText, all_texts};
-pub use embeddings::{Embeddings, KeywordsOnly, QueryEmbedding};
+pub use directory::{Changed, Directory, ToolText};
+pub use embeddings::{Embeddings, KeywordsOnly, QueryEmbedding, reads_only_english};
 pub use exact_names::Via;
+pub use kgents_classifier::language::{Readability, readability};
 pub use renewal::{Freshness, RefetchResult, Renewal};
 pub use signature::{MESH, Signature, SignatureStatus};
 pub use successor::{CHAIN_MAX, succession, successor, without_successor};
+pub use texts::all_texts;

@@ -29,6 +29,8 @@ pub const EMBED: &str = "/v1/sidecar/embed";
 pub const EMBED_BYTES_MAX: usize = 16 * 1024;
 /// An [`OwnersRequest`], answered by a list of `TaskOwner`.
 pub const OWNERS: &str = "/v1/sidecar/owners";
+/// Takes a [`HolderRequest`].
+pub const HOLDER: &str = "/v1/sidecar/holder";
 
 /// Returns the signature scope of a [`Trust`].
 pub const fn trust_scope(nonce: &str) -> Scope<'_> {
@@ -230,6 +232,15 @@ pub struct LeaseAnswer {
 pub struct PermitsAnswer {
     /// One for each request; `None` where the nucleus has no such limit.
     pub lent: Vec<Option<kgents_ports::resilience::PermitGrant>>,
+}
+
+/// Stores the agent that last answered the sidecar's own agent in a conversation.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct HolderRequest {
+    /// The conversation's id.
+    pub context: String,
+    /// The agent that answered.
+    pub holder: kgents_ports::ownership::Holder,
 }
 
 /// Asks who owns tasks or conversations.

@@ -35,6 +35,18 @@ pub struct TaskOwner {
     /// Set if the id names state that a model provider stores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<Box<StoredState>>,
+    /// Set if this records where a conversation's next message goes; see [`TaskOwner::of_holder`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holder: Option<Box<Holder>>,
+}
+
+/// The agent that last answered a caller in a conversation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holder {
+    /// The agent's name. It may no longer be registered.
+    pub agent: String,
+    /// Whether its answer asked the caller for something.
+    pub has_asked: bool,
 }
 
 /// What is known about a response or item that a model provider stores.
@@ -53,6 +65,12 @@ pub fn conversations_with(agent: &str) -> String {
     format!("{CONVERSATIONS}{agent}")
 }
 
+/// Returns the key of the holders of a caller's conversations, stored in the `caller` field of
+/// [`TaskOwner`]. No agent's name has an `@`.
+pub fn holders_of(caller: &str) -> String {
+    format!("{CONVERSATIONS}@{caller}")
+}
+
 impl TaskOwner {
     /// The record of a task whose replica is unknown.
     pub const fn new(agent: String, task: String, caller: String) -> Self {
@@ -64,6 +82,7 @@ impl TaskOwner {
             replica: None,
             is_ambiguous: false,
             stored: None,
+            holder: None,
         }
     }
 
@@ -140,6 +159,16 @@ impl TaskOwner {
         let is_short = (1..=ID_BYTES_MAX).contains(&context.len());
         (is_short && !context.chars().any(char::is_control))
             .then(|| Self::new(caller, context.to_owned(), conversations_with(agent)))
+    }
+
+    /// Builds the record of the agent that holds a caller's conversation, which replaces the earlier
+    /// one. `None` if `context` is not a valid id.
+    pub fn of_holder(caller: String, context: &str, holder: Holder) -> Option<Self> {
+        Some(Self {
+            caller: holders_of(&caller),
+            holder: Some(Box::new(holder)),
+            ..Self::of_conversation("", context, caller)?
+        })
     }
 }
 

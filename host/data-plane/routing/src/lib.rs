@@ -2,7 +2,7 @@
 //! offers it an agent that the caller may not use.
 //!
 //! [`routing`] is the pipeline and the router port of the exchange, [`route_cache`] the cache
-//! of decisions, [`model`] the trained classifier, and [`conversations`] the session affinity.
+//! of decisions, and [`model`] the trained classifier.
 //!
 //! Design:
 //! - A cached decision is kept until a registry change could alter it. A TTL would serve stale
@@ -13,7 +13,6 @@
 //! - The model runs locally even with remote deciders. Its tables are megabytes, and a remote
 //!   decider keeps no state.
 
-pub mod conversations;
 pub mod examples;
 pub mod model;
 pub mod route_cache;

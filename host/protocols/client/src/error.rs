@@ -54,7 +54,9 @@ pub struct Refusal {
     /// A suggested fix, if the mesh sent one.
     pub hint: Option<String>,
     /// If routing found no agent: the closest ones, as `NAME CONFIDENCE, …`.
-    pub nearest: Option<String>,
+    pub nearest: Option<Box<str>>,
+    /// If the question was ambiguous: the agents that it could be for.
+    pub ambiguous: Box<[String]>,
     /// If an MCP tool was chosen but not run: its server, name and schema.
     pub tool: Option<Box<serde_json::Value>>,
     /// The HTTP status of the response.
@@ -86,7 +88,10 @@ impl Refusal {
             message: text(error.get("message"))
                 .unwrap_or_else(|| format!("request failed with {status}")),
             hint: text(info.and_then(|info| info.pointer("/metadata/hint"))),
-            nearest: text(info.and_then(|info| info.pointer("/metadata/nearest"))),
+            nearest: text(info.and_then(|info| info.pointer("/metadata/nearest"))).map(Into::into),
+            ambiguous: text(info.and_then(|info| info.pointer("/metadata/ambiguous")))
+                .map(|agents| agents.split(", ").map(str::to_owned).collect())
+                .unwrap_or_default(),
             tool: info.and_then(|info| {
                 serde_json::from_str(info.pointer("/metadata/tool")?.as_str()?).ok()
             }),
@@ -102,6 +107,7 @@ impl Refusal {
             message: format!("the mesh returned {status}"),
             hint: None,
             nearest: None,
+            ambiguous: Box::default(),
             tool: None,
             status: status.as_u16(),
         }
@@ -155,6 +161,7 @@ mod tests {
                         message: "no".into(),
                         hint: Some("do this".into()),
                         nearest: None,
+                        ambiguous: Box::default(),
                         tool: None,
                         status: status.as_u16(),
                     })

@@ -7,7 +7,6 @@
 use kgents_classifier::tables::{Calibration, Features, Logistic};
 
 use crate::cross_validation::{Kind, Observation};
-use crate::learner::Calibrations;
 use crate::logistic::{Case, Regularization, fit, log_odds, predict};
 
 /// Assumed share of out-of-scope requests.
@@ -28,6 +27,8 @@ const PRIOR_LINES: f64 = 15.0;
 pub(crate) enum Tier {
     Words,
     Sentences,
+    /// The multilingual sentence encoder, without the static one, which reads only English.
+    Multilingual,
 }
 
 impl Tier {
@@ -43,37 +44,35 @@ impl Tier {
         match self {
             Tier::Words => of_words.map(f64::from).to_vec(),
             Tier::Sentences => of_sentences.map(f64::from).to_vec(),
+            Tier::Multilingual => [features.energy, features.sentence_mean, 0.0]
+                .map(f64::from)
+                .to_vec(),
         }
     }
 
-    /// Returns the built-in calibration, which is both the fallback and the prior.
+    /// Returns the built-in calibration: the fallback when no line can be held out, and otherwise
+    /// the prior (see [`PRIOR_LINES`]). Fitted by maximum likelihood (`table/few.py`) to the validation
+    /// scores of small CLINC150 models (3 to 50 routes of 3 to 20 lines, `examples/clinc --few`).
     pub(crate) fn shipped(self) -> Calibration {
-        let shipped = shipped();
-        match self {
-            Tier::Words => shipped.words,
-            Tier::Sentences => shipped.sentences,
-        }
-    }
-}
-
-/// Returns the built-in calibrations: the fallback when no line can be held out, and otherwise
-/// the prior (see [`PRIOR_LINES`]). They do not account for identical agents; fitting does,
-/// from a few dozen lines. Fitted by maximum likelihood (`table/few.py`) to the validation
-/// scores of small CLINC150 models (3 to 50 routes of 3 to 20 lines, `examples/clinc --few`).
-pub(crate) fn shipped() -> Calibrations {
-    let calibration = |in_scope: (f32, &[f32]), right: (f32, &[f32])| {
-        let logistic = |(intercept, weights): (f32, &[f32])| Logistic {
+        let logistic = |intercept: f32, weights: &[f32]| Logistic {
             intercept,
             weights: weights.to_vec(),
         };
-        Calibration {
-            in_scope: logistic(in_scope),
-            right: logistic(right),
-        }
-    };
-    Calibrations {
-        words: calibration((-6.246, &[6.067, 0.0, 8.611, 0.0]), (0.22, &[0.604, 1.197])),
-        sentences: calibration((-6.912, &[0.0, 16.924, 4.15]), (-0.826, &[0.366, 1.039])),
+        let (in_scope, right) = match self {
+            Tier::Words => (
+                logistic(-6.246, &[6.067, 0.0, 8.611, 0.0]),
+                logistic(0.22, &[0.604, 1.197]),
+            ),
+            Tier::Sentences => (
+                logistic(-6.912, &[0.0, 16.924, 4.15]),
+                logistic(-0.826, &[0.366, 1.039]),
+            ),
+            Tier::Multilingual => (
+                logistic(-6.356, &[0.0, 17.437, 0.0]),
+                logistic(-0.728, &[0.493, 1.1]),
+            ),
+        };
+        Calibration { in_scope, right }
     }
 }
 

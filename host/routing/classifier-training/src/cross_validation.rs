@@ -51,7 +51,7 @@ pub(crate) struct Observation {
     pub(crate) kind: Kind,
     /// Index of the correct route in the training set; `None` when out of scope.
     pub(crate) right: Option<usize>,
-    /// The top-ranked route.
+    /// The top-ranked route, or the correct one if its agent does the same work.
     pub(crate) best: usize,
     pub(crate) features: Features,
     /// Log-odds of the top agent's softmax share.
@@ -238,10 +238,16 @@ pub(crate) fn judged(
     let answers = score_all(judge, tables, questions)?;
     let seen = |(answer, known): (Option<RouterScores>, &Label)| {
         let answer = answer?;
+        let is_equivalent = |right: &usize| {
+            let place = subset.place.get(*right).copied().flatten();
+            let route = place.and_then(|place| tables.routes.get(place));
+            route.is_some_and(|route| answer.equivalents.contains(&route.agent))
+        };
+        let best = subset.routes.get(answer.route as usize).copied()?;
         Some(Observation {
             kind: known.kind,
             right: known.right,
-            best: subset.routes.get(answer.route as usize).copied()?,
+            best: known.right.filter(is_equivalent).unwrap_or(best),
             features: answer.features,
             share: log_odds(f64::from(answer.confidence)),
             weight: known.weight,

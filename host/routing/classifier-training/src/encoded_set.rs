@@ -116,6 +116,12 @@ impl EncodedSet {
         })
     }
 
+    /// Whether the sentence encoder reads languages that the static one does not.
+    pub(crate) fn is_multilingual(&self) -> bool {
+        let sentences = self.sentences.as_ref();
+        sentences.is_some_and(|embedded| embedded.encoder == kgents_encoder::MULTILINGUAL.name)
+    }
+
     /// Whether both routes belong to the same agent in any cluster. The router sums their shares.
     pub(crate) fn is_same_agent(&self, one: usize, other: usize) -> bool {
         let agent = |at: usize| self.training_set.routes.get(at).map(|route| &route.agent);

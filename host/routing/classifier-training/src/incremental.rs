@@ -90,7 +90,7 @@ impl Model {
             words: self.classifier.tables.words_calibration.clone(),
             sentences: match &self.classifier.tables.sentences {
                 Some(sentences) => sentences.calibration.clone(),
-                None => crate::calibration::shipped().sentences,
+                None => crate::calibration::Tier::Sentences.shipped(),
             },
         };
         let (tables, tuned) = weights.tables(&encoded_set, &subset, calibrations);

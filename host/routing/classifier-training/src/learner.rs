@@ -200,7 +200,11 @@ impl Weights {
                 head: head.centred(),
                 examples: embedded.lines.chosen(&subset.lines, embedded.dimensions),
                 calibration: calibrations.sentences,
-                mix: MIX,
+                mix: if encoded_set.is_multilingual() {
+                    0.0
+                } else {
+                    MIX
+                },
             }),
         };
         (tables, tuned)

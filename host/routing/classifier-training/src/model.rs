@@ -278,7 +278,11 @@ impl Model {
             (fitted, report)
         };
         let (words, words_report) = tier(Tier::Words, &observations.words);
-        let (sentences, sentences_report) = tier(Tier::Sentences, &observations.sentences);
+        let of_encoder = match encoded_set.is_multilingual() {
+            true => Tier::Multilingual,
+            false => Tier::Sentences,
+        };
+        let (sentences, sentences_report) = tier(of_encoder, &observations.sentences);
         self.set_calibrations(Calibrations {
             words: words.calibration,
             sentences: sentences.calibration,

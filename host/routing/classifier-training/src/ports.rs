@@ -16,10 +16,12 @@ pub trait Sentences: Send + Sync {
 }
 
 /// The router's scores for a question.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct RouterScores {
     /// The best route of the best agent.
     pub route: u32,
+    /// The other agents that do the same work for this question.
+    pub equivalents: Vec<String>,
     /// P(in scope), 0.0 to 1.0.
     pub in_scope: f32,
     /// P(the best agent is right), 0.0 to 1.0.

@@ -87,8 +87,11 @@ impl TrainingAccuracy {
         }
         let answers = cross_validation::score_all(judge, &classifier.tables, &questions)?;
         let prediction = chosen.iter().zip(answers).map(|((name, _, line), answer)| {
-            let best = answer.map(|answer| answer.route as usize);
-            let now = best.is_some_and(|best| encoded_set.is_same_agent(line.route as usize, best));
+            let own = encoded_set.training_set.routes.get(line.route as usize);
+            let now = answer.is_some_and(|answer| {
+                encoded_set.is_same_agent(line.route as usize, answer.route as usize)
+                    || own.is_some_and(|own| answer.equivalents.contains(&own.agent))
+            });
             let known = before.and_then(|before| before.0.get(name));
             let first = known.map_or(now, |known| known.first);
             (*name, Prediction { now, first })

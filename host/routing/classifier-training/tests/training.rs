@@ -116,7 +116,7 @@ fn trained(training_set: TrainingSet) -> Model {
 fn judged(model: &Model, text: &str) -> RouterScores {
     let question = model.vectors(text, None);
     let answers = BruteForce.judge(model.tables(), &[question]).unwrap();
-    answers[0].unwrap()
+    answers[0].clone().unwrap()
 }
 
 /// Returns the top agent and its confidence.

@@ -14,6 +14,7 @@
 pub mod bag;
 mod classifier;
 mod error;
+pub mod language;
 pub mod quantize;
 mod report;
 pub mod simd;

@@ -12,7 +12,9 @@ use crate::error::Error;
 use crate::forward::Scratch;
 use crate::kernel::Kernel;
 use crate::model::Model;
-use crate::pack::{PACKED_SHA256, check_digest};
+use crate::pack::check_digest;
+use crate::pinned::{ENGLISH, MULTILINGUAL, Pinned};
+use crate::tokenizer::Tokenizer;
 use crate::vector::Embedding;
 
 /// Maximum tokens per batch. Enough to amortize reading the weights; more would only push
@@ -26,7 +28,7 @@ const PARALLEL_ROWS: RangeInclusive<usize> = 6..=64;
 /// Maximum token vectors kept per question: about 95 English words, 50 KB.
 const QUESTION_TOKENS_MAX: usize = 128;
 
-/// Read limit for a model file, well above the model's 23 MB.
+/// Read limit for a model file, twice the multilingual model's.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// A sentence encoder, shared by all threads. Each call takes a scratch buffer of at most 5 MB
@@ -41,7 +43,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Loads the pinned model from a packed file.
+    /// Loads one of the pinned models from a packed file.
     ///
     /// # Errors
     /// [`Error::Unreadable`] when there is no such file, [`Error::NotPinned`] when it is intact
@@ -57,7 +59,7 @@ impl Encoder {
             .read_to_end(&mut bytes)
             .map_err(unreadable)?;
         let encoder = Encoder::from_bytes(&bytes)?;
-        check_digest("the packed model", &bytes, PACKED_SHA256)?;
+        check_digest("the packed model", &bytes, encoder.pinned().packed_sha256)?;
         Ok(encoder)
     }
 
@@ -75,6 +77,15 @@ impl Encoder {
         })
     }
 
+    /// The published model with this kind of tokenizer. [`Encoder::open`] loads no other.
+    #[must_use]
+    pub fn pinned(&self) -> &'static Pinned {
+        match self.model.tokenizer {
+            Tokenizer::WordPiece(_) => &ENGLISH,
+            Tokenizer::Unigram(_) => &MULTILINGUAL,
+        }
+    }
+
     /// Selects another kernel. Vectors stay bit-identical.
     #[must_use]
     pub fn with_kernel(mut self, kernel: Kernel) -> Encoder {
@@ -88,14 +99,14 @@ impl Encoder {
         self.kernel
     }
 
-    /// The text's token ids as the model sees them: `[CLS]` first, `[SEP]` last, at most 256.
+    /// The text's token ids as the model sees them: a start token first and an end token last.
     #[must_use]
     pub fn tokens(&self, text: &str) -> Vec<u32> {
         let tokens_max = self.model.dimensions.positions;
         self.model.tokenizer.tokens(text, tokens_max)
     }
 
-    /// Embeds `text`, which may be empty and is truncated to 256 tokens (about 190 English words).
+    /// Embeds `text`, which may be empty and is truncated to 256 tokens (about 190 English words), or 128 if multilingual.
     /// Blocks for milliseconds and may use a second idle CPU, so do not call it on an async thread.
     #[must_use]
     pub fn encode(&self, text: &str) -> Embedding {
@@ -187,7 +198,7 @@ fn workers() -> Option<ThreadPool> {
     pool.build().ok().filter(|_| processors > 1)
 }
 
-/// Returns the packed model's path, `kgents/models/all-minilm-l6-v2.kgmodel` in the user's cache
+/// Returns the English model's path, `kgents/models/all-minilm-l6-v2.kgmodel` in the user's cache
 /// folder, from the values of `XDG_CACHE_HOME` and `HOME`. `None` if neither names a folder.
 ///
 /// A relative `XDG_CACHE_HOME` counts as unset, as the XDG specification requires.
@@ -197,7 +208,7 @@ pub fn default_path(cache_home: Option<&OsStr>, home: Option<&OsStr>) -> Option<
     let cache = cache_home
         .and_then(absolute)
         .or_else(|| Some(home.and_then(absolute)?.join(".cache")))?;
-    Some(cache.join("kgents/models/all-minilm-l6-v2.kgmodel"))
+    Some(cache.join("kgents/models").join(ENGLISH.packed_file))
 }
 
 #[cfg(test)]

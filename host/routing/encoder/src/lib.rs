@@ -1,9 +1,10 @@
-//! Sentence embeddings with all-MiniLM-L6-v2: the published weights quantized to int8, with
-//! 13-bit activations.
+//! Sentence embeddings with an English or a multilingual MiniLM: the published weights quantized to
+//! int8, with 13-bit activations.
 //!
 //! In reading order:
 //! - [`Encoder`]: the entry point;
-//! - `wordpiece`: the tokenizer;
+//! - `pinned`: the two models;
+//! - `tokenizer` and `wordpiece`: tokenization;
 //! - `forward`, `arithmetic` (floats) and `kernel` (integers, the only `unsafe`): inference;
 //! - `vector`, `sketch` and `query`: storing and scoring vectors;
 //! - `safetensors`, `pack` and `model`: converting the published weights, and loading the
@@ -26,9 +27,11 @@ mod forward;
 mod kernel;
 mod model;
 mod pack;
+mod pinned;
 mod query;
 mod safetensors;
 mod sketch;
+mod tokenizer;
 mod vector;
 mod whitening;
 mod wordpiece;
@@ -36,16 +39,13 @@ mod wordpiece;
 pub use encoder::{Encoder, default_path};
 pub use error::Error;
 pub use kernel::Kernel;
-pub use pack::{PACKED_SHA256, VOCABULARY_SHA256, WEIGHTS_SHA256, pack, pack_pinned};
+pub use pack::pack;
+pub use pinned::{ENGLISH, MULTILINGUAL, Pinned};
 pub use query::{Query, scores, scores_with};
 pub use sketch::Sketch;
 pub use vector::{Embedding, Quantized, quantize};
 pub use whitening::{Pair, Whitening};
 pub use wordpiece::WordPiece;
-
-/// Name of the encoder whose vectors these are. Vectors of different names cannot be compared,
-/// so an index or cache is keyed by it.
-pub const NAME: &str = "all-minilm-l6-v2/int8";
 
 /// Dimensions of a vector.
 pub const DIMENSIONS: usize = 384;

@@ -4,7 +4,7 @@ use sha2::{Digest, Sha256};
 
 use crate::DIMENSIONS;
 use crate::error::Error;
-use crate::wordpiece::WordPiece;
+use crate::tokenizer::Tokenizer;
 
 /// The magic bytes of a packed model.
 pub(crate) const MAGIC: &[u8; 8] = b"kgmodel\n";
@@ -125,7 +125,7 @@ pub(crate) struct Layer {
 /// A whole model. Immutable, so shared by all threads.
 #[derive(Debug)]
 pub(crate) struct Model {
-    pub(crate) tokenizer: WordPiece,
+    pub(crate) tokenizer: Tokenizer,
     pub(crate) word_scales: Box<[f32]>,
     /// int8 rows, as two's complement bytes; as many as `word_scales`.
     pub(crate) words: Box<[u8]>,
@@ -148,16 +148,7 @@ impl Model {
         let vocabulary = str::from_utf8(vocabulary).map_err(|error| Error::Vocabulary {
             problem: format!("is not UTF-8: {error}"),
         })?;
-        let tokenizer = WordPiece::parse(vocabulary)?;
-        if tokenizer.len() != dimensions.words {
-            return Err(Error::Vocabulary {
-                problem: format!(
-                    "has {} tokens, but the weights expect {}",
-                    tokenizer.len(),
-                    dimensions.words
-                ),
-            });
-        }
+        let tokenizer = Tokenizer::parse(vocabulary, dimensions.words)?;
         let model = Model {
             tokenizer,
             word_scales: reader.floats(dimensions.words, "word scales")?,

@@ -30,42 +30,14 @@ use sha2::{Digest, Sha256};
 use crate::error::Error;
 use crate::model::{Dimensions, MAGIC, PANEL, VERSION};
 use crate::safetensors::Weights;
-use crate::wordpiece::WordPiece;
+use crate::tokenizer::Tokenizer;
 use crate::{DIMENSIONS, HEAD_WIDTH};
-
-/// SHA-256 of the published `model.safetensors` of sentence-transformers/all-MiniLM-L6-v2
-/// (Hugging Face, Apache-2.0), lower-case hexadecimal.
-pub const WEIGHTS_SHA256: &str = "53aa51172d142c89d9012cce15ae4d6cc0ca6895895114379cacb4fab128d9db";
-
-/// SHA-256 of the `vocab.txt` beside it.
-pub const VOCABULARY_SHA256: &str =
-    "07eced375cec144d27c900241f3e339478dec958f92fddbc551f295c992038a3";
-
-/// SHA-256 of the file packed from those two, including its trailer, as `sha256sum` prints it.
-pub const PACKED_SHA256: &str = "7be678d58e6017371aa6bc485583580968ba2c3925b5ef23ccae9cd28df0d4ec";
-
-/// Position embeddings kept, which is also the token limit per text. Source: the model was
-/// trained and published with `max_seq_length` 256; the other 256 positions were never used.
-const POSITIONS: usize = 256;
 
 /// The largest int8 weight. -128 is never used, so that a weight's negation is a weight.
 const WEIGHT_MAX: f32 = 127.0;
 
-/// Packs the pinned all-MiniLM-L6-v2 and proves that the result is the pinned file.
-///
-/// # Errors
-/// [`Error::NotPinned`] when one of the two sources, or the result, has another digest; otherwise
-/// as [`pack`].
-pub fn pack_pinned(safetensors: &[u8], vocab: &str) -> Result<Vec<u8>, Error> {
-    check_digest("model.safetensors", safetensors, WEIGHTS_SHA256)?;
-    check_digest("vocab.txt", vocab.as_bytes(), VOCABULARY_SHA256)?;
-    let packed = pack(safetensors, vocab)?;
-    check_digest("the packed model", &packed, PACKED_SHA256)?;
-    Ok(packed)
-}
-
 /// Packs any BERT encoder of 384 dimensions and heads of 32: its `model.safetensors` and the text
-/// of its `vocab.txt`. The same input gives the same bytes everywhere. Takes about 0.2 s for
+/// of its `vocab.txt` or `tokenizer.json`. The same input gives the same bytes everywhere. Takes about 0.2 s for
 /// all-MiniLM-L6-v2, whose result is 23 MB.
 ///
 /// # Errors
@@ -101,12 +73,7 @@ pub(crate) fn check_digest(
 
 fn measure(weights: &Weights<'_>, vocab: &str) -> Result<Dimensions, Error> {
     let words = weights.rows("embeddings.word_embeddings.weight")?;
-    let known = WordPiece::parse(vocab)?.len();
-    if known != words {
-        return Err(Error::Vocabulary {
-            problem: format!("has {known} tokens, but the weights expect {words}"),
-        });
-    }
+    let tokens_max = Tokenizer::parse(vocab, words)?.tokens_max();
     let layers = (0..)
         .take_while(|layer| weights.has(&layer_tensor(*layer, "attention.self.query.weight")))
         .count();
@@ -115,7 +82,7 @@ fn measure(weights: &Weights<'_>, vocab: &str) -> Result<Dimensions, Error> {
         intermediate: weights.rows(&layer_tensor(0, "intermediate.dense.weight"))?,
         positions: weights
             .rows("embeddings.position_embeddings.weight")?
-            .min(POSITIONS),
+            .min(tokens_max),
         words,
         vocabulary_bytes: vocab.len(),
     };

@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use crate::DIMENSIONS;
 use crate::arithmetic::{dot, to_unit};
+use crate::pinned::{MULTILINGUAL, Pinned};
 use crate::vector::{Embedding, Quantized};
 
 type Vector = [f32; DIMENSIONS];
@@ -22,9 +23,14 @@ const RIDGE: f32 = 3.0;
 /// shrunk alike.
 const ITERATIONS: usize = 200;
 
-/// See `components/router/calibration/README.md` for the data and the command that fit it.
-static SHIPPED: LazyLock<Option<Arc<Whitening>>> =
+type Shipped = LazyLock<Option<Arc<Whitening>>>;
+
+// See `components/router/calibration/README.md` for the data and the command that fit them.
+static OF_ENGLISH: Shipped =
     LazyLock::new(|| Whitening::from_bytes(include_bytes!("../whitening.bin")).map(Arc::new));
+static OF_MULTILINGUAL: Shipped = LazyLock::new(|| {
+    Whitening::from_bytes(include_bytes!("../whitening-multilingual.bin")).map(Arc::new)
+});
 
 /// A linear map for the vectors of one encoder. Gives the same bits on every processor.
 #[derive(Debug, Clone, PartialEq)]
@@ -45,10 +51,13 @@ pub struct Pair<'a> {
 }
 
 impl Whitening {
-    /// The whitening of the pinned model.
+    /// The whitening of a pinned model.
     #[must_use]
-    pub fn shipped() -> Option<Arc<Self>> {
-        SHIPPED.clone()
+    pub fn shipped(model: &Pinned) -> Option<Arc<Self>> {
+        match model.name == MULTILINGUAL.name {
+            true => OF_MULTILINGUAL.clone(),
+            false => OF_ENGLISH.clone(),
+        }
     }
 
     /// Whitens a request and its token vectors. Token vectors are not centered.
@@ -251,7 +260,7 @@ mod tests {
 
     #[test]
     fn the_shipped_directions_shrink_and_never_erase() {
-        let shipped = Whitening::shipped().unwrap();
+        let shipped = Whitening::shipped(&crate::ENGLISH).unwrap();
         assert_eq!(shipped.directions.len(), RANK);
         for direction in &shipped.directions {
             assert!((0.0..0.9).contains(&dot(direction, direction)));

@@ -11,7 +11,7 @@ use crate::query::QueryTerms;
 use crate::search::reranked;
 use crate::top_k::greatest;
 use crate::words::words;
-use kgents_encoder::{Embedding, Query};
+use kgents_encoder::{Embedding, Quantized, Query};
 use std::sync::Arc;
 
 /// The weight of the words beside the cosine, as in the router's ranking.
@@ -27,7 +27,7 @@ const STOP_WORDS: &str = "a about an and any are as at be by can could do for fr
 /// A tool to score.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
-    /// Its name and description.
+    /// Its name, description and parameters.
     pub text: &'a str,
     /// Its agent, and its position among that agent's skills; `None` if it is on no card.
     pub skill: Option<(&'a str, usize)>,
@@ -42,11 +42,8 @@ impl Index {
         query: Option<&Embedding>,
         candidates: &[Candidate<'_>],
     ) -> Vec<f32> {
-        let by_words = lexical(text, candidates);
+        let (by_words, only_match) = lexical(text, candidates);
         let cosines = query.map_or_else(Vec::new, |query| self.cosines(query, candidates));
-        if cosines.iter().all(Option::is_none) {
-            return by_words;
-        }
         let fused = |(words, cosine): (f32, Option<f32>)| {
             let cosine = match cosine {
                 Some(cosine) => cosine.max(0.0),
@@ -55,7 +52,21 @@ impl Index {
             };
             (cosine + WORDS_WEIGHT * words) / (1.0 + WORDS_WEIGHT)
         };
-        by_words.into_iter().zip(cosines).map(fused).collect()
+        let mut scores = match cosines.iter().all(Option::is_none) {
+            true => by_words,
+            false => by_words.into_iter().zip(cosines).map(fused).collect(),
+        };
+        if let Some(only_match) = only_match {
+            put_first(&mut scores, only_match);
+        }
+        scores
+    }
+
+    /// Returns the vectors of a skill, given by its agent and its position there: that of its text,
+    /// and then those of its examples.
+    pub fn vectors(&self, (agent, position): (&str, usize)) -> Option<&[Quantized]> {
+        let (block, agent) = self.locate(agent)?;
+        Some(block.vectors(block.documents(agent).nth(position)?))
     }
 
     /// The reranked cosine of each candidate that has vectors.
@@ -63,9 +74,7 @@ impl Index {
         let prepared = Query::new(query);
         let mut cosines = Vec::new();
         let cosine = |candidate: &Candidate<'_>| {
-            let (agent, position) = candidate.skill?;
-            let (block, agent) = self.locate(agent)?;
-            let rows = block.vectors(block.documents(agent).nth(position)?);
+            let rows = self.vectors(candidate.skill?)?;
             prepared.scores(rows, &mut cosines);
             let (row, cosine) = greatest(&cosines, f32::NEG_INFINITY)?;
             Some(reranked(cosine, rows.get(row)?, query.tokens()))
@@ -74,8 +83,19 @@ impl Index {
     }
 }
 
-/// BM25 among the candidates, scaled so that the best score is the highest coverage of the query.
-fn lexical(text: &str, candidates: &[Candidate<'_>]) -> Vec<f32> {
+/// Raises a score just above the highest.
+fn put_first(scores: &mut [f32], index: usize) {
+    let Some((best, highest)) = greatest(scores, f32::NEG_INFINITY) else {
+        return;
+    };
+    if let Some(score) = scores.get_mut(index).filter(|_| best != index) {
+        *score = highest.next_up().min(1.0);
+    }
+}
+
+/// Returns BM25 among the candidates, scaled so that the best score is the highest coverage of the
+/// query. Also returns the index of the candidate with all words of the query, if only one has them.
+fn lexical(text: &str, candidates: &[Candidate<'_>]) -> (Vec<f32>, Option<usize>) {
     let document = |candidate: &Candidate<'_>| {
         Source::New(AgentDoc {
             agent: AgentKey::from(""),
@@ -92,17 +112,24 @@ fn lexical(text: &str, candidates: &[Candidate<'_>]) -> Vec<f32> {
     let corpus = Corpus::new(candidates.len() as u64, lengths.sum());
     let query = QueryTerms::new(&terms(text), &blocks, corpus, Vec::new());
     let (mut all, mut scores) = (Vec::new(), Vec::new());
-    let mut coverage_max = 0.0_f32;
+    let mut coverages = Vec::new();
     for (number, block) in blocks.iter().enumerate() {
         let texts = 0..block.document_count();
         query.score_within(number, block, texts.clone(), &mut scores);
         all.extend_from_slice(&scores);
-        let coverages = texts.map(|text| query.coverage(number, block, text));
-        coverage_max = coverages.fold(coverage_max, f32::max);
+        coverages.extend(texts.map(|text| query.coverage(number, block, text)));
     }
+    let coverage_max = coverages.iter().copied().fold(0.0, f32::max);
+    let mut complete = (0..)
+        .zip(&coverages)
+        .filter(|(_, coverage)| **coverage >= 1.0);
+    let only_match = match (complete.next(), complete.next()) {
+        (Some((index, _)), None) => Some(index),
+        _ => None,
+    };
     let best = all.iter().copied().fold(f32::MIN_POSITIVE, f32::max);
     let scaled = |score: f32| score / best * coverage_max;
-    all.into_iter().map(scaled).collect()
+    (all.into_iter().map(scaled).collect(), only_match)
 }
 
 /// The words of a text without stop words. `camelCase` words and long ones are followed by their

@@ -10,7 +10,7 @@ const CLITICS: [&str; 7] = ["s", "t", "d", "m", "re", "ve", "ll"];
 const APOSTROPHES: [char; 2] = ['\'', '’'];
 
 /// Splits a text into runs of letters and digits, each in its [`word_form`]. Drops clitics
-/// such as the `s` of "Ann's".
+/// such as the `s` of "Ann's". In a script without spaces, each pair of adjacent characters is a word.
 pub fn words(text: &str) -> impl Iterator<Item = Cow<'_, str>> {
     let is_separator = |c: char| !c.is_alphanumeric();
     let mut after_apostrophe = false;
@@ -21,8 +21,43 @@ pub fn words(text: &str) -> impl Iterator<Item = Cow<'_, str>> {
             let is_clitic =
                 after_apostrophe && CLITICS.iter().any(|one| one.eq_ignore_ascii_case(word));
             after_apostrophe = !word.is_empty() && piece.ends_with(APOSTROPHES);
-            (!word.is_empty() && !is_clitic).then(|| word_form(word))
+            (!word.is_empty() && !is_clitic).then_some(word)
         })
+        .flat_map(bigrams)
+        .map(word_form)
+}
+
+/// Splits the Chinese, Japanese, Korean and Thai parts of a run of letters into overlapping pairs.
+/// Any other part stays whole.
+fn bigrams(mut rest: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        if rest.is_ascii() {
+            return Some(std::mem::take(&mut rest)).filter(|word| !word.is_empty());
+        }
+        let first = rest.chars().next()?;
+        let ends = rest.char_indices().map(|(at, c)| (at + c.len_utf8(), c));
+        let mut ends = ends
+            .take_while(|(_, c)| is_unspaced(*c) == is_unspaced(first))
+            .map(|(end, _)| end);
+        let (end, next) = match is_unspaced(first) {
+            false => ends.last().map(|end| (end, end))?,
+            true => match (ends.next()?, ends.next(), ends.next()) {
+                (one, Some(two), Some(_)) => (two, one),
+                (one, two, _) => (two.unwrap_or(one), two.unwrap_or(one)),
+            },
+        };
+        let word = rest.get(..end)?;
+        rest = rest.get(next..)?;
+        Some(word)
+    })
+}
+
+/// Whether a letter is Thai, kana, Han or Hangul. Korean has spaces, but joins particles to words.
+const fn is_unspaced(letter: char) -> bool {
+    matches!(
+        letter,
+        '\u{e00}'..='\u{e7f}' | '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}' | '\u{ac00}'..='\u{d7af}'
+    )
 }
 
 /// The form in which a word is indexed and looked up: lower case, without the `s` of a
@@ -112,6 +147,15 @@ pub fn clip(text: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn scripts_without_spaces_are_split_into_pairs() {
+        let all: Vec<_> = words("天气预报 Excelの表 雨 Äpfel").collect();
+        assert_eq!(
+            all,
+            ["天气", "气预", "预报", "excel", "の表", "雨", "äpfel"]
+        );
+    }
     use proptest::prelude::*;
 
     #[test]
@@ -168,6 +212,7 @@ mod tests {
 
         #[test]
         fn a_word_is_what_lower_casing_makes_of_it_but_for_a_plural(text in "[^'’]{0,100}") {
+            let text = text.replace(is_unspaced, "");
             let plain: Vec<String> = text
                 .split(|c: char| !c.is_alphanumeric())
                 .filter(|word| !word.is_empty())

@@ -6,7 +6,6 @@ use kgents_ports::Catalog;
 use kgents_ports::ownership::{Owned, TaskOwner};
 use kgents_records::tasks::Tasks;
 use kgents_registry::registry::Registry;
-use kgents_routing::conversations::Conversations;
 use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 
@@ -15,7 +14,6 @@ pub struct LocalCatalog {
     registry: Arc<Registry>,
     tasks: Arc<Tasks>,
     fallback: Option<String>,
-    conversations: Conversations,
 }
 
 impl LocalCatalog {
@@ -25,7 +23,6 @@ impl LocalCatalog {
             registry,
             tasks,
             fallback,
-            conversations: Conversations::default(),
         }
     }
 }
@@ -65,18 +62,6 @@ impl Catalog for LocalCatalog {
 
     fn own(&self, owner: &TaskOwner) -> bool {
         self.tasks.remember(owner)
-    }
-
-    fn holder(&self, caller: &str, context: &str) -> Option<String> {
-        self.conversations.holder(caller, context)
-    }
-
-    fn answered(&self, caller: &str, context: &str, agent: &str) {
-        self.conversations.answered(caller, context, agent);
-    }
-
-    fn ended(&self, caller: &str, context: &str) {
-        self.conversations.ended(caller, context);
     }
 }
 

@@ -5,10 +5,9 @@ use crate::replica::Agents;
 use kgents_directory::{Directory, QueryEmbedding};
 use kgents_encoder::Embedding;
 use kgents_peer::items::Settings;
-use kgents_peer::messages::{self, OwnersRequest};
+use kgents_peer::messages::{self, HolderRequest, OwnersRequest};
 use kgents_ports::Catalog;
-use kgents_ports::ownership::{Owned, TaskOwner, owned_by};
-use kgents_routing::conversations::Conversations;
+use kgents_ports::ownership::{Owned, TaskOwner, holders_of, owned_by};
 use kgents_types::Failure;
 use parking_lot::Mutex;
 use quick_cache::unsync::Cache;
@@ -22,14 +21,12 @@ const NO_ENCODER: &str = "the nucleus gave no embedding";
 pub struct Memory {
     /// By the id of the task or conversation.
     owners: Mutex<Cache<String, Vec<TaskOwner>>>,
-    conversations: Conversations,
 }
 
 impl Default for Memory {
     fn default() -> Self {
         Self {
             owners: Mutex::new(Cache::new(IDS_MAX)),
-            conversations: Conversations::default(),
         }
     }
 }
@@ -56,9 +53,39 @@ impl ReplicaCatalog {
     fn fetch(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, Failure> {
         let owners = self.ask(caller, Some(task))?;
         for owner in &owners {
-            self.own(owner);
+            self.remember(owner);
         }
         Ok(owners)
+    }
+
+    /// Returns whether the record is new.
+    fn remember(&self, owner: &TaskOwner) -> bool {
+        let mut remembered = self.memory.owners.lock();
+        let mut owners = remembered.get(&owner.task).cloned().unwrap_or_default();
+        let is_new = owner.insert_into(&mut owners);
+        if is_new {
+            remembered.insert(owner.task.clone(), owners);
+        }
+        is_new
+    }
+
+    /// Sends the holder of a conversation to the nucleus in the background, for the next sidecar of
+    /// this caller. If that fails, only this one knows the holder.
+    fn publish_holder(&self, owner: &TaskOwner) {
+        let (Ok(runtime), Some(holder)) = (tokio::runtime::Handle::try_current(), &owner.holder)
+        else {
+            return;
+        };
+        let request = HolderRequest {
+            context: owner.task.clone(),
+            holder: (**holder).clone(),
+        };
+        let link = Arc::clone(&self.link);
+        runtime.spawn(async move {
+            if let Err(failure) = link.post(messages::HOLDER, &request).await {
+                tracing::debug!(%failure.message, "cannot store a conversation's agent");
+            }
+        });
     }
 
     fn ask(&self, caller: &str, task: Option<&str>) -> Result<Vec<TaskOwner>, Failure> {
@@ -110,8 +137,9 @@ impl Catalog for ReplicaCatalog {
     fn records(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, Failure> {
         let owners = self.remembered(caller, task);
         // The receiving side checks who owns a conversation.
+        let own_name = kgents_ports::ownership::caller(&self.link.who);
         let is_checked_here =
-            self.is_inbound || *caller == kgents_ports::ownership::caller(&self.link.who);
+            self.is_inbound || *caller == own_name || *caller == holders_of(&own_name);
         if owners.is_empty() && is_checked_here {
             return self.fetch(caller, task);
         }
@@ -140,24 +168,13 @@ impl Catalog for ReplicaCatalog {
     }
 
     fn own(&self, owner: &TaskOwner) -> bool {
-        let mut remembered = self.memory.owners.lock();
-        let mut owners = remembered.get(&owner.task).cloned().unwrap_or_default();
-        let is_new = owner.insert_into(&mut owners);
-        if is_new {
-            remembered.insert(owner.task.clone(), owners);
+        if owner.holder.is_none() {
+            return self.remember(owner);
         }
-        is_new
-    }
-
-    fn holder(&self, caller: &str, context: &str) -> Option<String> {
-        self.memory.conversations.holder(caller, context)
-    }
-
-    fn answered(&self, caller: &str, context: &str, agent: &str) {
-        self.memory.conversations.answered(caller, context, agent);
-    }
-
-    fn ended(&self, caller: &str, context: &str) {
-        self.memory.conversations.ended(caller, context);
+        // Only the calling side routes, and its audit records carry no owners.
+        if !self.is_inbound && self.remember(owner) {
+            self.publish_holder(owner);
+        }
+        false
     }
 }

@@ -9,7 +9,7 @@ use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use kgents_listener::http_handler::peers::{Routes, STANDBY_PATH};
 use kgents_listener::http_handler::{Body, HttpHandler, text};
-use kgents_ports::ownership::TaskOwner;
+use kgents_ports::ownership::{Holder, TaskOwner};
 use kgents_ports::{Accounts as _, Audit as _, LogPosition, Reservation, RouteRequest, Rule};
 use kgents_ports::{blocking, bug};
 use kgents_records::journal::{Known, Origin};
@@ -254,11 +254,18 @@ impl Leader {
                 Note::Conversation {
                     caller,
                     context,
-                    agent: Some(agent),
-                } => catalog.answered(&caller, &context, &agent),
-                Note::Conversation {
-                    caller, context, ..
-                } => catalog.ended(&caller, &context),
+                    agent,
+                } => {
+                    let holder = agent.map(|agent| Holder {
+                        agent,
+                        has_asked: false,
+                    });
+                    let record =
+                        holder.and_then(|holder| TaskOwner::of_holder(caller, &context, holder));
+                    if let Some(record) = record {
+                        catalog.own(&record);
+                    }
+                }
             }
         }
         let appended = match (known, entry.record) {

@@ -91,7 +91,7 @@ pub enum Note {
     Owner(TaskOwner),
     /// The owners so far must be durable before the answer.
     StoreOwners,
-    /// The agent that a conversation's next message is routed to, if any.
+    /// The agent of a conversation, from a standby of a release that has no record for it.
     Conversation {
         caller: String,
         context: String,
@@ -166,6 +166,9 @@ pub struct Routed {
     alternatives: Vec<(String, f32)>,
     instead_of: Option<String>,
     denied: Option<String>,
+    #[serde(default)]
+    ambiguous: Vec<String>,
+    /// Always false. A standby of an earlier release requires the field.
     ends_conversation: bool,
     encoder: Option<String>,
     degraded: Option<String>,
@@ -183,7 +186,8 @@ impl Routed {
             alternatives: route.alternatives,
             instead_of: route.instead_of,
             denied: route.denied,
-            ends_conversation: route.ends_conversation,
+            ambiguous: route.ambiguous,
+            ends_conversation: false,
             encoder: route.encoder.as_deref().map(str::to_owned),
             degraded: route.degraded.map(str::to_owned),
         }
@@ -205,7 +209,7 @@ impl Routed {
             alternatives: self.alternatives,
             instead_of: self.instead_of,
             denied: self.denied,
-            ends_conversation: self.ends_conversation,
+            ambiguous: self.ambiguous,
             encoder: self.encoder.map(Into::into),
             degraded: self.degraded.map(constant),
         })

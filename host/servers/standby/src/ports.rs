@@ -60,18 +60,6 @@ impl Attempt {
             reason: self.drop_as(Stage::ForLeader).message,
         })
     }
-
-    fn set_conversation(&self, caller: &str, context: &str, agent: Option<&str>) {
-        // The leader would not remember it either.
-        if context.len() > kgents_types::validate::ID_BYTES_MAX {
-            return;
-        }
-        self.note(Note::Conversation {
-            caller: caller.to_owned(),
-            context: context.to_owned(),
-            agent: agent.map(str::to_owned),
-        });
-    }
 }
 
 impl Identity for Attempt {
@@ -150,19 +138,6 @@ impl Catalog for Attempt {
     fn own(&self, owner: &TaskOwner) -> bool {
         self.note(Note::Owner(owner.clone()));
         true
-    }
-
-    /// Only routing needs it, which the leader does.
-    fn holder(&self, _caller: &str, _context: &str) -> Option<String> {
-        None
-    }
-
-    fn answered(&self, caller: &str, context: &str, agent: &str) {
-        self.set_conversation(caller, context, Some(agent));
-    }
-
-    fn ended(&self, caller: &str, context: &str) {
-        self.set_conversation(caller, context, None);
     }
 }
 

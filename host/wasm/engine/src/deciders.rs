@@ -13,12 +13,13 @@ mod policy_remote;
 mod remote;
 mod router_handle;
 mod router_model;
+mod router_world;
 
 pub use agents_handle::Agents;
 pub use health_handle::Health;
 pub use pheromone_handle::Pheromones;
 pub use policy_handle::{LoadError, Policy, PolicySet};
-pub use remote::Remote;
+pub use remote::{ERROR_STATUS, Remote};
 pub use router_handle::Router;
 pub use router_model::{LoadModelError, RouterModel};
 
@@ -36,6 +37,9 @@ use crate::store::StoreData;
 
 /// Records of the router decider (`wit/router`).
 pub mod router {
+    pub use super::bindings::router::exports::kgents::router::contextual::{
+        Context, Outcome, Overlap,
+    };
     pub use super::bindings::router::exports::kgents::router::routing::{
         Alternative, Among, Calibration, Candidate, Classed, Classified, Decision, Evidence,
         Examples, Features, Found, Head, Holder, Locality, Located, Logistic, Method, Named,

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::{HeaderValue, StatusCode, Uri, header};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use indicatif::ProgressBar;
+use kgents_encoder::Pinned;
 use kgents_http_client::Roots;
 use reqwest::{Client, Response, Url};
 
@@ -15,28 +16,36 @@ use kgents_cli_base::exit::Failure;
 
 /// The default hub; `HF_ENDPOINT` overrides it.
 const HUB: &str = "https://huggingface.co";
-/// The upstream model repository, pinned to one commit.
-const FILES: &str =
-    "sentence-transformers/all-MiniLM-L6-v2/resolve/1110a243fdf4706b3f48f1d95db1a4f5529b4d41";
 /// The hub redirects downloads to a CDN.
 const REDIRECTS_MAX: usize = 5;
 /// Timeout for connecting and between chunks. It is generous because the hub can be slow.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long `init` waits for the hub before it assumes that the machine is offline.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The download size limit. The weights are 91 MB.
-const BYTES_MAX: usize = 128 * 1024 * 1024;
-/// The hint for when the download fails.
-const ALTERNATIVES: &str = "set HTTPS_PROXY or, for a mirror of the hub, HF_ENDPOINT; or fetch \
-                         model.safetensors and vocab.txt elsewhere and use --from DIR";
+/// The download size limit. The multilingual weights are 471 MB.
+const BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// The optional hub settings from the environment.
-#[derive(Clone, Copy, Default)]
+/// A model, and the optional hub settings from the environment.
+#[derive(Clone, Copy)]
 pub struct Access<'a> {
     /// The URL of a mirror.
     pub endpoint: Option<&'a str>,
     /// The value of the `Authorization` header.
     pub token: Option<&'a HeaderValue>,
+    /// The model to download.
+    pub model: &'static Pinned,
+}
+
+impl Access<'_> {
+    fn url(&self, file: &str) -> String {
+        let Pinned {
+            repository, commit, ..
+        } = self.model;
+        format!(
+            "{}/{repository}/resolve/{commit}/{file}",
+            address(self.endpoint)
+        )
+    }
 }
 
 /// The hub's address, or the mirror's.
@@ -45,9 +54,8 @@ pub fn address(endpoint: Option<&str>) -> &str {
 }
 
 /// Checks that the download of a file begins promptly, also behind a firewall that drops packets.
-pub async fn probe(Access { endpoint, token }: Access<'_>, name: &str) -> Result<(), Failure> {
-    let hub = address(endpoint);
-    let url = format!("{hub}/{FILES}/{name}");
+pub async fn probe(access: Access<'_>, name: &str) -> Result<(), Failure> {
+    let (hub, url, token) = (address(access.endpoint), access.url(name), access.token);
     let problem = match tokio::time::timeout(PROBE_TIMEOUT, follow(&url, token)).await {
         Ok(Ok(_)) => return Ok(()),
         Ok(Err(problem)) => problem,
@@ -59,20 +67,19 @@ pub async fn probe(Access { endpoint, token }: Access<'_>, name: &str) -> Result
 }
 
 /// Downloads one file and reports progress to `bar`.
-pub async fn fetch(
-    Access { endpoint, token }: Access<'_>,
-    name: &str,
-    bar: &ProgressBar,
-) -> Result<Bytes, Failure> {
-    let hub = address(endpoint);
-    let url = format!("{hub}/{FILES}/{name}");
+pub async fn fetch(access: Access<'_>, name: &str, bar: &ProgressBar) -> Result<Bytes, Failure> {
+    let (url, token) = (access.url(name), access.token);
     let fetching = async {
         let response = follow(&url, token).await?;
         read(response, bar).await
     };
-    fetching
-        .await
-        .map_err(|problem| super::failed(format!("`{url}`: {problem}")).hint(ALTERNATIVES))
+    fetching.await.map_err(|problem| {
+        super::failed(format!("`{url}`: {problem}")).hint(format!(
+            "set HTTPS_PROXY or, for a mirror of the hub, HF_ENDPOINT; or fetch \
+             model.safetensors and {} elsewhere and use --from DIR",
+            access.model.vocabulary_file
+        ))
+    })
 }
 
 /// Gets `url` and follows its redirects. They are followed here because each hop has its own
@@ -199,6 +206,7 @@ mod tests {
             Access {
                 endpoint: Some(&format!("{hub}/")),
                 token: None,
+                model: &kgents_encoder::ENGLISH,
             },
             "vocab.txt",
             &bar,
@@ -207,7 +215,7 @@ mod tests {
         .unwrap();
         assert_eq!(&file[..], b"words");
         let requests = requests.await.unwrap();
-        assert!(requests[0].starts_with(&format!("GET /{FILES}/vocab.txt HTTP/1.1")));
+        assert!(requests[0].starts_with("GET /sentence-transformers/all-MiniLM-L6-v2/resolve/1110a243fdf4706b3f48f1d95db1a4f5529b4d41/vocab.txt "));
         assert!(requests[1].starts_with("GET /cdn/file?signed=1 HTTP/1.1"));
     }
 
@@ -222,6 +230,7 @@ mod tests {
             Access {
                 endpoint: Some(&hub),
                 token: Some(&token),
+                model: &kgents_encoder::ENGLISH,
             },
             "vocab.txt",
             &ProgressBar::hidden(),
@@ -248,6 +257,7 @@ mod tests {
                 Access {
                     endpoint: Some(&hub),
                     token: None,
+                    model: &kgents_encoder::ENGLISH,
                 },
                 "vocab.txt",
                 &bar,

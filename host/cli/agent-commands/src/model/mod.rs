@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hyper::body::Bytes;
 use indicatif::{ProgressBar, ProgressStyle};
-use kgents_encoder::{Encoder, NAME, pack_pinned};
+use kgents_encoder::{ENGLISH, Encoder, MULTILINGUAL, Pinned};
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
@@ -22,7 +22,8 @@ use kgents_cli_base::signal::shutdown_signal;
 use kgents_config::Environment;
 
 const WEIGHTS: &str = "model.safetensors";
-const VOCABULARY: &str = "vocab.txt";
+/// The extension of the multilingual model while the English one is in use.
+const UNUSED: &str = "unused";
 /// How deep `--from` is searched; enough for the hub's cache layout.
 const DEPTH_MAX: usize = 4;
 /// The progress bar's template. If it is invalid, indicatif's default is used.
@@ -55,12 +56,13 @@ pub async fn run(command: ModelCommand, context: &Context) -> Result<Exit, Failu
         ModelCommand::Install(args) => install(args, context).await,
         ModelCommand::Status => {
             let status = status(context.environment.model_path());
+            let name = status.name;
             context
                 .output
                 .show(&status, |style| match (&status.path, &status.problem) {
                     (Some(path), None) if status.installed => {
                         format!(
-                            "{} sentence encoder {NAME} at {}",
+                            "{} sentence encoder {name} at {}",
                             style.green("installed"),
                             path.display()
                         )
@@ -69,7 +71,7 @@ pub async fn run(command: ModelCommand, context: &Context) -> Result<Exit, Failu
                         format!("{} sentence encoder: {problem}", style.red("unusable"))
                     }
                     _ => format!(
-                        "{} sentence encoder {NAME}; install it with `kgents encoder install`",
+                        "{} sentence encoder {name}; install it with `kgents encoder install`",
                         style.yellow("missing")
                     ),
                 });
@@ -92,8 +94,11 @@ pub fn status(path: Option<PathBuf>) -> Status {
         (Some(path), Some(_)) => Encoder::open(path).err().map(|error| chain(&error)),
         _ => None,
     };
+    let is_multilingual = path
+        .as_deref()
+        .is_some_and(|path| path.ends_with(MULTILINGUAL.packed_file));
     Status {
-        name: NAME,
+        name: model(is_multilingual).name,
         installed: bytes.is_some(),
         path,
         bytes,
@@ -101,23 +106,37 @@ pub fn status(path: Option<PathBuf>) -> Status {
     }
 }
 
+const fn model(is_multilingual: bool) -> &'static Pinned {
+    if is_multilingual {
+        &MULTILINGUAL
+    } else {
+        &ENGLISH
+    }
+}
+
 /// Installs the sentence encoder for a new mesh, unless it is there or the environment forbids it.
 /// A mesh also works without it, so a failure is only a warning. Writes nothing to stdout.
 pub async fn install_if_missing(context: &Context) {
     let environment = &context.environment;
-    if environment.no_encoder || status(environment.model_path()).is_usable() {
+    if environment.no_encoder {
+        return;
+    }
+    let installed = status(environment.model_path());
+    // A damaged multilingual model is not replaced by the English one.
+    if installed.is_usable() || installed.name != ENGLISH.name {
         return;
     }
     let installing = async {
         if environment.model_hub_offline {
             return Err(failed("HF_HUB_OFFLINE is set"));
         }
-        let target = install_path(environment)?;
-        hub::probe(hub_access(environment), WEIGHTS).await?;
-        pack_and_write(None, hub_access(environment), &target).await
+        let target = install_path(environment, &ENGLISH)?;
+        let hub = hub_access(environment, &ENGLISH);
+        hub::probe(hub, WEIGHTS).await?;
+        pack_and_write(None, hub, &target).await
     };
     context.output.note(&match installing.await {
-        Ok(()) => format!("installed the sentence encoder {NAME}"),
+        Ok(()) => format!("installed the sentence encoder {}", ENGLISH.name),
         Err(failure) => format!(
             "warning: the sentence encoder was not installed: {}\n\
              routing uses keywords only until you run `kgents encoder install`",
@@ -126,17 +145,38 @@ pub async fn install_if_missing(context: &Context) {
     });
 }
 
-fn install_path(environment: &Environment) -> Result<PathBuf, Failure> {
-    environment.cached_model_path().ok_or_else(|| {
+fn install_path(environment: &Environment, model: &Pinned) -> Result<PathBuf, Failure> {
+    let english = environment.cached_model_path().ok_or_else(|| {
         failed("cannot find a home folder for the sentence encoder").hint("set XDG_CACHE_HOME")
-    })
+    })?;
+    Ok(english.with_file_name(model.packed_file))
 }
 
-fn hub_access(environment: &Environment) -> hub::Access<'_> {
+fn hub_access<'a>(environment: &'a Environment, model: &'static Pinned) -> hub::Access<'a> {
     hub::Access {
         endpoint: environment.model_hub.as_deref(),
         token: environment.model_hub_token.as_ref(),
+        model,
     }
+}
+
+/// Puts the multilingual model in or out of use, if the cache folder has it. Its file is kept, so
+/// that switching back needs no download.
+fn use_multilingual(environment: &Environment, is_used: bool) -> Result<(), Failure> {
+    let Ok(used) = install_path(environment, &MULTILINGUAL) else {
+        return Ok(());
+    };
+    let unused = used.with_extension(UNUSED);
+    let (from, to) = if is_used {
+        (&unused, &used)
+    } else {
+        (&used, &unused)
+    };
+    if !from.is_file() {
+        return Ok(());
+    }
+    std::fs::rename(from, to)
+        .map_err(|error| failed(format!("cannot rename `{}`: {error}", from.display())))
 }
 
 async fn install(args: ModelInstallArgs, context: &Context) -> Result<Exit, Failure> {
@@ -145,9 +185,12 @@ async fn install(args: ModelInstallArgs, context: &Context) -> Result<Exit, Fail
         Some(dir) => Some(folder(environment.current_dir.join(dir))?),
         None => None,
     };
-    if !status(environment.model_path()).is_usable() {
-        let target = install_path(environment)?;
-        let hub = hub_access(environment);
+    let model = model(args.multilingual);
+    use_multilingual(environment, args.multilingual)?;
+    let installed = status(environment.model_path());
+    if !installed.is_usable() || installed.name != model.name {
+        let target = install_path(environment, model)?;
+        let hub = hub_access(environment, model);
         tokio::select! {
             made = pack_and_write(from.as_deref(), hub, &target) => made?,
             () = shutdown_signal() => {
@@ -158,9 +201,10 @@ async fn install(args: ModelInstallArgs, context: &Context) -> Result<Exit, Fail
     }
     let status = status(environment.model_path());
     context.output.show(&status, |style| {
+        let name = status.name;
         let path = status.path.as_deref().unwrap_or(Path::new("?"));
         format!(
-            "{} sentence encoder {NAME} at {}",
+            "{} sentence encoder {name} at {}",
             style.green("installed"),
             path.display()
         )
@@ -180,14 +224,18 @@ async fn pack_and_write(
     };
     // Check that the target is writable before the download starts.
     drop(temp_file(target).map_err(unwritable)?);
+    let (model, vocabulary_file) = (hub.model, hub.model.vocabulary_file);
     let (weights, vocabulary) = match from {
-        Some(dir) => (read(dir, WEIGHTS)?, read(dir, VOCABULARY)?),
+        Some(dir) => (
+            read(dir, model, WEIGHTS)?,
+            read(dir, model, vocabulary_file)?,
+        ),
         None => {
             let bar = bar("downloading the sentence encoder");
             let weights = hub::fetch(hub, WEIGHTS, &bar).await;
             bar.finish_and_clear();
             let hidden = ProgressBar::hidden();
-            (weights?, hub::fetch(hub, VOCABULARY, &hidden).await?)
+            (weights?, hub::fetch(hub, vocabulary_file, &hidden).await?)
         }
     };
     let source = match from {
@@ -201,8 +249,10 @@ async fn pack_and_write(
             ))
         };
         let vocabulary = std::str::from_utf8(&vocabulary)
-            .map_err(|_| wrong_model(&format!("{VOCABULARY} is not UTF-8")))?;
-        pack_pinned(&weights, vocabulary).map_err(|error| wrong_model(&chain(&error)))
+            .map_err(|_| wrong_model(&format!("{vocabulary_file} is not UTF-8")))?;
+        model
+            .pack(&weights, vocabulary)
+            .map_err(|error| wrong_model(&chain(&error)))
     });
     let packed = packing.await.map_err(|error| failed(error.to_string()))??;
     write(temp_file(target).map_err(unwritable)?, &packed, target).map_err(unwritable)
@@ -255,10 +305,12 @@ fn find(dir: &Path, name: &str, depth: usize) -> Option<PathBuf> {
     folders.iter().find_map(|path| find(path, name, depth + 1))
 }
 
-fn read(dir: &Path, name: &str) -> Result<Bytes, Failure> {
+fn read(dir: &Path, model: &Pinned, name: &str) -> Result<Bytes, Failure> {
     let path = find(dir, name, 0).ok_or_else(|| {
-        failed(format!("{name} not found in `{}`", dir.display()))
-            .hint("the folder must contain model.safetensors and vocab.txt of all-MiniLM-L6-v2")
+        failed(format!("{name} not found in `{}`", dir.display())).hint(format!(
+            "the folder must contain {WEIGHTS} and {} of {}",
+            model.vocabulary_file, model.repository
+        ))
     })?;
     let bytes = std::fs::read(&path);
     let bytes =
@@ -321,9 +373,17 @@ mod tests {
     async fn a_folder_without_weights_is_rejected_with_the_required_files() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("made/model");
-        let failure = pack_and_write(Some(dir.path()), hub::Access::default(), &target)
-            .await
-            .unwrap_err();
+        let failure = pack_and_write(
+            Some(dir.path()),
+            hub::Access {
+                endpoint: None,
+                token: None,
+                model: &ENGLISH,
+            },
+            &target,
+        )
+        .await
+        .unwrap_err();
         assert!(failure.message.contains("model.safetensors"));
         assert!(!target.exists());
     }
@@ -332,11 +392,19 @@ mod tests {
     async fn other_weights_are_rejected_and_nothing_is_written() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(WEIGHTS), "other weights").unwrap();
-        std::fs::write(dir.path().join(VOCABULARY), "other words").unwrap();
+        std::fs::write(dir.path().join(ENGLISH.vocabulary_file), "other words").unwrap();
         let target = dir.path().join("made/model");
-        let failure = pack_and_write(Some(dir.path()), hub::Access::default(), &target)
-            .await
-            .unwrap_err();
+        let failure = pack_and_write(
+            Some(dir.path()),
+            hub::Access {
+                endpoint: None,
+                token: None,
+                model: &ENGLISH,
+            },
+            &target,
+        )
+        .await
+        .unwrap_err();
         assert!(failure.message.contains("sha256"), "{}", failure.message);
         assert!(!target.exists());
     }
@@ -351,6 +419,7 @@ mod tests {
             hub::Access {
                 endpoint: nowhere,
                 token: None,
+                model: &kgents_encoder::ENGLISH,
             },
             &target,
         )

@@ -133,7 +133,7 @@ fn confirms(tool: &Tool, arguments: &Value) -> bool {
 }
 
 /// Returns the trimmed answer, or `None` at the end of the input.
-fn read_line(question: &str) -> Option<String> {
+pub fn read_line(question: &str) -> Option<String> {
     print_stderr(question);
     let mut line = String::new();
     let bytes = std::io::stdin().read_line(&mut line).ok()?;

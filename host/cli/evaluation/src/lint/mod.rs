@@ -67,6 +67,8 @@ pub struct Finding {
 pub enum Kind {
     /// The card has no skills.
     NoSkills,
+    /// The card is in a language that the encoder cannot read.
+    Unreadable,
     /// The skill's own examples are routed to another agent.
     OutOfReach,
     /// Two agents have nearly identical cards.
@@ -105,8 +107,7 @@ pub fn lint(trial: &Trial, progress: &dyn ProgressSink) -> Lint {
     let mut findings: Vec<Finding> = few.collect();
     let profiles = Profiles::of(trial, &agents, progress);
     let alike = profiles.alike();
-    // Near-duplicates take each other's examples and split their probability, so a third agent
-    // may win. Report them only once, as near-duplicates.
+    // Near-duplicates take each other's examples. Report them only once, as near-duplicates.
     let is_duplicate = |finding: &Finding| alike.iter().any(|group| group.has(&finding.agent));
     let out_of_reach = routes.iter().filter_map(out_of_reach);
     findings.extend(out_of_reach.filter(|finding| !is_duplicate(finding)));
@@ -117,6 +118,9 @@ pub fn lint(trial: &Trial, progress: &dyn ProgressSink) -> Lint {
     });
     findings.extend(similarity::findings(&alike, routes));
     findings.extend(no_names(directory, &agents));
+    if kgents_directory::reads_only_english(trial.encoder().as_deref()) {
+        findings.extend(agents.iter().filter_map(|agent| unreadable(agent)));
+    }
     findings.sort();
     Lint {
         agents: agents.len(),
@@ -128,6 +132,22 @@ pub fn lint(trial: &Trial, progress: &dyn ProgressSink) -> Lint {
         unlearnt: trial.training_error().map(ToString::to_string),
         findings,
     }
+}
+
+/// Reports a card that is not in English.
+fn unreadable(agent: &Agent) -> Option<Finding> {
+    let language = agent.foreign_language()?;
+    Some(Finding {
+        kind: Kind::Unreadable,
+        agent: agent.name.clone(),
+        skill: None,
+        other: None,
+        what: format!(
+            "the card seems to be in {language}, which the English encoder cannot read; \
+             such questions find it only by its exact words"
+        ),
+        fix: "run `kgents encoder install --multilingual`, or write the card in English".to_owned(),
+    })
 }
 
 /// Whether two agents have the same responder, because one or both are deprecated.

@@ -221,9 +221,10 @@ fn alike(
             "is nearly identical to {} (cosine {cosine:.2}){more}",
             abbreviated_list(others.iter().map(|(_, other)| *other))
         ),
-        fix: "state in each description what only that agent does, with examples, or keep only \
-             one of them"
-            .to_owned(),
+        fix:
+            "they count as doing the same work, and one of them answers; if they differ, state in \
+             each description what only that agent does, with examples"
+                .to_owned(),
     })
 }
 

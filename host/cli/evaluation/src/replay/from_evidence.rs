@@ -17,6 +17,11 @@ use kgents_routing::routing::history_record::{
 use kgents_routing::routing::{CANDIDATES, method_name};
 use std::collections::BTreeSet;
 
+/// The length that is assumed for a text if its record has none.
+const SENTENCE_BYTES: usize = 50;
+/// The limit on a recorded length.
+const TEXT_BYTES_MAX: usize = 1_024;
+
 /// Returns the new outcome, or why it cannot be determined.
 pub(super) fn decide(
     settings: &ReplayOverrides,
@@ -34,12 +39,26 @@ pub(super) fn decide(
         ..without_agents(record, &removed)
     };
     let question = Question {
-        // Only the presence of text affects the decision. Its content affects only the explanation.
-        text: if record.has_words { "…" } else { "" }.to_owned(),
+        // The scores stand for the text. Its length matters in a conversation.
+        text: ".".repeat(
+            record
+                .text_bytes
+                .unwrap_or(SENTENCE_BYTES * usize::from(record.has_words))
+                .min(TEXT_BYTES_MAX),
+        ),
         target: None,
         accept: settings.accept.unwrap_or(record.accept),
     };
-    Ok(match settings.router.decide(&question, &evidence)? {
+    let step = match &record.context {
+        Some(context) => {
+            settings
+                .router
+                .decide_in_context(&question, &evidence, context)?
+                .step
+        }
+        None => settings.router.decide(&question, &evidence)?,
+    };
+    Ok(match step {
         Step::Decided(decision) => Ok(to_outcome(settings, record, &removed, decision)),
         Step::Need(Rung::Fallback) => Err(Undetermined::Fallback),
         Step::Need(_) => Err(Undetermined::Words),

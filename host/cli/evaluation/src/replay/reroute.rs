@@ -35,6 +35,7 @@ impl Rerouter {
         let question = Question {
             text,
             holder: pending.holder.as_deref(),
+            has_asked: pending.has_asked,
             rule: rule.map(|rule| Rule {
                 name: &rule.rule,
                 agent: &rule.agent,

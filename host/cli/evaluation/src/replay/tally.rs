@@ -18,6 +18,8 @@ pub(super) struct PendingQuestion {
     pub(super) accept: f32,
     /// The conversation's agent at the time.
     pub(super) holder: Option<String>,
+    /// Whether that agent had just asked the caller for something.
+    pub(super) has_asked: bool,
     /// The rule that matched it.
     pub(super) rule: Option<Ruled>,
     pub(super) led: RouteOutcome,
@@ -244,6 +246,10 @@ fn pending(record: &RouteRecord, text: Sealed) -> PendingQuestion {
         who: record.who.clone(),
         accept: record.accept,
         holder: holder.map(|holder| holder.agent.clone()),
+        has_asked: record
+            .context
+            .as_ref()
+            .is_some_and(|context| context.has_asked),
         rule: record.evidence.rule.clone().flatten(),
         led: led(record),
         text,

@@ -78,6 +78,8 @@ fn question() -> RouteRecord {
         event: "evt-1".to_owned(),
         who: "spiffe://mesh.local/users/ada".to_owned(),
         has_words: true,
+        text_bytes: None,
+        context: None,
         accept: 0.8,
         led: RouteOutcome {
             agent: Some("a".to_owned()),
@@ -322,6 +324,7 @@ fn recent_feedback_is_trained_incrementally() {
         query: query.to_owned(),
         route: Some(agent.to_owned()),
         line: 1,
+        ..Labelled::default()
     };
     let agents = crate::fleet::of_examples(&EXAMPLES.map(line)).unwrap();
     let given = Given {

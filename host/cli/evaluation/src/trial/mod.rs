@@ -13,7 +13,7 @@ use kgents_engine::deciders::router::Decision;
 use kgents_learning::learning::negative_feedback::rejections;
 use kgents_learning::learning::{ExampleFile, Feedback, Given, Trainer};
 use kgents_nucleus::catalog::LocalCatalog;
-use kgents_ports::ownership::caller;
+use kgents_ports::ownership::{Holder, TaskOwner, caller};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Catalog as _, Policy};
 use kgents_ports::{RouteRequest, Rule};
@@ -115,6 +115,8 @@ pub struct Question<'a> {
     pub text: &'a str,
     /// The conversation's current agent, if any.
     pub holder: Option<&'a str>,
+    /// Whether that agent has just asked the caller for something.
+    pub has_asked: bool,
     /// The rule that matched, if any.
     pub rule: Option<Rule<'a>>,
 }
@@ -314,9 +316,34 @@ impl Trial {
         question: Question<'_>,
         accept: f32,
     ) -> Result<Decision, Error> {
-        if let Some(agent) = question.holder {
-            // Any context id will do; use the agent's name.
-            self.catalog.answered(&caller(principal), agent, agent);
+        self.decide_at(&mut self.start_question(principal, question), accept)
+    }
+
+    /// Decides a question in a conversation at the default threshold, without a route cache.
+    ///
+    /// # Errors
+    /// As for [`Trial::decide_in`].
+    pub fn decide_turn(&self, question: Question<'_>) -> Result<(Decision, Times), Error> {
+        let (began, encoded) = (Instant::now(), self.encoded());
+        let decision = self.decide_for(&self.principal, question, ACCEPT)?;
+        let times = Times {
+            whole: began.elapsed(),
+            encode: self.encoded().saturating_sub(encoded),
+        };
+        Ok((decision, times))
+    }
+
+    fn start_question(&self, principal: &Principal, question: Question<'_>) -> RoutingState {
+        // Any context id will do; use the agent's name.
+        let record = question.holder.and_then(|agent| {
+            let holder = Holder {
+                agent: agent.to_owned(),
+                has_asked: question.has_asked,
+            };
+            TaskOwner::of_holder(caller(principal), agent, holder)
+        });
+        if let Some(record) = &record {
+            self.catalog.own(record);
         }
         let request = RouteRequest {
             text: question.text,
@@ -324,7 +351,7 @@ impl Trial {
             rule: question.rule,
             ..RouteRequest::default()
         };
-        self.decide_at(&mut self.routing.ask(principal, &request), accept)
+        self.routing.ask(principal, &request)
     }
 
     /// Starts a request, to decide it at several thresholds.

@@ -356,7 +356,10 @@ fn a_file_error_names_file_line_and_field() {
     check(b"{\"route\": \"a\"}\n", &["line 1", "`query` is missing"]);
     check(
         b"\n{\"query\": \"a\", \"route\": 1}\n",
-        &["line 2", "`route` must be a string or null, found a number"],
+        &[
+            "line 2",
+            "`route` must be a string, a list of strings or null, found a number",
+        ],
     );
     check(
         b"{\"query\": \"\xff\", \"route\": null}",

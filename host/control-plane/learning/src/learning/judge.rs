@@ -74,11 +74,14 @@ pub(super) fn judged(
         let of = tables.routes.get(route.route as usize);
         of.is_some_and(|of| of.agent == best.agent && of.cluster == best.cluster)
     };
+    let others = classified.agents.iter().skip(1);
+    let equivalents = others.filter(|other| other.confidence == best.confidence);
     Ok(ranked
         .iter()
         .find(|route| is_best_agent(route))
         .map(|route| RouterScores {
             route: route.route,
+            equivalents: equivalents.map(|other| other.agent.clone()).collect(),
             in_scope: classified.in_scope,
             confidence: best.confidence,
             features: features(&classified.features),

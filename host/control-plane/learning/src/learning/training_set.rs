@@ -99,6 +99,8 @@ struct TrainingSetBuilder<'a> {
 /// An agent with its routes.
 struct AgentRoutes<'a> {
     agent: &'a Arc<Agent>,
+    /// Whether an agent with the same texts comes before it.
+    is_copy: bool,
     routes: Vec<RouteExamples<'a>>,
 }
 
@@ -111,7 +113,8 @@ struct RouteExamples<'a> {
 
 impl<'a> TrainingSetBuilder<'a> {
     fn of(directory: &'a Directory) -> Self {
-        let entries: Vec<AgentRoutes<'a>> = directory.agents().map(AgentRoutes::of).collect();
+        let entry = |agent| AgentRoutes::of(directory, agent);
+        let entries: Vec<AgentRoutes<'a>> = directory.agents().map(entry).collect();
         let by_name = entries
             .iter()
             .enumerate()
@@ -154,6 +157,17 @@ impl<'a> TrainingSetBuilder<'a> {
         entry.add_line(&author, skill, &given.text);
     }
 
+    /// Keeps the first of the agents whose cards have the same texts, and those with lines of their
+    /// own. Sorts by those texts, so that the model does not depend on which copy is first.
+    fn drop_copies(&mut self) {
+        self.entries.retain(|entry| {
+            let mut lines = entry.routes.iter().flat_map(|route| &route.lines);
+            !entry.is_copy || lines.any(|line| !matches!(line.author, Author::Card(_)))
+        });
+        self.entries.sort_by_key(|entry| entry.agent.content());
+        self.by_name.clear();
+    }
+
     /// Drops the lines that the overrides exclude for their agent.
     fn drop_excluded(&mut self, rejections: &Overrides) {
         for entry in &mut self.entries {
@@ -184,6 +198,7 @@ impl<'a> TrainingSetBuilder<'a> {
     }
 
     fn training_set(mut self, rejections: &Overrides, set_lines_max: Option<usize>) -> TrainingSet {
+        self.drop_copies();
         self.drop_excluded(rejections);
         self.find_conflicts(set_lines_max.is_some());
         let lines_max = set_lines_max.unwrap_or(AUTHOR_LINES_MAX);
@@ -234,7 +249,7 @@ impl<'a> TrainingSetBuilder<'a> {
 }
 
 impl<'a> AgentRoutes<'a> {
-    fn of(agent: &'a Arc<Agent>) -> Self {
+    fn of(directory: &Directory, agent: &'a Arc<Agent>) -> Self {
         let source = match &agent.origin {
             Origin::Own => "own",
             Origin::Registered { source } => source.as_str(),
@@ -252,7 +267,13 @@ impl<'a> AgentRoutes<'a> {
         if routes.is_empty() {
             routes.push(RouteExamples::of(None));
         }
-        Self { agent, routes }
+        let first = directory.copies(agent).first();
+        let is_copy = first.is_some_and(|first| first.name != agent.name);
+        Self {
+            agent,
+            is_copy,
+            routes,
+        }
     }
 
     fn has(&self, skill: &str) -> bool {
@@ -890,7 +911,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hundred_cards_with_the_same_words_are_a_hundred_routes() {
+    fn a_hundred_cards_with_the_same_words_are_one_route() {
         let names: Vec<String> = (0..100).map(|n| format!("a{n}")).collect();
         let skills = [skill("s", "x", &texts(2, "greet"))];
         let cards: Vec<(&str, &[Value])> =
@@ -899,7 +920,7 @@ mod tests {
         let training_set = build_training_set(&directory, &[], &[]).training_set;
         assert_eq!(
             (training_set.routes.len(), training_set.lines.len()),
-            (100, 300)
+            (1, 3)
         );
     }
 

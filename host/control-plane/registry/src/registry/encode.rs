@@ -137,7 +137,7 @@ impl EncodeError {
 /// The mesh's own model; it computes in this process and never fails.
 impl Encode for Encoder {
     fn name(&self) -> Option<&str> {
-        Some(kgents_encoder::NAME)
+        Some(self.pinned().name)
     }
 
     fn encode(&self, texts: &[&str]) -> Result<Vec<Embedding>, EncodeError> {
@@ -149,6 +149,6 @@ impl Encode for Encoder {
     }
 
     fn whitening(&self) -> Option<Arc<Whitening>> {
-        Whitening::shipped()
+        Whitening::shipped(self.pinned())
     }
 }

@@ -635,7 +635,7 @@ mod tests {
     fn a_failed_agent_does_not_displace_other_candidates() {
         let dir = tempfile::tempdir().unwrap();
         let (registry, ..) = registry(&dir);
-        let alike = ["a", "b", "c"].map(|name| entry(name, "books flights"));
+        let alike = ["a", "b", "c"].map(|name| entry(name, &format!("books flights {name}")));
         registry.put(alike.to_vec()).unwrap();
         let directory = registry.directory();
         directory.agent("a").unwrap().set_status(Status::Failed);

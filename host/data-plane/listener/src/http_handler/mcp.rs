@@ -13,7 +13,9 @@ use http_body_util::{Either, Full, StreamBody};
 use hyper::body::Frame;
 use kgents_a2a::ingress::bearer;
 use kgents_a2a::{Address, RequestHead, passthrough};
-use kgents_directory::{Agent, ToolText};
+use kgents_directory::{
+    Agent, QueryEmbedding, Readability, ToolText, readability, reads_only_english,
+};
 use kgents_exchange::{Exchange, InboundCall, Peer, ReplyBody};
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::mesh::{
@@ -256,7 +258,12 @@ impl Ranker for Caller {
         let catalog = Arc::clone(&self.exchange.catalog);
         Box::pin(blocking(move || {
             let query = clean_query(&query);
-            let embedding = catalog.question(&query);
+            let is_unreadable = reads_only_english(catalog.encoder())
+                && readability(&query) == Readability::Foreign;
+            let embedding = match is_unreadable {
+                true => QueryEmbedding::default(),
+                false => catalog.question(&query),
+            };
             let texts = tools.iter().map(|tool| ToolText {
                 text: &tool.text,
                 skill: tool

@@ -23,7 +23,7 @@ pub use upstream::{
     WebhookSender,
 };
 
-use crate::ownership::{Owned, TaskOwner};
+use crate::ownership::{Holder, Owned, TaskOwner, holders_of};
 use crate::principal::Principal;
 use futures_util::future::BoxFuture;
 use kgents_directory::{Agent, Directory, QueryEmbedding};
@@ -108,14 +108,14 @@ pub trait Catalog: Send + Sync {
     /// the audit log.
     fn own(&self, owner: &TaskOwner) -> bool;
 
-    /// The agent that last answered `caller` in the conversation `context`, if still remembered.
-    fn holder(&self, caller: &str, context: &str) -> Option<String>;
-
-    /// Notes that `agent` answered `caller` in the conversation `context`.
-    fn answered(&self, caller: &str, context: &str, agent: &str);
-
-    /// Forgets the agent of the conversation `context`, so that the next message is routed afresh.
-    fn ended(&self, caller: &str, context: &str);
+    /// The agent that last answered `caller` in the conversation `context`.
+    ///
+    /// # Errors
+    /// As [`Self::records`].
+    fn holder(&self, caller: &str, context: &str) -> Result<Option<Holder>, Failure> {
+        let records = self.records(&holders_of(caller), context)?;
+        Ok(records.into_iter().find_map(|record| Some(*record.holder?)))
+    }
 }
 
 /// Determines the account and the amount to reserve for a call.

@@ -53,8 +53,8 @@ pub struct Route {
     pub instead_of: Option<String>,
     /// An agent that the text names exactly, but that policy denies to the caller.
     pub denied: Option<String>,
-    /// Whether the request was routed away from its conversation's agent.
-    pub ends_conversation: bool,
+    /// If no agent was accepted because several that do different things are close, those agents.
+    pub ambiguous: Vec<String>,
     /// The encoder that the decision used.
     pub encoder: Option<Arc<str>>,
     /// Why the decision used less evidence than usual.

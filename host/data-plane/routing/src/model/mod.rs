@@ -50,6 +50,8 @@ pub struct TrainedModel {
     pub base: Arc<str>,
     /// Agents with at least one skill that was trained on examples.
     agents_with_examples: HashSet<Box<str>>,
+    /// Agents with at least one route.
+    agents: HashSet<Box<str>>,
     owners: RouteOwners,
 }
 
@@ -66,6 +68,12 @@ impl TrainedModel {
             number,
             revision: revision.into(),
             agents_with_examples: agents_with_examples(&model),
+            agents: model
+                .tables
+                .routes
+                .iter()
+                .map(|route| route.agent.as_str().into())
+                .collect(),
             base,
             model,
             router,
@@ -97,6 +105,11 @@ impl TrainedModel {
     /// Whether the model was trained on examples from the agent's current card.
     pub fn is_taught(&self, agent: &Agent) -> bool {
         self.covers(agent.revision) && self.agents_with_examples.contains(agent.name.as_str())
+    }
+
+    /// Whether the model has routes for the agent's current card.
+    pub fn knows(&self, agent: &Agent) -> bool {
+        self.covers(agent.revision) && self.agents.contains(agent.name.as_str())
     }
 
     /// Whether the model was trained on all cards up to this revision of the directory.

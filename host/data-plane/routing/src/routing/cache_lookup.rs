@@ -2,6 +2,7 @@
 
 use super::{Routing, RoutingState};
 use crate::route_cache::{CacheHit, Decided, Flight, Lookup, Next};
+use kgents_directory::Readability;
 use kgents_engine::deciders::router::{Alternative, Remembered, Similar};
 use kgents_types::Failure;
 use std::time::Duration;
@@ -74,7 +75,9 @@ impl Routing {
         let (probability_min, cosine_min) = trained.model.similar();
         let is_short =
             state.input.key.is_some() && state.input.normalised.len() <= PARAPHRASE_BYTES_MAX;
-        if !is_short || !may_use_cache(state) || probability_min > 1.0 {
+        // The static encoder finds all texts of another language similar.
+        let is_comparable = || state.whole.is_none() && state.readability() == Readability::English;
+        if !is_short || !may_use_cache(state) || probability_min > 1.0 || !is_comparable() {
             return Ok(None);
         }
         self.static_vectors(state, &trained);

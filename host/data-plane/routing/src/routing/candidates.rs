@@ -1,11 +1,12 @@
 //! Collects candidates from the search and the classifier, as if the agents that the caller may
 //! not use did not exist.
 
+use super::overlaps::overlaps;
 use super::{Routing, RoutingState};
 use crate::model::TrainedModel;
 use kgents_classifier::RANKED_MAX;
 use kgents_directory::successor;
-use kgents_directory::{Agent, Directory, Via};
+use kgents_directory::{Agent, Directory, Readability, Via};
 use kgents_engine::deciders::router::{Candidate, Found, Ranked};
 use kgents_search::Hit;
 use kgents_types::Failure;
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// Initial search limit. It grows if the caller may use too few of the results.
-pub const CANDIDATES: usize = 32;
+pub const CANDIDATES: usize = 64;
 /// Number of routes that are scored, and the initial ranking limit.
 pub(super) const RANKED: u32 = RANKED_MAX as u32;
 /// Factor by which a limit grows on each retry.
@@ -86,7 +87,15 @@ impl Routing {
             .filter_map(|ranked| Some((owners.agent(ranked.route)?, ranked)))
             .collect();
         let agents: Vec<&Arc<Agent>> = known.iter().map(|(agent, _)| *agent).collect();
-        let eligible = self.eligible(state, &agents)?;
+        let mut eligible = self.eligible(state, &agents)?;
+        let mut stand_ins = Vec::new();
+        for (owner, is_eligible) in agents.iter().zip(&mut eligible) {
+            if let Some(copy) = self.stand_in(state, owner, *is_eligible)? {
+                stand_ins.push((owner.name.clone(), copy));
+                *is_eligible = true;
+            }
+        }
+        state.stand_ins = stand_ins;
         let mut kept = retain_eligible(known, &eligible);
         let enough = if (limit as usize) < WIDE_LIMIT {
             ELIGIBLE_MIN
@@ -101,7 +110,7 @@ impl Routing {
         Ok(Some(kept.into_iter().map(|(_, ranked)| ranked).collect()))
     }
 
-    /// Whether the agents of all these routes are eligible and not deprecated. If so, scores that
+    /// Whether the agents of all these routes are eligible, and none may be replaced by another. If so, scores that
     /// were computed before filtering are valid.
     pub(super) fn are_all_eligible(
         &self,
@@ -114,8 +123,11 @@ impl Routing {
         let Some(agents) = agents.collect::<Option<Vec<&Arc<Agent>>>>() else {
             return Ok(false);
         };
-        let is_deprecated = |agent: &&Arc<Agent>| agent.card.deprecated().is_some();
-        if agents.iter().any(is_deprecated) {
+        let is_replaceable = |agent: &&Arc<Agent>| {
+            agent.card.deprecated().is_some()
+                || agent.is_remote() && state.input.directory.copies(agent).len() > 1
+        };
+        if agents.iter().any(is_replaceable) {
             return Ok(false);
         }
         let eligible = self.eligible(state, &agents)?;
@@ -144,10 +156,12 @@ impl Routing {
             }
             limit = limit.saturating_mul(LIMIT_GROWTH);
         };
+        self.merge_copies(&input.directory, &mut found);
         merge_successors(&input.directory, &mut found, |a, b| {
             let by_meaning = cosine(b).total_cmp(&cosine(a));
             by_meaning.then(b.lexical.total_cmp(&a.lexical))
         });
+        let overlaps = overlaps(&input.directory, &found);
         found.extend(self.missing_library(state, &found, query.is_some())?);
         let trained = state.trained.as_ref();
         let candidate = |(agent, hit): (&Arc<Agent>, Hit)| Candidate {
@@ -157,10 +171,17 @@ impl Routing {
             lexical: hit.lexical,
             coverage: hit.coverage,
             vector: hit.vector,
-            is_taught: trained.is_some_and(|trained| trained.is_taught(agent)),
+            is_taught: trained.is_some_and(|trained| {
+                let mut copies = input.directory.copies(agent).iter();
+                copies.any(|copy| trained.is_taught(copy))
+            }),
         };
+        let candidates = found.into_iter().map(candidate).collect();
+        state.context.overlaps = overlaps;
+        state.context.is_unreadable =
+            query.is_none() && state.readability() == Readability::Foreign;
         Ok(Some(Found {
-            candidates: found.into_iter().map(candidate).collect(),
+            candidates,
             encoder,
         }))
     }
@@ -187,9 +208,9 @@ impl Routing {
             }
             limit = limit.saturating_mul(LIMIT_GROWTH);
         };
-        let holder = self.holder(&state.input);
+        let holder = state.input.holder_name();
         let fallback = self.parts.catalog.fallback();
-        let named = holder.as_deref().into_iter().chain(fallback);
+        let named = holder.into_iter().chain(fallback);
         let named = named.filter_map(|name| directory.agent(name));
         let exact = directory
             .exact(&state.input.normalised)
@@ -301,14 +322,14 @@ pub(super) fn merge_successors<'a, T>(
     });
 }
 
-/// Whether the same agent answers for both names, as for an agent and its successor.
+/// Whether the same agent answers for both names, as for an agent and its successor, or copies of one.
 pub(super) fn is_same_responder(directory: &Directory, one: &str, other: &str) -> bool {
     let responder = |name: &str| {
         let agent = directory.agent(name)?;
         let replacement = successor(directory, agent).unwrap_or(agent);
-        Some(replacement.name.as_str())
+        Some(replacement.content())
     };
-    responder(one).is_some_and(|name| responder(other) == Some(name))
+    responder(one).is_some_and(|content| responder(other) == Some(content))
 }
 
 #[cfg(test)]
@@ -332,7 +353,7 @@ mod tests {
             }]);
             let extensions = if name == "old" { successor } else { json!([]) };
             let card = json!({
-                "name": name, "description": "does things", "version": "1",
+                "name": name, "description": format!("does {name} things"), "version": "1",
                 "capabilities": { "extensions": extensions },
                 "supportedInterfaces": [
                     { "url": "http://127.0.0.1:9/", "protocolBinding": "JSONRPC", "protocolVersion": "1.0" }

@@ -1,25 +1,48 @@
 //! The `conversation` stage: finds the agent that holds the conversation, and treats its
-//! successor and predecessors as the same agent.
+//! successor, predecessors and copies as the same agent.
 
 use super::candidates::is_same_responder;
 use super::{Routing, RoutingInput, RoutingState};
 use kgents_engine::deciders::router::{Decision, Evidence, Holder};
+use kgents_ports::ownership;
+use kgents_ports::principal::Principal;
 use kgents_types::Failure;
+use kgents_types::validate::ID_BYTES_MAX;
+
+/// The `degraded` note of a request whose conversation could not be looked up.
+pub(super) const UNREADABLE: &str = "the conversation's agent could not be looked up";
+
+impl RoutingInput {
+    /// The name of the agent that last answered in the request's conversation.
+    pub(super) fn holder_name(&self) -> Option<&str> {
+        self.holder.as_ref().map(|holder| holder.agent.as_str())
+    }
+}
 
 impl Routing {
-    /// Returns the name of the agent that last answered in the request's conversation.
-    pub(super) fn holder(&self, input: &RoutingInput) -> Option<String> {
-        let context = input.context.as_deref()?;
-        let caller = kgents_ports::ownership::caller(&input.principal);
-        self.parts.catalog.holder(&caller, context)
+    /// Looks up the agent that last answered the caller in a conversation.
+    pub(super) fn holder(
+        &self,
+        principal: &Principal,
+        context: Option<&str>,
+    ) -> Result<Option<ownership::Holder>, Failure> {
+        match context
+            .filter(|context| context.len() <= ID_BYTES_MAX && !context.contains(char::is_control))
+        {
+            Some(context) => self
+                .parts
+                .catalog
+                .holder(&ownership::caller(principal), context),
+            None => Ok(None),
+        }
     }
 
     /// Returns the conversation's agent, if it is eligible. Only operators' example files can
     /// exclude it; feedback cannot.
     pub(super) fn conversation(&self, state: &RoutingState) -> Result<Option<Holder>, Failure> {
         let input = &state.input;
-        let holder = self.holder(input);
-        let Some(agent) = holder.and_then(|name| input.directory.agent(&name).cloned()) else {
+        let holder = input.holder_name();
+        let Some(agent) = holder.and_then(|name| input.directory.agent(name).cloned()) else {
             return Ok(None);
         };
         let refuted = state.overrides.by_files(&input.normalised);
@@ -32,7 +55,7 @@ impl Routing {
 }
 
 impl RoutingState {
-    /// Renames the successor and predecessors of the conversation's agent to that agent, because the
+    /// Renames the successor, predecessors and copies of the conversation's agent to that agent, because the
     /// router compares agents by name. Skipped if the request is itself a name, since the evidence
     /// must then keep referring to the named agents.
     pub(super) fn merge_with_holder(&mut self) {
@@ -40,7 +63,12 @@ impl RoutingState {
             return;
         };
         let is_named = self.evidence.exact.iter().flatten().next().is_some();
-        if is_named || self.input.without.is_some() {
+        // The caller's feedback against the conversation's agent does not hold for its copies.
+        let is_rejected = self
+            .overrides
+            .rejects(&self.input.normalised, &holder.agent)
+            && self.holder_excluded_by_others().is_none();
+        if is_named || is_rejected || self.input.without.is_some() {
             return;
         }
         let directory = &self.input.directory;
@@ -81,7 +109,7 @@ impl RoutingState {
         }
     }
 
-    /// Whether a decision lists a successor or predecessor of the conversation's agent separately.
+    /// Whether a decision lists a successor, predecessor or copy of the conversation's agent separately.
     pub(super) fn splits_holder(&self, decision: &Decision) -> bool {
         let Some(Some(holder)) = &self.evidence.conversation else {
             return false;

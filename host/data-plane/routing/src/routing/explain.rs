@@ -51,15 +51,17 @@ impl Explanation {
         stages.map(|stage| (&mut stage.says, &mut stage.evidence))
     }
 
-    /// Inserts the federated stage before the fallback.
-    pub(super) fn with_federated(mut self, decided: bool, says: &str, remote: &Decision) -> Self {
+    /// Inserts the federated stage before the fallback. `joint` is the decision among all clusters.
+    pub(super) fn with_federated(mut self, decided: bool, says: &str, joint: &Decision) -> Self {
         if decided {
             self.rungs
                 .iter_mut()
                 .for_each(|stage| stage.decided = false);
-            self.otherwise = vec!["with a local match above `thresholds.prefer_local`, or above the remote score times `thresholds.locality_penalty`: routed within this cluster".to_owned()];
+            self.otherwise = vec![
+                "with a local agent that does the same work: routed within this cluster".to_owned(),
+            ];
         }
-        let mut evidence = json!(remote);
+        let mut evidence = json!(joint);
         round(&mut evidence);
         let stage = StageReport {
             rung: FEDERATED,
@@ -132,7 +134,7 @@ impl Routing {
             Rung::Search => evidence.search.clone_from(&all.search),
             Rung::Fallback => evidence.fallback.clone_from(&all.fallback),
         }
-        let decision = self.decision(question, &evidence)?;
+        let decision = self.decision(question, &evidence, state)?;
         let by_name = decision.method == Method::Exact;
         let is_this_stage = (rung == Rung::Exact) == by_name;
         let mut decided = match rung {
@@ -144,7 +146,7 @@ impl Routing {
         if rung == Rung::Search && decided {
             // The search cannot overrule the classifier for an agent trained on examples.
             evidence.classifier.clone_from(&all.classifier);
-            decided = !self.decision(question, &evidence)?.fallback;
+            decided = !self.decision(question, &evidence, state)?.fallback;
             if !decided {
                 overruled =
                     "; overruled by the classifier, which was trained on this agent's examples";
@@ -197,7 +199,7 @@ impl Routing {
                 Method::Rule => "without the rule",
                 _ => "as a new request",
             };
-            let (fresh, _) = self.responder(self.decision(question, &fresh)?, state)?;
+            let (fresh, _) = self.responder(self.decision(question, &fresh, state)?, state)?;
             otherwise.push(format!("{without}: {}", describe(&fresh)));
         }
         match (&decision.agent, decision.method) {
@@ -253,7 +255,8 @@ impl Routing {
         let (mut question, mut confidence) = (question.clone(), first.confidence);
         for _ in STAGES {
             question.accept = confidence.next_up();
-            let (next, _) = self.responder(self.decision(&question, &state.evidence)?, state)?;
+            let (next, _) =
+                self.responder(self.decision(&question, &state.evidence, state)?, state)?;
             if next.agent != first.agent || next.confidence <= confidence {
                 break;
             }
@@ -262,8 +265,13 @@ impl Routing {
         Ok(confidence)
     }
 
-    fn decision(&self, question: &Question, evidence: &Evidence) -> Result<Decision, Failure> {
-        match self.step(question, evidence)? {
+    fn decision(
+        &self,
+        question: &Question,
+        evidence: &Evidence,
+        state: &RoutingState,
+    ) -> Result<Decision, Failure> {
+        match self.step(question, evidence, &state.context)? {
             Step::Decided(decision) => Ok(decision),
             Step::Need(_) => Err(undecided()),
         }

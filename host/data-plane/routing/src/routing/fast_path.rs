@@ -6,6 +6,7 @@ use super::candidates::RANKED;
 use super::{Routing, RoutingState};
 use crate::model::TrainedModel;
 use crate::route_cache::CacheHit;
+use kgents_directory::Readability;
 use kgents_engine::Origin;
 use kgents_engine::deciders::router::{Among, Question, Rung, Settled, Similar, Step};
 use kgents_types::Failure;
@@ -18,6 +19,9 @@ impl Routing {
         question: &Question,
         state: &mut RoutingState,
     ) -> Result<Option<Step>, Failure> {
+        if state.readability() == Readability::Foreign {
+            return Ok(None);
+        }
         let is_in_process = self.parts.router.origin() != Origin::Remote;
         let trained = state
             .trained
@@ -101,6 +105,8 @@ impl Routing {
             return Ok(None);
         };
         let ranked = self.among(state, trained, ranked, RANKED)?;
+        // The router would decide for the route's own agent, not for the copy that stands in.
+        let ranked = ranked.filter(|_| state.stand_ins.is_empty());
         Ok(ranked.and_then(|ranked| settle(state, Among::These(ranked)).ok()))
     }
 }

@@ -2,7 +2,7 @@
 //! replayed under other settings. The text is recorded only if the operator enables that, and
 //! is then encrypted with the caller's key.
 
-use kgents_engine::deciders::router::{Classified, Evidence, Found};
+use kgents_engine::deciders::router::{Classified, Context, Evidence, Found};
 use kgents_history::{Record, Sealed};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -16,6 +16,12 @@ pub struct RouteRecord {
     pub who: String,
     /// Whether the request had any text.
     pub has_words: bool,
+    /// The length of the routed text, up to 256. `None` in the records of earlier releases.
+    #[serde(default)]
+    pub text_bytes: Option<usize>,
+    /// What the router knew besides the evidence. `None` in the records of earlier releases.
+    #[serde(default)]
+    pub context: Option<Context>,
     /// The threshold, 0.0 to 1.0.
     pub accept: f32,
     /// The outcome.
@@ -73,7 +79,7 @@ pub struct EvidenceWithoutAgent {
     pub agent: String,
     /// The classifier's result for the other agents.
     pub classifier: Option<Classified>,
-    /// The new search results, if the chosen agent was the only hit. Otherwise the other hits stand.
+    /// The new search results, if the chosen agent was the only hit or has a copy. Otherwise the other hits stand.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<Found>,
 }

@@ -36,6 +36,9 @@ struct Outcome {
     confidence: f32,
 }
 
+/// Longer texts are recorded with this length, from which the router treats all alike.
+const TEXT_BYTES_MAX: usize = 256;
+
 impl Routing {
     /// Enables the decision history for [`Routing::keep`].
     #[must_use]
@@ -88,7 +91,10 @@ impl Routing {
                 if history.is_some_and(|history| history.has_text)
                     && state.input.principal.subject().is_none()
                 {
-                    record.text = writer.seal(&record.who, &state.input.text);
+                    record.text = writer.seal(
+                        &record.who,
+                        state.whole.as_ref().unwrap_or(&state.input.text),
+                    );
                 }
                 writer.write(Some(question), &record);
                 writer.add_alias(known);
@@ -111,7 +117,7 @@ impl Routing {
     ) -> Result<Option<RouteRecord>, Failure> {
         self.gather_missing(state)?;
         let question = self.question(state);
-        let Step::Decided(decision) = self.step(&question, &state.evidence)? else {
+        let Step::Decided(decision) = self.step(&question, &state.evidence, &state.context)? else {
             return Ok(None);
         };
         let chosen = decision.agent.clone();
@@ -119,11 +125,7 @@ impl Routing {
         if decision.agent != led.agent {
             return Ok(None);
         }
-        let mut evidence = state.evidence.clone();
-        if decision.fallback {
-            // Only the text shows that the request left its conversation, and a replay may lack it.
-            evidence.conversation = Some(None);
-        }
+        let (evidence, context) = (state.evidence.clone(), state.context.clone());
         let left_out = self.left_out(state)?;
         let without = match chosen {
             Some(agent) => Some(self.without(state, agent)?),
@@ -134,6 +136,8 @@ impl Routing {
             event,
             who: input.principal.svid().to_owned(),
             has_words: !input.text.is_empty(),
+            text_bytes: Some(input.text.len().min(TEXT_BYTES_MAX)),
+            context: Some(context),
             accept: input.accept,
             led,
             successors: self.successors(state, &evidence, without.as_ref())?,
@@ -199,17 +203,22 @@ impl Routing {
         state.input.without = Some(agent.clone());
         self.gather(Rung::Classifier, state, &mut None)?;
         let found = state.evidence.search.as_ref();
+        let directory = &state.input.directory;
+        let has_copy = directory
+            .agent(&agent)
+            .is_some_and(|chosen| directory.copies(chosen).len() > 1);
         let is_only_hit = found.is_some_and(|found| {
             !found.candidates.is_empty() && found.candidates.iter().all(|one| one.agent == agent)
         });
-        if is_only_hit {
+        let is_searched_again = has_copy || is_only_hit;
+        if is_searched_again {
             self.gather(Rung::Search, state, &mut None)?;
         }
         state.input.without = None;
         Ok(EvidenceWithoutAgent {
             agent,
             classifier: state.evidence.classifier.take().flatten(),
-            search: state.evidence.search.take().filter(|_| is_only_hit),
+            search: state.evidence.search.take().filter(|_| is_searched_again),
         })
     }
 

@@ -1,11 +1,12 @@
-//! The `federated` stage: routes a second time, among the agents of other clusters, and lets the
-//! router choose between the local and the remote decision. A twin is an agent with the same name
-//! in another cluster.
+//! The `federated` stage: the router has scored the agents of all clusters together, and now
+//! prefers a local one that does the same work. A twin is an agent with the same name in another
+//! cluster.
 
+use super::history_record::is_named;
 use super::{Routed, Routing, RoutingState};
+use crate::route_cache::Flight;
 use kgents_directory::{Agent, Status};
-use kgents_engine::deciders::router::{self, Located, Sides};
-use kgents_ports::RouteRequest;
+use kgents_engine::deciders::router::{self, Decision, Located, Method};
 use kgents_types::Failure;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -42,97 +43,79 @@ impl Routing {
         Self { locality, ..self }
     }
 
-    /// Whether a local decision is final. If not, call [`Self::federate`].
-    pub(super) fn stays_local(
+    /// Applies the locality rule to the router's decision, and completes the result.
+    pub(super) fn localized(
         &self,
+        decision: Decision,
+        state: &mut RoutingState,
+        flight: Option<Flight<'_>>,
+    ) -> Result<Routed, Failure> {
+        let Some(located) = self.locate(&decision, state)? else {
+            return self.routed(decision, state, flight);
+        };
+        let mut routed = self.routed(located.decision, state, flight)?;
+        let remote = routed.agent.clone().filter(|agent| agent.is_remote());
+        let remote = remote.filter(|agent| match routed.decision.method {
+            Method::Exact => !is_named(&state.evidence, &agent.name),
+            Method::Rule | Method::Conversation | Method::Fallback => false,
+            Method::Cache | Method::Similar | Method::Classifier | Method::Search => true,
+        });
+        routed.is_federated = remote.is_some();
+        let mut why = located.why;
+        if let Some(agent) = remote
+            && let Some(twin) = self.failed_twin(state, &agent)
+            && self.permitted(&state.input, &[twin])? == [true]
+        {
+            why = format!(
+                "`{}` fails its probes here, so its twin `{}` takes over",
+                twin.name, agent.name
+            );
+            routed.decision.reason = format!("{}; {why}", decision.reason);
+            routed.degraded = Some(TWIN);
+        }
+        let explanation = routed.explanation.take();
+        routed.explanation =
+            explanation.map(|all| all.with_federated(routed.is_federated, &why, &decision));
+        Ok(routed)
+    }
+
+    /// Returns `None` if the locality rule cannot change the decision, and need not be explained.
+    fn locate(
+        &self,
+        decision: &Decision,
         state: &RoutingState,
-        local: &Routed,
-    ) -> Result<bool, Failure> {
-        let input = &state.input;
-        Ok(!input.directory.has_remote()
-            || (!input.explain && self.locate(&sides(state, local))?.is_some()))
-    }
-
-    /// Chooses between the local decision and the best remote one. Blocks like [`Self::decide`].
-    pub(super) fn federate(&self, state: &RoutingState, local: Routed) -> Result<Routed, Failure> {
-        let input = &state.input;
-        let request = RouteRequest {
-            text: &input.text,
-            without: input.without.as_deref(),
-            ..RouteRequest::default()
-        };
-        let mut remote_state = self.ask(&input.principal, &request);
-        (remote_state.input.is_remote, remote_state.input.key) = (true, None);
-        remote_state.evidence.fallback = Some(None);
-        let remote = self.decide(&mut remote_state)?;
-
-        let twin = remote
+    ) -> Result<Option<Located>, Failure> {
+        let directory = &state.input.directory;
+        let chosen = decision
             .agent
-            .as_ref()
-            .and_then(|agent| input.directory.agent(agent.home_name()));
-        let mut twin = twin.filter(|twin| twin.status() == Status::Failed);
-        if self.permitted(input, twin.as_slice())? != [true] {
-            twin = None;
+            .as_deref()
+            .and_then(|name| directory.agent(name));
+        // A built-in agent may have been chosen to find one that is remote.
+        let may_be_remote = chosen.is_some_and(|agent| agent.is_remote() || agent.is_builtin());
+        if !directory.has_remote() || !(may_be_remote || state.input.explain) {
+            return Ok(None);
         }
-        let mut sides = Sides {
-            remote: Some(remote.decision.clone()),
-            is_twin: twin.is_some(),
-            ..sides(state, &local)
+        let locality = router::Locality {
+            prefer_local: self.locality.prefer_local,
+            // At zero, a remote candidate is the twin of a failed agent, and must win.
+            penalty: self.locality.penalty.max(f32::EPSILON),
         };
-        sides.failed = twin.map(|twin| twin.name.clone()).or(sides.failed);
-        let Located {
-            mut decision,
-            is_remote,
-            why,
-        } = self.locate(&sides)?.ok_or_else(super::undecided)?;
-
-        let explanation = local
-            .explanation
-            .clone()
-            .map(|explanation| explanation.with_federated(is_remote, &why, &remote.decision));
-        if is_remote {
-            let degraded = sides
-                .is_twin
-                .then_some(TWIN)
-                .or(remote.degraded)
-                .or(local.degraded);
-            return Ok(Routed {
-                decision,
-                degraded,
-                explanation,
-                is_federated: true,
-                ..remote
-            });
-        }
-        // The matching remote agent is unreachable, so "no agent handles this" would be false.
-        let outage = remote
-            .degraded
-            .filter(|_| decision.fallback && remote_state.failing.is_some());
-        if outage.is_some() {
-            decision.reason = if decision.agent.is_some() {
-                format!("{why}; {}", decision.reason)
-            } else {
-                why
-            };
-        }
-        Ok(Routed {
-            decision,
-            explanation,
-            degraded: local.degraded.or(outage),
-            ..local
-        })
+        let (question, parts) = (self.question(state), &self.parts);
+        let located = parts
+            .router
+            .localize(&question, decision, &parts.cluster, locality);
+        located.map_err(super::router_failed)
     }
 
-    /// Whether an agent is on the side being decided, local or remote. A conversation's remote agent
-    /// counts on both sides.
-    pub(super) fn is_on_side(&self, state: &RoutingState, agent: &Agent) -> bool {
-        agent.is_remote() == state.input.is_remote
-            || (agent.is_remote() && self.holder(&state.input).as_ref() == Some(&agent.name))
+    /// Returns the local twin of a remote agent, if it fails its probes.
+    fn failed_twin<'a>(&self, state: &'a RoutingState, remote: &Agent) -> Option<&'a Arc<Agent>> {
+        let twin = state.input.directory.agent(remote.home_name());
+        twin.filter(|twin| twin.status() == Status::Failed)
     }
 
-    /// Marks the other side's agents as ineligible. Of remote twins, keeps only the best: healthy
-    /// first, then in this region.
-    pub(super) fn restrict_to_side(
+    /// Of remote twins, keeps only the best eligible: healthy first, then in this region. With a
+    /// penalty of zero, keeps only those of failed agents. A conversation's agent always stays.
+    pub(super) fn restrict_remote(
         &self,
         state: &RoutingState,
         agents: &[&Arc<Agent>],
@@ -141,52 +124,22 @@ impl Routing {
         if !state.input.directory.has_remote() {
             return;
         }
-        let mut best = HashMap::new();
-        for (agent, is_eligible) in agents.iter().zip(eligible.iter_mut()) {
-            *is_eligible &= self.is_on_side(state, agent);
-            let is_far = agent.region.as_deref() != self.locality.region.as_deref();
-            let rank = (agent.status() != Status::Healthy, is_far, &agent.name);
-            if *is_eligible && agent.is_remote() {
-                let known = best.entry(agent.home_name()).or_insert(rank);
-                *known = rank.min(*known);
+        let mut best: HashMap<&str, &Agent> = HashMap::new();
+        for (agent, is_eligible) in agents.iter().zip(&*eligible) {
+            let may_win = self.locality.penalty > 0.0 || self.failed_twin(state, agent).is_some();
+            if *is_eligible && agent.is_remote() && may_win {
+                let known = best.entry(agent.home_name()).or_insert(agent);
+                if self.preference(agent) < self.preference(known) {
+                    *known = agent;
+                }
             }
         }
-        for (agent, is_eligible) in agents
-            .iter()
-            .zip(eligible)
-            .filter(|(agent, _)| agent.is_remote())
-        {
-            *is_eligible &= best
-                .get(agent.home_name())
-                .is_some_and(|(_, _, name)| **name == agent.name);
+        for (agent, is_eligible) in agents.iter().zip(eligible) {
+            *is_eligible &= !agent.is_remote()
+                || state.input.holder_name() == Some(&agent.name)
+                || best
+                    .get(agent.home_name())
+                    .is_some_and(|best| best.name == agent.name);
         }
-    }
-
-    fn locate(&self, sides: &Sides) -> Result<Option<Located>, Failure> {
-        let Locality {
-            prefer_local,
-            penalty,
-            ..
-        } = self.locality;
-        self.parts
-            .router
-            .locate(
-                sides,
-                router::Locality {
-                    prefer_local,
-                    penalty,
-                },
-            )
-            .map_err(super::router_failed)
-    }
-}
-
-fn sides(state: &RoutingState, local: &Routed) -> Sides {
-    Sides {
-        text: state.input.text.clone(),
-        local: local.decision.clone(),
-        failed: state.failing.clone(),
-        remote: None,
-        is_twin: false,
     }
 }

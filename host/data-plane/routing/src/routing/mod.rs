@@ -8,14 +8,18 @@ mod authz_cache;
 mod cache_lookup;
 mod candidates;
 mod conversation;
+mod copies;
 mod eligibility;
 mod embedding_cache;
+mod excerpt;
 mod explain;
 mod fast_path;
 pub mod history_record;
 mod history_writer;
+mod language;
 mod locality;
 mod outage;
+mod overlaps;
 mod pipeline;
 mod port;
 mod redaction;
@@ -38,14 +42,15 @@ use authz_cache::AuthzCaches;
 use embedding_cache::EmbeddingCache;
 use kgents_directory::{Agent, Directory, Via};
 use kgents_engine::Router;
-use kgents_engine::deciders::router::{Decision, Evidence, Question, Rung, Step};
+use kgents_engine::deciders::router::{Context, Decision, Evidence, Outcome, Question, Rung, Step};
 use kgents_ports as ports;
 use kgents_ports::Policy;
 use kgents_ports::RouteRequest;
+use kgents_ports::ownership::Holder;
 use kgents_ports::principal::Principal;
 use kgents_search::words::{clean_query, normalise};
 use kgents_types::{Failure, FailureKind};
-use pipeline::{GatherResult, named, no_evidence};
+use pipeline::{GatherResult, named, no_context, no_evidence};
 use std::sync::Arc;
 
 /// Maximum number of router calls per decision: one per stage, and one for the result.
@@ -55,13 +60,18 @@ const STEPS_MAX: usize = 9;
 const NAME_CACHE_ENTRIES: usize = 4_096;
 
 /// A routing request, with the snapshot of the mesh that it is decided in.
+#[derive(Clone)]
 pub struct RoutingInput {
     principal: Principal,
-    /// The text after [`clean_query`]. A display name of several words is replaced by `normalised`.
+    /// The text after [`clean_query`]. A display name of several words is replaced by `normalised`, and a
+    /// request with pasted text by the request alone.
     text: String,
     /// The text after [`normalise`].
     normalised: String,
-    context: Option<String>,
+    /// Whether the request names a conversation.
+    has_context: bool,
+    /// The agent that last answered in that conversation.
+    holder: Option<Holder>,
     /// The name and target agent of a rule that matched the request.
     rule: Option<(String, String)>,
     explain: bool,
@@ -75,8 +85,6 @@ pub struct RoutingInput {
     event: String,
     /// An agent to exclude, to find out where the request would go without it.
     without: Option<String>,
-    /// Whether the candidates are the agents of other clusters instead of this one.
-    is_remote: bool,
     /// Whether a training is pending, and the model lacks some of the directory's cards.
     is_model_stale: bool,
 }
@@ -152,7 +160,9 @@ impl Routing {
             .as_deref()
             .map(|trained| trained.version(is_settled));
         let scope = self.scope(principal, &feedback_digest, version.as_deref());
-        let text = clean_query(request.text);
+        let text = clean_query(&excerpt::both_ends(request.text));
+        let holder = self.holder(principal, request.context);
+        let degraded = holder.as_ref().err().map(|_| conversation::UNREADABLE);
         let key = Key::new(scope, &text).filter(|_| request.without.is_none());
         let known = key.as_ref().map(|key| key.text().to_owned());
         let lacks_cards = |trained: &TrainedModel| !trained.covers(directory.revision);
@@ -161,7 +171,8 @@ impl Routing {
             principal: principal.clone(),
             normalised: known.unwrap_or_else(|| normalise(&text)),
             text,
-            context: request.context.map(str::to_owned),
+            has_context: request.context.is_some(),
+            holder: holder.unwrap_or_default(),
             rule: request
                 .rule
                 .map(|rule| (rule.name.to_owned(), rule.agent.to_owned())),
@@ -172,10 +183,11 @@ impl Routing {
             accept: parts.accept,
             event: request.event.to_owned(),
             without: request.without.map(str::to_owned),
-            is_remote: false,
             is_model_stale,
         };
-        RoutingState::new(input, trained, parts.model.rejections())
+        let mut state = RoutingState::new(input, trained, parts.model.rejections());
+        state.degraded = degraded;
+        state
     }
 
     /// Computes the cache scope: all inputs except the question and the registry.
@@ -263,7 +275,7 @@ impl Routing {
             exact: Some(vec![named(agent, Via::Name)]),
             ..no_evidence()
         };
-        match self.step(&question, &evidence)? {
+        match self.step(&question, &evidence, &no_context())? {
             Step::Decided(decision) if decision.agent.as_deref() == Some(name) => {
                 self.named.insert(key, decision.clone());
                 Ok((Arc::clone(agent), decision))
@@ -275,32 +287,67 @@ impl Routing {
     /// Runs the stages until the router decides. Returns `None` if a stage would block and blocking
     /// is not allowed.
     fn run(&self, state: &mut RoutingState) -> Result<Option<Routed>, Failure> {
-        let question = self.question(state);
         let mut flight: Option<Flight<'_>> = None;
-        self.gather_quick(state, &mut flight)?;
-        let mut next = None;
-        if state.evidence.cache == Some(None) && state.evidence.classifier.is_none() {
-            next = match self.fast_path(&question, state)? {
-                Some(Step::Decided(decision)) => {
-                    return self.routed(decision, state, flight).map(Some);
+        let Some(decision) = self.conclude(state, &mut flight)? else {
+            return Ok(None);
+        };
+        self.localized(decision, state, flight).map(Some)
+    }
+
+    /// Returns the router's decision, as if all agents were in one cluster.
+    fn conclude<'a>(
+        &'a self,
+        state: &mut RoutingState,
+        flight: &mut Option<Flight<'a>>,
+    ) -> Result<Option<Decision>, Failure> {
+        match self.cascade(state, flight)? {
+            Some(decision) if self.is_captured_by_language(state, &decision) => {
+                state.mark_foreign();
+                if state.input.explain {
+                    self.gather_all(state)?;
                 }
+                self.cascade(state, flight)
+            }
+            decision => Ok(decision),
+        }
+    }
+
+    fn cascade<'a>(
+        &'a self,
+        state: &mut RoutingState,
+        flight: &mut Option<Flight<'a>>,
+    ) -> Result<Option<Decision>, Failure> {
+        self.gather_quick(state, flight)?;
+        let is_uncached = state.evidence.cache == Some(None);
+        if is_uncached && self.find_request(state)? == GatherResult::Later {
+            return Ok(None);
+        }
+        let mut question = self.question(state);
+        let mut next = None;
+        if is_uncached && state.evidence.classifier.is_none() {
+            next = match self.fast_path(&question, state)? {
+                Some(Step::Decided(decision)) => return Ok(Some(decision)),
                 Some(Step::Need(stage)) => Some(stage),
                 None => (state.evidence.similar == Some(None)).then_some(Rung::Classifier),
             };
         }
         for _ in 0..STEPS_MAX {
             if let Some(stage) = next {
-                if self.gather(stage, state, &mut flight)? == GatherResult::Later {
+                if self.gather(stage, state, flight)? == GatherResult::Later {
                     return Ok(None);
                 }
                 // Only the fallback can follow the search. Gathering it now is cheaper than having the
                 // router score all candidates twice.
                 if stage == Rung::Search && state.evidence.fallback.is_none() {
-                    self.gather(Rung::Fallback, state, &mut flight)?;
+                    self.gather(Rung::Fallback, state, flight)?;
                 }
+                // A stage may have narrowed the text to the request.
+                question.text.clone_from(&state.input.text);
             }
-            match self.step(&question, &state.evidence)? {
-                Step::Decided(decision) => return self.routed(decision, state, flight).map(Some),
+            let outcome = self.outcome(&question, &state.evidence, &state.context)?;
+            state.ambiguous = outcome.ambiguous;
+            match outcome.step {
+                Step::Decided(decision) => return Ok(Some(decision)),
                 Step::Need(stage) => next = Some(stage),
             }
         }
@@ -315,11 +362,26 @@ impl Routing {
         }
     }
 
-    fn step(&self, question: &Question, evidence: &Evidence) -> Result<Step, Failure> {
-        self.parts
+    fn step(
+        &self,
+        question: &Question,
+        evidence: &Evidence,
+        context: &Context,
+    ) -> Result<Step, Failure> {
+        Ok(self.outcome(question, evidence, context)?.step)
+    }
+
+    fn outcome(
+        &self,
+        question: &Question,
+        evidence: &Evidence,
+        context: &Context,
+    ) -> Result<Outcome, Failure> {
+        let outcome = self
+            .parts
             .router
-            .decide(question, evidence)
-            .map_err(router_failed)
+            .decide_in_context(question, evidence, context);
+        outcome.map_err(router_failed)
     }
 }
 

@@ -37,7 +37,7 @@ impl Routing {
                 .overrides
                 .rejects(&state.input.normalised, &agent.name)
         };
-        let known = known.filter(|(agent, _)| !is_refuted(agent) && self.is_on_side(state, agent));
+        let known = known.filter(|(agent, _)| !is_refuted(agent));
         let (agents, ranked): (Vec<&Arc<Agent>>, Vec<Ranked>) = known.unzip();
         let permitted = self.permitted(&state.input, &agents)?;
         let ranked = super::candidates::retain_eligible(ranked, &permitted);
@@ -66,6 +66,17 @@ impl RoutingState {
                 self.failing.clone()?
             }
         };
+        // An accepted local agent would probably have been preferred to a remote one anyway.
+        let is_remote = |name: &str| {
+            self.input
+                .directory
+                .agent(name)
+                .is_some_and(|agent| agent.is_remote())
+        };
+        let chosen = decision.agent.as_deref().filter(|_| !decision.fallback);
+        if is_remote(&agent) && chosen.is_some_and(|chosen| !is_remote(chosen)) {
+            return None;
+        }
         self.degraded = self.degraded.or(Some(DEGRADED));
         Some(SkippedAgent {
             why: format!("`{agent}` fits best, but fails its probes"),

@@ -1,15 +1,18 @@
 //! The state of one routing request, and how each stage gathers its evidence.
 
 use super::candidates::{LIMIT_GROWTH, RANKED, merge_successors};
+use super::copies::substitute;
 use super::{Routing, RoutingInput};
 use crate::model::vectors;
 use crate::model::{Overrides, TrainedModel};
 use crate::route_cache::{CacheHit, Flight, QuantizedVector};
-use kgents_directory::{Agent, Via};
+use kgents_directory::{Agent, Readability, Via};
 use kgents_encoder::Embedding;
-use kgents_engine::deciders::router::{Classified, Evidence, Named, Ruled, Rung, Similar, Vectors};
+use kgents_engine::deciders::router::{
+    Classified, Context, Evidence, Named, Ruled, Rung, Similar, Vectors,
+};
 use kgents_types::Failure;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// All stages, in the router's order.
 pub(super) const STAGES: [Rung; 8] = [
@@ -27,6 +30,16 @@ pub(super) const STAGES: [Rung; 8] = [
 pub struct RoutingState {
     pub(super) input: RoutingInput,
     pub(super) evidence: Evidence,
+    pub(super) context: Context,
+    /// The agents that the latest decision found the request ambiguous between.
+    pub(super) ambiguous: Vec<String>,
+    /// Whether [`Routing::find_request`] has run.
+    pub(super) is_request_found: bool,
+    /// The text before it was narrowed to the request.
+    pub(super) whole: Option<String>,
+    pub(super) readability: OnceLock<Readability>,
+    /// The copies that answer for routes of the classifier, by the name of the route's agent.
+    pub(super) stand_ins: Vec<(String, Arc<Agent>)>,
     /// The model as of the start of the request.
     pub(super) trained: Option<Arc<TrainedModel>>,
     pub(super) overrides: Arc<Overrides>,
@@ -65,8 +78,17 @@ impl RoutingState {
         overrides: Arc<Overrides>,
     ) -> Self {
         Self {
+            context: Context {
+                has_asked: input.holder.as_ref().is_some_and(|holder| holder.has_asked),
+                ..no_context()
+            },
             input,
             evidence: no_evidence(),
+            ambiguous: Vec::new(),
+            is_request_found: false,
+            whole: None,
+            readability: OnceLock::new(),
+            stand_ins: Vec::new(),
             trained,
             overrides,
             words: None,
@@ -76,6 +98,28 @@ impl RoutingState {
             failing: None,
             may_block: false,
         }
+    }
+
+    /// Takes over the text and the embeddings of a state that has routed a part of this text, or all.
+    pub(super) fn narrow_to(&mut self, request: Self) {
+        self.whole = Some(std::mem::replace(&mut self.input.text, request.input.text));
+        (self.words, self.sentence) = (request.words, request.sentence);
+        self.readability = request.readability;
+        self.is_request_found = true;
+        // Texts with the same paste look alike, whatever they ask.
+        self.evidence.similar = Some(None);
+    }
+
+    /// Marks the text as not English, and forgets what the encoders made of it.
+    pub(super) fn mark_foreign(&mut self) {
+        self.readability = Readability::Foreign.into();
+        (self.evidence.classifier, self.evidence.search) = (None, None);
+        (self.sentence, self.failing) = (None, None);
+    }
+
+    /// Whether the sentence encoder was asked, and failed.
+    pub(super) fn is_encoder_failing(&self) -> bool {
+        self.sentence.as_ref().is_some_and(|s| s.degraded.is_some())
     }
 
     /// Whether routing was purely lexical, with no model or sentence vector.
@@ -102,6 +146,10 @@ impl Routing {
         state: &mut RoutingState,
         flight: &mut Option<Flight<'a>>,
     ) -> Result<GatherResult, Failure> {
+        let is_scoring = matches!(stage, Rung::Similar | Rung::Classifier | Rung::Search);
+        if is_scoring && self.find_request(state)? == GatherResult::Later {
+            return Ok(GatherResult::Later);
+        }
         match stage {
             Rung::Exact => match self.exact(state)? {
                 Some(named) => state.evidence.exact = Some(named),
@@ -183,6 +231,13 @@ impl Routing {
             _ => *fits,
         });
         let mut kept: Vec<(&Arc<Agent>, Via)> = kept.map(|(found, _)| found).collect();
+        // A display name or skill id means a local agent if it can, and one of its copies.
+        let is_local = |(agent, _): &(&Arc<Agent>, Via)| !agent.is_remote();
+        let has_local = kept.iter().any(is_local);
+        kept.retain(|named| !has_local || is_local(named) || is_name(&named.1));
+        if !kept.iter().any(|(_, via)| is_name(via)) {
+            self.merge_copies(&directory, &mut kept);
+        }
         // An agent and its successor that share a skill count as one match.
         merge_successors(&directory, &mut kept, |a, b| is_name(b).cmp(&is_name(a)));
         let kept = kept.into_iter().map(|(agent, via)| named(agent, via));
@@ -215,8 +270,8 @@ impl Routing {
         let own = state
             .overrides
             .own(&input.normalised, input.principal.svid())?;
-        let is_wrong = |holder: String| own.instead_of.as_deref() == Some(&*holder);
-        let applies = input.context.is_none() || self.holder(input).is_some_and(is_wrong);
+        let is_wrong = |holder: &str| own.instead_of.as_deref() == Some(holder);
+        let applies = !input.has_context || input.holder_name().is_some_and(is_wrong);
         let applies = applies && input.rule.is_none();
         own.agent.as_deref().filter(|_| applies)
     }
@@ -253,6 +308,10 @@ impl Routing {
             return Ok(None);
         }
         let vectors = self.vectors(state, &trained);
+        // The static encoder reads only English.
+        if vectors.sentence.is_none() && state.readability() == Readability::Foreign {
+            return Ok(Some(None));
+        }
         let mut limit = RANKED;
         let ranked = loop {
             let ranked = match trained.router.rank(&vectors, limit) {
@@ -266,7 +325,12 @@ impl Routing {
             }
         };
         match trained.router.judge(&vectors, &ranked) {
-            Ok(classified) => Ok(Some(classified)),
+            Ok(mut classified) => {
+                if let Some(classified) = &mut classified {
+                    substitute(classified, &state.stand_ins);
+                }
+                Ok(Some(classified))
+            }
             Err(error) => Ok(Some(self.classifier_failed(state, &error))),
         }
     }
@@ -319,8 +383,11 @@ impl Routing {
         None
     }
 
-    /// Encodes the question with the sentence encoder, once.
+    /// Encodes the question with the sentence encoder, once, if that can read it.
     pub(super) fn sentence(&self, state: &mut RoutingState) -> Option<Embedding> {
+        if self.is_unreadable(state) {
+            return None;
+        }
         let encode = || self.embeddings.of(&state.input, &*self.parts.catalog);
         let sentence = state.sentence.get_or_insert_with(encode);
         state.degraded = state.degraded.or(sentence.degraded);
@@ -349,6 +416,14 @@ pub(super) const fn no_evidence() -> Evidence {
         classifier: None,
         search: None,
         fallback: None,
+    }
+}
+
+pub(super) const fn no_context() -> Context {
+    Context {
+        has_asked: false,
+        is_unreadable: false,
+        overlaps: Vec::new(),
     }
 }
 

@@ -24,23 +24,15 @@ impl Routing {
         let span = tracing::debug_span!("router.resolve");
         let mut state = self.ask(principal, request);
         let quick = span.in_scope(|| self.try_decide(&mut state))?;
-        let local = match quick {
-            Some(routed) if self.stays_local(&state, &routed)? => {
-                self.keep(state, &routed);
-                return Ok(routed);
-            }
-            local => local,
-        };
+        if let Some(routed) = quick {
+            self.keep(state, &routed);
+            return Ok(routed);
+        }
         blocking(move || {
             let _entered = span.enter();
-            let local = local.map_or_else(|| self.decide(&mut state), Ok)?;
-            let federated = match self.stays_local(&state, &local)? {
-                true => None,
-                false => Some(self.federate(&state, local.clone())?),
-            };
-            // A replay has only this cluster's agents.
-            self.keep(state, &local);
-            Ok(federated.unwrap_or(local))
+            let routed = self.decide(&mut state)?;
+            self.keep(state, &routed);
+            Ok(routed)
         })
         .await
     }
@@ -81,7 +73,7 @@ impl From<Routed> for Route {
                 .collect(),
             instead_of: routed.instead_of,
             denied: routed.denied,
-            ends_conversation: routed.ends_conversation,
+            ambiguous: routed.ambiguous,
             encoder: routed.encoder,
             degraded: routed.degraded,
         }

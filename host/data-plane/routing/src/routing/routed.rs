@@ -1,8 +1,10 @@
 //! The result of routing: the decision, the agent that answers, and the REST representation.
 
 use super::eligibility::SkippedAgent;
+use super::excerpt::EXCERPT;
 use super::explain::FEDERATED;
 use super::history_record::is_named;
+use super::language::UNREADABLE;
 use super::{Explanation, Routing, RoutingState};
 use crate::route_cache::{Basis, Decided, Flight};
 use kgents_directory::Agent;
@@ -34,8 +36,8 @@ pub struct Routed {
     /// The agent that the request names, if routing failed because the caller may see it but not
     /// use it.
     pub denied: Option<String>,
-    /// Whether the request leaves its conversation for the fallback agent, or for no agent.
-    pub ends_conversation: bool,
+    /// If no agent was accepted because several that do different things are close, those agents.
+    pub ambiguous: Vec<String>,
     /// Whether an agent of another cluster was chosen over this cluster's.
     pub is_federated: bool,
     /// The result of every stage, if requested.
@@ -83,6 +85,17 @@ impl Routing {
         if let (Method::Cache, Some(served)) = (decision.method, &state.remembered) {
             decision.in_scope = decision.in_scope.max(served.decided().in_scope);
         }
+        self.list_copies(state, &mut decision)?;
+        if state
+            .whole
+            .as_ref()
+            .is_some_and(|whole| *whole != state.input.text)
+        {
+            decision.reason = format!("{}; {EXCERPT}", decision.reason);
+        }
+        if decision.fallback && self.is_unreadable(state) {
+            decision.reason = format!("{}; {UNREADABLE}", decision.reason);
+        }
         let mut denied = None;
         if let Some(skipped) = skipped {
             decision.reason = skipped_reason(&skipped, &decision);
@@ -115,10 +128,9 @@ impl Routing {
             );
             return Err(failure.hint("try again"));
         }
-        let had_conversation = state.evidence.conversation.iter().flatten().next();
         Ok(Routed {
             instead_of: chosen.filter(|name| Some(name) != decision.agent.as_ref()),
-            ends_conversation: decision.fallback && had_conversation.is_some(),
+            ambiguous: std::mem::take(&mut state.ambiguous),
             decision,
             agent,
             judgement,
@@ -199,7 +211,7 @@ fn skipped_reason(skipped: &SkippedAgent, decision: &Decision) -> String {
 static STATIC_ENCODER: LazyLock<Arc<str>> = LazyLock::new(|| "kgents-static-64/int8".into());
 
 /// Caches a decision that depends only on the text and is not degraded. Rules and conversations
-/// depend on more than the text.
+/// depend on more than the text, and so does the choice of another cluster.
 fn cache_decision(
     flight: Flight<'_>,
     decision: &Decision,
@@ -214,11 +226,15 @@ fn cache_decision(
             return flight.nothing();
         }
     };
-    let Some(agent) = decision
-        .agent
-        .as_deref()
-        .filter(|_| state.degraded.is_none())
-    else {
+    let is_local = |name: &&str| {
+        state
+            .input
+            .directory
+            .agent(name)
+            .is_some_and(|agent| !agent.is_remote())
+    };
+    let agent = decision.agent.as_deref().filter(is_local);
+    let Some(agent) = agent.filter(|_| state.degraded.is_none()) else {
         return flight.nothing();
     };
     let decided = Decided {
@@ -247,7 +263,7 @@ pub struct ShownDecision<'a> {
     /// The stage that decided: `exact`, `rule`, `conversation`, `cache`, `similar`,
     /// `classifier`, `search`, `federated` or `fallback`.
     method: &'static str,
-    /// Calibrated probability that the agent is the right one, 0.0 to 1.0.
+    /// Calibrated probability that the agent can do the job, 0.0 to 1.0.
     confidence: f64,
     /// Probability that any agent in the mesh handles the request, 0.0 to 1.0.
     in_scope: f64,
@@ -261,6 +277,10 @@ pub struct ShownDecision<'a> {
     encoder: Option<&'a str>,
     /// The runners-up, best first.
     alternatives: Vec<ShownAlternative<'a>>,
+    /// If no agent was accepted because several that do different things match about equally, those
+    /// agents, best first; absent otherwise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ambiguous: Option<&'a [String]>,
     /// The policy decision on routing the caller to the agent.
     policy: ShownPolicy<'a>,
     /// Why the decision used less evidence than usual; absent otherwise.
@@ -283,7 +303,7 @@ struct ShownAlternative<'a> {
     agent: &'a str,
     /// The cluster that it runs in.
     cluster: &'a str,
-    /// Probability that it is the right one, 0.0 to 1.0.
+    /// Probability that it can do the job, 0.0 to 1.0.
     confidence: f64,
 }
 
@@ -329,6 +349,7 @@ impl Routed {
             revision: self.revision,
             encoder: self.encoder.as_deref(),
             alternatives: decision.alternatives.iter().map(alternative).collect(),
+            ambiguous: Some(&*self.ambiguous).filter(|agents| !agents.is_empty()),
             policy: ShownPolicy {
                 allowed: judgement.allowed,
                 policy: &judgement.policy,

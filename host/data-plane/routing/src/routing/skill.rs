@@ -66,7 +66,8 @@ impl Routing {
         let mut ranked = trained.router.rank(&vectors, limit)?;
         ranked.retain(|one: &Ranked| {
             let route = routes.get(one.route as usize);
-            route.is_some_and(|route| route.agent == agent.name)
+            let owner = route.and_then(|route| state.input.directory.agent(&route.agent));
+            owner.is_some_and(|owner| owner.content() == agent.content())
         });
         let classified = trained.router.judge(&vectors, &ranked)?;
         let in_scope = classified.filter(|all| all.in_scope >= IN_SCOPE_MIN);

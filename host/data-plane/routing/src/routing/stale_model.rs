@@ -10,7 +10,7 @@ use kgents_engine::deciders::router::{Classified, Evidence, Found, Step};
 use kgents_types::Failure;
 
 /// The search's minimum confidence in the new card. With a lower one, registering an agent would
-/// divert other agents' queries. A copy of another card scores exactly this value.
+/// divert other agents' queries.
 const CONFIDENCE_MIN: f32 = 0.5;
 
 impl Routing {
@@ -33,7 +33,10 @@ impl Routing {
                 .directory
                 .agent(&name)
                 .zip(state.trained.as_ref());
-            let is_new = known.is_some_and(|(agent, model)| !model.covers(agent.revision));
+            let is_new = known.is_some_and(|(agent, model)| {
+                let mut copies = state.input.directory.copies(agent).iter();
+                !copies.any(|copy| model.knows(copy))
+            });
             is_new && best != Some(&name)
         });
         Ok(Some((!is_contested).then_some(classified)))
@@ -47,7 +50,7 @@ impl Routing {
             search: Some(found),
             ..empty_evidence()
         };
-        Ok(match self.step(&question, &evidence)? {
+        Ok(match self.step(&question, &evidence, &state.context)? {
             Step::Decided(decision) => decision.agent,
             Step::Need(_) => None,
         })

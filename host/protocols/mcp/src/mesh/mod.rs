@@ -18,6 +18,7 @@ mod servers;
 mod skills;
 mod tasks;
 mod tool_search;
+mod tool_words;
 mod tools;
 
 use std::sync::Arc;

@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::a2a_content::tool_error;
 use super::rights::Rights;
+use super::tool_words::{named_in, parameter_words};
 use super::tools::{arguments, schema};
 use super::{Mesh, all_tools, discovered, failure_text, listed, servers, skills};
 use crate::ask::{self, Ask, Event, Events, Service};
@@ -42,7 +43,7 @@ pub trait Ranker: Send + Sync {
 
 /// A tool to score.
 pub struct SearchedTool {
-    /// Its name, title and description.
+    /// Its name, title, description and parameters.
     pub text: String,
     /// Its agent's name and its skill id; `None` if it is on no card.
     pub skill: Option<(String, String)>,
@@ -133,15 +134,26 @@ impl ToolSearch {
         };
         let rights = self.mesh.traced(&ask).rights().await?;
         let tools = all_tools(&rights);
+        let names: Vec<String> = tools
+            .iter()
+            .map(|tool| tool.text("name").unwrap_or_default())
+            .collect();
+        let named = named_in(&query, &names);
         let ranking = match self.ranker.rank(query, searched(&rights, &tools)).await {
             Ok(ranking) => ranking,
             Err(failure) => return Ok(tool_error(&failure_text(&failure))),
         };
-        let scored = tools.iter().zip(ranking.scores);
+        // Named tools come first, and without a `limit` all of them are returned.
+        let named_count = named.iter().filter(|is_named| **is_named).count();
+        let scores = named.into_iter().zip(ranking.scores);
+        let scores = scores.map(|(is_named, score)| score + f32::from(u8::from(is_named)) * 2.0);
+        let scored = tools.iter().zip(scores);
         let mut matches: Vec<(&Object, f32)> = scored.filter(|(_, score)| *score > 0.0).collect();
         matches.sort_by(|(_, one), (_, other)| other.total_cmp(one));
-        matches.truncate(limit.map_or(LIMIT, NonZeroUsize::get));
-        let shown = matches.into_iter().map(|(tool, score)| found(tool, score));
+        matches.truncate(limit.map_or(LIMIT.max(named_count), NonZeroUsize::get));
+        let shown = matches
+            .into_iter()
+            .map(|(tool, score)| found(tool, score.min(1.0)));
         let mut structured = Object::default();
         structured.set("tools", &shown.collect::<Vec<Object>>());
         if let Some(degraded) = ranking.degraded {
@@ -241,7 +253,7 @@ fn searched(rights: &Rights, tools: &[Object]) -> Vec<SearchedTool> {
     let searched = |tool: &Object| {
         let fields = ["name", "title", "description"].map(|field| tool.text(field));
         SearchedTool {
-            text: fields.map(Option::unwrap_or_default).join(" "),
+            text: fields.map(Option::unwrap_or_default).join(" ") + &parameter_words(tool),
             skill: tool.text("name").and_then(|name| on_cards.remove(&name)),
         }
     };

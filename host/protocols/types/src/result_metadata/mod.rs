@@ -2,6 +2,7 @@
 //! Source: A2A 1.0.1, SendMessageResponse, StreamResponse, Task.
 
 mod members;
+mod question;
 mod usage;
 
 use serde_json::value::RawValue;
@@ -28,6 +29,9 @@ pub struct ResultMetadata {
     pub state: Option<TaskState>,
     /// Whether this is the final event: a terminal state, or a plain message.
     pub terminal: bool,
+    /// Whether the agent asks the caller for something: by the task's state, or with a question mark
+    /// near the end of its text.
+    pub asks: bool,
     /// The total tokens that the agent reports: under [`USAGE_EXTENSION`], or
     /// else `usage` with `totalTokens` or `total_tokens`.
     pub tokens: Option<u64>,
@@ -43,9 +47,10 @@ impl ResultMetadata {
         let Ok(text) = std::str::from_utf8(payload.as_bytes()) else {
             return Self::default();
         };
-        read(text)
-            .map(|response| response.summary(usage::adk_model_call(text)))
-            .unwrap_or_default()
+        let summary = read(text).map(|response| response.summary(usage::adk_model_call(text)));
+        let mut facts = summary.unwrap_or_default();
+        facts.asks = facts.asks || question::is_asked(text);
+        facts
     }
 }
 
@@ -142,6 +147,7 @@ impl<'de> Response<'de> {
             task_id: owned(id),
             context_id: owned(context),
             state,
+            asks: state == Some(TaskState::InputRequired),
             terminal: self.has_message || state.is_some_and(TaskState::is_terminal),
             tokens: metadata
                 .and_then(usage::total)
@@ -179,6 +185,7 @@ mod tests {
             context_id: some(context),
             state,
             terminal: state.is_some_and(TaskState::is_terminal),
+            asks: state == Some(TaskState::InputRequired),
             tokens,
             model_call: None,
         }

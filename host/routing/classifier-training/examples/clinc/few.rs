@@ -56,6 +56,10 @@ fn print_judged(
         let Some(answer) = answer else { continue };
         let features = answer.features;
         let of_scope = match encoder {
+            // The static encoder reads only English, and has no part in the multilingual tier.
+            Some(encoder) if encoder.name() == kgents_encoder::MULTILINGUAL.name => {
+                vec![features.energy, features.sentence_mean, 0.0]
+            }
             Some(_) => vec![features.energy, features.sentence_mean, features.words_mean],
             None => vec![
                 features.words_mean,

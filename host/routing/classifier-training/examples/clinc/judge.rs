@@ -97,6 +97,7 @@ fn one(tables: &Tables, places: &[(usize, usize)], question: &Vectors) -> Option
     let (in_scope, confidence) = probabilities(calibration, &of_scope, share / total);
     Some(RouterScores {
         route: route as u32,
+        equivalents: Vec::new(),
         in_scope,
         confidence,
         features,

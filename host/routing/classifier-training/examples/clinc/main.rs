@@ -197,7 +197,7 @@ fn measure(
             .iter()
             .zip(&lines)
             .filter_map(|(answer, (_, right))| {
-                let answer = (*answer)?;
+                let answer = answer.as_ref()?;
                 Some(Outcome {
                     right: *right,
                     best: Some(answer.route),
@@ -317,7 +317,7 @@ impl CachingEncoder {
 
 impl Sentences for CachingEncoder {
     fn name(&self) -> &str {
-        kgents_encoder::NAME
+        self.encoder.pinned().name
     }
 
     fn dimensions(&self) -> usize {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kgents_encoder::{DIMENSIONS, Encoder, Kernel, pack, pack_pinned};
+use kgents_encoder::{DIMENSIONS, ENGLISH, Encoder, Kernel, pack};
 use proptest::prelude::*;
 use safetensors::Dtype;
 use safetensors::tensor::TensorView;
@@ -258,7 +258,7 @@ fn a_tensor_of_zeros_packs_and_encodes() {
 #[test]
 fn pack_pinned_and_open_reject_other_models() {
     let file = Tensors::made_up().file();
-    let error = pack_pinned(&file, VOCABULARY).unwrap_err();
+    let error = ENGLISH.pack(&file, VOCABULARY).unwrap_err();
     assert_eq!(error.code(), "model-not-pinned");
     assert!(
         error

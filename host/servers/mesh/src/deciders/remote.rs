@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use kgents_engine::Remote;
+use kgents_engine::deciders::ERROR_STATUS;
 use kgents_http_client::Roots;
 use reqwest::{Client, redirect};
 use serde::Deserialize;
@@ -172,7 +173,7 @@ async fn send(http: &Client, job: &Job) -> Answer {
         Err(_) => String::from_utf8_lossy(&body).into_owned(),
     };
     let message: String = message.chars().take(QUOTED_CHARS_MAX).collect();
-    Err(format!("the server returned {status}: {}", message.trim()))
+    Err(format!("{ERROR_STATUS}{status}: {}", message.trim()))
 }
 
 /// Sends a request once. Fails if no complete response arrives.

@@ -213,6 +213,12 @@ fn encoder() -> Result<Encoder, Box<dyn Error>> {
     let (cache, home) = (std::env::var_os("XDG_CACHE_HOME"), std::env::var_os("HOME"));
     let path = kgents_encoder::default_path(cache.as_deref(), home.as_deref())
         .ok_or("neither XDG_CACHE_HOME nor HOME is set")?;
+    let multilingual = path.with_file_name(kgents_encoder::MULTILINGUAL.packed_file);
+    let path = if multilingual.is_file() {
+        multilingual
+    } else {
+        path
+    };
     Encoder::open(&path).map_err(|error| {
         let path = path.display();
         format!("{path}: {error}; install the sentence encoder: kgents encoder install").into()

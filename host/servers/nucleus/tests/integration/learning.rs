@@ -482,7 +482,7 @@ fn a_hundred_identical_cards_do_not_affect_other_agents() {
     }
     let (copy, confidence) = classify(&trained, "fold a paper boat");
     assert!(
-        copy.starts_with("copy-") && confidence < 0.5,
+        copy.starts_with("copy-") && confidence >= 0.8,
         "{copy}: {confidence}"
     );
 }

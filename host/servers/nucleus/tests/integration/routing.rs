@@ -13,6 +13,7 @@ use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
 use kgents_history::{History, HistoryLine, Limits};
 use kgents_learning::learning::{ExampleFile, Feedback, FeedbackContext, Trainer};
 use kgents_nucleus::catalog::LocalCatalog;
+use kgents_ports::ownership::{Holder, TaskOwner};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Catalog as _, Policy, PolicyRequest, Resource};
 use kgents_ports::{RouteRequest, Rule};
@@ -204,6 +205,15 @@ fn shown(routed: &Routed) -> serde_json::Value {
 
 fn user(name: &str) -> Principal {
     Principal::parse(&format!("spiffe://mesh.local/users/{name}"), "mesh.local").unwrap()
+}
+
+/// Records that `agent` has answered `caller` in a conversation.
+fn hold(catalog: &LocalCatalog, caller: &str, context: &str, agent: &str) {
+    let holder = Holder {
+        agent: agent.to_owned(),
+        has_asked: false,
+    };
+    catalog.own(&TaskOwner::of_holder(caller.to_owned(), context, holder).unwrap());
 }
 
 #[test]
@@ -452,8 +462,8 @@ fn feedback_ends_only_its_own_conversation_and_overrides_no_rule() {
     let (bob, kim) = (user("bob"), user("kim"));
     for principal in [&bob, &kim] {
         let caller = kgents_ports::ownership::caller(principal);
-        world.catalog.answered(&caller, "of-boats", "boats");
-        world.catalog.answered(&caller, "of-kites", "kites");
+        hold(&world.catalog, &caller, "of-boats", "boats");
+        hold(&world.catalog, &caller, "of-kites", "kites");
     }
     let context = FeedbackContext {
         id: "f1",
@@ -502,7 +512,7 @@ fn other_callers_feedback_is_only_weighed_in_a_conversation() {
     let (bob, kim) = (user("bob"), user("kim"));
     for principal in [&bob, &kim] {
         let caller = kgents_ports::ownership::caller(principal);
-        world.catalog.answered(&caller, "of-boats", "boats");
+        hold(&world.catalog, &caller, "of-boats", "boats");
     }
     let context = FeedbackContext {
         id: "f1",
@@ -719,7 +729,7 @@ fn a_deprecated_agent_and_its_successor_with_the_same_examples_are_one_answer() 
     ] {
         let principal = user(principal);
         let caller = kgents_ports::ownership::caller(&principal);
-        world.catalog.answered(&caller, holder, holder);
+        hold(&world.catalog, &caller, holder, holder);
         let request = RouteRequest {
             text: "play some jazz",
             context: Some(holder),
@@ -1345,7 +1355,7 @@ fn the_deciding_stage_is_marked_also_when_a_conversation_is_left() {
     world.settle();
     let ada = user("ada");
     let caller = kgents_ports::ownership::caller(&ada);
-    world.catalog.answered(&caller, "c1", "tax");
+    hold(&world.catalog, &caller, "c1", "tax");
     for (text, method) in [("fold paper boats", "search"), ("zzz", "conversation")] {
         let request = RouteRequest {
             text,

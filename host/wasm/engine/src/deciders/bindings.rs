@@ -8,7 +8,7 @@
 pub(crate) mod router {
     wasmtime::component::bindgen!({
         path: "../../../wit/router",
-        world: "router",
+        world: "contextual-router",
         additional_derives: [PartialEq, serde::Serialize, serde::Deserialize],
     });
 }

@@ -8,6 +8,9 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 
+/// How a [`Remote`] begins the message for a response with an error status, which follows.
+pub const ERROR_STATUS: &str = "the server returned ";
+
 /// Transport to remote deciders or reflexes. It keeps HTTP out of this crate.
 pub trait Remote: Send + Sync {
     /// Returns the base URL, for error messages.
@@ -43,6 +46,22 @@ impl RemoteClient {
         request: &impl Serialize,
     ) -> Result<Response, Error> {
         self.send(self.body(request)?)
+    }
+
+    /// Like [`Self::ask`], but returns `None` for a client error (4xx), with which a decider from an
+    /// earlier release refuses a function that it does not have.
+    pub(super) fn ask_if_supported<Response: DeserializeOwned>(
+        &self,
+        request: &impl Serialize,
+    ) -> Result<Option<Response>, Error> {
+        let is_refusal = |detail: &str| {
+            let status = detail.strip_prefix(ERROR_STATUS);
+            status.is_some_and(|status| status.starts_with('4'))
+        };
+        match self.ask(request) {
+            Err(Error::Remote { detail, .. }) if is_refusal(&detail) => Ok(None),
+            response => response.map(Some),
+        }
     }
 
     /// Encodes a request as JSON, without checking its size.

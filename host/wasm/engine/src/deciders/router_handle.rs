@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::bindings::router::Router as World;
 use super::remote::{Remote, RemoteClient};
-use super::router::{Evidence, Locality, Located, Question, Sides, Step, Tables};
+use super::router::{
+    Context, Decision, Evidence, Locality, Located, Outcome, Question, Step, Tables,
+};
 use super::router_model::{Factory, LoadModelError, RouterModel};
+use super::router_world::World;
 use super::{Backing, Handle};
 use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
@@ -17,7 +19,7 @@ use crate::error::Error;
 #[derive(Clone)]
 pub struct Router {
     backing: Backing<World>,
-    /// Runs `locate` locally, because a remote decider from an earlier release does not have it.
+    /// Runs the functions that a remote decider does not serve.
     local: Handle<World>,
     models: Arc<Factory>,
 }
@@ -29,11 +31,29 @@ enum Request<'a> {
         question: &'a Question,
         evidence: &'a Evidence,
     },
+    DecideInContext {
+        question: &'a Question,
+        evidence: &'a Evidence,
+        context: &'a Context,
+    },
 }
 
 #[derive(Deserialize)]
 enum Response {
     Decide(Step),
+    DecideInContext(Outcome),
+}
+
+impl From<Response> for Outcome {
+    fn from(response: Response) -> Self {
+        match response {
+            Response::DecideInContext(outcome) => outcome,
+            Response::Decide(step) => Self {
+                step,
+                ambiguous: Vec::new(),
+            },
+        }
+    }
 }
 
 impl Router {
@@ -77,24 +97,89 @@ impl Router {
     /// Returns a routing decision, or the stage whose evidence is needed next.
     pub fn decide(&self, question: &Question, evidence: &Evidence) -> Result<Step, Error> {
         match &self.backing {
-            Backing::Local(handle) => handle.pool.call(|store, guest| {
-                guest
-                    .kgents_router_routing()
-                    .call_decide(store, question, evidence)
-            }),
+            Backing::Local(handle) => handle
+                .pool
+                .call(|store, guest| guest.routing.call_decide(store, question, evidence)),
             Backing::Remote(client) => {
-                let Response::Decide(step) = client.ask(&Request::Decide { question, evidence })?;
-                Ok(step)
+                let response: Response = client.ask(&Request::Decide { question, evidence })?;
+                Ok(Outcome::from(response).step)
             }
         }
     }
 
-    /// Chooses between this cluster and others; `None` if it needs `sides.remote`.
-    pub fn locate(&self, sides: &Sides, locality: Locality) -> Result<Option<Located>, Error> {
+    /// Like [`Router::decide`], with a context. A router that does not have this function decides
+    /// without the context.
+    pub fn decide_in_context(
+        &self,
+        question: &Question,
+        evidence: &Evidence,
+        context: &Context,
+    ) -> Result<Outcome, Error> {
+        let outcome = match &self.backing {
+            // The context affects only decisions that use the search.
+            _ if evidence.search.is_none() => None,
+            Backing::Local(handle) => handle.pool.call(|store, guest| {
+                let contextual = guest.contextual.as_ref();
+                contextual
+                    .map(|guest| guest.call_decide_in_context(store, question, evidence, context))
+                    .transpose()
+            })?,
+            Backing::Remote(client) => {
+                let request = Request::DecideInContext {
+                    question,
+                    evidence,
+                    context,
+                };
+                let response: Option<Response> = client.ask_if_supported(&request)?;
+                response.map(Outcome::from)
+            }
+        };
+        outcome.map_or_else(
+            || Ok(Response::Decide(self.decide(question, evidence)?).into()),
+            Ok,
+        )
+    }
+
+    /// Returns the parts of a text that may be a request about the rest of it.
+    pub fn excerpts(&self, text: &str) -> Result<Vec<String>, Error> {
+        self.local
+            .pool
+            .call(|store, guest| match &guest.contextual {
+                Some(guest) => guest.call_excerpts(store, text),
+                None => Ok(Vec::new()),
+            })
+    }
+
+    /// Returns the index of the excerpt to route by, given the decisions for the whole text and for
+    /// each of its [`excerpts`](Self::excerpts); `None` for the whole text.
+    pub fn choose_excerpt(
+        &self,
+        text: &str,
+        whole: &Decision,
+        decisions: &[Decision],
+    ) -> Result<Option<u32>, Error> {
+        self.local
+            .pool
+            .call(|store, guest| match &guest.contextual {
+                Some(guest) => guest.call_choose_excerpt(store, text, whole, decisions),
+                None => Ok(None),
+            })
+    }
+
+    /// Applies the preference for `cluster` to a decision among the agents of all clusters. `None`
+    /// if the router does not have this function.
+    pub fn localize(
+        &self,
+        question: &Question,
+        decision: &Decision,
+        cluster: &str,
+        locality: Locality,
+    ) -> Result<Option<Located>, Error> {
         self.local.pool.call(|store, guest| {
-            guest
-                .kgents_router_routing()
-                .call_locate(store, sides, locality)
+            let contextual = guest.contextual.as_ref();
+            contextual
+                .map(|guest| guest.call_localize(store, question, decision, cluster, locality))
+                .transpose()
         })
     }
 

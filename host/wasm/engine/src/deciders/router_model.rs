@@ -6,8 +6,8 @@ use std::sync::Arc;
 use wasmtime::component::ResourceAny;
 use wasmtime::{Result as Outcome, Store};
 
-use super::bindings::router::{Router as World, RouterPre as WorldPre};
 use super::router::{Among, Classified, Evidence, Question, Ranked, Settled, Tables, Vectors};
+use super::router_world::{World, WorldPre};
 use super::{bind_world, instance_error};
 use crate::artifact::{Artifact, Origin, prepare};
 use crate::config::CallLimits;
@@ -42,7 +42,7 @@ pub(super) struct Factory {
     engine: Engine,
     decider: String,
     origin: Origin,
-    world: WorldPre<StoreData>,
+    world: WorldPre,
 }
 
 /// An instance with its model loaded.
@@ -108,7 +108,7 @@ impl Factory {
         tables: &Tables,
     ) -> Outcome<Result<Loaded, String>> {
         let guest = self.world.instantiate(&mut *store)?;
-        let models = guest.kgents_router_routing().model();
+        let models = guest.routing.model();
         let loaded = models.call_load(store, tables)?;
         Ok(loaded.map(|model| Loaded { guest, model }))
     }
@@ -152,7 +152,7 @@ impl RouterModel {
     /// from the model's.
     pub fn rank(&self, vectors: &Vectors, limit: u32) -> Result<Vec<Ranked>, Error> {
         self.0.call(|store, loaded| {
-            let models = loaded.guest.kgents_router_routing().model();
+            let models = loaded.guest.routing.model();
             models.call_rank(store, loaded.model, vectors, limit)
         })
     }
@@ -160,7 +160,7 @@ impl RouterModel {
     /// Returns the probability, 0.0 to 1.0, that a query belongs to this agent in this cluster.
     pub fn share(&self, vectors: &Vectors, (agent, cluster): (&str, &str)) -> Result<f32, Error> {
         self.0.call(|store, loaded| {
-            let models = loaded.guest.kgents_router_routing().model();
+            let models = loaded.guest.routing.model();
             models.call_share(store, loaded.model, vectors, agent, cluster)
         })
     }
@@ -169,7 +169,7 @@ impl RouterModel {
     /// of [`rank`](Self::rank) that the caller is allowed to use.
     pub fn judge(&self, vectors: &Vectors, among: &[Ranked]) -> Result<Option<Classified>, Error> {
         self.0.call(|store, loaded| {
-            let models = loaded.guest.kgents_router_routing().model();
+            let models = loaded.guest.routing.model();
             models.call_judge(store, loaded.model, vectors, among)
         })
     }
@@ -185,7 +185,7 @@ impl RouterModel {
         among: &Among,
     ) -> Result<Settled, Error> {
         self.0.call(|store, loaded| {
-            let models = loaded.guest.kgents_router_routing().model();
+            let models = loaded.guest.routing.model();
             models.call_settle(store, loaded.model, question, evidence, vectors, among)
         })
     }

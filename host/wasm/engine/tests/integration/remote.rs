@@ -324,7 +324,7 @@ fn an_invalid_response_names_the_decider_and_its_url() {
         ),
         (
             r#"{"judge":1}"#,
-            "invalid response: the body has an unknown field `judge`; known fields: `decide`",
+            "invalid response: the body has an unknown field `judge`; known fields: `decide`, `decideInContext`",
         ),
         (
             r#"{"decide":{"need":"luck"}}"#,
@@ -426,5 +426,42 @@ mod reflexes {
             assert!(error.to_string().contains(super::URL), "{error}");
             assert!(RemoteReflex::all(remote).is_err());
         }
+    }
+}
+
+#[test]
+fn a_router_that_refuses_the_context_decides_without_it_but_a_failing_one_fails() {
+    let searched = router::Evidence {
+        exact: None,
+        rule: None,
+        conversation: None,
+        cache: None,
+        similar: None,
+        classifier: None,
+        search: Some(router::Found {
+            candidates: Vec::new(),
+            encoder: None,
+        }),
+        fallback: None,
+    };
+    let context = router::Context {
+        has_asked: true,
+        is_unreadable: false,
+        overlaps: Vec::new(),
+    };
+    for (status, is_decided) in [
+        ("400 Bad Request", true),
+        ("503 Service Unavailable", false),
+    ] {
+        let remote = mock_remote(move |body| match body.contains("decideInContext") {
+            true => Err(format!(
+                "{}{status}: no",
+                kgents_engine::deciders::ERROR_STATUS
+            )),
+            false => Ok(r#"{"decide":{"need":"exact"}}"#.to_owned()),
+        });
+        let outcome = router_at(remote).decide_in_context(&question(), &searched, &context);
+        let expected = is_decided.then_some(router::Step::Need(router::Rung::Exact));
+        assert_eq!(outcome.ok().map(|outcome| outcome.step), expected);
     }
 }

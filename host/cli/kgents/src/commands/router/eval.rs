@@ -1,5 +1,6 @@
 //! `kgents router eval`: routing metrics on labeled questions.
 
+use kgents_evaluation::conversations::{Conversations, Turns};
 use kgents_evaluation::evaluate;
 use kgents_evaluation::figures::{Evaluation, From, threshold};
 
@@ -39,6 +40,18 @@ fn text(evaluation: &Evaluation, columns: Option<usize>, style: &Style) -> Strin
             _ => cell.to_owned(),
         },
     ));
+    let plain = |_: usize, _: usize, cell: &str| cell.to_owned();
+    if let Some(conversations) = &evaluation.conversations {
+        let head = ["IN CONVERSATIONS", "TURNS", "RIGHT", "WRONG", "REFUSED"];
+        lines.push(String::new());
+        lines.push(table(
+            style,
+            columns,
+            &head,
+            &turn_rows(conversations),
+            plain,
+        ));
+    }
     let confused: Vec<Vec<String>> = evaluation
         .confusions
         .iter()
@@ -55,10 +68,29 @@ fn text(evaluation: &Evaluation, columns: Option<usize>, style: &Style) -> Strin
     if !confused.is_empty() {
         lines.push(String::new());
         let head = ["QUESTIONS", "EXPECTED", "ROUTED TO"];
-        let plain = |_: usize, _: usize, cell: &str| cell.to_owned();
         lines.push(table(style, columns, &head, &confused, plain));
     }
     lines.join("\n")
+}
+
+fn turn_rows(conversations: &Conversations) -> Vec<Vec<String>> {
+    let row = |(name, of): (&str, Turns)| {
+        let parts = [of.right, of.wrong, of.refused].map(|part| match of.turns {
+            0 => "-".to_owned(),
+            turns => share(part as f64 / turns as f64),
+        });
+        [name.to_owned(), count(of.turns)]
+            .into_iter()
+            .chain(parts)
+            .collect()
+    };
+    let kinds = [
+        ("opening", conversations.opening),
+        ("follow-up", conversations.follow_up),
+        ("new subject", conversations.new_subject),
+        ("all", conversations.all),
+    ];
+    kinds.map(row).into()
 }
 
 fn headline(evaluation: &Evaluation, style: &Style) -> String {
@@ -147,6 +179,7 @@ mod tests {
 
     fn evaluation() -> Evaluation {
         Evaluation {
+            conversations: None,
             accuracy: Some(0.95),
             macro_f1: Some(0.94),
             oos_auroc: None,

@@ -2,6 +2,7 @@
 
 use kgents_evaluation::fit;
 use kgents_evaluation::fit::{Fit, ThresholdMetrics};
+use kgents_evaluation::lines::check_single;
 
 use super::{Bench, Progress, count, failed, share};
 use crate::cli::FitArgs;
@@ -12,6 +13,9 @@ use crate::output::Style;
 pub async fn run(args: &FitArgs, context: &Context) -> Result<Exit, Failure> {
     let progress = Progress::default();
     let bench = Bench::open(args.questions(), &args.routes, context, &progress).await?;
+    if let Some(file) = args.questions() {
+        check_single(file, &bench.data, "`router fit`").map_err(|error| failed(&error.into()))?;
+    }
     let (held_out, target) = (args.questions().is_none(), args.target_precision);
     let fitted = fit(&bench.trial, &bench.data, held_out, target, &progress);
     progress.finish();

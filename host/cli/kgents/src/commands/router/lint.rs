@@ -72,7 +72,7 @@ fn finding_text(finding: &Finding, style: &Style) -> String {
     let skill = finding.skill.as_deref();
     let skill = skill.map_or_else(String::new, |skill| format!(" ({skill})"));
     let kind = match finding.kind {
-        Kind::NoSkills | Kind::OutOfReach => style.red(name(finding.kind)),
+        Kind::NoSkills | Kind::Unreadable | Kind::OutOfReach => style.red(name(finding.kind)),
         Kind::Alike | Kind::Contradiction | Kind::NoName | Kind::FewExamples => {
             style.yellow(name(finding.kind))
         }
@@ -90,6 +90,7 @@ fn finding_text(finding: &Finding, style: &Style) -> String {
 const fn name(kind: Kind) -> &'static str {
     match kind {
         Kind::NoSkills => "no skills",
+        Kind::Unreadable => "unreadable",
         Kind::OutOfReach => "out of reach",
         Kind::Alike => "alike",
         Kind::Contradiction => "contradiction",

@@ -18,7 +18,7 @@ use std::time::Duration;
 use kgents_a2a::Card;
 use kgents_encoder::Encoder;
 use kgents_evaluation::figures::check_routes;
-use kgents_evaluation::lines::{Described, Labelled, described, labelled};
+use kgents_evaluation::lines::{Described, Labelled, check_single, described, labelled};
 use kgents_evaluation::{AllowAll, Error, LINES_MAX, Plan, Tier, TrainingInput, Trial, fleet};
 use kgents_registry::registry::Encode;
 use kgents_types::NucleusOperation::{ListAgents, ListFeedback};
@@ -78,6 +78,10 @@ impl Bench {
         let mut questions = data_file.as_deref().map_or(Ok(Vec::new()), read)?;
         let calibrate_file = routes.calibrate.as_ref().map(resolve);
         let calibrate = calibrate_file.as_deref().map_or(Ok(Vec::new()), read)?;
+        if let Some(file) = &calibrate_file {
+            check_single(file, &calibrate, "`--calibrate`")
+                .map_err(|error| failed(&error.into()))?;
+        }
         let (mut agents, input) = agents(
             routes.train.as_ref().map(resolve).as_deref(),
             routes.cards.as_ref().map(resolve).as_deref(),
@@ -164,6 +168,7 @@ async fn agents(
 ) -> Result<(Vec<(String, Card)>, TrainingInput), Failure> {
     let agents = match (train, cards) {
         (Some(train), _) => labelled(train).map_err(Error::from).and_then(|lines| {
+            check_single(train, &lines, "`--train`")?;
             let without = lines.iter().filter(|line| line.route.is_none()).count();
             if without > 0 {
                 context.output.note(&format!(

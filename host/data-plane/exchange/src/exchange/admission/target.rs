@@ -3,7 +3,6 @@
 use super::reflexes::rule;
 use crate::exchange::{Callee, Exchange, Interaction, Refusal};
 use kgents_directory::Agent;
-use kgents_ports::ownership::caller;
 use kgents_ports::principal::Principal;
 use kgents_ports::{
     Action, PolicyDecision, PolicyRequest, Resource, Route, RouteOverride, RouteRequest, bug,
@@ -141,11 +140,6 @@ impl Exchange {
         interaction.end_routing(started);
         self.decided(interaction, principal, &message.text, &route);
         interaction.context.deprecated.clone_from(&route.instead_of);
-        if let Some(context) = message.context_id.as_deref()
-            && route.ends_conversation
-        {
-            self.catalog.ended(&caller(principal), context);
-        }
         match route.agent.clone() {
             Some(agent) => Ok((agent, Some(route))),
             None => {
@@ -269,6 +263,9 @@ fn no_route(route: &Route) -> Failure {
     );
     if !nearest.is_empty() {
         failure = failure.fact("nearest", nearest.join(", "));
+    }
+    if !route.ambiguous.is_empty() {
+        failure = failure.fact("ambiguous", route.ambiguous.join(", "));
     }
     failure
 }

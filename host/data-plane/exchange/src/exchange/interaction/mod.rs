@@ -51,6 +51,8 @@ pub struct Interaction {
     has_task: bool,
     /// Whether a response has named the conversation.
     has_context: bool,
+    /// The latest record of this call's agent as the holder of its conversation.
+    holder: Option<TaskOwner>,
     /// Whether the request may have reached an agent.
     called_upstream: bool,
     /// The span of the upstream call, open until the outcome is known.
@@ -80,6 +82,7 @@ impl Interaction {
             conversations: Vec::new(),
             has_task: false,
             has_context: false,
+            holder: None,
             called_upstream: false,
             invoke_span: Span::none(),
             traced: None,

@@ -2,7 +2,7 @@
 
 use crate::exchange::{ActionType, Interaction};
 use kgents_ports::affinity::ReplicaId;
-use kgents_ports::ownership::{TaskOwner, caller, on_behalf_of};
+use kgents_ports::ownership::{Holder, TaskOwner, caller, on_behalf_of};
 use kgents_types::ResultMetadata;
 
 impl Interaction {
@@ -76,24 +76,45 @@ impl Interaction {
             .routing
             .as_ref()
             .is_some_and(|routing| routing.fallback);
-        if self.has_context || is_fallback {
+        let known = self.holder.as_ref();
+        let had_asked = known
+            .and_then(|record| record.holder.as_ref())
+            .is_some_and(|holder| holder.has_asked);
+        // A later event of a stream matters only if it is the first to ask for something.
+        if is_fallback || self.has_context && (had_asked || !facts.asks) {
             return;
         }
-        let context = facts
-            .context_id
-            .as_ref()
-            .or(self.context.conversation.as_ref());
-        if let (Some(context), Some(principal), Some(agent)) =
+        let context = match known.filter(|_| self.has_context) {
+            Some(record) => Some(&record.task),
+            None => facts
+                .context_id
+                .as_ref()
+                .or(self.context.conversation.as_ref()),
+        };
+        let (Some(context), Some(principal), Some(agent)) =
             (context, &self.context.who, &self.context.agent)
+        else {
+            return;
+        };
+        let holder = Holder {
+            agent: agent.clone(),
+            has_asked: had_asked || facts.asks,
+        };
+        self.holder = TaskOwner::of_holder(caller(principal), context, holder);
+        self.has_context |= facts.context_id.is_some();
+        if let Some(record) = &self.holder
+            && self.exchange.catalog.own(record)
         {
-            self.has_context = facts.context_id.is_some();
-            let caller = caller(principal);
-            self.exchange.catalog.answered(&caller, context, agent);
+            record.insert_into(&mut self.conversations);
         }
     }
 
     /// Whether it has recorded a new owner of a task or conversation.
-    pub(crate) const fn has_new_owner(&self) -> bool {
-        self.task.is_some() || !self.conversations.is_empty()
+    pub(crate) fn has_new_owner(&self) -> bool {
+        self.task.is_some()
+            || self
+                .conversations
+                .iter()
+                .any(|record| record.holder.is_none())
     }
 }

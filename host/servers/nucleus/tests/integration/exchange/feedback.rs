@@ -4,7 +4,6 @@ use super::world::*;
 use kgents_a2a::Card;
 use kgents_audit::DecisionOutcome;
 use kgents_ports::Action;
-use kgents_registry::registry::Entry;
 use kgents_types::{FailureKind, FeedbackDraft, Operation, Verdict};
 use serde_json::Value;
 
@@ -240,7 +239,7 @@ async fn the_responding_agent_keeps_the_callers_conversation() {
         let mut message = message("hello");
         message.context_id = request_context.map(str::to_owned);
         once(world.ask("helper", Operation::SendMessage(message)).await).unwrap();
-        let holder = |caller: &str| world.exchange.catalog.holder(caller, "c1");
+        let holder = |caller: &str| holder_of(&world, caller);
         assert_eq!(
             holder("user/ada").as_deref(),
             Some("helper"),
@@ -256,7 +255,7 @@ async fn a_fallback_response_starts_no_conversation() {
         fallback: Some("helper".into()),
         ..Setup::default()
     });
-    let holder = || world.exchange.catalog.holder("user/ada", "c1");
+    let holder = || holder_of(&world, "user/ada");
     let in_context = || {
         let mut message = message("zzz qqq");
         message.context_id = Some("c1".into());
@@ -278,22 +277,28 @@ async fn a_fallback_response_starts_no_conversation() {
 }
 
 #[tokio::test]
-async fn an_unmatched_query_that_leaves_a_conversation_ends_it() {
+async fn a_conversation_remembers_whether_its_agent_has_asked() {
     let world = World::new();
-    // Two agents with identical cards.
-    let twin = |name: &str| Entry {
-        name: name.into(),
-        ..entry("twin")
-    };
-    world.registry.put(vec![twin("a"), twin("b")]).unwrap();
-    let catalog = &world.exchange.catalog;
-    for context in ["c1", "c2"] {
-        catalog.answered("user/ada", context, "helper");
+    for (text, has_asked) in [("Which date?", true), ("Booked.", false)] {
+        let response = serde_json::json!({ "message": {
+            "messageId": "a1", "role": "ROLE_AGENT", "contextId": "c1", "parts": [{ "text": text }],
+        } });
+        world
+            .agent
+            .set_behavior(AgentBehavior::Answer(json(response)));
+        once(
+            world
+                .ask("helper", Operation::SendMessage(message("hello")))
+                .await,
+        )
+        .unwrap();
+        let holder = world.exchange.catalog.holder("user/ada", "c1").unwrap();
+        assert_eq!(holder.map(|holder| holder.has_asked), Some(has_asked));
     }
-    let mut message = message("twin");
-    message.context_id = Some("c1".into());
-    let reply = world.ask("", Operation::SendMessage(message)).await;
-    assert_eq!(failure(reply).kind, FailureKind::NobodyFound);
-    assert_eq!(catalog.holder("user/ada", "c1"), None);
-    assert!(catalog.holder("user/ada", "c2").is_some());
+}
+
+/// The agent that holds the caller's conversation `c1`.
+fn holder_of(world: &World, caller: &str) -> Option<String> {
+    let holder = world.exchange.catalog.holder(caller, "c1").unwrap();
+    holder.map(|holder| holder.agent)
 }
