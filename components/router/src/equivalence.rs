@@ -4,8 +4,6 @@
 //! of the other as to another of its own. That ratio is the cosine of their centroids, corrected
 //! for the noise in a centroid of few examples (Spearman's correction for attenuation).
 
-use crate::model::Examples;
-
 /// Similarity from which two routes do the same work. Of CLINC150's intents, nine in ten reach it
 /// with another sample of four of their own examples, and one in five with their nearest neighbour.
 const EQUIVALENT_MIN: f32 = 0.85;
@@ -32,16 +30,14 @@ pub(crate) struct Centroids {
 }
 
 impl Centroids {
-    /// `offsets` has the index of each route's first example, and then their number.
-    pub(crate) fn of(examples: &Examples, offsets: &[usize], dimensions: usize) -> Self {
+    /// `steps` and `scales` are the quantized examples. `offsets` has the index of each route's
+    /// first example, and then their number.
+    pub(crate) fn of(steps: &[i8], scales: &[f32], offsets: &[usize], dimensions: usize) -> Self {
         let ranges = offsets.iter().zip(offsets.iter().skip(1));
         let counts: Vec<usize> = ranges.map(|(begin, end)| end - begin).collect();
         let mut rows = vec![0.0; counts.len() * dimensions];
         let mut mean = vec![0.0; dimensions];
-        let mut vectors = examples
-            .steps
-            .chunks_exact(dimensions)
-            .zip(&examples.scales);
+        let mut vectors = steps.chunks_exact(dimensions).zip(scales);
         for (row, count) in rows.chunks_exact_mut(dimensions).zip(&counts) {
             for (steps, scale) in vectors.by_ref().take(*count) {
                 let weight = scale / *count as f32;

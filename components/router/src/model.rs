@@ -161,7 +161,12 @@ impl Model {
             Some(sentences) => (&sentences.examples, &sentences.head),
             None => (&tables.plain_examples, &tables.words),
         };
-        let centroids = Centroids::of(untuned, &example_offsets, head.dimensions as usize);
+        let centroids = Centroids::of(
+            &untuned.steps,
+            &untuned.scales,
+            &example_offsets,
+            head.dimensions as usize,
+        );
         let words = rows(&mut tables.words);
         let sentences = tables
             .sentences
