@@ -1,4 +1,4 @@
-//! What the host knows besides the evidence of the stages: the native form of the `contextual`
+//! The routing context that the host passes with the evidence: the native form of the `contextual`
 //! interface in `wit/router/router.wit`.
 
 use crate::question::Step;

@@ -40,7 +40,7 @@ pub struct Stages<'a> {
     pub question: &'a Question,
     /// Everything gathered so far.
     pub evidence: &'a Evidence,
-    /// What the host knows besides.
+    /// The routing context from the host.
     pub context: &'a Context,
     /// If the request is a name that several agents share, those agents, sorted by name. Only they
     /// may be chosen. Otherwise empty.

@@ -32,7 +32,7 @@ pub struct Labelled {
     pub also: Vec<String>,
     /// The conversation that the question is the next turn of, if any.
     pub conversation: Option<String>,
-    /// What the right agent answers, if that is known.
+    /// The reply of the expected agent, if the data has one.
     pub reply: Option<String>,
     /// Its line in the file, from 1.
     pub line: usize,

@@ -19,7 +19,7 @@ pub struct RouteRecord {
     /// The length of the routed text, up to 256. `None` in the records of earlier releases.
     #[serde(default)]
     pub text_bytes: Option<usize>,
-    /// What the router knew besides the evidence. `None` in the records of earlier releases.
+    /// The routing context of the decision. `None` in the records of earlier releases.
     #[serde(default)]
     pub context: Option<Context>,
     /// The threshold, 0.0 to 1.0.
