@@ -64,11 +64,17 @@ enum RouterRequest {
         question: router::Question,
         evidence: router::Evidence,
     },
+    DecideInContext {
+        question: router::Question,
+        evidence: router::Evidence,
+        context: router::Context,
+    },
 }
 
 #[derive(Serialize)]
 enum RouterResponse {
     Decide(router::Step),
+    DecideInContext(router::Outcome),
 }
 
 #[derive(Deserialize)]
@@ -144,11 +150,7 @@ struct Loaded {
 /// Calls the deciders through the engine, as the nucleus does.
 fn ask(deciders: &Deciders, decider: &str, body: &[u8]) -> Vec<u8> {
     let response = match decider {
-        "router" => {
-            let RouterRequest::Decide { question, evidence } = from_json(body).unwrap();
-            let step = deciders.router.decide(&question, &evidence).unwrap();
-            to_json(&RouterResponse::Decide(step))
-        }
+        "router" => to_json(&ask_router(deciders, from_json(body).unwrap())),
         "health" => {
             let HealthRequest::Judge {
                 probes,
@@ -162,6 +164,23 @@ fn ask(deciders: &Deciders, decider: &str, body: &[u8]) -> Vec<u8> {
         _ => to_json(&ask_policy(deciders, from_json(body).unwrap())),
     };
     response.unwrap()
+}
+
+fn ask_router(deciders: &Deciders, ask: RouterRequest) -> RouterResponse {
+    let handle = &deciders.router;
+    match ask {
+        RouterRequest::Decide { question, evidence } => {
+            RouterResponse::Decide(handle.decide(&question, &evidence).unwrap())
+        }
+        RouterRequest::DecideInContext {
+            question,
+            evidence,
+            context,
+        } => {
+            let outcome = handle.decide_in_context(&question, &evidence, &context);
+            RouterResponse::DecideInContext(outcome.unwrap())
+        }
+    }
 }
 
 fn ask_pheromone(deciders: &Deciders, ask: PheromoneRequest) -> PheromoneResponse {
