@@ -1,5 +1,6 @@
 //! An untrusted pod cannot see or affect other agents and their callers.
 
+use kgents_peer::items::{MODEL, ModelItem};
 use kgents_tests::{Agent, Mesh, Setup, until};
 use serde_json::{Value, json};
 
@@ -101,6 +102,23 @@ fn a_sidecar_gets_nothing_about_an_agent_that_it_may_not_list_as_policies_change
     assert!(own.names("agent/").contains(&"vault"));
     assert_eq!(own.names("reflex/"), ["guard-vault", "route-by-rule"]);
     assert_eq!(own.mentions("tenants#1"), ["policies/"]);
+}
+
+#[test]
+fn a_copy_of_a_hidden_agent_has_its_route_without_the_examples_that_it_was_taught() {
+    // Both cards have the same texts, and one example.
+    let (mesh, _agents) = mesh_with_a_vault();
+    mesh.until_trained(|_| true);
+    let routes = |name: &str| {
+        let mut pod = Pod::start(&mesh, name);
+        until_synced(&mut pod, "the model", |pod| pod.items.contains_key(MODEL));
+        let model: ModelItem = postcard::from_bytes(&pod.items[MODEL]).unwrap();
+        let routes = model.tables.routes.into_iter();
+        let routes = routes.map(|route| (route.agent, route.examples));
+        routes.collect::<Vec<_>>()
+    };
+    assert_eq!(routes("banker"), [("vault".to_owned(), 3)]);
+    assert_eq!(routes("spy.spies"), [("shop".to_owned(), 1)]);
 }
 
 #[test]

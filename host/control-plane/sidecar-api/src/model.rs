@@ -1,11 +1,15 @@
 //! Restricts the routing model and the feedback to a subset of the agents.
 
 use bytes::Bytes;
-use kgents_classifier::tables::{Examples, Head, Sentences};
+use kgents_classifier::tables::{Examples, Head, Route, Sentences};
 use kgents_classifier::{Report, Tables};
+use kgents_directory::Agent;
 use kgents_peer::items::ModelItem;
 use kgents_routing::model::{ExcludedAgents, Overrides, TrainedModel};
 use serde::Serialize;
+use std::cell::LazyCell;
+use std::collections::{HashMap, HashSet};
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
 /// One trained model.
@@ -25,49 +29,128 @@ impl Model {
         }
     }
 
-    /// For each route, whether `has_agent` accepts its agent.
-    pub fn routes_of(&self, has_agent: impl Fn(&str) -> bool) -> Vec<bool> {
-        let routes = self.trained.model.tables.routes.iter();
-        routes.map(|route| has_agent(&route.agent)).collect()
+    /// Says how a view with the `visible` agents gets each route. Copies are trained as one agent,
+    /// so the routes of a hidden agent go to its visible copy, unless a visible one has its own.
+    pub fn routes_of<'a>(
+        &self,
+        agent: impl Fn(&str) -> Option<&'a Agent>,
+        visible: &HashSet<Arc<str>>,
+    ) -> Vec<Access<'a>> {
+        let routes = &self.trained.model.tables.routes;
+        let copies = LazyCell::new(|| {
+            let mut all: Vec<&Agent> = visible.iter().filter_map(|name| agent(name)).collect();
+            // The last one of each content stays in the map.
+            all.sort_by(|a, b| b.rank_among_copies().cmp(&a.rank_among_copies()));
+            let mut copies: HashMap<_, _> = all.iter().map(|one| (one.content(), *one)).collect();
+            let own = routes
+                .iter()
+                .filter(|route| visible.contains(&*route.agent));
+            for agent in own.filter_map(|route| agent(&route.agent)) {
+                copies.remove(agent.content());
+            }
+            copies
+        });
+        let access = |route: &Route| {
+            if visible.contains(&*route.agent) {
+                return Some(Access::Whole);
+            }
+            let copy = *copies.get(agent(&route.agent)?.content())?;
+            let has_skill = copy.card.skills.iter().any(|one| one.name == route.skill);
+            has_skill.then_some(Access::OfCopy(copy))
+        };
+        let all = routes.iter().map(access);
+        all.map(|access| access.unwrap_or(Access::Hidden)).collect()
     }
 
     /// Encodes the model with these routes. Subsets are not cached, since each may take megabytes.
-    pub fn item(&self, routes: &[bool]) -> Option<Bytes> {
+    pub fn item(&self, routes: &[Access<'_>]) -> Option<Bytes> {
+        let model = &self.trained.model;
         let encode = || {
             let report = Report {
                 by_route: Vec::new(),
-                ..self.trained.model.report.clone()
+                ..model.report.clone()
             };
+            let embed = |text: &str| model.vectors(text, None).plain;
             binary(&ModelItem {
-                tables: tables(&self.trained.model.tables, routes),
+                tables: tables(&model.tables, routes, embed),
                 report: serde_json::to_string(&report).unwrap_or_default(),
                 number: self.trained.number,
                 base: self.trained.base.to_string(),
             })
         };
-        match routes.contains(&false) {
-            true => encode(),
-            false => self.full_item.get_or_init(encode).clone(),
+        match routes.iter().all(|access| matches!(access, Access::Whole)) {
+            true => self.full_item.get_or_init(encode).clone(),
+            false => encode(),
         }
     }
 }
 
-fn tables(all: &Tables, routes: &[bool]) -> Tables {
-    let of_routes = all.routes.iter().zip(routes);
-    let examples: Vec<bool> = of_routes
-        .flat_map(|(route, keep)| std::iter::repeat_n(*keep, route.examples as usize))
-        .collect();
+/// How a view gets a route.
+#[derive(Clone, Copy)]
+pub(crate) enum Access<'a> {
+    Hidden,
+    Whole,
+    /// Under the name of this copy of its agent, and with only the examples of the copy's card.
+    OfCopy(&'a Agent),
+}
+
+impl Access<'_> {
+    pub const fn is_hidden(&self) -> bool {
+        matches!(self, Self::Hidden)
+    }
+}
+
+impl Hash for Access<'_> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        std::mem::discriminant(self).hash(hasher);
+        if let Self::OfCopy(copy) = self {
+            copy.name.hash(hasher);
+        }
+    }
+}
+
+/// `embed` is the untuned static encoder.
+fn tables(all: &Tables, access: &[Access<'_>], embed: impl Fn(&str) -> Vec<f32>) -> Tables {
+    let plain = &all.plain_examples;
+    let width = (all.words.dimensions as usize).max(1);
+    let mut vectors = plain.steps.chunks(width).zip(&plain.scales);
+    let (mut routes, mut examples) = (Vec::new(), Vec::new());
+    for (route, access) in all.routes.iter().zip(access) {
+        let own = vectors.by_ref().take(route.examples as usize);
+        match access {
+            Access::Hidden => examples.extend(own.map(|_| false)),
+            Access::Whole => {
+                examples.extend(own.map(|_| true));
+                routes.push(route.clone());
+            }
+            Access::OfCopy(copy) => {
+                let texts = copy.card.skills.iter().flat_map(|skill| &skill.examples);
+                let texts: Vec<Vec<f32>> = texts.map(|text| embed(text)).collect();
+                let on_card = own.map(|example| texts.iter().any(|text| is_same(example, text)));
+                let on_card: Vec<bool> = on_card.collect();
+                routes.push(Route {
+                    agent: copy.name.clone(),
+                    cluster: copy.cluster.to_string(),
+                    skill: route.skill.clone(),
+                    examples: on_card.iter().map(|is_kept| u32::from(*is_kept)).sum(),
+                    is_taught: route.is_taught && on_card.iter().filter(|is| **is).count() > 1,
+                });
+                examples.extend(on_card);
+            }
+        }
+    }
+    let kept: Vec<bool> = access.iter().map(|access| !access.is_hidden()).collect();
     let head = |head: &Head| Head {
         dimensions: head.dimensions,
-        weights: rows(&head.weights, routes),
-        biases: rows(&head.biases, routes),
+        weights: rows(&head.weights, &kept),
+        biases: rows(&head.biases, &kept),
     };
     let vectors = |all: &Examples| Examples {
         steps: rows(&all.steps, &examples),
         scales: rows(&all.scales, &examples),
     };
     Tables {
-        routes: rows(&all.routes, routes),
+        routes,
         words: head(&all.words),
         words_examples: vectors(&all.words_examples),
         plain_examples: vectors(&all.plain_examples),
@@ -79,6 +162,13 @@ fn tables(all: &Tables, routes: &[bool]) -> Tables {
             mix: all.mix,
         }),
     }
+}
+
+/// Whether an example, as steps and their scale, is the quantized form of the unit vector `text`.
+fn is_same((steps, scale): (&[i8], &f32), text: &[f32]) -> bool {
+    let mut pairs = steps.iter().zip(text);
+    steps.iter().any(|step| *step != 0)
+        && pairs.all(|(step, value)| (f32::from(*step) * scale - value).abs() <= *scale)
 }
 
 /// Selects the rows of a matrix for which `keep` is true.
@@ -119,7 +209,7 @@ pub(crate) fn binary(value: &impl Serialize) -> Option<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_classifier::tables::{Calibration, Logistic, Route};
+    use kgents_classifier::tables::{Calibration, Logistic};
     use kgents_routing::model::Own;
 
     /// Builds tables in which agent `n` has `n` examples, and all its weights equal `n`.
@@ -170,7 +260,8 @@ mod tests {
 
     #[test]
     fn omitting_a_route_removes_its_weights_and_examples() {
-        let subset = tables(&model(&[1, 0, 2, 3]), &[true, true, false, true]);
+        let access = [Access::Whole, Access::Whole, Access::Hidden, Access::Whole];
+        let subset = tables(&model(&[1, 0, 2, 3]), &access, |_| Vec::new());
         assert_eq!(subset, model(&[1, 0, 3]));
     }
 

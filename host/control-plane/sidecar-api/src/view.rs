@@ -5,6 +5,7 @@
 //! identity changes in the agent's namespace. Views share the bytes of reflexes. Cards stay in the
 //! snapshot: a view holds only their names and its recent changes.
 
+use crate::model::{Access, Model};
 use crate::pairs::pairs;
 use crate::publish::{AgentEntry, PolicySet, ReflexEntry, Snapshot};
 use crate::statements::Audience;
@@ -95,7 +96,7 @@ impl View {
             update.items.iter_mut().find(|item| item.0 == items::MODEL)
         {
             let whole = self.snapshot.model.as_ref();
-            model = whole.and_then(|item| item.item(&item.routes_of(|name| self.has_agent(name))));
+            model = whole.and_then(|item| item.item(&self.routes(item, &self.snapshot)));
             *value = model.as_deref();
         }
         signer.sign(scope, &update)
@@ -328,8 +329,8 @@ impl View {
             return;
         }
         let model = current.model.as_ref();
-        let model = model.map(|item| (item, item.routes_of(|name| self.has_agent(name))));
-        let model = model.filter(|(_, routes)| routes.contains(&true));
+        let model = model.map(|item| (item, self.routes(item, &current)));
+        let model = model.filter(|(_, routes)| !routes.iter().all(Access::is_hidden));
         // Store only a fingerprint. `update` replaces it by the tables when it sends them.
         let fingerprint = model.as_ref().map(|(model, routes)| {
             let mut hasher = DefaultHasher::new();
@@ -339,6 +340,11 @@ impl View {
         self.publisher.set(items::MODEL, fingerprint);
         let embeddings = model.and_then(|(model, _)| model.embeddings.clone());
         self.publisher.set(items::MODEL_EMBEDDINGS, embeddings);
+    }
+
+    fn routes<'a>(&self, model: &Model, snapshot: &'a Snapshot) -> Vec<Access<'a>> {
+        let agent = |name: &str| snapshot.agents.get(name).map(|entry| &*entry.agent);
+        model.routes_of(agent, &self.visible)
     }
 
     /// Replaces all items under a prefix.

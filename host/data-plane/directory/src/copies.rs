@@ -7,22 +7,23 @@ use crate::agent::Agent;
 use kgents_search::Availability;
 use std::sync::Arc;
 
-/// The agents with one content: local before remote, current before deprecated, and then those
-/// whose cards have been unchanged for longest. So a new copy takes no requests from the original.
+impl Agent {
+    /// Sorts local before remote, current before deprecated, and then the cards that have been
+    /// unchanged for longest. So a new copy takes no requests from the original.
+    pub fn rank_among_copies(&self) -> impl Ord + '_ {
+        let is_deprecated = self.card.deprecated().is_some();
+        (self.is_remote(), is_deprecated, self.revision, &self.name)
+    }
+}
+
+/// The agents with one content, sorted by [`Agent::rank_among_copies`].
 #[derive(Debug)]
 pub(crate) struct Copies(Vec<Arc<Agent>>);
 
 impl Copies {
     /// Returns `None` without an agent.
     pub(crate) fn of(mut agents: Vec<Arc<Agent>>) -> Option<Arc<Self>> {
-        let rank = |agent: &Agent| {
-            (
-                agent.is_remote(),
-                agent.card.deprecated().is_some(),
-                agent.revision,
-            )
-        };
-        agents.sort_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| a.name.cmp(&b.name)));
+        agents.sort_by(|a, b| a.rank_among_copies().cmp(&b.rank_among_copies()));
         (!agents.is_empty()).then(|| Arc::new(Self(agents)))
     }
 
