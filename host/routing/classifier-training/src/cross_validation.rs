@@ -241,7 +241,7 @@ pub(crate) fn judged(
         let is_equivalent = |right: &usize| {
             let place = subset.place.get(*right).copied().flatten();
             let route = place.and_then(|place| tables.routes.get(place));
-            route.is_some_and(|route| answer.equivalents.contains(&route.agent))
+            route.is_some_and(|route| answer.is_equivalent(&route.agent))
         };
         let best = subset.routes.get(answer.route as usize).copied()?;
         Some(Observation {

@@ -1,6 +1,6 @@
 //! The trainer's dependencies: a sentence encoder, the router and a progress callback.
 
-use kgents_classifier::tables::{Features, Tables, Vectors};
+use kgents_classifier::tables::{Features, LISTED_MAX, Tables, Vectors};
 
 /// A sentence encoder: the quality tier.
 pub trait Sentences: Send + Sync {
@@ -28,6 +28,14 @@ pub struct RouterScores {
     pub confidence: f32,
     /// The features behind both probabilities.
     pub features: Features,
+}
+
+impl RouterScores {
+    /// Whether `agent` does the same work as the best agent. If equivalent agents fill the router's
+    /// list, any agent may be one of those that were left out.
+    pub(crate) fn is_equivalent(&self, agent: &str) -> bool {
+        self.equivalents.len() + 1 >= LISTED_MAX || self.equivalents.iter().any(|one| one == agent)
+    }
 }
 
 /// The router's scoring. Calibration uses the same implementation as routing.

@@ -90,7 +90,7 @@ impl TrainingAccuracy {
             let own = encoded_set.training_set.routes.get(line.route as usize);
             let now = answer.is_some_and(|answer| {
                 encoded_set.is_same_agent(line.route as usize, answer.route as usize)
-                    || own.is_some_and(|own| answer.equivalents.contains(&own.agent))
+                    || own.is_some_and(|own| answer.is_equivalent(&own.agent))
             });
             let known = before.and_then(|before| before.0.get(name));
             let first = known.map_or(now, |known| known.first);

@@ -7,6 +7,9 @@ pub const WORDS_DIMENSIONS: usize = 64;
 /// Number of top routes that the router scores for each question.
 pub const RANKED_MAX: usize = 32;
 
+/// Number of agents that the router lists for each question.
+pub const LISTED_MAX: usize = 6;
+
 /// Factor from dot products to logits, which keeps the weights at a scale that suits the
 /// learning rates. The router uses the same value.
 pub const LOGIT_SCALE: f32 = 10.0;
