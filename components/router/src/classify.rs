@@ -132,7 +132,7 @@ impl Model {
             tier,
             in_scope: logistic(scope),
             features,
-            agents: self.agents(ranked, &shares, scope, calibration),
+            agents: self.agents(question, ranked, &shares, scope, calibration),
         })
     }
 
@@ -186,7 +186,7 @@ impl Model {
         })
     }
 
-    fn examples_of(&self, route: u32) -> Range<usize> {
+    pub(crate) fn examples_of(&self, route: u32) -> Range<usize> {
         match self
             .example_offsets
             .get(route as usize..)
@@ -201,6 +201,7 @@ impl Model {
     /// includes those of the agents that do the same work.
     fn agents(
         &self,
+        question: &CheckedVectors<'_>,
         ranked: &[(u32, f32)],
         shares: &[f32],
         scope: f32,
@@ -237,6 +238,7 @@ impl Model {
         };
         let (equivalents, rivals): (Vec<_>, Vec<_>) = by_agent.into_iter().partition(is_equivalent);
         let together = equivalents.iter().map(|(_, share)| share).sum();
+        let (together, rivals) = self.with_ties(question, (best, together), rivals);
         let shares = std::iter::once(together).chain(rivals.iter().map(|(_, share)| *share));
         let Some(confidence) = Confidence::of(&shares.collect::<Vec<f32>>(), scope, calibration)
         else {

@@ -66,6 +66,11 @@ impl Centroids {
         }
     }
 
+    /// Rescales a cosine so that unrelated texts have 0.0, and equal ones still 1.0.
+    pub(crate) fn above_baseline(&self, cosine: f32) -> f32 {
+        (cosine - self.baseline) / (1.0 - self.baseline).max(f32::EPSILON)
+    }
+
     /// Whether both routes do the same work.
     pub(crate) fn are_equivalent(&self, one: u32, other: u32) -> bool {
         let of = |route: u32| {

@@ -44,6 +44,7 @@ pub mod search;
 mod softmax;
 pub mod sort;
 pub mod stages;
+mod ties;
 mod top_k;
 
 #[cfg(target_family = "wasm")]

@@ -416,6 +416,27 @@ fn identical_agents_share_the_probability() {
 }
 
 #[test]
+fn a_request_as_close_to_a_rivals_example_is_a_tie_unless_examples_are_many() {
+    let confidences = |examples: u32, question: [f32; DIMENSIONS]| {
+        let mut tables = tables(&[("flights", examples), ("hotels", examples)]);
+        tables.words.biases[0] = 5.0;
+        // The first examples of both share their larger component.
+        let steps = &mut tables.plain_examples.steps;
+        steps[..DIMENSIONS].copy_from_slice(&[55, 0, 114, 0]);
+        steps[examples as usize * DIMENSIONS..][..DIMENSIONS].copy_from_slice(&[0, 55, 114, 0]);
+        tables.words_calibration.in_scope = logistic(5.0, &[0.0; 4]);
+        let agents = judged(&Model::load(tables).unwrap(), &vectors(question)).agents;
+        assert_eq!(agents[0].agent, "flights");
+        (agents[0].confidence, agents[1].confidence)
+    };
+    let between = [0.0, 0.0, 1.0, 0.0];
+    let (best, rival) = confidences(4, between);
+    assert!(best < 0.7 && rival > 0.3 && rival < best, "{best} {rival}");
+    assert!(confidences(4, [0.43, 0.0, 0.9, 0.0]).0 > 0.95);
+    assert!(confidences(20, between).0 > 0.95);
+}
+
+#[test]
 fn an_agent_reports_the_skill_and_training_of_its_best_route() {
     let mut tables = tables(&[("a", 2), ("a", 2), ("b", 2)]);
     tables.routes[1].is_taught = false;
