@@ -167,9 +167,9 @@ impl Routing {
         let candidate = |(agent, hit): (&Arc<Agent>, Hit)| Candidate {
             agent: agent.name.clone(),
             cluster: agent.cluster.to_string(),
+            coverage: self.coverage(agent, &hit),
             skill: hit.skill,
             lexical: hit.lexical,
-            coverage: hit.coverage,
             vector: hit.vector,
             is_taught: trained.is_some_and(|trained| {
                 let mut copies = input.directory.copies(agent).iter();
