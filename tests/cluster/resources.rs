@@ -69,11 +69,13 @@ pub fn run(cluster: &Cluster) {
         cluster.kgents(&["call", "b-gent", "balance of crew.kinds", "-o", "json"]),
         "5000",
     );
-    eventually(|| {
-        has(
-            cluster.try_kgents(&["route", "tally my zorkmids"])?,
-            "adder",
-        )
+    let routed = || cluster.try_kgents(&["route", "tally my zorkmids", "-o", "json"]);
+    eventually(|| has(routed()?, "\"exact\""));
+    assert_has(routed().unwrap(), "adder");
+    cluster.kubectl("-n kinds delete routingexamples slang");
+    eventually(|| match routed() {
+        Ok(decision) if decision.contains("\"exact\"") => Err(decision),
+        _ => Ok(()),
     });
     let sensed = || cluster.kgents(&["pheromones", "list", "-o", "json"]);
     assert_has(sensed(), "half price");
