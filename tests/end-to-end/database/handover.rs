@@ -53,6 +53,8 @@ fn application(is_up: Arc<AtomicBool>) -> Scripted {
         pause: None,
         reads_words: false,
         reads_skill: false,
+        calls: None,
+        mode: Default::default(),
         cost: 1,
     };
     Scripted::start(move |_, reply| match is_up.load(SeqCst) {

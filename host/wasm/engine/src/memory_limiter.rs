@@ -60,6 +60,11 @@ impl MemoryLimiter {
         }
     }
 
+    /// Changes the limit. Memory that has grown already stays.
+    pub(crate) const fn set_bytes_max(&mut self, memory_bytes_max: usize) {
+        self.memory_bytes_max = memory_bytes_max;
+    }
+
     /// Beyond the limit, `memory.grow` fails without a trap. Most guests then abort, and
     /// [`Self::refused`] shows the cause.
     pub fn without_trap(memory_bytes_max: u64) -> Self {

@@ -23,6 +23,11 @@ impl StoreData {
         self.limiter.memory_bytes()
     }
 
+    /// Sets the size to which the linear memories may grow.
+    pub(crate) const fn limit_memory(&mut self, bytes_max: usize) {
+        self.limiter.set_bytes_max(bytes_max);
+    }
+
     /// Decides at each epoch tick whether a call may continue. It measures the thread's CPU time,
     /// because on a busy machine a correct guest may be descheduled for long. Reading that clock
     /// costs more than a typical call, so it is read only at ticks.

@@ -245,6 +245,15 @@ impl Deployed {
         self.reflex()?.react(stimulus, memory)
     }
 
+    /// Like [`Self::react`], for a reflex whose manifest has `calls`.
+    pub fn inspect(
+        &self,
+        call: &super::call::Call,
+        memory: &[Entry],
+    ) -> Result<Result<super::call::Reaction, Fault>, Error> {
+        self.reflex()?.inspect(call, memory)
+    }
+
     /// Returns the reflex, loading it if needed. It is not evicted while the result is held.
     /// Fails if the file on disk is missing or modified.
     pub fn reflex(&self) -> Result<Reflex, Error> {

@@ -3,6 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The address space of an instance, and the most memory that a run on a long text can get.
+pub(super) const SLOT_BYTES: usize = 32 * 1024 * 1024;
+
+/// Memory for each byte of a call's content: the content, a few copies, and a list of redactions.
+const MEMORY_PER_CONTENT_BYTE: usize = 7;
+
+/// Processor time for each byte of a call's content. A DFA takes about 3 ns, and an NFA up to 100.
+const NANOSECONDS_PER_CONTENT_BYTE: u64 = 500;
+
 /// Time, memory and instance limits for reflexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReflexConfig {
@@ -11,9 +20,23 @@ pub struct ReflexConfig {
     pub deadline: Duration,
     /// Memory of one instance, in bytes; a multiple of 64 KiB.
     pub memory_bytes_max: usize,
-    /// Limit on instances, including idle ones. Each slot reserves `memory_bytes_max` of address
-    /// space, but no memory.
+    /// Limit on instances, including idle ones. Each slot reserves 32 MiB of address space, but no
+    /// memory.
     pub instances_max: u32,
+}
+
+impl ReflexConfig {
+    /// Returns the limits of a run on `content_bytes` of a call's text and arguments.
+    #[must_use]
+    pub fn for_content(self, content_bytes: usize) -> Self {
+        let memory = content_bytes.saturating_mul(MEMORY_PER_CONTENT_BYTE);
+        let time = (content_bytes as u64).saturating_mul(NANOSECONDS_PER_CONTENT_BYTE);
+        Self {
+            deadline: self.deadline + Duration::from_nanos(time),
+            memory_bytes_max: self.memory_bytes_max.saturating_add(memory).min(SLOT_BYTES),
+            ..self
+        }
+    }
 }
 
 impl Default for ReflexConfig {

@@ -1,10 +1,10 @@
-//! The wasmtime engine for reflexes: thousands of pooled instances of at most 1 MiB each.
+//! The wasmtime engine for reflexes: thousands of small pooled instances.
 
 use std::sync::Arc;
 
 use wasmtime::{Config, Enabled, InstanceAllocationStrategy, PoolingAllocationConfig};
 
-use super::config::ReflexConfig;
+use super::config::{ReflexConfig, SLOT_BYTES};
 use super::error::Error;
 use super::manifest::Manifest;
 use super::reflex::Reflex;
@@ -87,7 +87,7 @@ impl ReflexEngine {
         &self.config
     }
 
-    /// Compiles a reflex for [`load`](Self::load) in any engine with the same `memory_bytes_max`,
+    /// Compiles a reflex for [`load`](Self::load) in any engine with the same
     /// version and architecture. The code runs unchecked, so store it where other users cannot
     /// write.
     pub fn precompile(&self, component: &[u8]) -> Result<Vec<u8>, Error> {
@@ -160,7 +160,7 @@ impl ReflexEngine {
                 import,
             });
         }
-        match World::of(&self.wasmtime, compiled) {
+        match World::of(&self.wasmtime, compiled, &manifest) {
             Ok(world) => {
                 let code = compiled.image();
                 let code_bytes = (code.end as usize).saturating_sub(code.start as usize);
@@ -200,7 +200,7 @@ fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
         .max_core_instances_per_component(1)
         .max_memories_per_component(1)
         .max_tables_per_component(1)
-        .max_memory_size(config.memory_bytes_max)
+        .max_memory_size(SLOT_BYTES)
         // Prefer used slots to new ones, because a used slot keeps its mappings.
         .max_unused_warm_slots(0)
         .table_elements(TABLE_ELEMENTS_MAX)
@@ -222,7 +222,7 @@ fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
         .max_wasm_stack(STACK_BYTES_MAX)
         .allocation_strategy(InstanceAllocationStrategy::Pooling(pool))
         .memory_init_cow(false)
-        .memory_reservation(config.memory_bytes_max as u64)
+        .memory_reservation(SLOT_BYTES as u64)
         .memory_guard_size(0)
         .memory_may_move(false)
         .generate_address_map(false)

@@ -1,25 +1,21 @@
 //! One reflex instance, with its CPU time and memory limits.
 
-use std::time::Duration;
-
 use wasmtime::Store;
 
+use super::ReflexConfig;
 use super::engine::ReflexEngine;
 use super::usage::InstanceGuard;
 use super::world::{Guest, World};
-use super::{Entry, Fault, Reaction, Stimulus};
 use crate::store::{StoreData, new_store, start_call};
 
-/// Limit on the host's copy of a result. A list can point to one string many times, and each
-/// occurrence is copied.
-const RESULT_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Limit on the host's copy of a result, as a multiple of the run's memory limit. A list can point
+/// to one string many times, and each occurrence is copied.
+const RESULT_PER_MEMORY_BYTE: usize = 4;
 
 /// One instance in its own store.
 pub(super) struct Instance {
     store: Store<StoreData>,
     guest: Guest,
-    /// CPU time limit of one run.
-    deadline: Duration,
     /// Memory size right after instantiation.
     initial_bytes: usize,
     _usage: InstanceGuard,
@@ -34,27 +30,28 @@ impl Instance {
             engine.config().memory_bytes_max,
             deadline,
         );
-        store.set_hostcall_fuel(RESULT_BYTES_MAX);
         let guest = world.instantiate(&mut store)?;
         let initial_bytes = store.data().memory_bytes();
         Ok(Self {
             store,
             guest,
-            deadline,
             initial_bytes,
             _usage: InstanceGuard::new(engine.usage()),
         })
     }
 
-    /// Runs the reflex. After an error the instance must be discarded.
-    pub(super) fn react(
+    /// Calls `run` with the guest and the limit on its result, under `limits`. After an error the
+    /// instance must be discarded.
+    pub(super) fn run<T>(
         &mut self,
-        stimulus: &Stimulus,
-        memory: &[Entry],
-    ) -> wasmtime::Result<Result<Reaction, Fault>> {
-        start_call(&mut self.store, self.deadline);
-        self.guest
-            .react(&mut self.store, stimulus, memory, RESULT_BYTES_MAX)
+        limits: &ReflexConfig,
+        run: impl FnOnce(&mut Guest, &mut Store<StoreData>, usize) -> wasmtime::Result<T>,
+    ) -> wasmtime::Result<T> {
+        let result_bytes_max = limits.memory_bytes_max * RESULT_PER_MEMORY_BYTE;
+        self.store.set_hostcall_fuel(result_bytes_max);
+        self.store.data_mut().limit_memory(limits.memory_bytes_max);
+        start_call(&mut self.store, limits.deadline);
+        run(&mut self.guest, &mut self.store, result_bytes_max)
     }
 
     /// Whether its memory has grown since instantiation.

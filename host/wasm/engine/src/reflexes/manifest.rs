@@ -6,7 +6,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Moment, Pheromone, Value};
+use super::{CallTrigger, Entry, Mode, Moment, Pheromone, Value};
 
 /// Limit on the pheromones passed to one run, strongest first. It bounds the cost of a run.
 pub const SENSED_MAX: usize = 1_000;
@@ -54,6 +54,13 @@ pub struct Manifest {
     pub reads_skill: bool,
     /// Worst-case cost of one run, in steps.
     pub cost: u64,
+    /// Set if the component exports `wit/call-reflex` instead of `wit/reflex`. The trigger is then
+    /// [`Trigger::Request`], also for a rule on responses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub calls: Option<CallTrigger>,
+    /// Whether its actions take effect.
+    #[serde(default, skip_serializing_if = "Mode::is_enforce")]
+    pub mode: Mode,
 }
 
 const fn yes() -> bool {
@@ -237,6 +244,10 @@ pub enum ReflexAction {
     Scale,
     /// Propose changes.
     Propose,
+    /// Redact text.
+    Redact,
+    /// Set a tool's argument or a model's output cap.
+    Set,
 }
 
 /// A component's manifest cannot be read.
@@ -265,6 +276,13 @@ impl Error {
 }
 
 impl Manifest {
+    /// Whether a call that the reflex cannot evaluate must be refused: it is enforced, and can deny,
+    /// redact or set.
+    pub fn is_guard(&self) -> bool {
+        let guards = [ReflexAction::Deny, ReflexAction::Redact, ReflexAction::Set];
+        self.mode.is_enforce() && guards.iter().any(|action| self.may.contains(action))
+    }
+
     /// Reads the manifest from a component's custom section.
     pub fn read(component: &[u8]) -> Result<Self, Error> {
         let mut rest = component
@@ -370,6 +388,8 @@ mod tests {
             }),
             reads_words: false,
             reads_skill: false,
+            calls: None,
+            mode: Default::default(),
             cost: 7,
         }
     }

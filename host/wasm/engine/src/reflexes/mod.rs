@@ -3,6 +3,7 @@
 //! - [`manifest`]: a reflex's metadata;
 //! - [`Stimulus`], [`Entry`], [`Reaction`]: the input, state and output records of
 //!   `wit/reflex`;
+//! - [`call`] and [`CallTrigger`]: the records of `wit/call-reflex`, and the calls that run one;
 //! - [`ReflexEngine`]: loads reflexes, with memory settings for many small instances;
 //! - [`Reflex`]: a loaded reflex;
 //! - [`ComponentCache`]: an LRU cache that loads deployed reflexes on demand;
@@ -10,6 +11,8 @@
 //! - [`Cron`]: cron schedules.
 
 mod bindings;
+pub mod call;
+mod call_trigger;
 mod canonical_abi;
 mod component_cache;
 mod config;
@@ -30,6 +33,7 @@ pub use bindings::exports::kgents::reflex::react::{
     Action, Allowance, Cause, Change, Count, Emission, Entry, Fault, Level, Limit, Line, Mark,
     Message, Moment, Pheromone, Rate, Reaction, Request, Span, Status, Stimulus, Value,
 };
+pub use call_trigger::{CallGroup, CallKind, CallTrigger, Input, LimitTarget, Mode, Phase};
 pub use component_cache::{ComponentCache, Deployed};
 pub use config::{ComponentCacheConfig, ReflexConfig};
 pub use cron::Cron;
@@ -40,6 +44,6 @@ pub use manifest::{
     Trigger,
 };
 pub use reflex::Reflex;
-pub use remote::{Ask, RemoteReflex, to_wire_json};
+pub use remote::{Ask, AskAboutCall, RemoteReflex, to_wire_json};
 pub use timestamp::offset;
 pub use usage::{CacheUsage, ExhaustedResource, open_maps};

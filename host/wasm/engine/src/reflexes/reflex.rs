@@ -2,14 +2,17 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use wasmtime::Store;
+
 use super::engine::ReflexEngine;
 use super::error::Error;
 use super::instance::Instance;
 use super::manifest::Manifest;
 use super::usage::LoadedGuard;
-use super::world::World;
-use super::{Entry, Fault, Reaction, Stimulus};
+use super::world::{Guest, World};
+use super::{Cause, Entry, Fault, Reaction, ReflexConfig, Stimulus, call};
 use crate::memory_limiter::CallFailure;
+use crate::store::StoreData;
 
 /// A reflex that is loaded. Cheap to clone, and safe to call from any thread.
 #[derive(Clone)]
@@ -66,21 +69,48 @@ impl Reflex {
         &self.0.manifest
     }
 
-    /// Runs the reflex on `stimulus` and its stored `memory`, in an idle or a new instance. Takes
-    /// microseconds and never blocks, so async code may call it. An error discards the instance.
+    /// Runs the reflex on `stimulus` and its stored `memory`. Takes microseconds on a short text and
+    /// never blocks, so async code may call it.
     pub fn react(
         &self,
         stimulus: &Stimulus,
         memory: &[Entry],
     ) -> Result<Result<Reaction, Fault>, Error> {
+        let content_bytes = match &stimulus.cause {
+            Cause::Request(request) => request.text.len(),
+            _ => 0,
+        };
+        self.run(content_bytes, |guest, store, result_bytes_max| {
+            guest.react(store, stimulus, memory, result_bytes_max)
+        })
+    }
+
+    /// Like [`Self::react`], for a reflex whose manifest has `calls`.
+    pub fn inspect(
+        &self,
+        call: &call::Call,
+        memory: &[Entry],
+    ) -> Result<Result<call::Reaction, Fault>, Error> {
+        self.run(call.content_bytes(), |guest, store, _| {
+            guest.inspect(store, call, memory)
+        })
+    }
+
+    /// Calls `run` in an idle or a new instance. An error discards the instance.
+    fn run<T>(
+        &self,
+        content_bytes: usize,
+        run: impl FnOnce(&mut Guest, &mut Store<StoreData>, usize) -> wasmtime::Result<T>,
+    ) -> Result<T, Error> {
         let idle = self.idle().take();
         let mut instance = match idle {
             Some(instance) => instance,
             None => self.instance()?,
         };
+        let limits = self.0.engine.config().for_content(content_bytes);
         let result = instance
-            .react(stimulus, memory)
-            .map_err(|error| self.call_error(&error))?;
+            .run(&limits, run)
+            .map_err(|error| self.to_error(CallFailure::of(&error), &limits))?;
         // Discard an instance that grew, because linear memory never shrinks.
         if !instance.has_grown() {
             self.idle().put(instance);
@@ -110,17 +140,13 @@ impl Reflex {
                     reflex: self.name(),
                     detail,
                 },
-                failure => self.to_error(failure),
+                failure => self.to_error(failure, self.0.engine.config()),
             }
         })
     }
 
-    fn call_error(&self, error: &wasmtime::Error) -> Error {
-        self.to_error(CallFailure::of(error))
-    }
-
-    fn to_error(&self, failure: CallFailure) -> Error {
-        let (reflex, config) = (self.name(), self.0.engine.config());
+    fn to_error(&self, failure: CallFailure, config: &ReflexConfig) -> Error {
+        let reflex = self.name();
         match failure {
             CallFailure::Memory => Error::Memory {
                 reflex,

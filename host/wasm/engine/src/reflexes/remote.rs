@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use kgents_decide_wire::{from_json, to_json};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Error, Fault, Manifest, Reaction, Stimulus};
+use super::{Entry, Error, Fault, Manifest, Reaction, Stimulus, call};
 use crate::deciders::Remote;
 
 /// Path of the reflex list. Each reflex is at `PATH/NAME`.
@@ -23,6 +24,15 @@ pub struct RemoteReflex {
 pub struct Ask<'a> {
     stimulus: &'a Stimulus,
     memory: &'a [Entry],
+}
+
+/// The request body for running a remote reflex whose manifest has `calls`.
+#[derive(Serialize)]
+pub struct AskAboutCall<'a> {
+    /// The call.
+    pub call: &'a call::Call,
+    /// The reflex's memory.
+    pub memory: &'a [Entry],
 }
 
 impl<'a> Ask<'a> {
@@ -83,8 +93,20 @@ impl RemoteReflex {
         stimulus: &Stimulus,
         memory: &[Entry],
     ) -> Result<Result<Reaction, Fault>, Error> {
-        let body = to_json(&Ask::new(stimulus, memory))
-            .map_err(|error| failed(&*self.remote, error.to_string()))?;
+        self.ask(&Ask::new(stimulus, memory))
+    }
+
+    /// Like [`Self::react`], for a reflex whose manifest has `calls`.
+    pub fn inspect(
+        &self,
+        call: &call::Call,
+        memory: &[Entry],
+    ) -> Result<Result<call::Reaction, Fault>, Error> {
+        self.ask(&AskAboutCall { call, memory })
+    }
+
+    fn ask<T: DeserializeOwned>(&self, request: &impl Serialize) -> Result<T, Error> {
+        let body = to_json(request).map_err(|error| failed(&*self.remote, error.to_string()))?;
         let path = format!("{PATH}/{}", self.manifest.name);
         let response = self.remote.ask(&path, Some(body));
         let response = response.map_err(|detail| match self.remote.is_silent() {

@@ -361,6 +361,8 @@ mod reflexes {
             pause: None,
             reads_words: true,
             reads_skill: false,
+            calls: None,
+            mode: Default::default(),
             cost: 1,
         }
     }

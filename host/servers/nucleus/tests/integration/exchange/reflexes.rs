@@ -76,6 +76,8 @@ fn rule(
             pause: None,
             reads_words: true,
             reads_skill: false,
+            calls: None,
+            mode: Default::default(),
             cost: 1,
         },
         is_elsewhere: false,

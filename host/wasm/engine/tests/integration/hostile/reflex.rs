@@ -24,6 +24,8 @@ fn manifest(version: u32) -> Manifest {
         pause: None,
         reads_words: true,
         reads_skill: false,
+        calls: None,
+        mode: Default::default(),
         cost: 1,
     }
 }
