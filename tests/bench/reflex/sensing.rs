@@ -247,6 +247,8 @@ pub fn requests(settings: &Settings, times: usize) -> Result<Table> {
         call: &call,
         lineage: &Lineage::default(),
         event: "evt-measured",
+        model: None,
+        budget: &*mesh.nucleus.exchange.budget,
     };
     let template = ReflexTemplate::open(&shipped("route-by-rule")?)?;
     let cache = template.cache(&settings.work.join("requests/reflexes"))?;

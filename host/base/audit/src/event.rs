@@ -177,6 +177,25 @@ pub struct Processing {
     /// The use of a language model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inference: Option<Inference>,
+    /// The reflexes that acted on the call's content, or would have in audit mode.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reflexes: Vec<ReflexMatch>,
+}
+
+/// A reflex that fired on a request or response. It holds no matched value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "AuditReflex")]
+pub struct ReflexMatch {
+    /// The reflex's name.
+    pub name: String,
+    /// `enforce`, or `audit` if the actions were only recorded.
+    pub mode: String,
+    /// The kinds of action, for example `deny` or `redact`.
+    pub actions: Vec<String>,
+    /// The categories that it redacted, for example `secret`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub categories: Vec<String>,
 }
 
 /// A call of a language model.

@@ -81,7 +81,7 @@ pub use disk::{Disk, DiskFile, FsDisk};
 pub use error::{Damage, Error, Failure};
 pub use event::{
     Action, Agent, AgentAuditEvent, Chain, Decision, DecisionOutcome, Inference, Processing,
-    Routing, Shadow, Trace, event_name, timestamp,
+    ReflexMatch, Routing, Shadow, Trace, event_name, timestamp,
 };
 pub use heads::{last_head, note_at};
 pub use keys::Keys;

@@ -89,8 +89,8 @@ impl Sidecars {
             let (_permit, quota, mut left) = (permit, self.quotas.of(&principal), PERMITS_MAX);
             let directory = self.services.registry.directory();
             // A caller that may not invoke an agent must not use up the limits on it.
-            let may_call = |agent: &String| {
-                Some(&**agent) == self.served(&principal)
+            let may_call = |agent: &str| {
+                Some(agent) == self.served(&principal)
                     || matches!(
                         self.denial(&directory, &principal, Action::Invoke, agent),
                         Ok(None)
@@ -99,7 +99,7 @@ impl Sidecars {
             let lend = |mut request: PermitRequest| {
                 let limit = &request.limit;
                 if !view.has_limit(limit)
-                    || !limit.agent.as_ref().is_none_or(may_call)
+                    || !limit.agent_name().is_none_or(may_call)
                     || limit
                         .caller
                         .as_ref()

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kgents_authorization::{PolicySources, PolicyStore};
 use kgents_directory::{Agent, Directory, Embeddings as _, Status, all_texts};
 use kgents_engine::LoadError;
-use kgents_engine::reflexes::Trigger;
+use kgents_engine::reflexes::{CallKind, Trigger};
 use kgents_peer::items::{self, AgentItem, EndpointItem, ModelState, ReflexItem};
 use kgents_peer::server::json;
 use kgents_ports::Policy as _;
@@ -222,7 +222,11 @@ impl Published {
             self.next.limits = Arc::new(limits);
             self.next.number += 1;
         }
-        let (rules, before) = (services.reflexes.request_rules(), &self.next.reflexes);
+        let (mut rules, before) = (services.reflexes.request_rules(), &self.next.reflexes);
+        // Sidecars relay every model call to the nucleus.
+        rules.retain(|(rule, _)| {
+            (rule.manifest().calls.as_ref()).is_none_or(|calls| calls.kinds != [CallKind::Models])
+        });
         let known = |rule: &Arc<dyn Rule>| {
             let known = before.get(&rule.manifest().name);
             known.filter(|known| Arc::ptr_eq(&known.rule, rule))

@@ -107,7 +107,7 @@ impl View {
         match self.snapshot.reflexes.get(&limit.reflex) {
             Some(reflex) if !self.runs(reflex) => false,
             Some(reflex) if reflex.to.is_some() => {
-                limit.agent.is_none() || limit.agent == reflex.to
+                limit.agent_name().is_none() || limit.agent_name() == reflex.to.as_deref()
             }
             Some(_) => self.is_outbound(limit),
             None => self.is_outbound(limit) && self.snapshot.limits.contains(limit),
@@ -385,7 +385,7 @@ impl View {
 
     fn is_outbound(&self, limit: &LimitSpec) -> bool {
         self.is_caller(limit.caller.as_ref())
-            && limit.agent.as_ref().is_none_or(|name| self.has_agent(name))
+            && limit.agent_name().is_none_or(|name| self.has_agent(name))
     }
 
     fn runs(&self, reflex: &ReflexEntry) -> bool {

@@ -76,6 +76,24 @@ impl Ledger {
         }
     }
 
+    /// The smallest unspent share of any limit on the account, of tokens or money: 0.0 to 1.0.
+    pub fn share_left(&self, name: &str, now_ms: u64) -> f64 {
+        let share = |left: u64, limit: u64| left as f64 / limit.max(1) as f64;
+        let shares = self.enforced(name).into_iter().flat_map(|(account, role)| {
+            let limit = account.allocated();
+            let tokens = share(limit.saturating_sub(account.spent_at(now_ms)), limit);
+            let money = account
+                .cost_unspent_at(now_ms)
+                .zip(account.terms.cost_micros);
+            let money = money.map(|(left, limit)| share(left, limit));
+            role.counts_tokens()
+                .then_some(tokens)
+                .into_iter()
+                .chain(money)
+        });
+        shares.fold(1.0, f64::min)
+    }
+
     /// Whether any of the `others` counts against an account that also limits this one.
     pub fn shares_a_limit<'a>(
         &self,

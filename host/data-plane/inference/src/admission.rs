@@ -8,8 +8,8 @@ use kgents_directory::Agent;
 use kgents_exchange::{Admission, Admitted, Callee, Interaction, Refusal};
 use kgents_ports::ownership::StoredState;
 use kgents_ports::principal::Principal;
-use kgents_ports::{Action, PolicyDecision, PolicyRequest, RouteOverride, blocking, bug};
-use kgents_types::{Failure, FailureKind, InferenceCall};
+use kgents_ports::{Action, PolicyDecision, PolicyRequest, Verdict, blocking, bug};
+use kgents_types::{Failure, FailureKind, InferenceCall, Operation};
 
 use crate::call::Call;
 use crate::candidates::{Candidate, Offer};
@@ -28,6 +28,8 @@ pub(crate) struct ModelCall<'a> {
     pub reservations: &'a Reservations,
     pub principal: &'a Principal,
     pub request: &'a InferenceCall,
+    /// The request as it arrived, parsed. Resolving the call takes it.
+    pub parsed: Result<Request, Failure>,
 }
 
 /// The models that may get a request.
@@ -117,12 +119,22 @@ impl Callee for ModelCall<'_> {
         None
     }
 
+    fn model(&self) -> Option<String> {
+        let request = self.parsed.as_ref().ok()?;
+        Some(self.catalog.canonical(&request.model).to_owned())
+    }
+
     async fn resolve(
         &mut self,
         interaction: &mut Interaction,
-        _route_override: Option<&RouteOverride>,
+        verdict: &Verdict,
     ) -> Result<Models, Refusal> {
-        let request = Request::parse(self.request.clone())?;
+        let mut request = std::mem::replace(&mut self.parsed, Err(bug()))?;
+        if let Some(Operation::Infer(changed)) = verdict.changed.as_ref().map(|it| &it.operation) {
+            let had_cap = request.cap().is_some();
+            request = Request::parse(changed.clone())?;
+            request.is_cap_added = !had_cap && request.cap().is_some();
+        }
         let owned = self.owned(interaction, &request).await?;
         let name = if request.call.api.is_stored_response() {
             let state = owned.values().flat_map(Owned::values).flatten().next();

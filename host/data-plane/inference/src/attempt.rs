@@ -93,17 +93,31 @@ impl Attempt<'_> {
         result.unwrap_or_else(|_| Err(Fault::late(&provider.name, provider.timeout, "timeout")))
     }
 
-    /// Sends the events that were held back for a failover, through the response steps.
+    /// Sends the events that were held back for a failover, through the response steps and reflexes.
     pub async fn commit(
         &mut self,
-        interaction: &Interaction,
+        interaction: &mut Interaction,
         caller: &mut Caller,
     ) -> Result<(), Fault> {
         self.progress.is_committed |= !self.progress.held.is_empty();
         caller.begin_stream(interaction);
         for event in std::mem::take(&mut self.progress.held) {
-            let event = interaction.run_response_steps(event);
-            caller.send(event.map_err(Fault::refused)?).await;
+            let event = interaction
+                .run_response_steps(event)
+                .map_err(Fault::refused)?;
+            if !interaction.has_response_rules() {
+                caller.send(event).await;
+                continue;
+            }
+            let released = interaction
+                .push_to_response_rules(event)
+                .map_err(Fault::refused)?;
+            if released.is_empty() {
+                caller.keep_alive();
+            }
+            for event in released {
+                caller.send(event).await;
+            }
         }
         Ok(())
     }

@@ -132,8 +132,8 @@ impl Additions {
         candidate: &Candidate,
     ) -> Vec<(&'static str, Option<Payload>)> {
         let set = |field, cap: u64| (field, Some(Payload::of(&cap)));
-        let is_renamed =
-            request.call.api == InferenceApi::Chat && candidate.target.provider.cap_field.is_some();
+        let is_renamed = request.call.api == InferenceApi::Chat
+            && (request.is_cap_added || candidate.target.provider.cap_field.is_some());
         if let Some(cap) = self.cap.or(request.cap()).filter(|_| is_renamed) {
             let others = CAP_FIELDS
                 .into_iter()

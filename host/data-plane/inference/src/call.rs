@@ -60,13 +60,16 @@ impl Call {
                 .metrics
                 .count(&interaction, matches!(result, Some(Ok(_))));
             let reply = match result {
-                Some(result) => Some(interaction.finish(result).await),
+                Some(result) => Some(interaction.finish_stream(result).await),
                 None => None,
             };
             // An interaction that is still open records a cancellation.
             drop((interaction, self));
             services.reservations.release();
-            if let Some(reply) = reply {
+            if let Some((held, reply)) = reply {
+                for event in held {
+                    caller.send(event).await;
+                }
                 caller.end(reply).await;
             }
         };

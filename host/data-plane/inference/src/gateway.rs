@@ -15,6 +15,7 @@ use crate::catalog::Catalog;
 use crate::client::Client;
 use crate::listing::Listing;
 use crate::metrics::Metrics;
+use crate::request::Request;
 use crate::reservation::Reservations;
 
 /// The model gateway of a mesh.
@@ -65,6 +66,7 @@ impl Inference for Gateway {
                 reservations: &self.services.reservations,
                 principal: &principal,
                 request,
+                parsed: Request::parse(request.clone()),
             };
             match callee.admit(&mut interaction, call).await {
                 Ok(call) => call.start(Arc::clone(&self.services), interaction).await,

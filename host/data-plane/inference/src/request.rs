@@ -31,6 +31,8 @@ pub(crate) struct Request {
     pub input: Input,
     /// The cap fields that are set. A value such as -1 is no cap, and is `None`.
     pub caps: Vec<(&'static str, Option<u64>)>,
+    /// Whether a reflex added the cap, whose field must then suit the provider.
+    pub is_cap_added: bool,
     /// The lowest cap with which the provider accepts the request. A compaction accepts none.
     pub cap_min: u64,
     pub choices: u64,
@@ -72,6 +74,7 @@ impl Request {
             input: Input::of(&fields, call.body.as_bytes().len() as u64, &features),
             features,
             caps: CAP_FIELDS.into_iter().filter_map(cap).collect(),
+            is_cap_added: false,
             cap_min: match call.api {
                 InferenceApi::Compact => u64::MAX,
                 _ => thinking

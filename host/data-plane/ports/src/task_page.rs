@@ -52,6 +52,12 @@ impl ListedTask {
         })
     }
 
+    /// Replaces its JSON by a redacted copy.
+    #[must_use]
+    pub fn with_task(self, task: Payload) -> Self {
+        Self { task, ..self }
+    }
+
     fn at_us(&self) -> u64 {
         self.task_progress.map_or(0, |(_, at_us)| at_us)
     }

@@ -26,8 +26,8 @@ use kgents_ports::affinity::{Affinity, ReplicaId};
 use kgents_ports::principal::Principal;
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{
-    Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, Reservation, Route,
-    RouteRequest, Router, RuleDenial, Throttled, Upstream as _, Verdict,
+    Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, LimitedCall, Reservation,
+    ResponseRules, Route, RouteRequest, Router, RuleDenial, Throttled, Upstream as _, Verdict,
 };
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead, ResultMetadata};
 use kgents_upstream::Probe as _;
@@ -352,10 +352,7 @@ impl Interceptor for Inbound {
     fn run_pre_route_rules(&self, seen: &InterceptedCall<'_>) -> Verdict {
         match self.needs_nucleus(seen.who) {
             None => self.replica.rules.inbound.run_pre_route_rules(seen),
-            refused => Verdict {
-                route_override: None,
-                refused,
-            },
+            Some(denial) => denial.into(),
         }
     }
 
@@ -364,7 +361,7 @@ impl Interceptor for Inbound {
         seen: &InterceptedCall<'_>,
         agent: &str,
         skill: Option<String>,
-    ) -> Option<RuleDenial> {
+    ) -> Verdict {
         self.replica
             .rules
             .inbound
@@ -375,8 +372,20 @@ impl Interceptor for Inbound {
         self.replica.rules.inbound.needs_skill(who, call, agent)
     }
 
-    fn check_rate_limit(&self, agent: &str, caller: &Principal) -> Result<(), Throttled> {
-        self.replica.rules.inbound.check_rate_limit(agent, caller)
+    fn needs_tool(&self, who: &Principal, call: &Call, agent: &str) -> bool {
+        self.replica.rules.inbound.needs_tool(who, call, agent)
+    }
+
+    fn response_rules(
+        &self,
+        seen: &InterceptedCall<'_>,
+        agent: Option<&str>,
+    ) -> Option<Box<dyn ResponseRules>> {
+        self.replica.rules.inbound.response_rules(seen, agent)
+    }
+
+    fn check_rate_limit(&self, call: LimitedCall<'_>, caller: &Principal) -> Result<(), Throttled> {
+        self.replica.rules.inbound.check_rate_limit(call, caller)
     }
 
     fn replenish(&self, throttled: &Throttled) -> Option<BoxFuture<'_, bool>> {

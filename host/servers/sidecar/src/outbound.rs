@@ -13,8 +13,8 @@ use kgents_peer::items::EndpointItem;
 use kgents_ports::affinity::ReplicaId;
 use kgents_ports::principal::Principal;
 use kgents_ports::{
-    Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, Reservation, RuleDenial,
-    Throttled, Verdict,
+    Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, LimitedCall, Reservation,
+    ResponseRules, Throttled, Verdict,
 };
 use kgents_types::{Call, Failure, Operation, Payload, Target};
 use kgents_upstream::dial::AgentTransport;
@@ -109,8 +109,10 @@ impl Interceptor for Outbound {
         seen: &InterceptedCall<'_>,
         agent: &str,
         skill: Option<String>,
-    ) -> Option<RuleDenial> {
-        self.direct(agent)?;
+    ) -> Verdict {
+        if self.direct(agent).is_none() {
+            return Verdict::default();
+        }
         self.replica
             .rules
             .outbound
@@ -121,9 +123,25 @@ impl Interceptor for Outbound {
         self.replica.rules.outbound.needs_skill(who, call, agent)
     }
 
-    fn check_rate_limit(&self, agent: &str, caller: &Principal) -> Result<(), Throttled> {
+    fn needs_tool(&self, who: &Principal, call: &Call, agent: &str) -> bool {
+        self.direct(agent).is_some() && self.replica.rules.outbound.needs_tool(who, call, agent)
+    }
+
+    fn response_rules(
+        &self,
+        seen: &InterceptedCall<'_>,
+        agent: Option<&str>,
+    ) -> Option<Box<dyn ResponseRules>> {
+        self.direct(agent?)?;
+        self.replica.rules.outbound.response_rules(seen, agent)
+    }
+
+    fn check_rate_limit(&self, call: LimitedCall<'_>, caller: &Principal) -> Result<(), Throttled> {
+        let (LimitedCall::Message(agent) | LimitedCall::Tool { agent, .. }) = call else {
+            return Ok(());
+        };
         self.direct(agent).map_or(Ok(()), |_| {
-            self.replica.rules.outbound.check_rate_limit(agent, caller)
+            self.replica.rules.outbound.check_rate_limit(call, caller)
         })
     }
 

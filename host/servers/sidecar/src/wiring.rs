@@ -196,6 +196,7 @@ impl Wiring {
             sidecars: None,
             agent: None,
             console: None,
+            reflex_status: None,
         })
     }
 }

@@ -277,7 +277,10 @@ impl Leader {
                     && catalog.directory().agent(&intent.target).is_some()
                 {
                     let interceptor = &self.sources.exchange.interceptor;
-                    let _ = interceptor.check_rate_limit(&intent.target, caller);
+                    let _ = interceptor.check_rate_limit(
+                        kgents_ports::LimitedCall::Message(&intent.target),
+                        caller,
+                    );
                 }
                 let reserve = reserve.map(|(principal, wanted)| Reservation {
                     tokens: wanted.tokens,

@@ -13,8 +13,8 @@ use kgents_ports::delegation::{OpenCall, Token};
 use kgents_ports::ownership::{Owned, TaskOwner};
 use kgents_ports::principal::Principal;
 use kgents_ports::{
-    Budget, Catalog, Identity, InterceptedCall, Interceptor, Reservation, Route, RouteRequest,
-    Router, RuleDenial, Throttled, Verdict,
+    Budget, Catalog, Identity, InterceptedCall, Interceptor, LimitedCall, Reservation,
+    ResponseRules, Route, RouteRequest, Router, RuleDenial, Throttled, Verdict,
 };
 use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
 
@@ -53,8 +53,12 @@ impl Attempt {
     }
 
     /// Ends the attempt if a reflex or a rate limit of the leader applies.
-    fn leaders_rule(&self, agent: Option<&str>, caller: &Principal) -> Option<RuleDenial> {
-        let applies = self.shared.view.rules.need_leader(agent, caller);
+    fn leaders_rule(&self, agent: Option<&str>, seen: &InterceptedCall<'_>) -> Option<RuleDenial> {
+        let rules = &self.shared.view.rules;
+        let applies = match seen.call.operation {
+            Operation::Infer(_) => rules.models_need_leader(seen.who),
+            _ => rules.need_leader(agent, seen.who),
+        };
         applies.then(|| RuleDenial {
             reflex: "leader".into(),
             reason: self.drop_as(Stage::ForLeader).message,
@@ -175,12 +179,9 @@ impl Interceptor for Attempt {
             Target::Agent(name) => Some(name.as_str()),
             Target::Mesh => None,
         };
-        match self.leaders_rule(agent, seen.who) {
+        match self.leaders_rule(agent, seen) {
             None => self.shared.view.rules.reflexes.run_pre_route_rules(seen),
-            refused => Verdict {
-                route_override: None,
-                refused,
-            },
+            Some(denial) => denial.into(),
         }
     }
 
@@ -189,10 +190,24 @@ impl Interceptor for Attempt {
         seen: &InterceptedCall<'_>,
         agent: &str,
         skill: Option<String>,
-    ) -> Option<RuleDenial> {
+    ) -> Verdict {
         let reflexes = &self.shared.view.rules.reflexes;
-        self.leaders_rule(Some(agent), seen.who)
-            .or_else(|| reflexes.run_post_route_rules(seen, agent, skill))
+        match self.leaders_rule(Some(agent), seen) {
+            None => reflexes.run_post_route_rules(seen, agent, skill),
+            Some(denial) => denial.into(),
+        }
+    }
+
+    fn needs_tool(&self, who: &Principal, call: &Call, agent: &str) -> bool {
+        self.shared.view.rules.reflexes.needs_tool(who, call, agent)
+    }
+
+    fn response_rules(
+        &self,
+        seen: &InterceptedCall<'_>,
+        agent: Option<&str>,
+    ) -> Option<Box<dyn ResponseRules>> {
+        self.shared.view.rules.reflexes.response_rules(seen, agent)
     }
 
     /// A reflex that reads the skill runs at the leader.
@@ -201,7 +216,11 @@ impl Interceptor for Attempt {
     }
 
     /// A call that a limit applies to has gone to the leader by now.
-    fn check_rate_limit(&self, _agent: &str, _caller: &Principal) -> Result<(), Throttled> {
+    fn check_rate_limit(
+        &self,
+        _call: LimitedCall<'_>,
+        _caller: &Principal,
+    ) -> Result<(), Throttled> {
         Ok(())
     }
 }

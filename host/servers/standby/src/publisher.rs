@@ -241,6 +241,10 @@ fn reflex_item(rule: &dyn Rule, owner: &Owner) -> Option<Bytes> {
     let code = is_stateless(manifest).then(|| rule.precompiled()).flatten();
     let code = code.and_then(Result::ok);
     // An empty item cannot be read, so standbys then forward every call.
-    let item = postcard::to_allocvec(&(ReflexItem { to, from, code }, owner));
+    let kinds = manifest
+        .calls
+        .as_ref()
+        .map_or(&[][..], |calls| &calls.kinds);
+    let item = postcard::to_allocvec(&(ReflexItem { to, from, code }, owner, kinds));
     Some(item.unwrap_or_default().into())
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kgents_engine::reflexes::{Precompiled, ReflexConfig, ReflexEngine};
+use kgents_engine::reflexes::{CallKind, Precompiled, ReflexConfig, ReflexEngine};
 use kgents_peer::items::ReflexItem;
 use kgents_ports::principal::Principal;
 use kgents_reflex_host::reflexes::{Owner, Reflexes};
@@ -15,8 +15,8 @@ const INSTANCES_MAX: u32 = 2048;
 
 pub struct Rules {
     pub reflexes: Arc<Reflexes>,
-    /// The reflexes that only the leader runs, without their code.
-    at_leader: RwLock<BTreeMap<String, ReflexItem>>,
+    /// The reflexes that only the leader runs, without their code, and the kinds of call that they see.
+    at_leader: RwLock<BTreeMap<String, (ReflexItem, Vec<CallKind>)>>,
     /// The agent and the caller of each rate limit; `None` is any.
     pub limits: RwLock<Vec<(Option<String>, Option<String>)>>,
     engine: Mutex<Option<ReflexEngine>>,
@@ -34,24 +34,53 @@ impl Rules {
 
     /// Whether a reflex or a rate limit of the leader applies to this caller's calls of `agent`.
     pub fn need_leader(&self, agent: Option<&str>, caller: &Principal) -> bool {
-        let applies = |to: &Option<String>, from: &Option<String>| {
-            to.as_deref().is_none_or(|to| Some(to) == agent)
-                && from.as_deref().is_none_or(|from| from == caller.entity())
+        let applies = |to: &Option<String>| to.as_deref().is_none_or(|to| Some(to) == agent);
+        let sees = |item: &ReflexItem, kinds: &[CallKind]| {
+            applies(&item.to) && kinds != [CallKind::Models]
         };
-        let (reflexes, limits) = (self.at_leader.read(), self.limits.read());
-        reflexes.values().any(|it| applies(&it.to, &it.from))
-            || limits.iter().any(|(to, from)| applies(to, from))
+        self.any_applies(caller, sees, applies)
     }
 
-    /// Replaces or removes a reflex.
-    pub fn set(&self, name: &str, item: Option<(ReflexItem, Owner)>) {
-        let Some((mut item, owner)) = item else {
+    /// Like [`Self::need_leader`], for this caller's model calls.
+    pub fn models_need_leader(&self, caller: &Principal) -> bool {
+        self.any_applies(
+            caller,
+            |item, kinds| item.to.is_none() && kinds.contains(&CallKind::Models),
+            |target| target.as_deref() == Some(Reflexes::ANY_MODEL),
+        )
+    }
+
+    fn any_applies(
+        &self,
+        caller: &Principal,
+        reflex_applies: impl Fn(&ReflexItem, &[CallKind]) -> bool,
+        limit_applies: impl Fn(&Option<String>) -> bool,
+    ) -> bool {
+        let is_from =
+            |from: &Option<String>| from.as_deref().is_none_or(|it| it == caller.entity());
+        let (reflexes, limits) = (self.at_leader.read(), self.limits.read());
+        (reflexes.values()).any(|(item, kinds)| is_from(&item.from) && reflex_applies(item, kinds))
+            || (limits.iter()).any(|(to, from)| is_from(from) && limit_applies(to))
+    }
+
+    /// Replaces or removes a reflex. Fails if its item cannot be read.
+    pub fn set(&self, name: &str, item: Option<&[u8]>) -> postcard::Result<()> {
+        let Some(item) = item else {
             self.at_leader.write().remove(name);
             self.reflexes.withdraw(name);
-            return;
+            return Ok(());
+        };
+        let ((mut item, owner), rest): ((ReflexItem, Owner), _) = postcard::take_from_bytes(item)?;
+        // A leader of an earlier release sends no kinds, and has no reflex with `calls`.
+        let kinds = match rest {
+            [] => Vec::new(),
+            kinds => postcard::from_bytes(kinds)?,
         };
         match item.code.take().map(|code| self.deploy(&code, owner)) {
-            Some(Ok(())) => return drop(self.at_leader.write().remove(name)),
+            Some(Ok(())) => {
+                self.at_leader.write().remove(name);
+                return Ok(());
+            }
             Some(Err(error)) => tracing::warn!(
                 reflex = name,
                 error = format!("{error:#}"),
@@ -59,8 +88,11 @@ impl Rules {
             ),
             None => {}
         }
-        self.at_leader.write().insert(name.to_owned(), item);
+        self.at_leader
+            .write()
+            .insert(name.to_owned(), (item, kinds));
         self.reflexes.withdraw(name);
+        Ok(())
     }
 
     fn deploy(&self, reflex: &Precompiled, owner: Owner) -> anyhow::Result<()> {

@@ -137,8 +137,7 @@ impl View {
         if let Some(name) = key.strip_prefix(messages::POLICIES) {
             self.set_policies(name, parse(value)?, scopes)?;
         } else if let Some(name) = key.strip_prefix(messages::REFLEX) {
-            self.rules
-                .set(name, value.map(postcard::from_bytes).transpose()?);
+            self.rules.set(name, value)?;
         } else if let Some(agent) = key.strip_prefix(messages::PODS) {
             let pods = parse(value)?.unwrap_or_default();
             transport.servers.service_endpoints.set(agent, pods);

@@ -148,6 +148,11 @@ impl kgents_ports::Accounts for Journal {
 }
 
 impl kgents_ports::Budget for Journal {
+    fn share_left(&self, principal: &Principal, now_ms: u64) -> f64 {
+        let account = self.payer(principal).account;
+        self.ledger(|ledger| ledger.share_left(&account, now_ms))
+    }
+
     fn quote(&self, principal: &Principal, agent: &Agent) -> Reservation {
         Reservation {
             tokens: agent.reserve_tokens(),

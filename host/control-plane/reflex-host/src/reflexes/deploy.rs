@@ -3,9 +3,9 @@
 use super::Reflexes;
 use super::deployed::{Deployed, Now, Services};
 use super::inbox::Event;
-use super::interceptor::RequestFilters;
 use super::memory::Memory;
 use super::owner::Owner;
+use super::request_filters::RequestFilters;
 use super::rule::{self, Rule};
 use super::schedule::TimerTrigger;
 use super::version::Version;
@@ -256,6 +256,11 @@ impl Reflexes {
                 .contains(&ReflexAction::Limit)
         };
         self.executor.limits.count(deployed.values().any(limits));
+        let kinds = deployed.values().filter_map(|reflex| {
+            let kinds = reflex.current().manifest().calls.as_ref()?.kinds.clone();
+            Some((Arc::clone(&reflex.name), kinds))
+        });
+        self.executor.limits.set_kinds(kinds.collect());
     }
 }
 
@@ -267,10 +272,14 @@ fn is_indexed(manifest: &Manifest) -> bool {
         || manifest.may.contains(&ReflexAction::Limit)
 }
 
-/// Validates the name and the cron expression in a manifest.
+/// Validates the name, the trigger and the cron expression in a manifest.
 fn check(manifest: &Manifest) -> Result<(), Error> {
     if !kgents_types::is_label(&manifest.name) {
         return Err(Error::Name(manifest.name.chars().take(64).collect()));
+    }
+    if manifest.calls.is_some() && !matches!(manifest.trigger, Trigger::Request { .. }) {
+        let detail = "`calls` needs a request trigger".to_owned();
+        return Err(wit::Error::from(wit::manifest::Error::Unclear(detail)).into());
     }
     if let Trigger::Schedule(Schedule::Cron(line)) = &manifest.trigger {
         Cron::parse(line).map_err(|reason| Error::Schedule {

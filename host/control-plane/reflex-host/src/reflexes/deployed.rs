@@ -5,6 +5,7 @@ mod erasure;
 mod faults;
 
 use super::inbox::Inbox;
+use super::matched::Matched;
 use super::memory::{GROUPS_MAX, Memory};
 use super::owner::Owner;
 use super::rule::Rule;
@@ -15,7 +16,8 @@ use super::version::{Previous, Version};
 use crate::metrics::ReflexMetrics;
 use arc_swap::{ArcSwap, Guard as Guarded};
 use faults::{UNAVAILABLE, UNEVALUATED, deny_unevaluated};
-use kgents_engine::reflexes::{Cause, Error, Manifest, Reaction, Stimulus};
+use kgents_engine::reflexes::call::{Call, Reaction};
+use kgents_engine::reflexes::{Action, Cause, Entry, Error, Fault, Manifest, Stimulus};
 use kgents_ports::lineage::Lineage;
 use kgents_ports::principal::Principal;
 use kgents_records::store;
@@ -39,6 +41,8 @@ pub struct Now {
 /// The input of one run of a reflex.
 pub(super) struct Activation<'a> {
     pub stimulus: &'a Stimulus,
+    /// The input of a rule with `calls`. Its `stimulus` is then a request without text.
+    pub call: Option<&'a Call>,
     /// The key of the group's memory; empty if the reflex is not grouped.
     pub memory_key: &'a str,
     pub now: Now,
@@ -49,6 +53,33 @@ pub(super) struct Activation<'a> {
     /// Returns the chain of reflexes that caused this run, for the named reflex's cycle check.
     pub lineage: &'a dyn Fn(&str) -> Lineage,
 }
+
+impl Activation<'_> {
+    /// Runs `rule` on this input.
+    fn evaluate(
+        &self,
+        rule: &dyn Rule,
+        memory: &[Entry],
+    ) -> Result<Result<Reaction, Fault>, Error> {
+        match self.call {
+            Some(call) => rule.inspect(call, memory),
+            None => Ok(rule.react(self.stimulus, memory)?.map(Reaction::from)),
+        }
+    }
+}
+
+/// The record of a reaction that was executed, or would have been in audit mode.
+#[derive(Debug, Default)]
+pub(super) struct Effects {
+    /// One line for each action.
+    pub summaries: Vec<String>,
+    pub matched: Matched,
+}
+
+/// Executes a reaction: all of its actions, or none.
+pub(super) trait Act<T>: Fn(&Manifest, &Reaction) -> Result<(T, Effects), Refusal> {}
+
+impl<T, F: Fn(&Manifest, &Reaction) -> Result<(T, Effects), Refusal>> Act<T> for F {}
 
 /// Why a reaction was not executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -172,11 +203,7 @@ impl Deployed {
 
     /// Runs the rule and passes its reaction to `act`, which executes all of the actions or none.
     /// Memory is updated only if `act` succeeds.
-    pub fn run<T>(
-        &self,
-        activation: &Activation<'_>,
-        act: impl FnOnce(&Manifest, &Reaction) -> Result<(T, Vec<String>), Refusal>,
-    ) -> Option<T> {
+    pub fn run<T>(&self, activation: &Activation<'_>, act: impl Act<T>) -> Option<T> {
         if self.supervisor.is_suspended(activation.now.steady) {
             return self.deny_while_suspended(activation, act);
         }
@@ -192,7 +219,8 @@ impl Deployed {
         }
         if version.memory_id.is_none() {
             let reaction = self.react(&version, activation, &[])?;
-            return self.act(&version, activation, &reaction, act);
+            let done = self.act(&version, activation, &reaction, &act);
+            return done.map_or_else(|denial| denial, Some);
         }
         let mut memory = self.memory.lock();
         // While waiting for the lock, the reflex may have been suspended or replaced.
@@ -217,14 +245,20 @@ impl Deployed {
         } else {
             self.react(&version, activation, memory.recall(group))?
         };
-        let mut new_memory = reaction.memory.take();
-        if let Some(Err(invalid)) = new_memory.as_ref().map(|entries| memory.check(entries)) {
+        if let Some(Err(invalid)) = reaction
+            .memory
+            .as_ref()
+            .map(|entries| memory.check(entries))
+        {
             self.refused(activation, invalid.to_string());
             // A caller's input may have made the memory too large.
-            (reaction, new_memory) = (deny_unevaluated(&version, activation, UNEVALUATED)?, None);
+            reaction = deny_unevaluated(&version, activation, UNEVALUATED)?;
         }
-        let done = self.act(&version, activation, &reaction, act)?;
-        if let Some(entries) = new_memory {
+        let done = match self.act(&version, activation, &reaction, &act) {
+            Ok(done) => done,
+            Err(denial) => return denial,
+        };
+        if let Some(entries) = reaction.memory {
             let flusher = &self.services.flusher;
             flusher.queue_write(&self.name, group, Some(&entries));
             if let Some(evicted) = memory.remember(group, entries) {
@@ -235,12 +269,39 @@ impl Deployed {
         Some(done)
     }
 
-    /// Denies the request: a suspended deny rule cannot be evaluated, so it fails closed.
-    fn deny_while_suspended<T>(
+    /// Runs `version` on a piece of a response, and passes only its `deny` and its changes to `act`.
+    /// Memory is read but not updated, and nothing is counted.
+    pub fn run_without_effects<T>(
         &self,
+        version: &Version,
         activation: &Activation<'_>,
-        act: impl FnOnce(&Manifest, &Reaction) -> Result<(T, Vec<String>), Refusal>,
+        act: impl Act<T>,
     ) -> Option<T> {
+        let mut reaction = if self.supervisor.is_suspended(activation.now.steady) {
+            deny_unevaluated(version, activation, UNAVAILABLE)?
+        } else {
+            let memory = self.memory.lock().recall(activation.memory_key).to_vec();
+            self.react(version, activation, &memory)?
+        };
+        reaction
+            .actions
+            .retain(|action| matches!(action, Action::Deny(_)));
+        match act(version.manifest(), &reaction) {
+            Ok((done, _)) => Some(done),
+            Err(refusal) => self.not_executed(version, activation, refusal, &act),
+        }
+    }
+
+    /// Records what the rule matched in a response on which it never had a run with effects.
+    pub fn record_matched(&self, version: &Version, at_ms: u64, matched: &Matched) {
+        self.run_log.count_matched(matched);
+        let outcome = Outcome::executed(version.manifest().mode, matched.summaries());
+        self.services.metrics.record_outcome(outcome.name());
+        self.run_log.note(at_ms, None, outcome);
+    }
+
+    /// Denies the request: a suspended deny rule cannot be evaluated, so it fails closed.
+    fn deny_while_suspended<T>(&self, activation: &Activation<'_>, act: impl Act<T>) -> Option<T> {
         let version = self.current.load();
         let denial = deny_unevaluated(&version, activation, UNAVAILABLE)?;
         act(version.manifest(), &denial).ok().map(|(done, _)| done)
@@ -265,9 +326,9 @@ impl Deployed {
         &self,
         version: &Version,
         activation: &Activation<'_>,
-        memory: &[kgents_engine::reflexes::Entry],
+        memory: &[Entry],
     ) -> Option<Reaction> {
-        match version.rule.react(activation.stimulus, memory) {
+        match activation.evaluate(&*version.rule, memory) {
             Ok(Ok(reaction)) => {
                 self.supervisor.succeeded();
                 reaction.fired.then_some(reaction)
@@ -278,30 +339,45 @@ impl Deployed {
         }
     }
 
+    /// Executes a reaction and records its outcome. The error is the result of a reaction that was
+    /// not executed.
     fn act<T>(
         &self,
         version: &Version,
         activation: &Activation<'_>,
         reaction: &Reaction,
-        act: impl FnOnce(&Manifest, &Reaction) -> Result<(T, Vec<String>), Refusal>,
-    ) -> Option<T> {
-        match act(version.manifest(), reaction) {
-            Ok((done, mut effects)) => {
-                if effects.is_empty() {
-                    effects.push("remember".to_owned());
-                }
-                self.note(activation, Outcome::Done(effects));
-                Some(done)
-            }
-            Err(refusal) if refusal.is_violation => {
-                self.strike(version, activation, refusal.reason);
-                None
-            }
-            Err(refusal) => {
-                self.refused(activation, refusal.reason);
-                None
-            }
+        act: &impl Act<T>,
+    ) -> Result<T, Option<T>> {
+        let (done, mut effects) = act(version.manifest(), reaction)
+            .map_err(|refusal| self.not_executed(version, activation, refusal, act))?;
+        // A rule that redacts fires on every call, and mostly finds nothing.
+        if effects.summaries.is_empty() && (activation.call.is_none() || reaction.memory.is_some())
+        {
+            effects.summaries.push("remember".to_owned());
         }
+        if !effects.summaries.is_empty() {
+            self.run_log.count_matched(&effects.matched);
+            let outcome = Outcome::executed(version.manifest().mode, effects.summaries);
+            self.note(activation, outcome);
+        }
+        Ok(done)
+    }
+
+    /// Records a refused reaction. A guard that misbehaved cannot be trusted, so it denies the request.
+    fn not_executed<T>(
+        &self,
+        version: &Version,
+        activation: &Activation<'_>,
+        refusal: Refusal,
+        act: &impl Act<T>,
+    ) -> Option<T> {
+        if !refusal.is_violation {
+            self.refused(activation, refusal.reason);
+            return None;
+        }
+        self.strike(version, activation, refusal.reason);
+        let denial = deny_unevaluated(version, activation, UNAVAILABLE)?;
+        act(version.manifest(), &denial).ok().map(|(done, _)| done)
     }
 
     fn note(&self, activation: &Activation<'_>, outcome: Outcome) {

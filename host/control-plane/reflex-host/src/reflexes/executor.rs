@@ -2,22 +2,25 @@
 //! through the exchange like any other caller's.
 
 mod authorize;
+mod changes;
+mod overrides;
 
 pub use self::authorize::kubernetes_request;
 use self::authorize::{check_tenant_scope, declared, denial_message, policy_requests};
-use super::deployed::{Activation, Deployed, Now, Refusal};
-use super::limits::{Allowance, Limits, Origin, Scope};
+use super::deployed::{Activation, Deployed, Effects, Refusal};
+use super::limits::Limits;
+use super::matched::Matched;
 use super::outbox::{self, Outbox, ReflexCall};
 use super::owner::Owner;
-use super::rule::status;
 use super::run_log::summary;
 use crate::metrics::ReflexMetrics;
 use kgents_directory::Directory;
-use kgents_engine::reflexes::{self as wit, Action, Cause, Manifest, Reaction};
+use kgents_engine::reflexes::call::{Change, Reaction};
+use kgents_engine::reflexes::{self as wit, Action, Cause, LimitTarget, Manifest, Mode};
 use kgents_pheromone_store::Pheromones;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::{Policy, PolicyRequest};
-use kgents_registry::health::{Health, Mark};
+use kgents_registry::health::Health;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -42,7 +45,7 @@ pub(super) struct Executor {
 }
 
 /// A reflex's decision about a request.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct RequestDecision {
     /// Skip the remaining reflexes of the same tenant, or of the operator.
     pub allows: bool,
@@ -50,6 +53,10 @@ pub(super) struct RequestDecision {
     pub denies: Option<String>,
     /// Route the request to this agent.
     pub route: Option<String>,
+    /// The changes to apply. In audit mode, only the holds and redactions, which the caller must not
+    /// apply to what it forwards.
+    pub changes: Vec<Change>,
+    pub matched: Matched,
 }
 
 impl Refusal {
@@ -74,18 +81,65 @@ fn has_external_effect(action: &Action) -> bool {
 }
 
 impl Executor {
-    /// Executes all actions of a reaction or none, and returns their summaries.
+    /// Executes a reaction. In audit mode it only reports what would happen.
     ///
-    /// For a request, the decision still applies when emit, call or log actions are refused.
-    /// Otherwise callers could flood a rule until it is suspended. A denial applies even if every
-    /// other action fails.
+    /// The changes to a call apply even if its actions are refused, since they guard its content.
     pub fn act(
         &self,
         reflex: &Arc<Deployed>,
         manifest: &Manifest,
         activation: &Activation<'_>,
         reaction: &Reaction,
+    ) -> Result<(RequestDecision, Effects), Refusal> {
+        let mut matched = declared(manifest, &reaction.actions)?;
+        let mut changes = changes::applicable(manifest, activation, &reaction.changes)?;
+        let (mut decision, mut summaries) = if manifest.mode == Mode::Audit {
+            let summaries = reaction.actions.iter().map(summary).collect();
+            (RequestDecision::default(), summaries)
+        } else {
+            let permitted = self.authorize_changes(reflex, activation, &mut changes);
+            match (
+                self.act_in_parts(reflex, manifest, activation, reaction),
+                permitted,
+            ) {
+                (Ok(done), Ok(())) => done,
+                (Ok((decision, mut summaries)), Err(refusal))
+                    if decision.denies.is_some() || !changes.is_empty() =>
+                {
+                    summaries.push(format!("skipped a change: {}", refusal.reason));
+                    (decision, summaries)
+                }
+                (Err(refusal), _) if !changes.is_empty() && !refusal.is_violation => {
+                    matched = Matched::default();
+                    let skipped = format!("skipped the other actions: {}", refusal.reason);
+                    (RequestDecision::default(), vec![skipped])
+                }
+                (Err(refusal), _) | (_, Err(refusal)) => return Err(refusal),
+            }
+        };
+        changes::record(&changes, &mut matched, &mut summaries);
+        if manifest.mode == Mode::Audit {
+            changes.retain(|change| matches!(change, Change::Hold(_) | Change::Redact(_)));
+        }
+        (decision.changes, decision.matched) = (changes, matched.clone());
+        Ok((decision, Effects { summaries, matched }))
+    }
+
+    /// Executes all actions of a reaction or none, and returns their summaries.
+    ///
+    /// For a request, the decision still applies when emit, call or log actions are refused.
+    /// Otherwise callers could flood a rule until it is suspended. A denial applies even if every
+    /// other action fails.
+    fn act_in_parts(
+        &self,
+        reflex: &Arc<Deployed>,
+        manifest: &Manifest,
+        activation: &Activation<'_>,
+        reaction: &Reaction,
     ) -> Result<(RequestDecision, Vec<String>), Refusal> {
+        if reaction.actions.is_empty() {
+            return Ok(Default::default());
+        }
         let mut result = self.act_all(reflex, manifest, activation, &reaction.actions);
         if !matches!(activation.stimulus.cause, Cause::Request(_)) {
             return result;
@@ -132,7 +186,6 @@ impl Executor {
         activation: &Activation<'_>,
         actions: &[Action],
     ) -> Result<(RequestDecision, Vec<String>), Refusal> {
-        declared(manifest, actions)?;
         let directory = (self.directory)();
         self.authorize(reflex, activation, actions, &directory)?;
         let summaries: Vec<String> = actions.iter().map(summary).collect();
@@ -197,8 +250,10 @@ impl Executor {
         // limits such an agent has no effect there, and must not cause the other actions to be refused.
         let is_irrelevant = |action: &&Action| {
             let agent = match action {
-                Action::Route(agent) => Some(agent),
-                Action::Limit(limit) => limit.agent.as_ref(),
+                Action::Route(agent) => Some(agent.as_str()),
+                Action::Limit(limit) => {
+                    (limit.agent.as_deref()).and_then(|target| LimitTarget::parse(target).agent())
+                }
                 _ => None,
             };
             self.limits.is_leased() && agent.is_some_and(|name| directory.agent(name).is_none())
@@ -284,63 +339,6 @@ impl Executor {
             ));
         }
         Ok(calls)
-    }
-
-    fn limit(
-        &self,
-        reflex: &Deployed,
-        manifest: &Manifest,
-        now: Now,
-        place: usize,
-        limit: &wit::Limit,
-    ) -> Result<(), Refusal> {
-        let origin = Origin {
-            reflex: Arc::clone(&reflex.name),
-            place,
-        };
-        let scope = Scope {
-            agent: limit.agent.clone(),
-            caller: limit.caller.clone(),
-        };
-        let allowance = match &limit.allowance {
-            wit::Allowance::Factor(factor) => Allowance::Factor(*factor),
-            wit::Allowance::Rate(rate) => Allowance::Rate {
-                requests: rate.requests,
-                per: length("limit.per", rate.per)?,
-                burst: rate.burst,
-            },
-        };
-        let lasts = length("limit.for", limit.lasts)?;
-        let is_active = || reflex.is_active(&manifest.version);
-        self.limits
-            .set(&origin, &scope, allowance, lasts, now.steady, is_active)
-            .map_err(|full| Refusal::new(full.to_string()))
-    }
-
-    fn mark(
-        &self,
-        reflex: &Deployed,
-        manifest: &Manifest,
-        now: Now,
-        mark: &wit::Mark,
-        directory: &Directory,
-        lineage: &Lineage,
-    ) {
-        let (Some(agent), Some(health)) = (directory.agent(&mark.agent), &self.health) else {
-            return;
-        };
-        let lasts = length("mark.for", mark.lasts).unwrap_or_default();
-        health.mark(
-            agent,
-            Mark {
-                status: status(mark.status),
-                reason: mark.reason.clone(),
-                until: now.steady.saturating_add(lasts),
-                reflexes: lineage.clone(),
-                is_from_tenant: reflex.tenant().is_some(),
-            },
-            || reflex.is_active(&manifest.version),
-        );
     }
 }
 

@@ -1,8 +1,10 @@
-//! Runs request-triggered reflexes as the exchange's interceptor.
+//! Runs request and response reflexes as the exchange's interceptor.
 //!
 //! Only reflexes whose filter matches see a request, and a request that matches none costs
 //! almost nothing. A reflex that filters on an agent also sees requests that are routed to it.
-//! One that reads `request.skill` runs after routing if the caller names no skill.
+//! One that reads `request.skill` runs after routing if the caller names no skill, as
+//! does one that needs the tool that a message selects. Each sees the call as the earlier ones have
+//! changed it.
 //!
 //! The operator's reflexes run before tenants' reflexes. An `allow` skips only the remaining
 //! reflexes of the same tenant, or of the operator. A tenant's reflex sees only requests to that
@@ -10,223 +12,332 @@
 //! reflexes have allowed it.
 
 use super::Reflexes;
-use super::deployed::{Activation, Deployed};
+use super::call_rule::{self, CallInput, sees, sized};
+use super::deferral::{awaits_skill, is_deferred, named_skill};
+use super::deployed::{Activation, Deployed, Now};
+use super::executor::RequestDecision;
 use super::history_record::{self, Words};
+use super::response_rules::{Context, Pipeline, Stage};
 use super::rule::moment;
 use kgents_a2a::card::declarations::SUBJECT_LABEL;
-use kgents_engine::reflexes::{Cause, ReflexAction, Request, Stimulus, Trigger};
-use kgents_mcp::Object;
+use kgents_engine::reflexes::{
+    CallTrigger, Cause, Input, Manifest, ReflexAction, Request, Stimulus, Trigger,
+};
 use kgents_ports::principal::Principal;
-use kgents_ports::{InterceptedCall, Interceptor, RouteOverride, RuleDenial, Throttled, Verdict};
-use kgents_types::{Call, Operation, Payload, Target};
-use std::collections::HashMap;
+use kgents_ports::{
+    InterceptedCall, Interceptor, LimitedCall, ResponseRules, RouteOverride, RuleDenial, Throttled,
+    Verdict,
+};
+use kgents_types::{Call, Operation, Target};
 use std::sync::Arc;
 
-/// Rules see at most this much of a request's text, which is more than a person would type.
+/// History, and a rule without `calls` that cannot deny, get at most this much of a request's text,
+/// which is more than a person would type.
 const TEXT_BYTES_MAX: usize = 16 * 1024;
 
-/// Request-triggered reflexes, indexed by their filter.
-#[derive(Default)]
-pub(super) struct RequestFilters {
-    to: HashMap<String, Vec<Arc<Deployed>>>,
-    from: HashMap<String, Vec<Arc<Deployed>>>,
-    all: Vec<Arc<Deployed>>,
-}
-
-impl RequestFilters {
-    /// Indexes `deployed`, which must be sorted by name.
-    pub fn of<'a>(deployed: impl Iterator<Item = &'a Arc<Deployed>>) -> Self {
-        let mut request_filters = Self::default();
-        for reflex in deployed {
-            let version = reflex.version();
-            let Trigger::Request { to, from } = &version.manifest().trigger else {
-                continue;
-            };
-            // A reflex with both filters is indexed by agent, and its caller is checked on lookup.
-            let bucket = match (to, from) {
-                (Some(to), _) => request_filters.to.entry(to.clone()).or_default(),
-                (None, Some(from)) => request_filters.from.entry(from.clone()).or_default(),
-                (None, None) => &mut request_filters.all,
-            };
-            bucket.push(Arc::clone(reflex));
-        }
-        request_filters
-    }
-
-    /// Iterates over all request reflexes, in no particular order.
-    pub fn each(&self) -> impl Iterator<Item = &Arc<Deployed>> {
-        self.to
-            .values()
-            .chain(self.from.values())
-            .flatten()
-            .chain(&self.all)
-    }
-
-    /// Returns the reflexes whose filter matches: the operator's and then tenants', each by name.
-    fn matching(&self, to: Option<&str>, from: &str) -> Vec<&Arc<Deployed>> {
-        let mut matching = to.map_or_else(Vec::new, |to| self.matching_agent(to, from));
-        matching.extend(self.from.get(from).into_iter().flatten());
-        matching.extend(&self.all);
-        if matching.len() > 1 {
-            matching.sort_by(|a, b| (a.tenant(), &a.name).cmp(&(b.tenant(), &b.name)));
-        }
-        matching
-    }
-
-    /// Returns the matching reflexes that filter on `agent`, sorted by name.
-    fn matching_agent(&self, agent: &str, from: &str) -> Vec<&Arc<Deployed>> {
-        let is_from = |reflex: &&Arc<Deployed>| match &reflex.version().manifest().trigger {
-            Trigger::Request { from: filter, .. } => filter.as_deref().is_none_or(|w| w == from),
-            _ => false,
-        };
-        let matching_agent = self.to.get(agent).into_iter().flatten();
-        matching_agent.filter(is_from).collect()
-    }
+/// The facts about a request that all of its rules share.
+struct Facts {
+    /// Without text and headers.
+    request: Request,
+    /// Whether the target is known to be an MCP server.
+    is_server: bool,
+    subject: Option<String>,
+    now: Now,
 }
 
 impl Interceptor for Reflexes {
     /// Runs the matching reflexes in order before routing, until one denies the request.
     fn run_pre_route_rules(&self, intercepted: &InterceptedCall<'_>) -> Verdict {
         let request_filters = self.request_filters.load();
-        let caller = intercepted.who.entity();
-        let target = match &intercepted.call.target {
+        let (call, caller) = (intercepted.call, intercepted.who.entity());
+        let target = match &call.target {
             Target::Agent(name) => Some(name.as_str()),
             Target::Mesh => None,
         };
-        let mut matching = request_filters.matching(target, caller);
-        matching.retain(|reflex| !is_deferred(reflex, intercepted.call));
-        if matching.is_empty() && self.history_config.is_none() {
-            return Verdict::default();
-        }
-        let request = request_metadata(intercepted.call, caller, target);
-        if let Some(history_config) = &self.history_config {
+        let mut matching = request_filters.requests.matching(target, caller);
+        matching.retain(|reflex| {
+            sees(reflex.current().manifest().calls.as_ref(), call, false)
+                && !is_deferred(reflex, call)
+        });
+        let verdict = self.run_request_rules(&matching, intercepted, target, None);
+        if let Some(history_config) = &self.history_config
+            && !matches!(call.operation, Operation::Infer(_))
+        {
+            let call = verdict.changed.as_deref().unwrap_or(call);
             history_record::record_request(
                 history_config,
                 intercepted.event,
                 intercepted.who,
-                &request,
-                || words(intercepted.call),
+                &request_metadata(call, caller, target),
+                || words(call, TEXT_BYTES_MAX),
             );
         }
-        self.run_request_rules(&matching, intercepted, request)
+        verdict
     }
 
     /// Runs the deferred reflexes, and those that filter on `agent` unless they already ran because
-    /// the caller named it. `skill` is the skill that routing chose. Returns the denial, if any.
+    /// the caller named it. `skill` is the skill that routing chose.
     fn run_post_route_rules(
         &self,
         intercepted: &InterceptedCall<'_>,
         agent: &str,
         skill: Option<String>,
-    ) -> Option<RuleDenial> {
-        let is_named = matches!(&intercepted.call.target, Target::Agent(name) if name == agent);
+    ) -> Verdict {
+        let (call, caller) = (intercepted.call, intercepted.who.entity());
         let request_filters = self.request_filters.load();
-        let caller = intercepted.who.entity();
-        let mut rules = request_filters.matching(Some(agent), caller);
+        let mut rules = request_filters
+            .requests
+            .matching_served(call, agent, caller);
         rules.retain(|reflex| {
-            let filters_on_agent = || {
-                matches!(
-                    reflex.version().manifest().trigger,
-                    Trigger::Request { to: Some(_), .. }
-                )
+            let version = reflex.current();
+            let guards_unnamed = match (&version.manifest().trigger, &call.target) {
+                (Trigger::Request { to: Some(to), .. }, Target::Agent(named)) => to != named,
+                (trigger, _) => matches!(trigger, Trigger::Request { to: Some(_), .. }),
             };
-            is_deferred(reflex, intercepted.call) || (!is_named && filters_on_agent())
+            guards_unnamed || is_deferred(reflex, call)
         });
-        if rules.is_empty() {
-            return None;
-        }
-        let mut request = request_metadata(intercepted.call, caller, Some(agent));
-        request.skill = request.skill.or(skill);
-        self.run_request_rules(&rules, intercepted, request).refused
+        self.run_request_rules(&rules, intercepted, Some(agent), skill)
     }
 
     /// Whether a reflex needs the skill of `agent` that this request is routed to.
     fn needs_skill(&self, who: &Principal, call: &Call, agent: &str) -> bool {
         let request_filters = self.request_filters.load();
-        let matching = request_filters.matching(Some(agent), who.entity());
+        let matching = request_filters.requests.matching(Some(agent), who.entity());
         matching.iter().any(|reflex| awaits_skill(reflex, call))
     }
 
+    fn needs_tool(&self, who: &Principal, call: &Call, agent: &str) -> bool {
+        let request_filters = self.request_filters.load();
+        [&request_filters.requests, &request_filters.responses]
+            .into_iter()
+            .flat_map(|index| index.matching_served(call, agent, who.entity()))
+            .any(|reflex| {
+                let reads_tool = |calls: &CallTrigger| calls.reads(Input::Tool);
+                (reflex.current().manifest().calls.as_ref()).is_some_and(reads_tool)
+            })
+    }
+
+    fn response_rules(
+        &self,
+        intercepted: &InterceptedCall<'_>,
+        agent: Option<&str>,
+    ) -> Option<Box<dyn ResponseRules>> {
+        let (call, caller) = (intercepted.call, intercepted.who.entity());
+        let request_filters = self.request_filters.load();
+        let matching = match agent {
+            Some(agent) => request_filters
+                .responses
+                .matching_served(call, agent, caller),
+            None => request_filters.responses.matching(None, caller),
+        };
+        if matching.is_empty() {
+            return None;
+        }
+        let facts = self.facts(intercepted, agent, None);
+        let (mut stages, mut unreadable) = (Vec::new(), None);
+        for reflex in matching.into_iter().filter(|it| self.may_see(it, agent)) {
+            let version = reflex.version();
+            let calls = version.manifest().calls.as_ref();
+            let Some(calls) = calls.filter(|_| sees(calls, call, facts.is_server)) else {
+                continue;
+            };
+            match CallInput::new(
+                calls,
+                intercepted,
+                &facts.request,
+                facts.is_server,
+                facts.now,
+            ) {
+                Ok(input) => stages.push(Stage::new(Arc::clone(reflex), version, input, call)),
+                Err(error) => {
+                    let denial = cannot_read(reflex, version.manifest(), facts.now, &error);
+                    unreadable = unreadable.or(denial);
+                }
+            }
+        }
+        if stages.is_empty() && unreadable.is_none() {
+            return None;
+        }
+        let context = Context {
+            executor: Arc::clone(&self.executor),
+            clock: Arc::clone(&self.clock),
+            started: self.started,
+            lineage: intercepted.lineage.clone(),
+            subject: facts.subject,
+        };
+        Some(Box::new(Pipeline {
+            context,
+            stages,
+            unreadable,
+        }))
+    }
+
     /// Fails with [`Throttled`] and a retry delay if a rate limit set by a reflex is exhausted.
-    fn check_rate_limit(&self, agent: &str, caller: &Principal) -> Result<(), Throttled> {
+    fn check_rate_limit(&self, call: LimitedCall<'_>, caller: &Principal) -> Result<(), Throttled> {
         self.executor
             .limits
-            .check_rate_limit(agent, caller.entity(), self.started.elapsed())
+            .check_rate_limit(call, caller.entity(), self.started.elapsed())
     }
 }
 
+/// Records that the host could not read or change a call for a rule. Returns the denial, if the rule
+/// is a guard.
+fn cannot_read(
+    reflex: &Deployed,
+    manifest: &Manifest,
+    now: Now,
+    error: &kgents_content::Error,
+) -> Option<RuleDenial> {
+    reflex.failed(now.wall_ms, error.to_string());
+    manifest.is_guard().then(|| RuleDenial {
+        reflex: Arc::clone(&reflex.name),
+        reason: error.to_string(),
+    })
+}
+
 impl Reflexes {
+    fn facts(
+        &self,
+        intercepted: &InterceptedCall<'_>,
+        target: Option<&str>,
+        skill: Option<String>,
+    ) -> Facts {
+        let directory = (self.executor.directory)();
+        let agent = target.and_then(|name| directory.agent(name));
+        let labelled = agent.and_then(|agent| agent.card.labels.get(SUBJECT_LABEL));
+        let subject = intercepted.who.subject().or(labelled.map(String::as_str));
+        let mut request = request_metadata(intercepted.call, intercepted.who.entity(), target);
+        request.skill = request.skill.or(skill);
+        Facts {
+            request,
+            is_server: agent.is_some_and(|agent| agent.card.is_server()),
+            subject: subject.map(str::to_owned),
+            now: self.now(),
+        }
+    }
+
     /// Runs `matching` in order, until one denies the request.
     fn run_request_rules(
         &self,
         matching: &[&Arc<Deployed>],
         intercepted: &InterceptedCall<'_>,
-        mut request: Request,
+        target: Option<&str>,
+        skill: Option<String>,
     ) -> Verdict {
         let mut verdict = Verdict::default();
         if matching.is_empty() {
             return verdict;
         }
-        let now = self.now();
-        let reads = |reflex: &&Arc<Deployed>| reflex.version().manifest().reads_words;
-        if matching.iter().any(reads) {
-            let words = words(intercepted.call);
-            (request.text, request.headers) = (words.text, words.headers);
-        }
-        let target = request.target.clone();
-        let labelled_subject = request.target.as_deref().and_then(|name| {
-            let directory = (self.executor.directory)();
-            directory
-                .agent(name)?
-                .card
-                .labels
-                .get(SUBJECT_LABEL)
-                .cloned()
-        });
-        let stimulus = Stimulus {
-            now: moment(now.wall_ms),
-            group: None,
-            cause: Cause::Request(request),
-        };
-        let activation = Activation {
-            stimulus: &stimulus,
-            memory_key: "",
-            now,
-            subject: intercepted.who.subject().or(labelled_subject.as_deref()),
-            seen: 0,
-            lineage: &|_| intercepted.lineage.clone(),
-        };
+        let facts = self.facts(intercepted, target, skill);
+        let (mut allowed_by, mut model) = (None, None);
         self.executor.metrics.record_runs("request", matching.len());
-        let mut allowed_by = None;
         for &reflex in matching {
-            let tenant = reflex.tenant();
-            if allowed_by == Some(tenant) || !self.may_see(reflex, target.as_deref()) {
-                continue;
-            }
-            let act = |manifest: &_, reaction: &_| {
-                self.executor.act(reflex, manifest, &activation, reaction)
-            };
-            let Some(decision) = reflex.run(&activation, act) else {
-                continue;
-            };
-            let reflex = || Arc::clone(&reflex.name);
-            if let Some(agent) = decision
-                .route
-                .filter(|_| verdict.route_override.is_none() && tenant.is_none())
+            let (tenant, version) = (reflex.tenant(), reflex.version());
+            let manifest = version.manifest();
+            if allowed_by == Some(tenant)
+                || !self.may_see(reflex, target)
+                || !sees(manifest.calls.as_ref(), intercepted.call, facts.is_server)
             {
-                let reflex = reflex();
-                verdict.route_override = Some(RouteOverride { reflex, agent });
+                continue;
             }
+            let seen = InterceptedCall {
+                call: verdict.changed.as_deref().unwrap_or(intercepted.call),
+                model: model.as_deref().or(intercepted.model),
+                ..*intercepted
+            };
+            let (decision, changed) = match self.run_rule(reflex, manifest, &seen, &facts) {
+                Ok(Some(decided)) => decided,
+                Ok(None) => continue,
+                Err(error) => match cannot_read(reflex, manifest, facts.now, &error) {
+                    None => continue,
+                    refused => return Verdict { refused, ..verdict },
+                },
+            };
+            verdict
+                .matches
+                .extend(decision.matched.into_audit(manifest));
+            if changed.canary.is_some() && is_deferred(reflex, intercepted.call) {
+                let reason = "the canary is ignored, because the rule runs after routing; put it in a \
+                              rule of its own that reads no text, skill or tool";
+                reflex.failed(facts.now.wall_ms, reason.to_owned());
+            }
+            let reflex = || Arc::clone(&reflex.name);
             if let Some(reason) = decision.denies {
                 let reflex = reflex();
                 verdict.refused = Some(RuleDenial { reflex, reason });
                 break;
             }
+            if tenant.is_none() {
+                let route = decision.route.map(|agent| (reflex(), agent));
+                let route = route.map(|(reflex, agent)| RouteOverride { reflex, agent });
+                verdict.route_override = verdict.route_override.or(route);
+            }
+            verdict.canary = verdict.canary.or(changed.canary);
+            model = changed.model.or(model);
+            verdict.changed = changed.call.map(Box::new).or(verdict.changed);
             if decision.allows {
                 allowed_by = Some(tenant);
             }
         }
         verdict
+    }
+
+    /// Runs one rule, and applies its changes. Returns `None` if it did not fire.
+    fn run_rule(
+        &self,
+        reflex: &Arc<Deployed>,
+        manifest: &Manifest,
+        seen: &InterceptedCall<'_>,
+        facts: &Facts,
+    ) -> Result<Option<(RequestDecision, call_rule::Changed)>, kgents_content::Error> {
+        let lineage = |_: &str| seen.lineage.clone();
+        let run = |bytes, activation: Activation<'_>| {
+            let act = |manifest: &_, reaction: &_| {
+                self.executor.act(reflex, manifest, &activation, reaction)
+            };
+            sized(bytes, || reflex.run(&activation, act))
+        };
+        let (now, subject) = (facts.now, facts.subject.as_deref());
+        let Some(calls) = &manifest.calls else {
+            let mut request = facts.request.clone();
+            if manifest.reads_words {
+                let may_deny = manifest.may.contains(&ReflexAction::Deny);
+                let words = words(
+                    seen.call,
+                    if may_deny { usize::MAX } else { TEXT_BYTES_MAX },
+                );
+                (request.text, request.headers) = (words.text, words.headers);
+            }
+            let bytes = request.text.len();
+            let stimulus = Stimulus {
+                now: moment(now.wall_ms),
+                group: None,
+                cause: Cause::Request(request),
+            };
+            let activation = Activation {
+                stimulus: &stimulus,
+                call: None,
+                memory_key: "",
+                now,
+                subject,
+                seen: 0,
+                lineage: &lineage,
+            };
+            return Ok(run(bytes, activation).map(|decision| (decision, Default::default())));
+        };
+        let mut input = CallInput::new(calls, seen, &facts.request, facts.is_server, now)?;
+        if calls.reads(Input::Text) {
+            input.set_text(kgents_content::request_text(seen.call)?);
+        }
+        let activation = input.activation(now, subject, &lineage);
+        let Some(mut decision) = run(input.call.content_bytes(), activation) else {
+            return Ok(None);
+        };
+        let changed = match manifest.mode.is_enforce() && decision.denies.is_none() {
+            true => call_rule::apply(seen.call, std::mem::take(&mut decision.changes))?,
+            false => call_rule::Changed::default(),
+        };
+        Ok(Some((decision, changed)))
     }
 
     /// Whether the reflex may see requests to `target`. This is checked per request, because an agent's
@@ -238,46 +349,6 @@ impl Reflexes {
                 let agent = directory.agent(name);
                 agent.is_none_or(|agent| reflex.current().owner.governs(agent))
             })
-    }
-}
-
-/// Whether a call carries a message, and so is intercepted both before and after routing.
-const fn is_routed(call: &Call) -> bool {
-    matches!(
-        call.operation,
-        Operation::SendMessage(_) | Operation::StreamMessage(_) | Operation::Route(_)
-    )
-}
-
-/// Whether a reflex runs after routing for this call, even if the caller names the agent.
-fn is_deferred(reflex: &Deployed, call: &Call) -> bool {
-    (reflex.tenant().is_some() && is_routed(call)) || awaits_skill(reflex, call)
-}
-
-/// Whether a reflex must wait for routing to choose the skill. A reflex that may route cannot wait.
-fn awaits_skill(reflex: &Deployed, call: &Call) -> bool {
-    let version = reflex.version();
-    let manifest = version.manifest();
-    is_routed(call)
-        && manifest.reads_skill
-        && !manifest.may.contains(&ReflexAction::Route)
-        && named_skill(call).is_none()
-}
-
-/// Returns the skill that the caller names, found the same way as when an MCP tool is selected.
-fn named_skill(call: &Call) -> Option<String> {
-    let text = |json: &Payload, name| {
-        serde_json::from_slice::<Object>(json.as_bytes())
-            .ok()?
-            .text(name)
-    };
-    match &call.operation {
-        Operation::SendMessage(message) | Operation::StreamMessage(message) => {
-            let tool = message.data.as_ref().and_then(|data| text(data, "tool"));
-            tool.or_else(|| message.skill.clone())
-        }
-        Operation::Mcp(mcp) if mcp.method == "tools/call" => text(&mcp.params, "name"),
-        _ => None,
     }
 }
 
@@ -293,14 +364,19 @@ fn request_metadata(call: &Call, caller: &str, target: Option<&str>) -> Request 
     }
 }
 
-/// Extracts the text and headers of a call.
-fn words(call: &Call) -> Words {
-    let text = match &call.operation {
-        Operation::SendMessage(message) | Operation::StreamMessage(message) => &*message.text,
-        Operation::Route(route) => &*route.text,
+/// The text of a message or a routing query.
+fn message_text(call: &Call) -> &str {
+    match &call.operation {
+        Operation::SendMessage(message) | Operation::StreamMessage(message) => &message.text,
+        Operation::Route(route) => &route.text,
         _ => "",
-    };
-    let text = text.get(..text.floor_char_boundary(TEXT_BYTES_MAX));
+    }
+}
+
+/// Extracts the headers and the first `bytes_max` bytes of the text of a call.
+fn words(call: &Call, bytes_max: usize) -> Words {
+    let text = message_text(call);
+    let text = text.get(..text.floor_char_boundary(bytes_max));
     Words {
         text: text.unwrap_or_default().to_owned(),
         headers: call.headers.clone(),

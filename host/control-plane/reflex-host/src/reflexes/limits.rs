@@ -1,27 +1,29 @@
-//! Temporary rate limits that reflexes set per agent, per caller or per pair. The exchange
+//! Temporary rate limits that reflexes set per agent, tool or model, per caller or per pair. The exchange
 //! checks them when it reserves the cost of a call.
 //!
 //! Callers pass in the time, as a duration since a common start.
 
 mod permits;
 mod shared;
+mod traffic;
 
 pub use permits::PermitGrant;
 pub use shared::{LimitSpec, PermitRequest};
 
-use kgents_ports::Throttled;
+use arc_swap::ArcSwap;
+use kgents_engine::reflexes::{CallKind, LimitTarget};
 use kgents_ports::resilience::RateLimiter;
+use kgents_ports::{LimitedCall, Throttled};
 use parking_lot::{Mutex, RwLock};
 use permits::Permits;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
+use traffic::Flow;
 
 /// Maximum rate limits per reflex, so that one cannot crowd out another's. Each takes a few hundred bytes.
 const LIMITS_MAX: usize = 16_384;
-/// Maximum number of agent and caller pairs whose traffic is counted.
-const FLOWS_MAX: usize = 16_384;
 /// The window of recent traffic that [`Allowance::Factor`] is a share of.
 pub const TRAFFIC_WINDOW: Duration = Duration::from_secs(60);
 
@@ -37,7 +39,7 @@ pub struct Origin {
 /// The requests that a limit applies to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
-    /// The target agent; `None` for any.
+    /// The text of a [`LimitTarget`]; `None` for any call of the kinds that the reflex sees.
     pub agent: Option<String>,
     /// The caller; `None` for all callers combined.
     pub caller: Option<String>,
@@ -73,6 +75,8 @@ pub struct Limits {
     count_by_reflex: Mutex<HashMap<Arc<str>, usize>>,
     is_counting: AtomicBool,
     flows: Mutex<HashMap<String, Flow>>,
+    /// The kinds of call of each reflex that has `calls`.
+    kinds: ArcSwap<HashMap<Arc<str>, Vec<CallKind>>>,
     /// True in a sidecar, which enforces a fixed rate with permits leased from the nucleus.
     is_leased: bool,
 }
@@ -111,7 +115,7 @@ impl Limits {
             return Ok(());
         }
         let fresh = || {
-            let recent = self.recent(scope, now);
+            let recent = self.recent(&origin.reflex, scope, now);
             Limit {
                 origin: origin.clone(),
                 allowance,
@@ -170,24 +174,62 @@ impl Limits {
     /// [`Throttled`] by the first exhausted limit.
     pub fn check_rate_limit(
         &self,
-        agent: &str,
+        call: LimitedCall<'_>,
         caller: &str,
         now: Duration,
     ) -> Result<(), Throttled> {
         if self.count.load(Ordering::Relaxed) > 0 {
             let active = self.active.read();
-            for (place, limit) in matching(&active, agent, caller, now).enumerate() {
+            let matching = self.matching(&active, call, caller, now);
+            for (place, limit) in matching.iter().enumerate() {
                 if let Err(throttled) = limit.check_rate_limit(now) {
-                    let passed = matching(&active, agent, caller, now).take(place);
-                    passed.for_each(Limit::refund);
+                    matching.iter().take(place).for_each(|limit| limit.refund());
                     return Err(throttled);
                 }
             }
         }
         if self.is_counting.load(Ordering::Relaxed) {
-            self.record_request(agent, caller, now);
+            self.record_request(call, caller, now);
         }
         Ok(())
+    }
+
+    /// Sets the kinds of call that each reflex with `calls` sees.
+    pub fn set_kinds(&self, kinds: HashMap<Arc<str>, Vec<CallKind>>) {
+        self.kinds.store(Arc::new(kinds));
+    }
+
+    /// Whether a limit of `reflex` that names no target applies to calls of this kind. Those of a
+    /// reflex without `calls` apply to everything but models.
+    pub fn covers(&self, reflex: &str, kind: CallKind) -> bool {
+        let kinds = self.kinds.load();
+        (kinds.get(reflex)).map_or(kind != CallKind::Models, |kinds| kinds.contains(&kind))
+    }
+
+    /// Returns the active limits on this call.
+    fn matching<'a>(
+        &self,
+        active: &'a HashMap<String, Vec<Limit>>,
+        call: LimitedCall<'_>,
+        caller: &str,
+        now: Duration,
+    ) -> Vec<&'a Limit> {
+        let kind = match call {
+            LimitedCall::Message(_) => CallKind::Messages,
+            LimitedCall::Tool { .. } => CallKind::Tools,
+            LimitedCall::Model(_) => CallKind::Models,
+        };
+        let (targets, mut matching) = (targets(call), Vec::new());
+        for caller in [Some(caller), None] {
+            for target in targets.iter().flatten().map(Some).chain([None]) {
+                let limits = active.get(&key(target.map(String::as_str), caller));
+                matching.extend(limits.into_iter().flatten().filter(|limit| {
+                    limit.until > now
+                        && (target.is_some() || self.covers(&limit.origin.reflex, kind))
+                }));
+            }
+        }
+        matching
     }
 
     /// Turns traffic counting on or off. [`Allowance::Factor`] needs it, so it is on while any
@@ -209,47 +251,23 @@ impl Limits {
     pub fn revoke(&self, reflex: &str) {
         self.retain(|limit| &*limit.origin.reflex != reflex);
     }
-
-    /// Counts the requests of this scope that passed in the last [`TRAFFIC_WINDOW`].
-    fn recent(&self, scope: &Scope, now: Duration) -> f64 {
-        let flows = self.flows.lock();
-        let fits = |key: &str| {
-            let (agent, caller) = key.split_once('\0').unwrap_or_default();
-            scope.agent.as_deref().is_none_or(|name| name == agent)
-                && scope.caller.as_deref().is_none_or(|name| name == caller)
-        };
-        let matching_flows = flows.iter().filter(|(key, _)| fits(key));
-        matching_flows.map(|(_, flow)| flow.recent(now)).sum()
-    }
-
-    fn record_request(&self, agent: &str, caller: &str, now: Duration) {
-        let mut flows = self.flows.lock();
-        let key = key(Some(agent), Some(caller));
-        if let Some(flow) = flows.get_mut(&key) {
-            flow.add(now);
-        } else if flows.len() < FLOWS_MAX {
-            let mut flow = Flow::default();
-            flow.add(now);
-            flows.insert(key, flow);
-        }
-    }
 }
 
-/// Returns the active limits on requests from `caller` to `agent`.
-fn matching<'a>(
-    active: &'a HashMap<String, Vec<Limit>>,
-    agent: &str,
-    caller: &str,
-    now: Duration,
-) -> impl Iterator<Item = &'a Limit> {
-    let keys = [
-        key(Some(agent), Some(caller)),
-        key(None, Some(caller)),
-        key(Some(agent), None),
-        key(None, None),
-    ];
-    let limits = keys.into_iter().filter_map(move |key| active.get(&key));
-    limits.flatten().filter(move |limit| limit.until > now)
+/// Returns the text of each [`LimitTarget`] that matches a call. The first is its agent or model.
+fn targets(call: LimitedCall<'_>) -> [Option<String>; 3] {
+    let targets = match call {
+        LimitedCall::Message(agent) => [Some(LimitTarget::Agent(agent)), None, None],
+        LimitedCall::Model(model) => [Some(LimitTarget::Model(model)), None, None],
+        LimitedCall::Tool { agent, tool } => {
+            let tool = |agent| Some(LimitTarget::Tool { agent, tool });
+            [
+                Some(LimitTarget::Agent(agent)),
+                tool(Some(agent)),
+                tool(None),
+            ]
+        }
+    };
+    targets.map(|target| target.map(|target| target.to_string()))
 }
 
 impl Limit {
@@ -315,40 +333,6 @@ fn key(agent: Option<&str>, caller: Option<&str>) -> String {
     [agent.unwrap_or_default(), caller.unwrap_or_default()].join("\0")
 }
 
-/// A sliding-window request counter: the current and the previous window of [`TRAFFIC_WINDOW`].
-#[derive(Clone, Copy, Default)]
-struct Flow {
-    window: u64,
-    current: u32,
-    previous: u32,
-}
-
-impl Flow {
-    fn add(&mut self, now: Duration) {
-        let window = now.as_secs() / TRAFFIC_WINDOW.as_secs();
-        if window != self.window {
-            self.previous = if window == self.window + 1 {
-                self.current
-            } else {
-                0
-            };
-            (self.window, self.current) = (window, 0);
-        }
-        self.current = self.current.saturating_add(1);
-    }
-
-    /// Returns the current window's count plus the prorated count of the previous one.
-    fn recent(mut self, now: Duration) -> f64 {
-        self.add(now);
-        let windows = now.as_secs_f64() / TRAFFIC_WINDOW.as_secs_f64();
-        f64::from(self.current - 1) + f64::from(self.previous) * (1.0 - windows.fract())
-    }
-
-    fn is_recent(&self, now: Duration) -> bool {
-        now.as_secs() / TRAFFIC_WINDOW.as_secs() <= self.window + 1
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -395,9 +379,46 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_limit_applies_to_its_tool_or_model_and_else_to_the_kinds_of_its_reflex() {
+        let tool = |agent, tool| LimitedCall::Tool { agent, tool };
+        let calls = [
+            LimitedCall::Message("notes"),
+            tool("notes", "read"),
+            tool("notes", "write"),
+            tool("files", "write"),
+            LimitedCall::Model("notes"),
+        ];
+        for (target, kinds, expected) in [
+            ("notes", None, [true, true, true, false, false]),
+            ("notes#write", None, [false, false, true, false, false]),
+            ("#write", None, [false, false, true, true, false]),
+            ("model:notes", None, [false, false, false, false, true]),
+            ("", None, [true, true, true, true, false]),
+            (
+                "",
+                Some(CallKind::Models),
+                [false, false, false, false, true],
+            ),
+            ("", Some(CallKind::Tools), [false, true, true, true, false]),
+        ] {
+            let limits = Limits::default();
+            limits.set_kinds(HashMap::from_iter(
+                kinds.map(|kind| ("r".into(), vec![kind])),
+            ));
+            set(&limits, &scope(target, ""), Allowance::Factor(0.0), SECOND);
+            let limited = calls.map(|call| limits.check_rate_limit(call, "ada", SECOND).is_err());
+            assert_eq!(limited, expected, "{target} {kinds:?}");
+        }
+    }
+
     /// How many of a hundred requests pass at once.
     fn passing(limits: &Limits, agent: &str, caller: &str, now: Duration) -> usize {
-        let all = (0..100).filter(|_| limits.check_rate_limit(agent, caller, now).is_ok());
+        let all = (0..100).filter(|_| {
+            limits
+                .check_rate_limit(LimitedCall::Message(agent), caller, now)
+                .is_ok()
+        });
         all.count()
     }
 
@@ -422,7 +443,9 @@ mod tests {
             let limits = Limits::default();
             set(&limits, &named, rate(6, 2), SECOND);
             assert_eq!(passing(&limits, "books", "ada", SECOND), 2);
-            let throttled = limits.check_rate_limit("books", "ada", SECOND).unwrap_err();
+            let throttled = limits
+                .check_rate_limit(LimitedCall::Message("books"), "ada", SECOND)
+                .unwrap_err();
             assert_eq!((&*throttled.reflex, throttled.wait), ("r", SECOND * 10));
             assert_eq!(passing(&limits, "books", "ada", SECOND * 11), 1);
             assert_eq!(passing(&limits, "books", "ada", SECOND * 61), 100);
@@ -481,7 +504,11 @@ mod tests {
         limits.count(true);
         for half_second in 0..120 {
             limits
-                .check_rate_limit("books", "ada", SECOND * half_second / 2)
+                .check_rate_limit(
+                    LimitedCall::Message("books"),
+                    "ada",
+                    SECOND * half_second / 2,
+                )
                 .unwrap();
         }
         let mut passed = 0;
@@ -500,13 +527,13 @@ mod tests {
         limits.count(true);
         for second in 0..60 {
             limits
-                .check_rate_limit("books", "ada", SECOND * second)
+                .check_rate_limit(LimitedCall::Message("books"), "ada", SECOND * second)
                 .unwrap();
             limits
-                .check_rate_limit("books", "bob", SECOND * second)
+                .check_rate_limit(LimitedCall::Message("books"), "bob", SECOND * second)
                 .unwrap();
             limits
-                .check_rate_limit("music", "bob", SECOND * second)
+                .check_rate_limit(LimitedCall::Message("music"), "bob", SECOND * second)
                 .unwrap();
         }
         let half = Allowance::Factor(0.5);
@@ -566,7 +593,7 @@ mod tests {
                 let limits = Limits::default();
                 limits.set(&origin(0), &Scope::default(), allowance, lasts, now, || true).unwrap();
                 for _ in 0..3 {
-                    let _ = limits.check_rate_limit("a", "b", now);
+                    let _ = limits.check_rate_limit(LimitedCall::Message("a"), "b", now);
                 }
             }
         }

@@ -126,6 +126,11 @@ impl Memory {
         self.groups.clear();
     }
 
+    /// The keys of its groups, in no particular order.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        self.groups.keys().map(String::as_str)
+    }
+
     pub fn groups(&self) -> usize {
         self.groups.len()
     }

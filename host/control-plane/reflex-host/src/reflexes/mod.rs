@@ -1,9 +1,11 @@
 //! Runs reflexes (small rules compiled to components): their triggers, actions and memory.
 //! Reflexes are untrusted: each has its own identity, and policies authorize every action.
 //!
-//! `scheduler` and `interceptor` trigger a reflex, `deployed` runs it under its `supervisor`,
+//! `scheduler`, `interceptor` and `response_rules` trigger a reflex, `deployed` runs it under its `supervisor`,
 //! and `executor` carries out its actions.
 
+mod call_rule;
+mod deferral;
 mod deploy;
 mod deployed;
 mod dry_run;
@@ -12,10 +14,14 @@ pub mod history_record;
 mod inbox;
 mod interceptor;
 mod limits;
+mod matched;
 mod memory;
+mod missing_guards;
 mod outbox;
 mod owner;
 mod permissions;
+mod request_filters;
+mod response_rules;
 mod rule;
 mod run_log;
 mod schedule;
@@ -32,6 +38,7 @@ pub use deployed::Now;
 pub use dry_run::{DryRun, PheromoneReplay};
 pub use executor::kubernetes_request;
 pub use limits::{LimitSpec, PermitGrant, PermitRequest, TRAFFIC_WINDOW};
+pub use missing_guards::{GuardedCalls, MissingGuard};
 pub use outbox::ReflexCall;
 pub use owner::Owner;
 pub use rule::{Rule, moment};
@@ -43,7 +50,6 @@ use deployed::Deployed;
 use executor::Executor;
 use history_record::HealthRecord;
 use inbox::{Event, Inbox};
-use interceptor::RequestFilters;
 use kgents_pheromone_store::Pheromones;
 use kgents_ports::Policy;
 use kgents_ports::clock::Clock;
@@ -54,6 +60,7 @@ use kgents_registry::registry::Registry;
 use kgents_routing::routing::HistoryConfig;
 use outbox::Outbox;
 use parking_lot::{Mutex, RwLock};
+use request_filters::RequestFilters;
 use schedule::Timers;
 use state_flusher::StateFlusher;
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,7 +92,7 @@ pub struct Parts {
 
 /// The reflexes of a mesh.
 pub struct Reflexes {
-    executor: Executor,
+    executor: Arc<Executor>,
     clock: Arc<dyn Clock>,
     trust_domain: String,
     started: Instant,
@@ -102,6 +109,9 @@ pub struct Reflexes {
     rollback_signal: Notify,
     /// Sources, such as the mesh folder, with a reflex that cannot be loaded.
     failing_sources: Mutex<BTreeSet<String>>,
+    missing_guards: Mutex<missing_guards::MissingGuards>,
+    /// Serializes changes of the missing guards' placeholders. Readiness does not wait for it.
+    placeholder_lock: Mutex<()>,
 }
 
 impl Reflexes {
@@ -139,7 +149,7 @@ impl Reflexes {
 
     fn without_state(executor: Executor, clock: Arc<dyn Clock>, trust_domain: String) -> Self {
         Self {
-            executor,
+            executor: Arc::new(executor),
             clock,
             trust_domain,
             started: Instant::now(),
@@ -154,6 +164,8 @@ impl Reflexes {
             expired_at: Mutex::default(),
             rollback_signal: Notify::new(),
             failing_sources: Mutex::default(),
+            missing_guards: Mutex::default(),
+            placeholder_lock: Mutex::default(),
         }
     }
 

@@ -3,11 +3,12 @@
 
 use super::Reflexes;
 use super::deployed::Deployed;
+use super::missing_guards::{GuardedCalls, MissingGuard};
 use super::owner::Owner;
 use super::version::Version;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::deciders::pheromone;
-use kgents_engine::reflexes::{ReflexAction, Trigger};
+use kgents_engine::reflexes::{CallKind, Manifest, ReflexAction, Trigger};
 use kgents_ports::{Action, PolicyRequest, Resource};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -60,16 +61,48 @@ impl Reflexes {
         };
     }
 
-    /// Whether some reflex cannot be loaded, lacks a permission, or is a deny rule that is suspended
+    /// Whether some reflex cannot be loaded, lacks a permission, or is a guard that is suspended
     /// or was not allowed to act.
     pub fn is_any_unenforced(&self) -> bool {
         let now = self.now().steady;
         let is_out_of_force = |one: &Arc<Deployed>| {
             let is_stopped = || one.supervisor.is_suspended(now) || one.run_log.refusal().is_some();
-            (one.current().may_deny() && is_stopped()) || !self.missing_actions(one).is_empty()
+            (one.current().manifest().is_guard() && is_stopped())
+                || !self.missing_actions(one).is_empty()
         };
         let is_failing = !self.failing_sources.lock().is_empty();
         is_failing || self.all().iter().any(is_out_of_force)
+    }
+
+    /// Returns the operator's guards that no policy permits to `screen`.
+    pub(super) fn unpermitted_guards(&self) -> Vec<MissingGuard> {
+        let needs_policy = |reflex: &Arc<Deployed>| {
+            let version = reflex.current();
+            let is_operators = matches!(version.owner, Owner::Application | Owner::MeshNamespace);
+            is_operators && version.manifest().is_guard()
+        };
+        let unpermitted = |reflex: Arc<Deployed>| {
+            if self
+                .missing_actions(&reflex)
+                .contains(&Action::Screen.name())
+            {
+                return Some(MissingGuard {
+                    name: reflex.name.to_string(),
+                    calls: GuardedCalls::of_manifest(reflex.version().manifest())?,
+                    reason: format!("it {}", self.missing_permission(&reflex)?),
+                    is_of_tenant: false,
+                });
+            }
+            None
+        };
+        let deployed = self.deployed.read();
+        let guards: Vec<_> = deployed
+            .values()
+            .filter(|it| needs_policy(it))
+            .cloned()
+            .collect();
+        drop(deployed);
+        guards.into_iter().filter_map(unpermitted).collect()
     }
 
     /// Returns all reflexes, sorted by name. It is a copy, so policies are evaluated without the lock.
@@ -77,13 +110,13 @@ impl Reflexes {
         self.deployed.read().values().cloned().collect()
     }
 
-    /// Whether missing permissions leave the reflex without effect. A permitted denial still works.
+    /// Whether missing permissions leave the reflex without effect. A permitted guard still works.
     pub(super) fn is_inactive(&self, reflex: &Deployed) -> bool {
         let missing = self.missing_actions(reflex);
         let version = reflex.current();
         let may_screen =
             version.owner == Owner::Folder || !missing.contains(&Action::Screen.name());
-        !(missing.is_empty() || version.may_deny() && may_screen)
+        !(missing.is_empty() || version.manifest().is_guard() && may_screen)
     }
 
     /// Describes the missing permissions and their fix, as a sentence without its subject.
@@ -91,7 +124,16 @@ impl Reflexes {
         let actions = Some(self.missing_actions(reflex)).filter(|all| !all.is_empty())?;
         let effect = match self.is_inactive(reflex) {
             true => "has no effect",
-            false => "only denies",
+            false
+                if reflex
+                    .current()
+                    .manifest()
+                    .may
+                    .contains(&ReflexAction::Deny) =>
+            {
+                "only denies"
+            }
+            false => "only changes calls",
         };
         let listed = actions.iter().map(|one| format!("Action::\"{one}\""));
         let listed = listed.collect::<Vec<_>>().join(", ");
@@ -128,7 +170,7 @@ impl Reflexes {
                 }
         };
         let is_permitted =
-            |action: &&Action| Self::is_permitted(is_allowed, &version, **action, &directory);
+            |action: &&Action| Self::is_permitted(&is_allowed, &version, **action, &directory);
         let missing = needed.iter().filter(|action| !is_permitted(action));
         let names: Vec<&str> = missing.map(|action| action.name()).collect();
         if has_failed.get() {
@@ -145,7 +187,7 @@ impl Reflexes {
 
     /// Whether policies permit an action on any resource that the reflex can act on.
     fn is_permitted(
-        is_allowed: impl Fn(PolicyRequest<'_>) -> bool,
+        is_allowed: &dyn Fn(PolicyRequest<'_>) -> bool,
         version: &Version,
         action: Action,
         directory: &Directory,
@@ -178,6 +220,13 @@ impl Reflexes {
             (Action::Screen, Trigger::Request { to: Some(to), .. }) => {
                 directory.agent(to).is_none_or(|agent| on_agent(agent))
             }
+            // Outside the mesh folder, a route to a model needs `screen`.
+            (Action::Lead, _)
+                if may_route_to_model(version.manifest())
+                    && Self::is_permitted(is_allowed, version, Action::Screen, directory) =>
+            {
+                true
+            }
             // A proposal's target is known only at run time, so assume that it is permitted.
             (Action::Propose, _) => true,
             (Action::Report, _) => on_mesh(),
@@ -191,8 +240,14 @@ impl Reflexes {
 /// The Cedar actions that a version needs, sorted by name.
 fn needed_actions(version: &Version) -> Vec<Action> {
     let manifest = version.manifest();
+    let is_free_in_folder = |reflex_action: &ReflexAction| match reflex_action {
+        ReflexAction::Deny | ReflexAction::Redact | ReflexAction::Set => true,
+        ReflexAction::Route => may_route_to_model(manifest),
+        _ => false,
+    };
     let needs_policy = |reflex_action: &ReflexAction| {
-        *reflex_action != ReflexAction::Deny || version.owner != Owner::Folder
+        manifest.mode.is_enforce()
+            && !(version.owner == Owner::Folder && is_free_in_folder(reflex_action))
     };
     let declared = manifest.may.iter().copied().filter(needs_policy);
     let mut needed: Vec<Action> = declared.map(action).collect();
@@ -204,13 +259,22 @@ fn needed_actions(version: &Version) -> Vec<Action> {
     needed
 }
 
+/// Whether a rule's `route` may name a model. The manifest does not say what it names, so a route
+/// to an agent is then authorized only when the rule fires.
+fn may_route_to_model(manifest: &Manifest) -> bool {
+    let calls = manifest.calls.as_ref();
+    calls.is_some_and(|calls| calls.kinds.contains(&CallKind::Models))
+}
+
 /// The Cedar action that governs a reflex's action.
 const fn action(reflex_action: ReflexAction) -> Action {
     match reflex_action {
         ReflexAction::Emit => Action::Emit,
         ReflexAction::Call => Action::Invoke,
         ReflexAction::Route => Action::Lead,
-        ReflexAction::Allow | ReflexAction::Deny => Action::Screen,
+        ReflexAction::Allow | ReflexAction::Deny | ReflexAction::Redact | ReflexAction::Set => {
+            Action::Screen
+        }
         ReflexAction::Limit => Action::Limit,
         ReflexAction::Mark => Action::Mark,
         ReflexAction::Log | ReflexAction::Count => Action::Report,

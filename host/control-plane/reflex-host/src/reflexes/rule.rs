@@ -2,8 +2,8 @@
 
 use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::{
-    Cause, Change, Deployed, Entry, Error, Fault, Manifest, Moment, Precompiled, Reaction, Reflex,
-    RemoteReflex, Request, Status, Stimulus, Trigger,
+    Cause, Change, Deployed, Entry, Error, Fault, Manifest, Moment, Phase, Precompiled, Reaction,
+    Reflex, RemoteReflex, Request, Status, Stimulus, Trigger, call,
 };
 
 /// A reflex's logic: a deterministic function from stimulus and memory to a reaction.
@@ -20,6 +20,21 @@ pub trait Rule: Send + Sync {
         stimulus: &Stimulus,
         memory: &[Entry],
     ) -> Result<Result<Reaction, Fault>, Error>;
+
+    /// Like [`Self::react`], for a rule whose manifest has `calls`.
+    ///
+    /// # Errors
+    /// As [`Self::react`].
+    fn inspect(
+        &self,
+        _call: &call::Call,
+        _memory: &[Entry],
+    ) -> Result<Result<call::Reaction, Fault>, Error> {
+        Err(Error::World {
+            reflex: self.manifest().name.clone(),
+            detail: format!("missing export `{}`", call::INTERFACE),
+        })
+    }
 
     /// Whether the rule runs remotely, so that a run may take seconds.
     fn is_elsewhere(&self) -> bool {
@@ -53,6 +68,14 @@ macro_rules! rules {
                 Self::react(self, stimulus, memory)
             }
 
+            fn inspect(
+                &self,
+                call: &call::Call,
+                memory: &[Entry],
+            ) -> Result<Result<call::Reaction, Fault>, Error> {
+                Self::inspect(self, call, memory)
+            }
+
             fn is_elsewhere(&self) -> bool {
                 $is_elsewhere
             }
@@ -73,6 +96,18 @@ rules!(Reflex: false; Deployed: false, digest; RemoteReflex: true);
 /// Runs a rule once on an empty stimulus. This warms it up, and detects a rule that cannot run
 /// before it becomes active.
 pub(super) fn warm(rule: &dyn Rule) -> Result<(), Error> {
+    if let Some(trigger) = &rule.manifest().calls {
+        let call = call::Call {
+            group: trigger.group_by.map(|_| String::new()),
+            response: (trigger.phase == Phase::Response).then_some(call::Response {
+                is_last: true,
+                outcome: call::Outcome::Ok,
+                latency: 0,
+            }),
+            ..call::Call::empty(call::Kind::Message, moment(0))
+        };
+        return rule.inspect(&call, &[]).map(drop);
+    }
     let (mut group, name) = (None, String::new);
     let cause = match &rule.manifest().trigger {
         Trigger::Sense { group_by, .. } => {

@@ -1,12 +1,13 @@
 //! Counters and recent outcomes of one reflex, for status queries. The log records actions and
 //! their targets, never message contents.
 
+use super::matched::Matched;
 use super::rule::status;
-use kgents_engine::reflexes::{Action, Allowance, Fault};
+use kgents_engine::reflexes::{Action, Allowance, Fault, Mode};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -18,6 +19,8 @@ const OUTCOMES_MAX: usize = 16;
 pub(super) enum Outcome {
     /// The rule fired, and these actions were executed.
     Done(Vec<String>),
+    /// The rule fired in audit mode, and would have executed these actions.
+    Audited(Vec<String>),
     /// An expression could not be evaluated.
     Fault { place: String, reason: String },
     /// The rule fired, but its actions were not permitted or not possible.
@@ -43,15 +46,15 @@ struct Entry {
 pub struct ShownReaction {
     /// Time of the run (RFC 3339, UTC).
     at: String,
-    /// The outcome: `done`, `fault`, `refused`, `stopped`, `failed` or `rolled-back`.
+    /// The outcome: `done`, `audited`, `fault`, `refused`, `stopped`, `failed` or `rolled-back`.
     came: &'static str,
     /// The group it ran for, if the reflex runs per group.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
-    /// The actions taken; present if the outcome is `done`.
+    /// The actions; present if the outcome is `done` or `audited`.
     #[serde(skip_serializing_if = "Option::is_none")]
     did: Option<Vec<String>>,
-    /// The reason; present for every outcome except `done`.
+    /// The reason; present for every other outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<String>,
 }
@@ -69,6 +72,7 @@ pub(super) struct RunLog {
     /// The number of runs at that time, one per group.
     last_runs: AtomicU64,
     recent: Mutex<VecDeque<Entry>>,
+    matched: Mutex<BTreeMap<String, u64>>,
 }
 
 impl RunLog {
@@ -86,7 +90,9 @@ impl RunLog {
     /// Records the outcome of a run.
     pub fn note(&self, at_ms: u64, group: Option<&str>, outcome: Outcome) {
         match &outcome {
-            Outcome::Done(_) => drop(self.fired.fetch_add(1, Ordering::Relaxed)),
+            Outcome::Done(_) | Outcome::Audited(_) => {
+                self.fired.fetch_add(1, Ordering::Relaxed);
+            }
             Outcome::Fault { .. } => drop(self.faults.fetch_add(1, Ordering::Relaxed)),
             _ => {}
         }
@@ -108,6 +114,19 @@ impl RunLog {
             group,
             outcome,
         });
+    }
+
+    /// Counts the actions and categories of one run.
+    pub fn count_matched(&self, matched: &Matched) {
+        let mut counts = self.matched.lock();
+        for label in matched.labels() {
+            *counts.entry(label).or_default() += 1;
+        }
+    }
+
+    /// Returns the number of runs by action or category, for example `deny` or `redact:secret`.
+    pub fn matched(&self) -> BTreeMap<String, u64> {
+        self.matched.lock().clone()
     }
 
     /// Forgets the recent outcomes, whose reasons can quote a request.
@@ -173,7 +192,7 @@ impl RunLog {
 impl Entry {
     fn shown(&self) -> ShownReaction {
         let (did, why) = match &self.outcome {
-            Outcome::Done(effects) => (Some(effects.clone()), None),
+            Outcome::Done(effects) | Outcome::Audited(effects) => (Some(effects.clone()), None),
             other => (None, Some(other.to_string())),
         };
         ShownReaction {
@@ -187,10 +206,19 @@ impl Entry {
 }
 
 impl Outcome {
+    /// The outcome of a run with these actions.
+    pub const fn executed(mode: Mode, summaries: Vec<String>) -> Self {
+        match mode {
+            Mode::Enforce => Self::Done(summaries),
+            Mode::Audit => Self::Audited(summaries),
+        }
+    }
+
     /// Returns the stable name that metrics and the API use.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Done(_) => "done",
+            Self::Audited(_) => "audited",
             Self::Fault { .. } => "fault",
             Self::Refused(_) => "refused",
             Self::Stopped { .. } => "stopped",
@@ -204,6 +232,7 @@ impl std::fmt::Display for Outcome {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Done(effects) => to.write_str(&effects.join(", ")),
+            Self::Audited(effects) => write!(to, "would {}", effects.join(", ")),
             Self::Fault { place, reason } => write!(to, "cannot evaluate `{place}`: {reason}"),
             Self::Refused(reason) | Self::Failed(reason) => to.write_str(reason),
             Self::Stopped { reason, rest } => {

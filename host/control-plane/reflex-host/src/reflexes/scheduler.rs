@@ -120,13 +120,14 @@ impl Reflexes {
         for group in groups {
             let activation = Activation {
                 stimulus: &group.stimulus,
+                call: None,
                 memory_key: &group.memory_key,
                 now,
                 subject: None,
                 seen: group.seen,
                 lineage: &|name| group.lineage(name),
             };
-            reflex.run(&activation, |manifest, reaction| {
+            reflex.run(&activation, |manifest: &_, reaction: &_| {
                 self.executor.act(reflex, manifest, &activation, reaction)
             });
         }
@@ -186,13 +187,14 @@ impl Reflexes {
         };
         let activation = Activation {
             stimulus: &stimulus,
+            call: None,
             memory_key: "",
             now,
             subject: None,
             seen: 0,
             lineage: &|_| lineage.clone(),
         };
-        reflex.run(&activation, |manifest, reaction| {
+        reflex.run(&activation, |manifest: &_, reaction: &_| {
             self.executor.act(reflex, manifest, &activation, reaction)
         });
     }

@@ -6,7 +6,7 @@ use super::outbox::Outbox;
 use super::{Owner, Reflexes, Rule};
 use crate::metrics::ReflexMetrics;
 use kgents_directory::Directory;
-use kgents_engine::reflexes::{Manifest, ReflexAction, Trigger};
+use kgents_engine::reflexes::{CallKind, Input, LimitTarget, Manifest, ReflexAction, Trigger};
 use kgents_ports::Policy;
 use kgents_ports::clock::Clock;
 use std::sync::Arc;
@@ -33,26 +33,33 @@ impl Reflexes {
         Self::without_state(executor, clock, trust_domain)
     }
 
-    /// Whether a sidecar can execute every action that this reflex declares.
+    /// Whether a sidecar has every input of this reflex, and can execute every action that it declares.
+    /// Only the nucleus knows the budgets, and the conversations that a canary holds.
     pub fn fits_sidecar(manifest: &Manifest) -> bool {
-        manifest
-            .may
-            .iter()
-            .all(|required_action| match required_action {
-                ReflexAction::Route
-                | ReflexAction::Allow
-                | ReflexAction::Deny
-                | ReflexAction::Limit
-                | ReflexAction::Log
-                | ReflexAction::Count => true,
-                ReflexAction::Emit
-                | ReflexAction::Call
-                | ReflexAction::Mark
-                | ReflexAction::Event
-                | ReflexAction::Annotate
-                | ReflexAction::Scale
-                | ReflexAction::Propose => false,
-            })
+        let needs_nucleus = manifest.calls.as_ref().is_some_and(|calls| {
+            calls.reads(Input::Budget) || manifest.may.contains(&ReflexAction::Route)
+        });
+        !needs_nucleus
+            && manifest
+                .may
+                .iter()
+                .all(|required_action| match required_action {
+                    ReflexAction::Route
+                    | ReflexAction::Allow
+                    | ReflexAction::Deny
+                    | ReflexAction::Limit
+                    | ReflexAction::Log
+                    | ReflexAction::Count
+                    | ReflexAction::Redact
+                    | ReflexAction::Set => true,
+                    ReflexAction::Emit
+                    | ReflexAction::Call
+                    | ReflexAction::Mark
+                    | ReflexAction::Event
+                    | ReflexAction::Annotate
+                    | ReflexAction::Scale
+                    | ReflexAction::Propose => false,
+                })
     }
 
     /// Returns the active request-triggered rules, with their owners.
@@ -65,10 +72,25 @@ impl Reflexes {
             .collect()
     }
 
-    /// Returns the agent and the caller of each active limit; `None` is any.
+    /// The name that stands for every model in [`Self::limited`].
+    pub const ANY_MODEL: &str = "model:";
+
+    /// Returns the agent and the caller of each active limit; `None` is any agent or caller.
     pub fn limited(&self) -> std::collections::BTreeSet<(Option<String>, Option<String>)> {
-        let limits = self.executor.limits.active(self.started.elapsed());
-        limits.into_iter().map(|it| (it.agent, it.caller)).collect()
+        let limits = &self.executor.limits;
+        let mut limited = std::collections::BTreeSet::new();
+        for limit in limits.active(self.started.elapsed()) {
+            let target = limit.agent.as_deref().map(LimitTarget::parse);
+            let is_for_model = matches!(target, Some(LimitTarget::Model(_)));
+            if is_for_model || (target.is_none() && limits.covers(&limit.reflex, CallKind::Models))
+            {
+                limited.insert((Some(Self::ANY_MODEL.to_owned()), limit.caller.clone()));
+            }
+            if !is_for_model {
+                limited.insert((limit.agent_name().map(str::to_owned), limit.caller));
+            }
+        }
+        limited
     }
 
     /// Returns the active limits that sidecars cannot set themselves, since no request caused them.

@@ -87,12 +87,13 @@ impl StateFlusher {
         Ok(groups)
     }
 
-    /// Reads the stored memory of all ungrouped reflexes, which include all request rules. Blocks.
-    pub fn ungrouped(&self) -> Result<Vec<(String, Vec<Entry>)>, store::Error> {
+    /// Reads the stored memory of all reflexes: name, group and entries. Blocks.
+    pub fn all(&self) -> Result<Vec<(String, String, Vec<Entry>)>, store::Error> {
         self.save()?;
         let rows = self.store.as_ref().map(|store| store.reflex_memory(""));
         let memory = |(key, bytes): (String, Vec<u8>)| {
-            Some((key.strip_suffix('\0')?.to_owned(), decode(&bytes)?))
+            let (reflex, group) = key.split_once('\0')?;
+            Some((reflex.to_owned(), group.to_owned(), decode(&bytes)?))
         };
         Ok(rows
             .transpose()?

@@ -3,7 +3,7 @@
 use super::owner::Owner;
 use super::permissions::MissingActions;
 use super::rule::Rule;
-use kgents_engine::reflexes::{Manifest, Pause, ReflexAction, SenseThreshold, Trigger};
+use kgents_engine::reflexes::{Manifest, Pause, SenseThreshold, Trigger};
 use parking_lot::Mutex;
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -73,9 +73,9 @@ impl Version {
         self.rule.manifest()
     }
 
-    /// Whether the rule declares `deny`.
+    /// Whether the rule refuses a call that it cannot evaluate.
     pub fn may_deny(&self) -> bool {
-        self.manifest().may.contains(&ReflexAction::Deny)
+        self.manifest().is_guard()
     }
 
     /// Returns the version to roll back to, while this one is on probation.

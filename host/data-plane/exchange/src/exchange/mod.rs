@@ -44,6 +44,7 @@ pub use notice::Notice;
 pub use operation_facts::{ActionType, is_call_kind};
 pub use response::events::EventStream;
 pub use response::reauthorize::Reauthorization;
+pub use response::reflexes::DocumentRules;
 
 use arrival::unauthenticated_limit::UnauthenticatedLimit;
 use forward::detached_calls::DetachedCalls;

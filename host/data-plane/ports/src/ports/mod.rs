@@ -13,7 +13,8 @@ mod upstream;
 
 pub use accounts::{Accounts, Available, Balance};
 pub use interceptor::{
-    InterceptedCall, Interceptor, RouteOverride, RuleDenial, Throttled, Verdict,
+    Canary, Ending, InterceptedCall, Interceptor, LimitedCall, ResponseOutcome, ResponseRules,
+    RouteOverride, RuleDenial, Throttled, Verdict,
 };
 pub use item::{Annotations, DependsOn, Item};
 pub use policy::{Action, Policy, PolicyDecision, PolicyRequest, Resource};
@@ -125,6 +126,12 @@ pub trait Catalog: Send + Sync {
 pub trait Budget: Send + Sync {
     /// Returns the reservation for a call of `agent`.
     fn quote(&self, principal: &Principal, agent: &Agent) -> Reservation;
+
+    /// The share of the caller's budget that is unspent, 0.0 to 1.0. Only the nucleus knows it, so
+    /// rules that read it run there.
+    fn share_left(&self, _principal: &Principal, _now_ms: u64) -> f64 {
+        1.0
+    }
 
     /// Requests more tokens after a reservation was refused, if tokens are leased. Resolves to
     /// whether a retry may succeed.

@@ -267,7 +267,12 @@ impl Admin {
         call: &Call,
         query: &RouteCall,
     ) -> Result<Payload, Failure> {
-        let route_override = self.run_pre_route_rules(interaction, principal, call)?;
+        let verdict = self.run_pre_route_rules(interaction, principal, call)?;
+        let call = verdict.changed.as_deref().unwrap_or(call);
+        let query = match &call.operation {
+            Operation::Route(changed) => changed,
+            _ => query,
+        };
         self.authorize(
             interaction,
             principal,
@@ -277,7 +282,7 @@ impl Admin {
         let request = RouteRequest {
             text: &query.text,
             context: query.context_id.as_deref(),
-            rule: route_override.as_ref().map(rule),
+            rule: verdict.route_override.as_ref().map(rule),
             explain: query.explain,
             event: &interaction.context().event,
             without: None,

@@ -170,6 +170,7 @@ impl Admin {
             task,
             agent: request.agent.name.clone(),
         };
+        let mut rules = self.notification_rules(&key, request.who);
         // The current status counts as undelivered until it is sent, even across a restart.
         let stored = self.store_config(request, key.clone(), None, false);
         stored.await.map_err(|failure| {
@@ -181,8 +182,10 @@ impl Admin {
                 .fact("taskId", &key.task)
         })?;
         if metadata.terminal {
-            // If the queue is full, the task is polled later.
-            let _ = self.services.push.forward_event(&key, answer.clone());
+            // If the queue is full or a reflex withholds the task, it is polled later.
+            if let Ok(answer) = rules.filter(answer.clone()) {
+                let _ = self.services.push.forward_event(&key, answer);
+            }
         }
         Ok(true)
     }
@@ -254,9 +257,13 @@ impl Admin {
             let message = "the notification is for a different task than this URL";
             return Err(Failure::new(FailureKind::InvalidParams, message));
         }
-        self.services
-            .push
-            .forward_event(&key, notice.event.clone())?;
+        let mut rules = self.notification_rules(&key, principal);
+        let filtered = rules.filter(notice.event.clone());
+        rules.record(interaction);
+        // The agent is not told of an event that a reflex withholds, or it would send that again.
+        if let Ok(event) = filtered {
+            self.services.push.forward_event(&key, event)?;
+        }
         Ok(Done::Once(Payload::of(&json!({}))))
     }
 

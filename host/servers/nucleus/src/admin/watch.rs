@@ -2,13 +2,13 @@
 //! those that send none. A poll is authorized and audited as a call by the task's owner.
 
 use super::Admin;
-use kgents_exchange::ReplyBody;
+use kgents_exchange::{DocumentRules, ReplyBody};
 use kgents_ports::blocking;
 use kgents_ports::clock::Interval;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::principal::Principal;
 use kgents_ports::task_page::task_progress;
-use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_ports::{Action, InterceptedCall, PolicyRequest, Resource};
 use kgents_push::push::{Deliveries, Key, MayRead, NewTask, Waiting, Watched};
 use kgents_types::push::task_event;
 use kgents_types::{
@@ -77,13 +77,18 @@ impl Admin {
             let waiting = match self.clock.timeout(wait, events.recv()).await {
                 Some(None) => return,
                 Some(Some(update)) => {
-                    if update.is_task() || (is_complete && !deliveries.wants_task()) {
+                    let is_guarded = self.is_guarded_piece(&key, &update);
+                    if update.is_task() || (is_complete && !is_guarded && !deliveries.wants_task())
+                    {
                         // The agent pushes updates, so polling only has to catch lost ones.
                         wait = pace.ask_max;
                         is_complete = true;
                         update
                     } else if self.clock.instant() < next_fetch {
                         is_complete = false;
+                        if is_guarded {
+                            continue;
+                        }
                         update
                     } else {
                         self.clock.sleep(pause).await;
@@ -102,7 +107,10 @@ impl Admin {
                             wait = (wait * 2).min(pace.ask_max * FAILURE_BACKOFF_FACTOR);
                             next_fetch = self.clock.instant() + wait;
                         }
-                        current_task.unwrap_or(update)
+                        match current_task.or((!is_guarded).then_some(update)) {
+                            Some(waiting) => waiting,
+                            None => continue,
+                        }
                     }
                 }
                 None => {
@@ -144,6 +152,30 @@ impl Admin {
         }
         deliveries.finish().await;
         self.end_watch(key).await;
+    }
+
+    /// Returns the response reflexes for a task's notifications, which are those of its `GetTask`.
+    pub(super) fn notification_rules(&self, key: &Key, owner: &Principal) -> DocumentRules {
+        let intercepted = InterceptedCall {
+            who: owner,
+            call: &get_task(key),
+            lineage: &Lineage::default(),
+            event: "",
+            model: None,
+            budget: &*self.budget,
+        };
+        (self
+            .interceptor
+            .response_rules(&intercepted, Some(&key.agent)))
+        .into()
+    }
+
+    /// Whether an update is a piece of an artifact that a reflex guards. A match can span pieces, which
+    /// can also be lost or reordered, so subscribers get the whole task in its place.
+    fn is_guarded_piece(&self, key: &Key, update: &Waiting) -> bool {
+        let owner = || self.services.push.who(&*self.services.push.watched(key)?);
+        update.event.member("artifactUpdate").is_some()
+            && owner().is_none_or(|owner| self.notification_rules(key, &owner).is_guarded())
     }
 
     /// Returns the task's owner, unless an API key that set a webhook is no longer valid.
@@ -222,20 +254,8 @@ impl Admin {
         };
         let watched = self.services.push.watched(key).ok_or_else(gone)?;
         let principal = self.watch_owner(&watched).ok_or_else(gone)?;
-        let call = Call {
-            target: Target::Agent(key.agent.clone()),
-            operation: Operation::GetTask(TaskCall {
-                task_id: key.task.clone(),
-                params: Payload::of(&serde_json::json!({ "id": key.task })),
-            }),
-            tenant: None,
-            traceparent: None,
-            propagated: Vec::new(),
-            extensions: None,
-            headers: Vec::new(),
-        };
         match self
-            .open_interaction(principal, &call, Lineage::default(), &"".into())
+            .open_interaction(principal, &get_task(key), Lineage::default(), &"".into())
             .await
             .body
         {
@@ -248,6 +268,21 @@ impl Admin {
         let (push, now_ms) = (Arc::clone(&self.services.push), self.clock.now_ms());
         // If this is not stored, the last notification is sent again after a restart.
         let _ = blocking(move || push.end(&key, now_ms)).await;
+    }
+}
+
+fn get_task(key: &Key) -> Call {
+    Call {
+        target: Target::Agent(key.agent.clone()),
+        operation: Operation::GetTask(TaskCall {
+            task_id: key.task.clone(),
+            params: Payload::of(&serde_json::json!({ "id": key.task })),
+        }),
+        tenant: None,
+        traceparent: None,
+        propagated: Vec::new(),
+        extensions: None,
+        headers: Vec::new(),
     }
 }
 

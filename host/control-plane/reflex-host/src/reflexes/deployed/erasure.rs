@@ -3,6 +3,7 @@
 //! are the rate limits based on them.
 
 use crate::reflexes::Reflexes;
+use crate::reflexes::call_rule::is_request_key;
 use kgents_engine::reflexes::{Entry, Value};
 use kgents_records::store;
 
@@ -13,22 +14,24 @@ impl Reflexes {
     pub fn erase_request_text(&self) -> Result<(), store::Error> {
         let _one_at_a_time = self.deploy_lock.lock();
         let deployed = self.deployed.read().clone();
-        for (name, stored) in self.flusher.ungrouped()? {
-            if !deployed.contains_key(name.as_str()) {
+        for (name, group, stored) in self.flusher.all()? {
+            if !deployed.contains_key(name.as_str()) && is_request_key(&group) {
                 self.flusher
-                    .queue_write(&name, "", Some(&without_text(&stored)));
+                    .queue_write(&name, &group, Some(&without_text(&stored)));
             }
         }
-        for reflex in deployed
-            .values()
-            .filter(|reflex| reflex.version().manifest().reads_words)
-        {
+        for reflex in deployed.values().filter(|reflex| {
+            let version = reflex.version();
+            version.manifest().reads_words || version.manifest().calls.is_some()
+        }) {
             reflex.run_log.clear();
             let mut memory = reflex.memory.lock();
-            if !memory.recall("").is_empty() {
-                let entries = without_text(memory.recall(""));
-                self.flusher.queue_write(&reflex.name, "", Some(&entries));
-                memory.remember("", entries);
+            let groups: Vec<String> = memory.keys().map(str::to_owned).collect();
+            for group in groups.iter().filter(|group| is_request_key(group)) {
+                let entries = without_text(memory.recall(group));
+                self.flusher
+                    .queue_write(&reflex.name, group, Some(&entries));
+                memory.remember(group, entries);
             }
         }
         self.flusher.save()

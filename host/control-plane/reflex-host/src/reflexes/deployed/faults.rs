@@ -6,7 +6,8 @@ use crate::reflexes::rule;
 use crate::reflexes::run_log::Outcome;
 use crate::reflexes::supervisor::Faults;
 use crate::reflexes::version::{Previous, RolledBack, Version};
-use kgents_engine::reflexes::{Action, Cause, Error, Fault, Reaction};
+use kgents_engine::reflexes::call::Reaction;
+use kgents_engine::reflexes::{Action, Cause, Error, Fault};
 use std::sync::Arc;
 
 /// The reason given to a caller whose request a rule cannot evaluate.
@@ -62,7 +63,7 @@ impl Deployed {
             Faults::Only => version
                 .on_probation(activation.now.steady)
                 .is_some_and(|previous| {
-                    matches!(previous.rule.react(activation.stimulus, &[]), Ok(Ok(_)))
+                    matches!(activation.evaluate(&*previous.rule, &[]), Ok(Ok(_)))
                 }),
         }
     }
@@ -196,6 +197,6 @@ pub(super) fn deny_unevaluated(
     (is_request && version.may_deny()).then(|| Reaction {
         fired: true,
         actions: vec![Action::Deny(reason.to_owned())],
-        memory: None,
+        ..Reaction::default()
     })
 }

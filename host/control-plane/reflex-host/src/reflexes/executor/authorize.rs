@@ -2,22 +2,24 @@
 
 use super::length;
 use crate::reflexes::deployed::{Activation, Refusal};
+use crate::reflexes::matched::Matched;
 use crate::reflexes::owner::Owner;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::reflexes::kubernetes::{self, Operation};
-use kgents_engine::reflexes::{self as wit, Action, Manifest, ReflexAction};
+use kgents_engine::reflexes::{self as wit, Action, LimitTarget, Manifest, ReflexAction};
 use kgents_ports::{Action as PolicyAction, PolicyRequest, Resource};
 use std::sync::Arc;
 
-/// Checks that the manifest declares every action and counter.
-pub(super) fn declared(manifest: &Manifest, actions: &[Action]) -> Result<(), Refusal> {
+/// Checks that the manifest declares every action and counter, and returns the kinds of action. A
+/// guard may always deny, because the host does that for it when it fails.
+pub(super) fn declared(manifest: &Manifest, actions: &[Action]) -> Result<Matched, Refusal> {
+    let mut matched = Matched::default();
     for action in actions {
         let required_action = reflex_action(action);
-        if !manifest.may.contains(&required_action) {
-            return Err(Refusal::violation(format!(
-                "undeclared action {required_action:?}"
-            )));
+        if required_action != ReflexAction::Deny || !manifest.is_guard() {
+            check_declared(manifest, required_action)?;
         }
+        matched.add_action(required_action);
         let Action::Count(count) = action else {
             continue;
         };
@@ -25,7 +27,14 @@ pub(super) fn declared(manifest: &Manifest, actions: &[Action]) -> Result<(), Re
             return Err(Refusal::violation("undeclared counter"));
         }
     }
-    Ok(())
+    Ok(matched)
+}
+
+pub(super) fn check_declared(manifest: &Manifest, action: ReflexAction) -> Result<(), Refusal> {
+    match manifest.may.contains(&action) {
+        true => Ok(()),
+        false => Err(Refusal::violation(format!("undeclared action {action:?}"))),
+    }
 }
 
 fn reflex_action(action: &Action) -> ReflexAction {
@@ -113,7 +122,8 @@ fn standalone_policy_requests<'a>(
         }
         Action::Limit(limit) => {
             length("limit.for", limit.lasts)?;
-            let target = limit.agent.as_deref().map(agent).transpose()?;
+            let target = limit.agent.as_deref().map(LimitTarget::parse);
+            let target = target.and_then(LimitTarget::agent).map(agent).transpose()?;
             requests.push(PolicyRequest::new(
                 PolicyAction::Limit,
                 target.unwrap_or(Resource::Mesh),

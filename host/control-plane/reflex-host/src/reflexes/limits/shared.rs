@@ -2,6 +2,7 @@
 
 use super::permits::PermitGrant;
 use super::{Allowance, Limit, Limits, Origin, Scope, bucket, key};
+use kgents_engine::reflexes::LimitTarget;
 use kgents_ports::resilience::RateLimiter;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -16,7 +17,7 @@ pub struct LimitSpec {
     pub reflex: String,
     /// Index among the limit actions of that reflex.
     pub place: usize,
-    /// The agent that it protects; `None` for any.
+    /// The text of the [`LimitTarget`] that it protects; `None` for any.
     pub agent: Option<String>,
     /// The caller that it applies to; `None` for all together.
     pub caller: Option<String>,
@@ -43,6 +44,11 @@ impl LimitSpec {
             caller: named(caller),
             allowance: limit.allowance,
         }
+    }
+
+    /// The agent or MCP server that it names.
+    pub fn agent_name(&self) -> Option<&str> {
+        LimitTarget::parse(self.agent.as_deref()?).agent()
     }
 
     /// Returns how long the bucket takes to refill. After lending, it must be kept for that long,
@@ -229,6 +235,7 @@ impl Limits {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kgents_ports::LimitedCall;
 
     const SIDECARS: u32 = 10;
     const RATE: Allowance = Allowance::Rate {
@@ -250,14 +257,16 @@ mod tests {
                 sidecar
                     .set(&origin, &Scope::default(), RATE, DAY, now, || true)
                     .unwrap();
-                let first = sidecar.check_rate_limit("agent", "caller", now);
+                let first = sidecar.check_rate_limit(LimitedCall::Message("agent"), "caller", now);
                 for request in sidecar.requests(now) {
                     let lent = nucleus.and_then(|nucleus| nucleus.lend(&request, now));
                     sidecar.answered(&request, lent, SIDECARS, now);
                 }
                 let retry = |throttled: kgents_ports::Throttled| {
                     throttled.wait.is_zero()
-                        && sidecar.check_rate_limit("agent", "caller", now).is_ok()
+                        && sidecar
+                            .check_rate_limit(LimitedCall::Message("agent"), "caller", now)
+                            .is_ok()
                 };
                 passed += usize::from(first.map_or_else(retry, |()| true));
             }

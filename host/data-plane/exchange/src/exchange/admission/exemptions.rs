@@ -93,11 +93,11 @@ const MODELS: &[Kind] = &[Kind::Model, Kind::StoredResponse];
 /// Every exemption from an admission step.
 pub const EXEMPTIONS: &[Exemption] = &[
     Exemption {
-        name: "model-reflexes",
-        steps: &[Step::RequestReflexes, Step::TargetReflexes, Step::RateLimit],
+        name: "named-model",
+        steps: &[Step::TargetReflexes],
         kinds: MODELS,
         scope: Scope::Everywhere,
-        reason: "reflexes and their rate limits are written for agents, and cannot select models",
+        reason: "the request names its model, so all its reflexes ran in the first step",
     },
     Exemption {
         name: "model-approval",
@@ -122,7 +122,7 @@ pub const EXEMPTIONS: &[Exemption] = &[
     },
     Exemption {
         name: "stored-response",
-        steps: &[Step::Chain],
+        steps: &[Step::Chain, Step::RateLimit],
         kinds: &[Kind::StoredResponse],
         scope: Scope::Everywhere,
         reason: "it starts no work, so an agent can clean up without a user",

@@ -7,6 +7,7 @@
 
 pub(crate) mod approval;
 mod budget;
+pub(crate) mod canary;
 pub(crate) mod chain;
 pub(crate) mod exemptions;
 pub(crate) mod items;
@@ -23,7 +24,7 @@ use exemptions::{Case, Kind, Step};
 use items::Checked;
 use kgents_directory::Agent;
 use kgents_ports::principal::Principal;
-use kgents_ports::{PolicyDecision, RouteOverride, bug};
+use kgents_ports::{PolicyDecision, Verdict, bug};
 use kgents_types::Call;
 use std::sync::Arc;
 
@@ -40,11 +41,17 @@ pub trait Callee: Send {
     /// The target's agent; `None` for a model.
     fn agent(target: &Self::Target) -> Option<&Arc<Agent>>;
 
-    /// Finds the target, and names it in the audit event.
+    /// The model that the call names, as policies know it.
+    fn model(&self) -> Option<String> {
+        None
+    }
+
+    /// Finds the target of the call as the request reflexes left it, and names that target in the audit
+    /// event.
     fn resolve(
         &mut self,
         interaction: &mut Interaction,
-        route_override: Option<&RouteOverride>,
+        verdict: &Verdict,
     ) -> impl Future<Output = Result<Self::Target, Refusal>> + Send;
 
     /// Returns the decision that permits the call. It may narrow the target.
@@ -81,7 +88,7 @@ pub struct Admitted<C: Callee> {
     /// Its reservation, unless it is exempt from the budget.
     pub reserved: Option<C::Reserved>,
     /// The call to forward, if a step has changed it.
-    pub(crate) changed: Option<Call>,
+    pub(crate) changed: Option<Box<Call>>,
     /// The approval that it uses.
     pub(crate) grant: Option<Grant>,
 }
@@ -100,21 +107,24 @@ impl Exchange {
         callee: &mut C,
     ) -> Result<Admission<C>, Refusal> {
         let mut case = self.case(interaction, principal, call, callee.is_failover());
-        let mut target = {
-            let mut route_override = None;
-            if case.needs(Step::RequestReflexes) {
-                route_override = self.check_request_reflexes(interaction, principal, call)?;
-            }
-            callee.resolve(interaction, route_override.as_ref()).await?
-        };
+        let mut verdict = Verdict::default();
+        if case.needs(Step::RequestReflexes) {
+            let model = callee.model();
+            verdict = self.check_request_reflexes(interaction, principal, call, model.as_deref())?;
+        }
+        let mut target = callee.resolve(interaction, &verdict).await?;
+        // INVARIANT: every step sees the call as the steps before it have changed it.
+        let (original, mut changed) = (call, verdict.changed);
         interaction.context.judgement = Some(callee.authorize(interaction, &mut target)?);
         let agent = C::agent(&target);
         case.kind = Kind::of(&call.operation, agent.map(Arc::as_ref));
         // A step that needs an agent fails for a model that is not exempt from it.
         let the_agent = || agent.ok_or_else(bug);
         if case.needs(Step::TargetReflexes) {
-            self.check_target_reflexes(interaction, principal, call).await?;
+            let call = changed.as_deref().unwrap_or(original);
+            changed = self.check_target_reflexes(interaction, principal, call).await?.or(changed);
         }
+        let call = changed.as_deref().unwrap_or(original);
         interaction.context.agent = agent.map(|agent| agent.name.clone());
         target::check_protocol(call, agent)?;
         if case.needs(Step::Chain) {
@@ -124,13 +134,14 @@ impl Exchange {
         if case.needs(Step::TaskOwner) {
             self.check_tasks(principal, the_agent()?, call)?;
         }
-        let (mut checked, mut changed, mut grant) = (Checked::default(), None, None);
+        let (mut checked, mut rewritten, mut grant) = (Checked::default(), None, None);
         if case.needs(Step::Items) {
-            (checked, changed) = self.check_items(interaction, principal, the_agent()?, call).await?;
+            (checked, rewritten) = self.check_items(interaction, principal, the_agent()?, call).await?;
             interaction.context.items = std::mem::take(&mut checked.items);
         }
+        changed = rewritten.map(Box::new).or(changed);
+        let call = changed.as_deref().unwrap_or(original);
         if case.needs(Step::Approval) {
-            let call = changed.as_ref().unwrap_or(call);
             grant = match self.gate(interaction, principal, the_agent()?, call, &checked).await? {
                 Gate::Open(grant) => grant,
                 Gate::Answered(done) => return Ok(Admission::Answered(done)),
@@ -138,15 +149,16 @@ impl Exchange {
         }
         if case.needs(Step::RequestState) {
             let (opened, replica) = self.open_request_state(principal, the_agent()?, call)?;
-            (changed, interaction.replica) = (Some(opened), replica);
+            (changed, interaction.replica) = (Some(Box::new(opened)), replica);
         }
+        let call = changed.as_deref().unwrap_or(original);
         if case.needs(Step::RateLimit) {
-            self.check_rate_limit(principal, &interaction.context.target).await?;
+            self.check_rate_limit(principal, reflexes::limited(interaction, agent)).await?;
         }
         if case.needs(Step::Conversation) {
             self.claim_conversation(interaction, principal, the_agent()?, call)?;
         }
-        changed = target::without_stream(call, agent)?.or(changed);
+        changed = target::without_stream(call, agent)?.map(Box::new).or(changed);
         if case.needs(Step::ChainToken) {
             self.open_chain(interaction, the_agent()?);
         }
@@ -156,6 +168,7 @@ impl Exchange {
         } else if case.needs(Step::Intent) {
             self.intend(interaction).await?;
         }
+        self.begin_response_rules(interaction, principal, changed.as_deref().unwrap_or(original));
         Ok(Admission::Admitted(Admitted { target, reserved, changed, grant }))
     }
 

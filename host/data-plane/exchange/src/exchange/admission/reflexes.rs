@@ -1,12 +1,14 @@
 //! Runs request reflexes before and after routing, and applies the rate limits they set.
 
+use super::target::message_of;
 use crate::exchange::{Exchange, Interaction, Refusal};
 use kgents_a2a::reply::RETRY_AFTER_FACT;
+use kgents_directory::Agent;
 use kgents_ports::PolicyDecision;
 use kgents_ports::Rule;
 use kgents_ports::blocking;
 use kgents_ports::principal::Principal;
-use kgents_ports::{InterceptedCall, RouteOverride, RuleDenial};
+use kgents_ports::{InterceptedCall, LimitedCall, RouteOverride, RuleDenial, Verdict};
 use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;
 
@@ -14,18 +16,22 @@ use std::sync::Arc;
 pub(crate) const LEASE_ATTEMPTS: usize = 8;
 
 impl Exchange {
-    /// Runs the reflexes that see a request before it is routed. Returns the route override that one
-    /// of them set, if any.
+    /// Runs the reflexes that see a request before it is routed. `model` is the model that it names.
     pub(super) fn check_request_reflexes(
         &self,
-        interaction: &Interaction,
+        interaction: &mut Interaction,
         principal: &Principal,
         call: &Call,
-    ) -> Result<Option<RouteOverride>, Refusal> {
-        let intercepted = intercepted(interaction, principal, call);
-        let verdict = self.interceptor.run_pre_route_rules(&intercepted);
+        model: Option<&str>,
+    ) -> Result<Verdict, Refusal> {
+        let intercepted = InterceptedCall {
+            model,
+            ..self.intercepted(interaction, principal, call)
+        };
+        let mut verdict = self.interceptor.run_pre_route_rules(&intercepted);
+        interaction.note_verdict(&mut verdict);
         let Some(denial) = verdict.refused else {
-            return Ok(verdict.route_override);
+            return Ok(verdict);
         };
         // An agent hidden from the caller is reported as unknown, not as denied by a reflex.
         if matches!(call.target, Target::Agent(_)) {
@@ -40,26 +46,39 @@ impl Exchange {
         interaction: &mut Interaction,
         principal: &Principal,
         call: &Call,
-    ) -> Result<Option<RouteOverride>, Failure> {
-        let checked = self.check_request_reflexes(interaction, principal, call);
+    ) -> Result<Verdict, Failure> {
+        let checked = self.check_request_reflexes(interaction, principal, call, None);
         checked.map_err(|refusal| interaction.refuse(refusal))
     }
 
-    /// Runs the reflexes that guard the interaction's target, however it was chosen. Their route
-    /// overrides are ignored, as they are when the caller names the agent.
+    /// Runs the reflexes that guard the interaction's target, however it was chosen, and returns the
+    /// call if they changed it. Their route overrides are ignored, as they are when the caller names the
+    /// agent.
     pub async fn check_target_reflexes(
         &self,
-        interaction: &Interaction,
+        interaction: &mut Interaction,
         principal: &Principal,
         call: &Call,
-    ) -> Result<(), Refusal> {
-        let target = &interaction.context.target;
-        let skill = match self.interceptor.needs_skill(principal, call, target) {
-            true => self.routed_skill(call, target).await?,
+    ) -> Result<Option<Box<Call>>, Refusal> {
+        let target = interaction.context.target.clone();
+        let skill = match self.interceptor.needs_skill(principal, call, &target) {
+            true => self.routed_skill(call, &target).await?,
             false => None,
         };
-        let denial = self.post_route_denial(interaction, principal, call, target, skill);
-        denial.map_or(Ok(()), |denial| Err(denial.into()))
+        let server = self.catalog.directory().agent(&target).cloned();
+        let mut named = None;
+        if let Some((server, message)) = server
+            .filter(|it| it.card.is_server())
+            .zip(message_of(call))
+            && self.interceptor.needs_tool(principal, call, &target)
+        {
+            // Boxed, so that it does not enlarge the future of every message.
+            let naming = self.name_tool(interaction, principal, &server, call, message);
+            named = Some(Box::new(Box::pin(naming).await?));
+        }
+        let call = named.as_deref().unwrap_or(call);
+        let changed = self.check_post_route_rules(interaction, principal, call, &target, skill)?;
+        Ok(changed.or(named))
     }
 
     /// Returns the id of the agent's skill that best matches the request's text.
@@ -90,25 +109,43 @@ impl Exchange {
         .await
     }
 
-    /// Returns the denial of the first post-route reflex that refuses the request.
-    pub(crate) fn post_route_denial(
+    /// Runs the post-route reflexes, and returns the call if they changed it.
+    pub(crate) fn check_post_route_rules(
         &self,
-        interaction: &Interaction,
+        interaction: &mut Interaction,
         principal: &Principal,
         call: &Call,
         agent: &str,
         skill: Option<String>,
-    ) -> Option<RuleDenial> {
-        let intercepted = intercepted(interaction, principal, call);
-        self.interceptor
-            .run_post_route_rules(&intercepted, agent, skill)
+    ) -> Result<Option<Box<Call>>, RuleDenial> {
+        let intercepted = self.intercepted(interaction, principal, call);
+        let mut verdict = (self.interceptor).run_post_route_rules(&intercepted, agent, skill);
+        interaction.note_verdict(&mut verdict);
+        verdict.refused.map_or(Ok(verdict.changed), Err)
+    }
+
+    /// Describes a call of an agent to the reflexes.
+    pub(crate) fn intercepted<'a>(
+        &'a self,
+        interaction: &'a Interaction,
+        principal: &'a Principal,
+        call: &'a Call,
+    ) -> InterceptedCall<'a> {
+        InterceptedCall {
+            who: principal,
+            call,
+            lineage: &interaction.context.lineage,
+            event: &interaction.context.event,
+            model: None,
+            budget: &*self.budget,
+        }
     }
 
     /// Fails with `RateLimited` if the call exceeds a limit that a reflex has set.
     pub(crate) async fn check_rate_limit(
         &self,
         principal: &Principal,
-        target: &str,
+        target: LimitedCall<'_>,
     ) -> Result<(), Refusal> {
         let mut checked = self.interceptor.check_rate_limit(target, principal);
         for _ in 0..LEASE_ATTEMPTS {
@@ -127,6 +164,9 @@ impl Exchange {
             return Ok(());
         };
         let seconds = throttled.wait.as_millis().div_ceil(1_000).max(1);
+        let (LimitedCall::Message(target)
+        | LimitedCall::Tool { agent: target, .. }
+        | LimitedCall::Model(target)) = target;
         let message = format!(
             "the rule `{}` is rate-limiting requests to `{target}`",
             throttled.reflex
@@ -146,16 +186,39 @@ pub fn rule(route_override: &RouteOverride) -> Rule<'_> {
     }
 }
 
-fn intercepted<'a>(
+/// Describes a call to the rate limits, once its target and its tool are known.
+pub(super) fn limited<'a>(
     interaction: &'a Interaction,
-    principal: &'a Principal,
-    call: &'a Call,
-) -> InterceptedCall<'a> {
-    InterceptedCall {
-        who: principal,
-        call,
-        lineage: &interaction.context.lineage,
-        event: &interaction.context.event,
+    agent: Option<&'a Arc<Agent>>,
+) -> LimitedCall<'a> {
+    match (agent, &interaction.context.action.tool) {
+        (None, _) => LimitedCall::Model(interaction.model().unwrap_or_default()),
+        (Some(agent), None) => LimitedCall::Message(&agent.name),
+        (Some(agent), Some(tool)) => LimitedCall::Tool {
+            agent: &agent.name,
+            tool,
+        },
+    }
+}
+
+impl Interaction {
+    /// Moves the matches of a verdict to the audit event. The event names an MCP request's item, and so
+    /// must name it as the reflexes changed it.
+    fn note_verdict(&mut self, verdict: &mut Verdict) {
+        self.context
+            .processing
+            .reflexes
+            .append(&mut verdict.matches);
+        if let Some(Operation::Mcp(request)) = verdict.changed.as_ref().map(|call| &call.operation)
+        {
+            Exchange::note_item(self, request);
+        }
+    }
+
+    /// The model or alias that a model call is for, once it is resolved.
+    pub(crate) fn model(&self) -> Option<&str> {
+        let inference = self.context.processing.inference.as_ref()?;
+        Some(inference.alias.as_ref().unwrap_or(&inference.model))
     }
 }
 
@@ -170,7 +233,7 @@ impl From<RuleDenial> for Refusal {
 }
 
 /// Builds the audit decision for a denial by `reflex`.
-fn reflex_decision(reflex: &str) -> PolicyDecision {
+pub(crate) fn reflex_decision(reflex: &str) -> PolicyDecision {
     let policy: Arc<str> = format!("reflex:{reflex}").into();
     PolicyDecision {
         checked: Arc::new([Arc::clone(&policy)]),

@@ -5,7 +5,8 @@ use crate::exchange::{Callee, Exchange, Interaction, Refusal};
 use kgents_directory::Agent;
 use kgents_ports::principal::Principal;
 use kgents_ports::{
-    Action, PolicyDecision, PolicyRequest, Resource, Route, RouteOverride, RouteRequest, bug,
+    Action, PolicyDecision, PolicyRequest, Resource, Route, RouteOverride, RouteRequest, Verdict,
+    bug,
 };
 use kgents_types::{Call, Failure, FailureKind, Message, Operation, Target};
 use std::sync::Arc;
@@ -19,6 +20,8 @@ pub(crate) struct AgentCall<'a> {
     twin: Option<Arc<Agent>>,
     /// Set once the router has picked the agent. A failover needs it also after a refusal.
     pub route: Option<Route>,
+    /// Set with `route`, if a request reflex changed the call.
+    pub changed: Option<Box<Call>>,
 }
 
 impl<'a> AgentCall<'a> {
@@ -34,6 +37,7 @@ impl<'a> AgentCall<'a> {
             call,
             twin,
             route: None,
+            changed: None,
         }
     }
 }
@@ -53,12 +57,18 @@ impl Callee for AgentCall<'_> {
     async fn resolve(
         &mut self,
         interaction: &mut Interaction,
-        route_override: Option<&RouteOverride>,
+        verdict: &Verdict,
     ) -> Result<Arc<Agent>, Refusal> {
-        let (exchange, principal, call) = (self.exchange, self.principal, self.call);
-        let (agent, route) = match (&self.twin, message_of(call), &call.target) {
-            (Some(twin), ..) => (Arc::clone(twin), None),
+        let (exchange, principal) = (self.exchange, self.principal);
+        let call = verdict.changed.as_deref().unwrap_or(self.call);
+        let canary = exchange.canary(interaction, principal, call, verdict)?;
+        if canary.is_some() {
+            interaction.context.routed("rule", 1.0, false);
+        }
+        let (agent, route) = match (self.twin.clone().or(canary), message_of(call), &call.target) {
+            (Some(chosen), ..) => (chosen, None),
             (_, Some(message), _) => {
+                let route_override = verdict.route_override.as_ref();
                 let routing =
                     exchange.route_message(interaction, principal, call, message, route_override);
                 routing.await?
@@ -66,6 +76,7 @@ impl Callee for AgentCall<'_> {
             (_, None, Target::Agent(name)) => (exchange.router.by_name(name)?.0, None),
             (_, None, Target::Mesh) => return Err(bug().into()),
         };
+        self.changed = route.as_ref().and_then(|_| verdict.changed.clone());
         self.route = route;
         interaction.set_target(&agent.name);
         Ok(agent)

@@ -52,6 +52,7 @@ impl Exchange {
         };
         (route.method, route.degraded) = (METHOD, Some(DEGRADED));
         for twin in self.twins(principal, &agent)? {
+            failure = interaction.fail_response_rules(failure);
             interaction.fail(&failure)?;
             *interaction = self.next_attempt(interaction, call);
             if let Some(subject) = principal.subject() {

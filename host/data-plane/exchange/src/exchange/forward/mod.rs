@@ -29,6 +29,8 @@ impl Exchange {
         }
         let mut callee = AgentCall::new(self, principal, call, None);
         let delivered = self.deliver(interaction, &mut callee).await;
+        // A twin gets the message as the request reflexes changed it, because they run only once.
+        let call = callee.changed.as_deref().unwrap_or(call);
         match (delivered, callee.route.take().zip(message_of(call))) {
             (Err(failure), Some((route, message)))
                 if failover::applies(&route, message, &failure) =>
@@ -54,6 +56,7 @@ impl Exchange {
             Err(refusal) => return Err(interaction.refuse(refusal)),
         };
         let (agent, grant) = (&admitted.target, admitted.grant.as_ref());
+        let call = admitted.changed.as_deref().unwrap_or(call);
         if let Some(grant) = grant {
             grant.consume(self).await?;
         }
@@ -68,7 +71,6 @@ impl Exchange {
             }
             return Ok(done);
         }
-        let call = admitted.changed.as_ref().unwrap_or(call);
         let result = self.forward(interaction, principal, call, agent).await;
         if let Some((grant, failure)) = grant.zip(result.as_ref().err().cloned()) {
             grant.settle(self, Err(&failure)).await;

@@ -13,7 +13,7 @@ use kgents_ports::delegation::{Amount, CallGuard, Reserved};
 use kgents_ports::metrics::Interaction as Labels;
 use kgents_ports::ownership::TaskOwner;
 use kgents_ports::spans::{Finished, sink};
-use kgents_ports::{Effects, LogPosition, Reservation};
+use kgents_ports::{Effects, LogPosition, Reservation, ResponseRules};
 use kgents_types::result_metadata::UsageMeter;
 use kgents_types::{Failure, FailureKind, McpCall, Payload, ReplyHead, ResultMetadata, TaskState};
 use std::sync::Arc;
@@ -33,6 +33,8 @@ pub struct Interaction {
     pub(crate) replica: Option<ReplicaId>,
     /// Set once the request has been forwarded to an MCP server.
     pub(crate) mcp_response: Option<McpResponse>,
+    /// The reflexes that see its response, from its admission until its response ends.
+    pub(crate) response_rules: Option<Box<dyn ResponseRules>>,
     /// Keeps the token that the agent got valid.
     pub open_call: Option<Arc<CallGuard>>,
     /// Its reservation under the request's cap.
@@ -60,7 +62,7 @@ pub struct Interaction {
     /// The event of a traced interaction, and when it was appended.
     traced: Option<Box<(AgentAuditEvent, SystemTime)>>,
     /// The reason to record if the agent's response says that its tool or task failed.
-    reported_failure: Option<&'static str>,
+    pub(crate) reported_failure: Option<&'static str>,
     open: bool,
 }
 
@@ -73,6 +75,7 @@ impl Interaction {
             reauthorization: Reauthorization::default(),
             replica: None,
             mcp_response: None,
+            response_rules: None,
             open_call: None,
             under_cap: None,
             tokens: None,
@@ -275,6 +278,7 @@ impl Interaction {
         reason: Option<&str>,
     ) -> Result<LogPosition, Failure> {
         self.open = false;
+        self.close_response_rules();
         let used = self.end_chain();
         if self.exchange.audit.is_handed_over() {
             self.exchange.metrics.active.dec();

@@ -2,11 +2,13 @@
 //!
 //! Every whole response and every stream event passes [`Interaction::run_response_steps`] once: those
 //! of agents, MCP servers and models. The outcome is recorded after the steps, so a step can change
-//! what the caller gets, or fail the call.
+//! what the caller gets, or fail the call. The response reflexes follow the steps; they may also hold
+//! events back.
 
 pub(crate) mod events;
 mod item_lists;
 pub(crate) mod reauthorize;
+pub(crate) mod reflexes;
 pub(crate) mod stream;
 
 use crate::exchange::admission::approval::Grant;
@@ -49,10 +51,23 @@ impl Interaction {
         Ok(payload)
     }
 
-    /// Ends the call with a whole response, the last event of a model, or a failure. Runs the response
-    /// steps, records the outcome, and returns the reply once that record is durable.
-    pub async fn finish(&mut self, mut result: Result<Payload, Failure>) -> Reply {
-        result = result.and_then(|payload| self.run_response_steps(payload));
+    /// Ends the call with a whole response or a failure. Runs the response steps and reflexes, records
+    /// the outcome, and returns the reply once that record is durable.
+    pub async fn finish(&mut self, result: Result<Payload, Failure>) -> Reply {
+        self.finish_stream(result).await.1
+    }
+
+    /// Like [`Self::finish`], for the last event of a model. Also returns the events that reflexes held
+    /// back, which precede the reply.
+    pub async fn finish_stream(
+        &mut self,
+        result: Result<Payload, Failure>,
+    ) -> (Vec<Payload>, Reply) {
+        let result = result.and_then(|payload| self.run_response_steps(payload));
+        let (mut held, result) = match result {
+            Ok(last) => self.end_response_rules(last),
+            Err(failure) => (Vec::new(), Err(self.fail_response_rules(failure))),
+        };
         let recorded = match &result {
             Ok(_) => self.succeed(),
             Err(failure) => self.fail(failure),
@@ -66,10 +81,12 @@ impl Interaction {
             is_undelivered,
             ..failure
         });
-        Reply {
+        held.retain(|_| durable.is_ok());
+        let reply = Reply {
             head: self.head(),
             body: ReplyBody::Once(durable.and(result)),
-        }
+        };
+        (held, reply)
     }
 
     /// Turns on the steps for the response of an MCP server. Its last event settles `grant`.

@@ -21,6 +21,7 @@ use kgents_ports::stopping;
 use kgents_types::{
     Call, Failure, FailureKind, McpCall, Operation, Payload, ResultMetadata, TaskState,
 };
+use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
@@ -94,8 +95,12 @@ pub(crate) struct Relay {
     after_message: bool,
     /// Whether an event has given the state of the stream's task.
     has_task: bool,
-    /// The last event, and the log position that must be durable before it is sent.
-    last: Option<(LogPosition, Result<Payload, Failure>)>,
+    /// The events that the response reflexes have released.
+    released: VecDeque<Payload>,
+    /// The log position that must be durable before the stream ends, or why there is none.
+    recorded: Option<Result<LogPosition, Failure>>,
+    /// The last event. A stream that ends quietly has none.
+    last: Option<Result<Payload, Failure>>,
     ended: bool,
 }
 
@@ -114,6 +119,8 @@ impl Relay {
             peeked: None,
             after_message: false,
             has_task: false,
+            released: VecDeque::new(),
+            recorded: None,
             last: None,
             ended: false,
         }
@@ -125,13 +132,32 @@ impl Relay {
 
     /// Returns the next event, or `None` at the end. A failure is the last event. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<Payload, Failure>> {
-        if let Some((place, _)) = &self.last {
-            let place = *place;
-            return self.send_last(place).await;
+        loop {
+            if let Some(event) = self.released.pop_front() {
+                return Some(Ok(event));
+            }
+            if self.ended {
+                return self.send_last().await;
+            }
+            let Some(event) = self.advance().await else {
+                continue;
+            };
+            if !self.interaction.has_response_rules() {
+                return Some(Ok(event));
+            }
+            match self.interaction.push_to_response_rules(event) {
+                // A keep-alive stands in for a held event, so that the next hop does not time out.
+                Ok(events) if events.is_empty() => {
+                    self.activity().iter().for_each(Activity::record)
+                }
+                Ok(events) => self.released.extend(events),
+                Err(failure) => self.fail(failure),
+            }
         }
-        if self.ended {
-            return None;
-        }
+    }
+
+    /// Returns the agent's next event, unless it ends the stream. Cancel-safe.
+    async fn advance(&mut self) -> Option<Payload> {
         if self.held.is_some() {
             return self.release_held().await;
         }
@@ -149,52 +175,47 @@ impl Relay {
         };
         let event = match received {
             Ok(Some(event)) => event,
-            Ok(None) if self.is_waiting || self.after_message => return self.end_quietly().await,
-            Err(_) if is_complete => return self.end_quietly().await,
+            Ok(None) if self.is_waiting || self.after_message => return self.succeed(None),
+            Err(_) if is_complete => return self.succeed(None),
             Ok(None) => Err(self.unfinished()),
             Err(_) => Err(self.idle_timeout()),
         };
-        match event.and_then(|payload| self.interaction.run_response_steps(payload)) {
-            Ok(payload) => {
-                let facts = ResultMetadata::of(&payload);
-                self.interaction.note(&facts);
-                if let Some(task) = (self.options.started_task)(&payload) {
-                    self.interaction.own(&task);
-                }
-                if self.is_other_task(&facts) {
-                    return Some(Ok(payload));
-                }
-                self.after_message = false;
-                self.has_task |= facts.state.is_some();
-                if facts.terminal && facts.state.is_none() {
-                    self.held = Some(payload);
-                    return self.release_held().await;
-                }
-                if !(self.options.is_last)(&payload, &facts) {
-                    let is_waiting = facts.state.map(TaskState::is_interrupted);
-                    self.is_waiting = is_waiting.unwrap_or(self.is_waiting);
-                    return Some(Ok(payload));
-                }
-                self.interaction.note_tool_result(&payload);
-                let recorded = self.interaction.succeed();
-                self.end(recorded, Ok(payload)).await
-            }
+        let payload = match event.and_then(|event| self.interaction.run_response_steps(event)) {
+            Ok(payload) => payload,
             Err(failure) => {
-                let recorded = self.interaction.fail(&failure);
-                self.end(recorded, Err(failure)).await
+                self.fail(failure);
+                return None;
             }
+        };
+        let facts = ResultMetadata::of(&payload);
+        self.interaction.note(&facts);
+        if let Some(task) = (self.options.started_task)(&payload) {
+            self.interaction.own(&task);
         }
+        if self.is_other_task(&facts) {
+            return Some(payload);
+        }
+        self.after_message = false;
+        self.has_task |= facts.state.is_some();
+        if facts.terminal && facts.state.is_none() {
+            self.held = Some(payload);
+            return self.release_held().await;
+        }
+        if !(self.options.is_last)(&payload, &facts) {
+            let is_waiting = facts.state.map(TaskState::is_interrupted);
+            self.is_waiting = is_waiting.unwrap_or(self.is_waiting);
+            return Some(payload);
+        }
+        self.interaction.note_tool_result(&payload);
+        self.succeed(Some(payload))
     }
 
-    /// Returns the held message, as the last event if the agent closes the stream right after it.
-    async fn release_held(&mut self) -> Option<Result<Payload, Failure>> {
+    /// Returns the held message, unless the agent closes the stream right after it. It is then the last.
+    async fn release_held(&mut self) -> Option<Payload> {
         let next = timeout(CLOSE_WITHIN, self.events.next()).await;
-        let message = Ok(self.held.take()?);
+        let message = self.held.take()?;
         match next {
-            Ok(None) => {
-                let recorded = self.interaction.succeed();
-                return self.end(recorded, message).await;
-            }
+            Ok(None) => return self.succeed(Some(message)),
             Ok(Some(event)) => self.peeked = Some(event),
             Err(_) => {}
         }
@@ -239,38 +260,47 @@ impl Relay {
         facts.state.is_some() && *stream_task != *task
     }
 
-    async fn end(
-        &mut self,
-        recorded: Result<LogPosition, Failure>,
-        event: Result<Payload, Failure>,
-    ) -> Option<Result<Payload, Failure>> {
-        self.ended = true;
-        // Closes the upstream connection.
-        self.events = stream::empty().boxed();
-        match recorded {
-            Ok(place) => {
-                self.last = Some((place, event));
-                self.send_last(place).await
+    /// Ends the stream with `last`, or quietly. Returns `None`, as `advance` does at the end.
+    fn succeed(&mut self, last: Option<Payload>) -> Option<Payload> {
+        let has_last = last.is_some();
+        match self.interaction.flush_response_rules(last) {
+            Ok(mut events) => {
+                let last = events.pop_if(|_| has_last);
+                self.released.extend(events);
+                let recorded = self.interaction.succeed();
+                self.end(recorded, last.map(Ok));
             }
-            Err(failure) => Some(Err(failure)),
+            Err(failure) => self.fail(failure),
         }
+        None
     }
 
-    /// Ends the stream without a final event, once the outcome is durable.
-    async fn end_quietly(&mut self) -> Option<Result<Payload, Failure>> {
-        self.ended = true;
-        let durable = match self.interaction.succeed() {
+    fn fail(&mut self, failure: Failure) {
+        let failure = self.interaction.fail_response_rules(failure);
+        let recorded = self.interaction.fail(&failure);
+        self.end(recorded, Some(Err(failure)));
+    }
+
+    fn end(
+        &mut self,
+        recorded: Result<LogPosition, Failure>,
+        last: Option<Result<Payload, Failure>>,
+    ) {
+        (self.ended, self.recorded, self.last) = (true, Some(recorded), last);
+        // Closes the upstream connection.
+        self.events = stream::empty().boxed();
+    }
+
+    /// Returns the last event, if there is one, once the outcome is durable.
+    async fn send_last(&mut self) -> Option<Result<Payload, Failure>> {
+        let durable = match self.recorded.clone()? {
             Ok(place) => self.interaction.kept(place).await,
             Err(failure) => Err(failure),
         };
-        durable.err().map(Err)
-    }
-
-    /// Returns the last event once its outcome is durable.
-    async fn send_last(&mut self, place: LogPosition) -> Option<Result<Payload, Failure>> {
-        let durable = self.interaction.kept(place).await;
-        let (_, event) = self.last.take()?;
-        Some(durable.and(event))
+        self.recorded = None;
+        durable
+            .map(|()| self.last.take())
+            .unwrap_or_else(|failure| Some(Err(failure)))
     }
 
     fn agent(&self) -> &str {

@@ -45,7 +45,7 @@ impl Exchange {
         call: &Call,
         list: &TaskList,
     ) -> Result<Done, Failure> {
-        self.run_pre_route_rules(interaction, principal, call)?;
+        let verdict = self.run_pre_route_rules(interaction, principal, call)?;
         // Validates the paging parameters before any agent is called.
         page(Vec::new(), list)?;
         let (catalog, caller) = (Arc::clone(&self.catalog), caller(principal));
@@ -58,7 +58,15 @@ impl Exchange {
                 self.authorize_agent(interaction, principal, &agent, Action::ReadTask)?;
                 interaction.set_agent(&agent.name);
                 fan_out_deadline = self.deadline(interaction);
-                vec![agent]
+                let canary = verdict.canary.iter().map(|canary| &canary.agent);
+                let canary =
+                    canary.filter(|name| **name != agent.name && owned.contains_key(*name));
+                let mut agents = match canary.last() {
+                    Some(name) => self.readable_agents(interaction, principal, call, [name])?,
+                    None => Vec::new(),
+                };
+                agents.push(agent);
+                agents
             }
             Target::Mesh => self.readable_agents(interaction, principal, call, owned.keys())?,
         };
@@ -95,7 +103,13 @@ impl Exchange {
         let mut tasks = Vec::new();
         let mut failures = Vec::new();
         for (agent, result) in results {
-            tasks.extend(result.tasks);
+            let mut rules = self.document_rules(interaction, principal, call, &agent.name);
+            // A task that a rule withholds is left out.
+            tasks.extend(result.tasks.into_iter().filter_map(|listed| {
+                let task = rules.filter(listed.task.clone()).ok()?;
+                Some(listed.with_task(task))
+            }));
+            rules.record(interaction);
             failures.extend(result.failure.map(|failure| (agent.name.clone(), failure)));
         }
         if tasks.is_empty()
@@ -114,10 +128,10 @@ impl Exchange {
         interaction: &mut Interaction,
         principal: &Principal,
         call: &Call,
-        names: impl Iterator<Item = &'a String>,
+        names: impl IntoIterator<Item = &'a String>,
     ) -> Result<Vec<Arc<Agent>>, Failure> {
         let directory = self.catalog.directory();
-        let agents = names.filter_map(|name| directory.agent(name));
+        let agents = names.into_iter().filter_map(|name| directory.agent(name));
         // The tasks of MCP servers are not A2A tasks.
         let agents: Vec<_> = agents.filter(|agent| !agent.card.is_server()).collect();
         let requests = agents.iter().flat_map(|agent| {
@@ -134,8 +148,8 @@ impl Exchange {
             .filter(|(agent, is_allowed)| {
                 *is_allowed
                     && self
-                        .post_route_denial(interaction, principal, call, &agent.name, None)
-                        .is_none()
+                        .check_post_route_rules(interaction, principal, call, &agent.name, None)
+                        .is_ok()
             })
             .map(|(agent, _)| Arc::clone(agent))
             .collect())

@@ -34,6 +34,7 @@ impl Exchange {
             return Err(no_streams(&agent).hint("poll the task with GetTask"));
         }
         self.intend(interaction).await?;
+        self.begin_response_rules(interaction, principal, call);
         if let Operation::SubscribeToTask(task) = &call.operation
             && omits_initial_task(call, &agent)
         {
@@ -55,18 +56,19 @@ impl Exchange {
         task: &str,
         action: Action,
     ) -> Result<Arc<Agent>, Failure> {
-        self.run_pre_route_rules(interaction, principal, call)?;
-        let agent = match &call.target {
-            Target::Agent(name) => self.router.by_name(name)?.0,
-            Target::Mesh => self.owner_of(principal, task)?,
+        let verdict = self.run_pre_route_rules(interaction, principal, call)?;
+        let agent = match (
+            self.canary(interaction, principal, call, &verdict)?,
+            &call.target,
+        ) {
+            (Some(canary), _) => canary,
+            (None, Target::Agent(name)) => self.router.by_name(name)?.0,
+            (None, Target::Mesh) => self.owner_of(principal, task)?,
         };
         interaction.set_target(&agent.name);
         self.authorize_agent(interaction, principal, &agent, action)?;
-        if let Some(denial) =
-            self.post_route_denial(interaction, principal, call, &agent.name, None)
-        {
-            return Err(interaction.refuse(denial.into()));
-        }
+        self.check_post_route_rules(interaction, principal, call, &agent.name, None)
+            .map_err(|denial| interaction.refuse(denial.into()))?;
         interaction.set_agent(&agent.name);
         self.check_owner(principal, &agent, task)?;
         interaction.context.processing.task = Some(task.to_owned());

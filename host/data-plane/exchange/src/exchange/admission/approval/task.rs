@@ -45,7 +45,13 @@ impl Exchange {
         let is_elsewhere = matches!(&call.target, Target::Agent(name) if *name != approval.agent);
         let is_own = approval.caller == caller(principal)
             && approval.on_behalf_of() == on_behalf_of(principal).as_deref();
-        if !is_own || is_elsewhere {
+        let is_canary = is_own && is_elsewhere && {
+            let verdict = self.run_pre_route_rules(interaction, principal, call)?;
+            verdict
+                .canary
+                .is_some_and(|canary| canary.agent == approval.agent)
+        };
+        if !is_own || (is_elsewhere && !is_canary) {
             return Err(not_found(&held.task_id()));
         }
         let agent = self.router.by_name(&approval.agent)?.0;

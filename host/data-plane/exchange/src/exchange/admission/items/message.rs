@@ -23,13 +23,7 @@ impl Exchange {
     ) -> Result<(Checked, Option<Call>), Failure> {
         let selected = self.with_nearest_tool(server, message);
         let message = selected.as_ref().unwrap_or(message);
-        let rewritten = |message| Call {
-            operation: match call.operation.streams() {
-                true => Operation::StreamMessage(message),
-                false => Operation::SendMessage(message),
-            },
-            ..call.clone()
-        };
+        let rewritten = |message| with_message(call, message);
         let only = || match server.card.skills.as_slice() {
             [only] => Some(only.id.clone()),
             _ => None,
@@ -67,8 +61,49 @@ impl Exchange {
         let checked = self
             .check_tool(interaction, principal, server, &name, Some(&text))
             .await?;
-        let data = Payload::of(&json!({ "tool": name })).amended(&[("arguments", Some(arguments))]);
+        let data = tool_data(&name, arguments);
         Ok((checked, Some(rewritten(with_only_data(message, data)))))
+    }
+
+    /// Returns the message with the tool and the arguments that it selects as its only content, so that
+    /// reflexes see what the server will get.
+    pub(crate) async fn name_tool(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        server: &Agent,
+        call: &Call,
+        message: &Message,
+    ) -> Result<Call, Failure> {
+        let selected = self.with_nearest_tool(server, message);
+        let selected = selected.as_ref().unwrap_or(message);
+        let named = message_to_tool_call::named_tool(selected);
+        if named.is_none_or(|name| self.tool(server, &name).is_none()) {
+            self.refresh_tools(server).await?;
+        }
+        let tools = match is_governed(interaction, server) {
+            true => self.permitted_tools(principal, server)?,
+            false => Vec::from_iter(self.tools(server).unwrap_or_default().values().cloned()),
+        };
+        let tools: Vec<Object> = tools.iter().map(|tool| tool.fields()).collect();
+        let data = message_to_tool_call::select(&tools, selected).and_then(|tool| {
+            let is_routed = call.target == Target::Mesh;
+            let arguments =
+                message_to_tool_call::arguments_for(tool, selected, &server.name, is_routed)?;
+            Ok(tool_data(
+                &tool.text("name").unwrap_or_default(),
+                Payload::of(&arguments),
+            ))
+        });
+        match data {
+            Ok(data) => Ok(with_message(call, with_only_data(selected, data))),
+            Err(failure) => {
+                // A policy's denial takes precedence, and is audited as one.
+                self.check_message(interaction, principal, server, call, message)
+                    .await?;
+                Err(failure)
+            }
+        }
     }
 
     /// Names the best matching tool in a plain-text message. Returns `None` for a message that names
@@ -85,6 +120,20 @@ impl Exchange {
             skill: Some(skill),
             ..message.clone()
         })
+    }
+}
+
+fn tool_data(tool: &str, arguments: Payload) -> Payload {
+    Payload::of(&json!({ "tool": tool })).amended(&[("arguments", Some(arguments))])
+}
+
+fn with_message(call: &Call, message: Message) -> Call {
+    Call {
+        operation: match call.operation.streams() {
+            true => Operation::StreamMessage(message),
+            false => Operation::SendMessage(message),
+        },
+        ..call.clone()
     }
 }
 

@@ -120,7 +120,7 @@ fn expected((step, refusal): (Step, &'static str), kind: Kind, deployment: Deplo
         (Identity, ..) => Refused(refusal),
         (_, Model | StreamedModel, SidecarOutbound) => Refused(ports::HANDED_OVER),
         (_, Model | StreamedModel, SidecarInbound) => Refused(ports::NOT_SERVED),
-        (RequestReflex | TargetReflex | RateLimit, Model | StreamedModel, _) => Exempt("model-reflexes"),
+        (TargetReflex, Model | StreamedModel, _) => Exempt("named-model"),
         (Approval, Model | StreamedModel, _) => Exempt("model-approval"),
         (ItemPolicy | RequestState, Model | StreamedModel, _) => Exempt("model-provider"),
         (TaskOwner | Conversation, Model | StreamedModel, _) => Refused("no response to you has named"),

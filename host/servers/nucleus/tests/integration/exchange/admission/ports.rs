@@ -12,8 +12,9 @@ use kgents_exchange::{
 use kgents_ports::delegation::OpenCall;
 use kgents_ports::principal::Principal;
 use kgents_ports::{
-    Action, Budget, DependsOn, Identity, InterceptedCall, Interceptor, Policy, PolicyDecision,
-    PolicyRequest, Reservation, Route, RuleDenial, Throttled, Verdict,
+    Action, Budget, DependsOn, Identity, InterceptedCall, Interceptor, LimitedCall, Policy,
+    PolicyDecision, PolicyRequest, Reservation, ResponseRules, Route, RuleDenial, Throttled,
+    Verdict,
 };
 use kgents_types::{Call, Failure, FailureKind, Message, Payload};
 use std::sync::Arc;
@@ -139,25 +140,35 @@ impl Policy for Ports {
 impl Interceptor for Ports {
     fn run_pre_route_rules(&self, _: &InterceptedCall<'_>) -> Verdict {
         Verdict {
-            route_override: None,
             refused: self.denial(Step::RequestReflex, "early"),
+            ..Verdict::default()
         }
     }
 
-    fn run_post_route_rules(
+    fn run_post_route_rules(&self, _: &InterceptedCall<'_>, _: &str, _: Option<String>) -> Verdict {
+        Verdict {
+            refused: self.denial(Step::TargetReflex, "late"),
+            ..Verdict::default()
+        }
+    }
+
+    fn needs_tool(&self, _: &Principal, _: &Call, _: &str) -> bool {
+        false
+    }
+
+    fn response_rules(
         &self,
         _: &InterceptedCall<'_>,
-        _: &str,
-        _: Option<String>,
-    ) -> Option<RuleDenial> {
-        self.denial(Step::TargetReflex, "late")
+        _: Option<&str>,
+    ) -> Option<Box<dyn ResponseRules>> {
+        None
     }
 
     fn needs_skill(&self, _: &Principal, _: &Call, _: &str) -> bool {
         false
     }
 
-    fn check_rate_limit(&self, _: &str, _: &Principal) -> Result<(), Throttled> {
+    fn check_rate_limit(&self, _: LimitedCall<'_>, _: &Principal) -> Result<(), Throttled> {
         self.has_used_permit.store(true, Ordering::SeqCst);
         match self.refuses(Step::RateLimit) {
             true => Err(Throttled {
