@@ -1,0 +1,270 @@
+//! Walks a document by the table in `places`, and writes edited fields back.
+
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+use std::ops::Range;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+
+use crate::Role;
+use crate::json::{self, Node};
+use crate::places::{Object, Place};
+use crate::splice::{self, Splice};
+
+/// Media types that are not decoded.
+const BINARY_TYPES: [&str; 4] = ["image/", "audio/", "video/", "application/pdf"];
+
+/// The order of texts for a rule.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    Prose,
+    Data,
+    Metadata,
+    Key,
+}
+
+enum Encoding {
+    String,
+    Number,
+    /// A key of the object that starts at this offset.
+    Key(usize),
+    /// A string with the start of a `data:` URL, if any, and then these bytes in base64.
+    Base64(String, Vec<u8>),
+}
+
+/// A string, number or key that holds text.
+pub(crate) struct Field {
+    pub span: Range<usize>,
+    encoding: Encoding,
+    pub role: Role,
+    pub rank: Rank,
+    /// Whether the text should be JSON.
+    pub is_json: bool,
+    pub text: String,
+    /// Splices of the text, in any order.
+    pub edits: Vec<Splice>,
+}
+
+/// The fields of a document, in source order.
+#[derive(Default)]
+pub(crate) struct Fields {
+    pub all: Vec<Field>,
+    /// The splices that empty every `logprobs`.
+    pub logprobs: Vec<Splice>,
+    /// Whether roles in the document are ignored.
+    has_one_author: bool,
+}
+
+impl Fields {
+    pub fn of(root: Node<'_>, place: Place, role: Role) -> Self {
+        let mut fields = Self {
+            // An A2A request is the caller's text, whichever role it claims.
+            has_one_author: (place, role) == (Place::A2a, Role::User),
+            ..Self::default()
+        };
+        fields.walk(root, place, role);
+        fields
+    }
+
+    fn walk(&mut self, node: Node<'_>, place: Place, role: Role) {
+        let is_data = matches!(place, Place::Data | Place::Metadata | Place::Arguments);
+        match (node.raw().as_bytes().first(), place) {
+            (_, Place::Skip) => {}
+            (Some(b'{'), Place::Logprobs) => self.logprobs.push(Splice::new(node.span(), "null")),
+            // The Responses API requires an array.
+            (Some(b'['), Place::Logprobs) => self.logprobs.push(Splice::new(node.span(), "[]")),
+            (Some(b'['), _) => node.elements().for_each(|it| self.walk(it, place, role)),
+            (Some(b'{'), _) if is_data => {
+                let place = if place == Place::Arguments {
+                    Place::Data
+                } else {
+                    place
+                };
+                for (key, value) in node.members() {
+                    self.add(key, Encoding::Key(node.span().start), place, role);
+                    self.walk(value, place, role);
+                }
+            }
+            (Some(b'{'), _) => self.walk_object(node, place, role),
+            (Some(b'"'), Place::Url) if node.raw().starts_with("\"data:") => {
+                self.add_base64(node, "", role);
+            }
+            (Some(b'"'), _) if node.raw().len() > 2 => {
+                self.add(node, Encoding::String, place, role)
+            }
+            (Some(b'-' | b'0'..=b'9'), _) if is_data => {
+                self.add(node, Encoding::Number, place, role)
+            }
+            _ => {}
+        }
+    }
+
+    fn walk_object(&mut self, node: Node<'_>, place: Place, role: Role) {
+        let object = Object {
+            place,
+            kind: &node.word("type"),
+            role: &node.word("role"),
+            has_action: place == Place::Mcp && node.get("action").is_some(),
+        };
+        let is_unknown = matches!(place, Place::Other | Place::Prose | Place::McpMeta);
+        let author = object.author();
+        let author = author.filter(|_| !is_unknown && !self.has_one_author);
+        let mut media_type = None;
+        for (key, value) in node.members() {
+            let (inner, inner_author) = object.member(&key.text(), value);
+            let role = inner_author.or(author).unwrap_or(role);
+            if (place, inner) == (Place::McpMeta, Place::Metadata) {
+                self.add(key, Encoding::Key(node.span().start), inner, role);
+            }
+            if inner == Place::Base64 && value.is_string() {
+                let media_type = media_type.get_or_insert_with(|| {
+                    let named = node.get("mediaType").or_else(|| node.get("mimeType"));
+                    named.map(Node::text).unwrap_or_default()
+                });
+                self.add_base64(value, media_type, role);
+            } else {
+                self.walk(value, inner, role);
+            }
+        }
+    }
+
+    fn add(&mut self, node: Node<'_>, encoding: Encoding, place: Place, role: Role) {
+        let rank = match (&encoding, place) {
+            (Encoding::Key(_), _) => Rank::Key,
+            (_, Place::Data | Place::Arguments) => Rank::Data,
+            (_, Place::Metadata | Place::Other | Place::Url) => Rank::Metadata,
+            _ => Rank::Prose,
+        };
+        let text = match &encoding {
+            Encoding::Base64(_, bytes) => same_length_text(bytes),
+            _ => node.text().into_owned(),
+        };
+        self.all.push(Field {
+            span: node.span(),
+            encoding,
+            role,
+            rank,
+            is_json: place == Place::Arguments,
+            text,
+            edits: Vec::new(),
+        });
+    }
+
+    /// Adds base64 or a `data:` URL, unless it is binary. What is not base64 is scanned as it is.
+    fn add_base64(&mut self, node: Node<'_>, media_type: &str, role: Role) {
+        let text = node.text();
+        let (header, digits) = match text.split_once(";base64,") {
+            Some((header, digits)) if header.starts_with("data:") => (Some(header), digits),
+            _ if text.starts_with("data:") => {
+                return self.add(node, Encoding::String, Place::Url, role);
+            }
+            _ => (None, &*text),
+        };
+        let media_type = header.map_or(media_type, |header| header.trim_start_matches("data:"));
+        // RFC 6838 allows 255 characters.
+        let media_type = media_type
+            .chars()
+            .take(255)
+            .collect::<String>()
+            .to_ascii_lowercase();
+        let is_json = media_type.contains("json");
+        let is_text = is_json || media_type.starts_with("text/") || media_type.ends_with("xml");
+        if !is_text && BINARY_TYPES.iter().any(|it| media_type.starts_with(it)) {
+            return;
+        }
+        let Some(bytes) = decode_base64(digits) else {
+            return self.add(node, Encoding::String, Place::Other, role);
+        };
+        if is_text || std::str::from_utf8(&bytes).is_ok() {
+            let header = header.map(|header| format!("{header};base64,"));
+            let encoding = Encoding::Base64(header.unwrap_or_default(), bytes);
+            let place = if is_json {
+                Place::Arguments
+            } else {
+                Place::Data
+            };
+            self.add(node, encoding, place, role);
+        }
+    }
+
+    /// Turns the fields' edits into splices of `source`, the text of their document.
+    pub fn splices(&mut self, source: &str) -> Vec<Splice> {
+        let raw = |field: &Field| source.get(field.span.clone()).unwrap_or_default();
+        let is_edited_key = |it: &Field| it.rank == Rank::Key && !it.edits.is_empty();
+        let mut keys = Keys::default();
+        if self.all.iter().any(is_edited_key) {
+            for field in self.all.iter().filter(|field| field.edits.is_empty()) {
+                if let Encoding::Key(object) = field.encoding {
+                    keys.taken.insert((object, json::decode(raw(field))));
+                }
+            }
+        }
+        let mut splices = Vec::new();
+        for field in self.all.iter_mut().filter(|field| !field.edits.is_empty()) {
+            let (raw, edits) = (raw(field), splice::merged(std::mem::take(&mut field.edits)));
+            let text = match &field.encoding {
+                Encoding::String => {
+                    splices.extend(splice::escaped(raw, field.span.start, &edits));
+                    continue;
+                }
+                Encoding::Number => splice::apply(raw, &edits),
+                Encoding::Key(object) => {
+                    keys.unique(*object, splice::apply(&json::decode(raw), &edits))
+                }
+                Encoding::Base64(header, bytes) => {
+                    header.clone() + &STANDARD.encode(splice::apply_bytes(bytes, &edits))
+                }
+            };
+            splices.push(Splice::new(field.span.clone(), json::quote(&text)));
+        }
+        splices
+    }
+}
+
+/// The keys of each object, by the object's offset.
+#[derive(Default)]
+struct Keys<'a> {
+    taken: HashSet<(usize, Cow<'a, str>)>,
+    counts: HashMap<(usize, String), usize>,
+}
+
+impl Keys<'_> {
+    /// Returns `key`, or else `key_2`, `key_3` and so on.
+    fn unique(&mut self, object: usize, key: String) -> String {
+        let count = self.counts.entry((object, key.clone())).or_default();
+        loop {
+            *count += 1;
+            let candidate = match *count {
+                1 => key.clone(),
+                count => format!("{key}_{count}"),
+            };
+            if self.taken.insert((object, candidate.clone().into())) {
+                return candidate;
+            }
+        }
+    }
+}
+
+/// Accepts both alphabets, line breaks and missing padding, as receivers do.
+fn decode_base64(text: &str) -> Option<Vec<u8>> {
+    STANDARD.decode(text).ok().or_else(|| {
+        let digits = text.bytes().filter_map(|byte| match byte {
+            b'-' => Some(b'+'),
+            b'_' => Some(b'/'),
+            b'=' | b' ' | b'\n' | b'\r' => None,
+            _ => Some(byte),
+        });
+        STANDARD_NO_PAD.decode(digits.collect::<Vec<_>>()).ok()
+    })
+}
+
+/// Replaces each byte that is not UTF-8 with `?`, so that offsets in the text fit the bytes.
+fn same_length_text(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| '?'));
+    }
+    text
+}

@@ -1,0 +1,157 @@
+//! Lays texts out for a rule, and assigns the rule's edits to them.
+
+use std::ops::Range;
+
+use crate::field::{Field, Fields, Rank};
+use crate::json::Document;
+use crate::places::Place;
+use crate::splice::{self, Splice};
+use crate::{Error, Part, Redaction, Role, Text};
+
+/// One text as a client assembles it: a field, or the fields that a stream splits it into.
+pub(crate) struct Run {
+    pub text: String,
+    pub role: Role,
+    pub rank: Rank,
+    /// Whether the text is scanned as a document, if it parses.
+    pub is_json: bool,
+    pub is_open: bool,
+    /// The length of the context at the start of `text`, which has been released.
+    pub released: usize,
+    /// The offset from which the text is held back.
+    pub hold: Option<usize>,
+    /// Splices of `text`, once the scan's edits are assigned.
+    pub edits: Vec<Splice>,
+    /// The fields of the document in `text`.
+    inner: Option<Box<Fields>>,
+}
+
+impl Run {
+    pub const fn new(text: String, role: Role, rank: Rank, is_json: bool) -> Self {
+        Self {
+            text,
+            role,
+            rank,
+            is_json,
+            is_open: false,
+            released: 0,
+            hold: None,
+            edits: Vec::new(),
+            inner: None,
+        }
+    }
+
+    /// Takes the text out of a field.
+    pub fn take(field: &mut Field) -> Self {
+        let text = std::mem::take(&mut field.text);
+        Self::new(text, field.role, field.rank, field.is_json)
+    }
+
+    /// The run's own text and edits, or those of an inner field.
+    fn target(&mut self, inner: Option<usize>) -> (&str, &mut Vec<Splice>) {
+        let fields = self.inner.as_mut().zip(inner);
+        match fields.and_then(|(fields, index)| fields.all.get_mut(index)) {
+            Some(field) => (&field.text, &mut field.edits),
+            None => (&self.text, &mut self.edits),
+        }
+    }
+}
+
+/// Where a part comes from.
+struct Slot {
+    run: usize,
+    inner: Option<usize>,
+    part: Part,
+}
+
+/// The runs of one scan, and their parts.
+pub(crate) struct Layout<'a> {
+    runs: Vec<&'a mut Run>,
+    slots: Vec<Slot>,
+}
+
+impl<'a> Layout<'a> {
+    pub fn of(runs: impl IntoIterator<Item = &'a mut Run>) -> Result<(Self, Text), Error> {
+        let mut runs: Vec<_> = runs.into_iter().collect();
+        for run in runs.iter_mut().filter(|run| run.is_json) {
+            run.inner = match Document::parse(&run.text) {
+                Ok(document) => Some(Box::new(Fields::of(document.root(), Place::Data, run.role))),
+                Err(Error::Malformed) => None,
+                Err(error) => return Err(error),
+            };
+        }
+        let mut texts = Vec::new();
+        for (index, run) in runs.iter().enumerate() {
+            let Some(inner) = &run.inner else {
+                texts.push((run.rank, index, &**run, None, &run.text));
+                continue;
+            };
+            for (at, field) in inner.all.iter().enumerate() {
+                texts.push((field.rank.max(run.rank), index, run, Some(at), &field.text));
+            }
+        }
+        texts.retain(|(.., text)| !text.is_empty());
+        texts.sort_by_key(|(rank, _, run, ..)| (run.role == Role::Definition, *rank));
+        let bytes: usize = texts.iter().map(|(.., text)| text.len() + 1).sum();
+        u32::try_from(bytes).map_err(|_| Error::Malformed)?;
+        let (mut text, mut slots) = (String::with_capacity(bytes), Vec::new());
+        for (_, index, run, inner, own) in texts {
+            if !text.is_empty() {
+                text.push('\n');
+            }
+            let start = text.len();
+            text.push_str(own);
+            let part = Part {
+                role: run.role,
+                start: start as u32,
+                scan_from: (start + run.released) as u32,
+                end: text.len() as u32,
+                is_open: run.is_open,
+            };
+            let run = index;
+            slots.push(Slot { run, inner, part });
+        }
+        let parts = slots.iter().map(|slot| slot.part).collect();
+        Ok((Self { runs, slots }, Text { text, parts }))
+    }
+
+    /// Sets `edits` and `hold` of every run.
+    pub fn assign(mut self, redactions: &[Redaction], holds: &[u32]) -> Result<(), Error> {
+        for redaction in redactions {
+            let (run, inner, range) = self.locate(redaction.start, redaction.end)?;
+            if !range.is_empty() {
+                let splice = Splice::new(range, &*redaction.replacement);
+                run.target(inner).1.push(splice);
+            }
+        }
+        for hold in holds {
+            let (run, _, Range { start, .. }) = self.locate(*hold, *hold)?;
+            if run.is_open {
+                run.hold = Some(run.hold.map_or(start, |other| other.min(start)));
+            }
+        }
+        for run in self.runs {
+            run.edits = match run.inner.take() {
+                Some(mut inner) => inner.splices(&run.text),
+                None => splice::merged(std::mem::take(&mut run.edits)),
+            };
+        }
+        Ok(())
+    }
+
+    /// Finds the run and inner field of a range of the scanned text, and the range within them.
+    fn locate(&mut self, start: u32, end: u32) -> Result<Location<'_>, Error> {
+        let error = Error::OutOfRange { start, end };
+        let index = self.slots.partition_point(|slot| slot.part.end < start);
+        let Slot { run, inner, part } = self.slots.get(index).ok_or(error)?;
+        if start < part.scan_from || end < start {
+            return Err(error);
+        }
+        let run = self.runs.get_mut(*run).ok_or(error)?;
+        let range = (start - part.start) as usize..(end - part.start) as usize;
+        run.target(*inner).0.get(range.clone()).ok_or(error)?;
+        Ok((run, *inner, range))
+    }
+}
+
+type Location<'a> = (&'a mut Run, Option<usize>, Range<usize>);

@@ -1,0 +1,241 @@
+//! Reads and sets the arguments of a tool call.
+
+use std::borrow::Cow;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kgents_types::{Call, McpCall, Operation, Payload};
+
+use crate::json::{self, Document, Node};
+use crate::splice::{self, Splice};
+use crate::{Error, request};
+
+const ARGUMENTS: &str = "arguments";
+/// The wrapping of a header value in base64. Source: MCP 2026-07-28, "Request Metadata".
+const ENCODED: (&str, &str) = ("=?base64?", "?=");
+
+/// A call of a tool.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ToolCall {
+    /// The tool.
+    pub name: String,
+    /// Sorted by name: a string as its text, any other value as JSON.
+    pub arguments: Vec<(String, String)>,
+}
+
+/// A tool call in a document.
+struct Located<'a> {
+    name: Cow<'a, str>,
+    /// The object with the tool's name.
+    holder: Node<'a>,
+    /// The `arguments` object, if there is one.
+    object: Option<Node<'a>>,
+    /// The keys and values of the arguments, in source order.
+    members: Vec<(Node<'a>, Node<'a>)>,
+    /// Whether the arguments are next to `tool`, as a message may have them.
+    is_flat: bool,
+}
+
+/// Returns the tool call of an MCP `tools/call`, or of a message whose first data part is
+/// `{"tool": NAME, "arguments": {…}}`. Without `arguments`, that part's other members are the
+/// arguments.
+///
+/// # Errors
+/// An argument or field is a duplicate, or `arguments` is not an object.
+pub fn tool_call(call: &Call) -> Result<Option<ToolCall>, Error> {
+    let Some(document) = document(call)? else {
+        return Ok(None);
+    };
+    Ok(locate(call, document.root())?.map(|located| {
+        let members = located.members.iter();
+        let pairs = members.map(|(key, value)| (key.text().into(), value.text().into()));
+        let mut arguments: Vec<_> = pairs.collect();
+        arguments.sort();
+        let name = located.name.into_owned();
+        ToolCall { name, arguments }
+    }))
+}
+
+/// Sets an argument to the value `json`. A default keeps the caller's value, unless it is `null`.
+/// Forcing also removes names that differ only in case, since Go servers ignore case. Returns
+/// `None` if the call is unchanged or no tool call.
+///
+/// # Errors
+/// As [`tool_call`], or `json` is not JSON.
+pub fn set_argument(
+    call: &Call,
+    name: &str,
+    json: &str,
+    is_default: bool,
+) -> Result<Option<Call>, Error> {
+    let Some(document) = document(call)? else {
+        return Ok(None);
+    };
+    let Some(located) = locate(call, document.root())? else {
+        return Ok(None);
+    };
+    Payload::parse(json.to_owned().into()).map_err(|_| Error::InvalidValue)?;
+    // Messages over stdio and Server-Sent Events end at a line break.
+    let json = json.trim().replace(['\n', '\r'], " ");
+    let (members, folded) = (&located.members, fold(name));
+    let own = members.iter().find(|(key, _)| key.text() == name);
+    if is_default && own.is_some_and(|(_, value)| !value.is_null()) {
+        return Ok(None);
+    }
+    let is_alias = |key: Node<'_>| !is_default && key.text() != name && fold(&key.text()) == folded;
+    let item =
+        |(key, value): &(Node<'_>, Node<'_>)| (key.span().start..value.span().end, is_alias(*key));
+    let items: Vec<_> = members.iter().map(item).collect();
+    let mut splices = splice::removals(&items);
+    if splices.is_empty() && own.is_some_and(|(_, value)| value.raw() == json) {
+        return Ok(None);
+    }
+    let member = format!("{}:{json}", json::quote(name));
+    match located.object {
+        Some(object) if splices.len() < items.len() => {
+            splices.extend(splice::set_member(object, name, &json));
+        }
+        _ if located.is_flat => {
+            let kept = members.iter();
+            let kept = kept.filter(|(key, _)| key.text() != name && !is_alias(*key));
+            let kept = kept.map(|(key, value)| format!("{}:{},", key.raw(), value.raw()));
+            let (tool, kept) = (json::quote(&located.name), kept.collect::<String>());
+            let data = format!(r#"{{"tool":{tool},"arguments":{{{kept}{member}}}}}"#);
+            splices = vec![Splice::new(located.holder.span(), data)];
+        }
+        _ => splices = splice::set_member(located.holder, ARGUMENTS, &format!("{{{member}}}")),
+    }
+    request::changed(call, splices).map(Some)
+}
+
+fn document(call: &Call) -> Result<Option<Document<'_>>, Error> {
+    let params = match &call.operation {
+        Operation::Mcp(mcp) if mcp.acts() => &mcp.params,
+        Operation::SendMessage(message) | Operation::StreamMessage(message)
+            if message.data.is_some() =>
+        {
+            &message.params
+        }
+        _ => return Ok(None),
+    };
+    Document::of(params).map(Some)
+}
+
+fn locate<'a>(call: &Call, root: Node<'a>) -> Result<Option<Located<'a>>, Error> {
+    let (holder, name_key) = match call.operation {
+        Operation::Mcp(_) => (Some(root), "name"),
+        _ => (request::parts(root).find_map(|it| it.get("data")), "tool"),
+    };
+    let has_name = |holder: &Node<'_>| holder.members().any(|(key, _)| key.text() == name_key);
+    let Some(holder) = holder.filter(|holder| name_key == "name" || has_name(holder)) else {
+        return Ok(None);
+    };
+    let Some(name) = only(holder, name_key)?.and_then(Node::string) else {
+        return Ok(None);
+    };
+    let arguments = only(holder, ARGUMENTS)?;
+    let is_flat = arguments.is_none() && name_key == "tool";
+    let object = arguments.filter(|arguments| !arguments.is_null());
+    let members: Vec<_> = match object {
+        Some(object) if object.is_object() => object.members().collect(),
+        Some(_) => return Err(Error::InvalidArguments),
+        None => {
+            let others = holder.members().filter(|(key, _)| key.text() != name_key);
+            others.filter(|_| is_flat).collect()
+        }
+    };
+    let mut names = std::collections::HashSet::new();
+    if !members.iter().all(|(key, _)| names.insert(key.text())) {
+        return Err(Error::AmbiguousToolCall);
+    }
+    Ok(Some(Located {
+        name,
+        holder,
+        object,
+        members,
+        is_flat,
+    }))
+}
+
+/// The member `name`, unless a server could take another one for it.
+fn only<'a>(object: Node<'a>, name: &str) -> Result<Option<Node<'a>>, Error> {
+    let mut found = object
+        .members()
+        .filter(|(key, _)| fold(&key.text()) == name);
+    match (found.next(), found.next()) {
+        (None, _) => Ok(None),
+        (Some((key, value)), None) if key.text() == name => Ok(Some(value)),
+        _ => Err(Error::AmbiguousToolCall),
+    }
+}
+
+fn fold(name: &str) -> String {
+    name.to_uppercase().to_lowercase()
+}
+
+/// The `Mcp-Param-*` headers for changed `params`. Only the tool's schema says which argument a
+/// header mirrors, so this finds it by its old value. A header without an argument is dropped.
+pub(crate) fn mirrored(old: &McpCall, params: &Payload) -> Result<Vec<(String, String)>, Error> {
+    if old.mirrored.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (before, after) = (Document::of(&old.params)?, Document::of(params)?);
+    let letters = |name: &str| fold(name).replace(['-', '_'], "");
+    let update = |(header, value): &(String, String)| {
+        let mut found = Vec::new();
+        let arguments = before.root().get(ARGUMENTS)?;
+        let new = after.root().get(ARGUMENTS);
+        find_mirrored(arguments, new, &decode_header(value)?, &mut found);
+        // Of several arguments with this value, prefer the header's namesake, then a changed one.
+        let own_name = letters(header.trim_start_matches("mcp-param-"));
+        let (_, old, new) = found.into_iter().max_by_key(|(key, old, new)| {
+            let is_changed = new.map(Node::raw) != Some(old.raw());
+            (letters(&key.text()) == own_name, is_changed)
+        })?;
+        let new = new.filter(|new| !new.raw().starts_with(['[', '{']))?;
+        let value = match new.raw() == old.raw() {
+            true => value.clone(),
+            false => encode_header(&new.text()),
+        };
+        Some((header.clone(), value))
+    };
+    Ok(old.mirrored.iter().filter_map(update).collect())
+}
+
+/// Collects the key, old value and new value of the members whose old value is `header`.
+fn find_mirrored<'a>(
+    old: Node<'a>,
+    new: Option<Node<'a>>,
+    header: &str,
+    found: &mut Vec<(Node<'a>, Node<'a>, Option<Node<'a>>)>,
+) {
+    let members = new.into_iter().flat_map(Node::members);
+    let members = members.filter(|(_, value)| !value.is_null());
+    let new: std::collections::HashMap<_, _> = members.map(|(key, it)| (key.text(), it)).collect();
+    let number = header.parse::<f64>().ok();
+    for (key, value) in old.members() {
+        let new = new.get(&key.text()).copied();
+        if value.is_object() {
+            find_mirrored(value, new, header, found);
+        } else if value.text() == header || (number.is_some() && value.raw().parse().ok() == number)
+        {
+            found.push((key, value, new));
+        }
+    }
+}
+
+fn decode_header(value: &str) -> Option<String> {
+    let digits = value.strip_prefix(ENCODED.0);
+    match digits.and_then(|rest| rest.strip_suffix(ENCODED.1)) {
+        Some(digits) => String::from_utf8(STANDARD.decode(digits).ok()?).ok(),
+        None => Some(value.to_owned()),
+    }
+}
+
+fn encode_header(value: &str) -> String {
+    let is_printable = value.bytes().all(|byte| (0x20..0x7f).contains(&byte));
+    if is_printable && value.trim_ascii() == value && !value.starts_with(ENCODED.0) {
+        return value.to_owned();
+    }
+    format!("{}{}{}", ENCODED.0, STANDARD.encode(value), ENCODED.1)
+}
