@@ -5,6 +5,7 @@
 //! `seeds/`, which has valid inputs, invalid ones and regressions.
 
 mod clusters;
+mod content;
 mod delegation;
 
 use std::collections::HashSet;
@@ -43,7 +44,7 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every fuzz target.
-pub const TARGETS: [Target; 24] = [
+pub const TARGETS: [Target; 25] = [
     ("documents", documents),
     ("manifest", manifest),
     ("lock", lock),
@@ -68,6 +69,7 @@ pub const TARGETS: [Target; 24] = [
     ("federation", clusters::federation),
     ("witness", clusters::witness),
     ("delegation", delegation::headers),
+    ("content", content::events),
 ];
 
 /// A routed text, from which the router takes the parts that may be its request.

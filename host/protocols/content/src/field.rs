@@ -7,13 +7,16 @@ use std::ops::Range;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
-use crate::Role;
 use crate::json::{self, Node};
 use crate::places::{Object, Place};
 use crate::splice::{self, Splice};
+use crate::{Error, Role};
 
 /// Media types that are not decoded.
 const BINARY_TYPES: [&str; 4] = ["image/", "audio/", "video/", "application/pdf"];
+
+/// The most fields of one scan. Each needs about 300 bytes, and `[1,1,…]` has one in two bytes.
+pub(crate) const FIELDS_MAX: usize = 500_000;
 
 /// The order of texts for a rule.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,14 +60,14 @@ pub(crate) struct Fields {
 }
 
 impl Fields {
-    pub fn of(root: Node<'_>, place: Place, role: Role) -> Self {
+    pub fn of(root: Node<'_>, place: Place, role: Role) -> Result<Self, Error> {
         let mut fields = Self {
             // An A2A request is the caller's text, whichever role it claims.
             has_one_author: (place, role) == (Place::A2a, Role::User),
             ..Self::default()
         };
         fields.walk(root, place, role);
-        fields
+        check_count(fields.all.len()).map(|()| fields)
     }
 
     fn walk(&mut self, node: Node<'_>, place: Place, role: Role) {
@@ -130,6 +133,9 @@ impl Fields {
     }
 
     fn add(&mut self, node: Node<'_>, encoding: Encoding, place: Place, role: Role) {
+        if self.all.len() > FIELDS_MAX {
+            return;
+        }
         let rank = match (&encoding, place) {
             (Encoding::Key(_), _) => Rank::Key,
             (_, Place::Data | Place::Arguments) => Rank::Data,
@@ -220,6 +226,13 @@ impl Fields {
         }
         splices
     }
+}
+
+pub(crate) const fn check_count(fields: usize) -> Result<(), Error> {
+    if fields > FIELDS_MAX {
+        return Err(Error::TooManyTexts);
+    }
+    Ok(())
 }
 
 /// The keys of each object, by the object's offset.

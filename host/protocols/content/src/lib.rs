@@ -98,6 +98,12 @@ pub enum Error {
     /// Arrays and objects are nested too deeply.
     #[error("the content is nested more than {} levels deep", json::DEPTH_MAX)]
     TooDeep,
+    /// One scan would have too many strings, numbers and keys.
+    #[error(
+        "the content has more than {} strings, numbers and keys",
+        field::FIELDS_MAX
+    )]
+    TooManyTexts,
     /// A server could read another tool or other arguments than a rule does.
     #[error("the tool call has a duplicate or misspelled field, or a duplicate argument")]
     AmbiguousToolCall,
@@ -131,6 +137,7 @@ impl From<Error> for Failure {
                 FailureKind::InvalidParams,
                 "flatten the data, so that reflexes can inspect it",
             ),
+            Error::TooManyTexts => (FailureKind::TooLarge, "split the data over several calls"),
             Error::AmbiguousToolCall => (
                 FailureKind::InvalidParams,
                 "specify each field once, with its exact name",

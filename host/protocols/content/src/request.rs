@@ -16,7 +16,7 @@ const EMPTY_BLOCK: &str = r#"{"type":"text","text":"[REDACTED]"}"#;
 /// operations have none.
 ///
 /// # Errors
-/// The request is not JSON, or is nested too deeply.
+/// The request is not JSON, is nested too deeply, or has too many texts.
 pub fn request_text(call: &Call) -> Result<Text, Error> {
     let (_, mut runs) = read(call)?;
     Ok(Layout::of(&mut runs)?.1)
@@ -68,7 +68,7 @@ fn read(call: &Call) -> Result<(Fields, Vec<Run>), Error> {
     let Some((payload, place, role)) = body(call) else {
         return Ok(Default::default());
     };
-    let mut fields = Fields::of(Document::of(payload)?.root(), place, role);
+    let mut fields = Fields::of(Document::of(payload)?.root(), place, role)?;
     let runs = fields.all.iter_mut().map(Run::take).collect();
     Ok((fields, runs))
 }

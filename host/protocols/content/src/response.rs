@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use kgents_types::{Failure, FailureKind, InferenceApi, Payload};
 
 use crate::channel::{self, Channel, Step};
-use crate::field::{Fields, Rank};
+use crate::field::{self, Fields, Rank};
 use crate::json::{self, Document};
 use crate::places::Place;
 use crate::run::{Layout, Run};
@@ -55,6 +55,8 @@ pub struct ResponseFilter {
     open: BTreeMap<String, Strand>,
     /// The keys of the open strands with queued fields.
     touched: Vec<String>,
+    /// The fields of the queued events.
+    field_count: usize,
     /// The text that has not been released, in bytes.
     text_bytes: usize,
     /// The size of the queued events and the open strands.
@@ -72,6 +74,7 @@ impl ResponseFilter {
             ended: Vec::new(),
             open: BTreeMap::new(),
             touched: Vec::new(),
+            field_count: 0,
             text_bytes: 0,
             state_bytes: 0,
         }
@@ -162,7 +165,9 @@ impl ResponseFilter {
     /// Queues an event, and adds its fields to strands. Returns whether the caller must get it now.
     fn enqueue(&mut self, event: Payload, is_last: bool) -> Result<bool, Error> {
         let (document, (place, role)) = (Document::of(&event)?, self.root());
-        let mut fields = Fields::of(document.root(), place, role);
+        let mut fields = Fields::of(document.root(), place, role)?;
+        self.field_count += fields.all.len();
+        field::check_count(self.field_count)?;
         self.text_bytes += fields.all.iter().map(|it| it.text.len()).sum::<usize>();
         self.state_bytes += event.as_bytes().len();
         let mut must_release = false;
@@ -256,6 +261,7 @@ impl ResponseFilter {
         let runs = strands.iter_mut().filter_map(|(it, _)| it.for_scan());
         run_scan(runs, is_last, scan)?;
         let (mut queue, mut events) = (std::mem::take(&mut self.queue), Vec::new());
+        self.field_count = 0;
         let mut is_edited = false;
         for (mut strand, is_kept) in strands {
             self.text_bytes -= strand.held_bytes();

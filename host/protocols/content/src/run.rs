@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::field::{Field, Fields, Rank};
+use crate::field::{self, Field, Fields, Rank};
 use crate::json::Document;
 use crate::places::Place;
 use crate::splice::{self, Splice};
@@ -73,12 +73,19 @@ pub(crate) struct Layout<'a> {
 impl<'a> Layout<'a> {
     pub fn of(runs: impl IntoIterator<Item = &'a mut Run>) -> Result<(Self, Text), Error> {
         let mut runs: Vec<_> = runs.into_iter().collect();
+        let mut count = runs.len();
         for run in runs.iter_mut().filter(|run| run.is_json) {
             run.inner = match Document::parse(&run.text) {
-                Ok(document) => Some(Box::new(Fields::of(document.root(), Place::Data, run.role))),
+                Ok(document) => Some(Box::new(Fields::of(
+                    document.root(),
+                    Place::Data,
+                    run.role,
+                )?)),
                 Err(Error::Malformed) => None,
                 Err(error) => return Err(error),
             };
+            count += run.inner.as_ref().map_or(0, |inner| inner.all.len());
+            field::check_count(count)?;
         }
         let mut texts = Vec::new();
         for (index, run) in runs.iter().enumerate() {

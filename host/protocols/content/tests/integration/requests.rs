@@ -27,7 +27,7 @@ fn every_place_of_a_message_is_redacted() {
     );
 }
 
-// BerriAI/litellm#35142: guards never saw the arguments of MCP tools.
+// Another guard never saw the arguments of MCP tools.
 #[test]
 fn every_place_of_an_mcp_request_is_redacted() {
     check_template(
@@ -39,7 +39,7 @@ fn every_place_of_an_mcp_request_is_redacted() {
     );
 }
 
-// agentgateway/agentgateway#2955: messages with `role: tool` were skipped.
+// In another guard, messages with `role: tool` were skipped.
 #[test]
 fn every_role_of_a_chat_is_redacted() {
     check_template(
@@ -56,7 +56,7 @@ fn every_role_of_a_chat_is_redacted() {
     );
 }
 
-// agentgateway/agentgateway#2732: tool results were skipped, and dropped when a request was rebuilt.
+// In another guard, tool results were skipped, and dropped when a request was rebuilt.
 #[test]
 fn every_block_of_an_anthropic_request_is_redacted() {
     check_template(
@@ -200,7 +200,7 @@ fn a_message_keeps_its_dialect_until_it_changes() {
     assert_eq!(rule::value(&message.data.unwrap())[0], MASK);
 }
 
-// mastra-ai/mastra#23783: overlapping matches deleted the text next to them.
+// In another guard, overlapping matches deleted the text next to them.
 #[test]
 fn overlapping_redactions_merge_and_misplaced_ones_fail() {
     let route = |text: &str| {
@@ -233,4 +233,13 @@ fn deep_nesting_is_refused_also_inside_a_string() {
         assert_eq!(request_text(&call), Err(Error::TooDeep));
     }
     assert!(Failure::from(Error::TooDeep).hint.is_some());
+}
+
+#[test]
+fn a_request_with_too_many_texts_is_refused() {
+    let call = request(
+        Protocol::Mcp,
+        &format!(r#"{{"arguments":[{}1]}}"#, "1,".repeat(500_000)),
+    );
+    assert_eq!(request_text(&call), Err(Error::TooManyTexts));
 }

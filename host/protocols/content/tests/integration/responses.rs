@@ -64,7 +64,7 @@ fn adjacent_parts_of_an_artifact_are_one_text() {
     check(Protocol::A2a, &list(&before), &list(&after));
 }
 
-// BerriAI/litellm#35155: `structuredContent` reached the client unscanned.
+// In another guard, `structuredContent` reached the client unscanned.
 #[test]
 fn every_place_of_an_mcp_event_is_redacted() {
     let events = [
@@ -82,7 +82,7 @@ fn every_place_of_an_mcp_event_is_redacted() {
     }
 }
 
-// api7/aisix#546: the tool calls of the Responses API were skipped.
+// In another guard, the tool calls of the Responses API were skipped.
 #[test]
 fn every_place_of_a_models_answer_is_redacted() {
     check_template(

@@ -1,5 +1,4 @@
 //! However a stream splits its texts, a client assembles the result of the unstreamed texts.
-//! Peers leaked split values: BerriAI/litellm#41611, mastra-ai/mastra#21049.
 
 use kgents_content::{Delivery, Protocol};
 use serde_json::{Value, json};

@@ -23,7 +23,7 @@ fn hold_all(text: Text, _: bool) -> Result<Edits, Failure> {
     })
 }
 
-// mastra-ai/mastra#23784: a carry-over buffer found the match after its start had been sent.
+// In another guard, a carry-over buffer found the match after its start had been sent.
 #[test]
 fn only_what_could_still_match_is_held() {
     let mut filter = ResponseFilter::new(CHAT, Delivery::Incremental);
@@ -104,7 +104,7 @@ fn a_tools_arguments_are_sent_once_they_are_complete() {
     }
 }
 
-// BerriAI/litellm#39181: streams of the Responses API could be blocked, but not masked.
+// In another guard, streams of the Responses API could be blocked, but not masked.
 #[test]
 fn events_that_repeat_the_text_agree_with_the_deltas() {
     let repeats = |text: &str| {
@@ -124,7 +124,7 @@ fn events_that_repeat_the_text_agree_with_the_deltas() {
     assert_eq!(sent[2..], repeats(MASK));
 }
 
-// langchain4j/langchain4j#5728: thinking was streamed past the guard.
+// In another guard, thinking was streamed past the guard.
 #[test]
 fn thinking_is_released_before_its_signature() {
     let event =
