@@ -301,3 +301,90 @@ fn a_rolled_back_version_stays_inactive_after_a_restart() {
     mesh.restart();
     assert_ne!(mesh.client().get("/v1/reflexes/lookout").status, 200);
 }
+
+/// A mesh that has these files, and finds no rustc if `has_rustc` is false.
+fn mesh_with(files: &[(&str, &str)], has_rustc: bool) -> Mesh {
+    let mut setup = crate::governance::setup("", files);
+    if !has_rustc {
+        setup.env.push(("PATH".into(), "/nonexistent".into()));
+    }
+    Mesh::with(setup)
+}
+
+fn until_ready(mesh: &Mesh, status: u16) -> String {
+    until(&format!("/readyz to be {status}"), || {
+        let probe = mesh.client().get("/readyz");
+        (probe.status == status).then(|| probe.text())
+    })
+}
+
+#[test]
+fn a_guard_that_is_not_in_force_at_the_start_keeps_the_mesh_unready_and_its_calls_refused() {
+    let for_echo = |word| deny_reflex(word).replace("request: {} }", "request: { to: echo } }");
+    for (file, text, has_rustc, cause, other_agent) in [
+        (FILE, for_echo("'gossip'"), false, "rustc", 200),
+        (FILE, for_echo("'rumour'"), true, "example `gossip`", 200),
+        (FILE, for_echo("7"), true, "line 7", 200),
+        (FILE, "{{{".to_owned(), true, FILE, 403),
+        ("reflexes/a.wasm", "a".to_owned(), true, "component", 403),
+    ] {
+        let mesh = mesh_with(&[(file, &text)], has_rustc);
+        let status = |agent: &str| mesh.client().say(agent, "list agents").status;
+        let probe = mesh.client().get("/readyz");
+        assert_eq!(probe.status, 503, "{cause}");
+        assert!(probe.text().contains(cause), "{}", probe.text());
+        assert_eq!(status("/agents/echo"), 403, "{cause}");
+        assert_eq!(status("/agents/l-gent"), other_agent, "{cause}");
+        assert_eq!(mesh.client().get("/v1/reflexes").status, 200);
+        let check = mesh.cli(&["check"]).ended(1);
+        assert!(check.stdout.contains(cause), "{check:?}");
+        fs::remove_file(mesh.dir().join(file)).unwrap();
+        until_ready(&mesh, 200);
+        assert_eq!(status("/agents/echo"), 200, "{cause}");
+    }
+}
+
+#[test]
+fn a_running_mesh_tolerates_a_malformed_file_but_not_a_guard_that_cannot_be_built() {
+    let audited = deny_reflex("'gossip'").replace("spec:\n", "spec:\n  mode: audit\n");
+    let periodic = periodic_reflex("sensed.size() > 100");
+    let files = [(FILE, &*audited), ("reflexes/lookout.yaml", &*periodic)];
+    let mesh = mesh_with(&files, false);
+    let status = || mesh.client().say("/agents/echo", "hello").status;
+    mesh.write("reflexes/typo.yaml", "{{{");
+    until("the file to be reported", || {
+        until_ready(&mesh, 200).contains("typo.yaml").then_some(())
+    });
+    assert_eq!(status(), 200);
+    mesh.write(FILE, &deny_reflex("'gossip'"));
+    assert!(until_ready(&mesh, 503).contains("`no-gossip`"));
+    assert_eq!(status(), 403);
+}
+
+#[test]
+fn an_unreadable_file_keeps_the_last_valid_version_of_each_of_its_rules() {
+    let rules = [
+        periodic_reflex("sensed.size() > 100"),
+        deny_reflex("'gossip'"),
+    ];
+    let mesh = mesh_with(&[(FILE, &rules.join("---\n"))], true);
+    fs::write(mesh.dir().join(FILE), b"a: \xff").unwrap();
+    until("the file to be reported", || {
+        until_ready(&mesh, 200).contains(FILE).then_some(())
+    });
+    assert_eq!(mesh.client().say("/agents/echo", "some gossip").status, 403);
+}
+
+#[test]
+fn check_finds_failing_examples_and_unknown_names_before_and_after_the_start() {
+    let misspelt = deny_reflex("'gossip'").replace("request: {} }", "request: { to: ecko } }");
+    let mut mesh = mesh_with(&[(FILE, &misspelt)], true);
+    let warning = "`no-gossip`: `to` names the agent `ecko`";
+    let running = mesh.cli(&["check"]).ended(0);
+    assert!(running.stdout.contains(warning), "{running:?}");
+    mesh.stop();
+    let check = |mesh: &Mesh| mesh.cli(&["check", mesh.dir().to_str().unwrap()]);
+    assert!(check(&mesh).ended(0).stdout.contains(warning));
+    mesh.write(FILE, &deny_reflex("'rumour'"));
+    assert!(check(&mesh).ended(1).stdout.contains("example `gossip`"));
+}

@@ -32,6 +32,8 @@ fn application(is_up: Arc<AtomicBool>) -> Scripted {
         pause: None,
         reads_words: false,
         reads_skill: false,
+        calls: None,
+        mode: Default::default(),
         cost: 1,
     };
     let allow = to_wire_json(&Ok::<_, Fault>(Reaction {
@@ -97,4 +99,30 @@ fn a_remote_deny_rule_refuses_while_its_application_is_down_also_after_a_restart
     until_alert(&mesh, false);
     mesh.write("reflexes/broken.yaml", "kind: Reflex\n");
     until_alert(&mesh, true);
+}
+
+#[test]
+fn a_mesh_is_unready_until_its_application_has_answered_and_while_a_guard_may_not_screen() {
+    let is_up = Arc::new(AtomicBool::new(false));
+    let app = application(Arc::clone(&is_up));
+    let yaml = format!("reflexes: {{ elsewhere: ['{}'] }}\n", app.url);
+    let mesh = Mesh::with(setup(&yaml, &[("policies/guard.cedar", SCREEN)]));
+    let statuses = || {
+        let call = |agent| mesh.client().say(agent, "list agents").status;
+        let ready = mesh.client().get("/readyz").status;
+        [ready, call("/agents/echo"), call("/agents/l-gent")]
+    };
+    let until_statuses = |expected| {
+        until("the mesh to follow", || {
+            (statuses() == expected).then_some(())
+        });
+    };
+    assert_eq!(statuses(), [503, 403, 403]);
+    is_up.store(true, Ordering::SeqCst);
+    until_statuses([200, 200, 200]);
+    mesh.write("policies/guard.cedar", "");
+    until_statuses([503, 403, 200]);
+    assert!(mesh.client().get("/readyz").text().contains("screen"));
+    mesh.write("policies/guard.cedar", SCREEN);
+    until_statuses([200, 200, 200]);
 }

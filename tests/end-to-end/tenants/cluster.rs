@@ -162,6 +162,16 @@ impl Cluster {
         self.change(&json!({ "apply": [desired], "delete": [] }));
     }
 
+    /// Reports a Reflex that the controller could not compile.
+    pub fn fail_build(&self, key: &Key, spec: &Value) {
+        let problem = json!({ "reason": "BuildFailed", "message": "no rustc", "spec": spec });
+        let desired = json!({
+            "key": key.json(), "uid": key.json().to_string(), "created_ms": 1,
+            "digest": "failed", "content": { "Err": problem },
+        });
+        self.change(&json!({ "apply": [desired], "delete": [] }));
+    }
+
     pub fn delete(&self, key: &Key) {
         self.change(&json!({ "apply": [], "delete": [key.json()] }));
     }

@@ -4,7 +4,8 @@
 //!
 //! `SEED=N` selects another run, and `STEPS=N` sets its length.
 
-mod cluster;
+pub mod cluster;
+mod guards;
 mod operations;
 mod pods;
 mod revocation;

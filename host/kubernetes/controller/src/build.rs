@@ -33,6 +33,7 @@ pub(crate) async fn run(shared: &Shared) {
             continue;
         };
         let content = build(shared, &builder, &item).await;
+        let content = content.map_err(|problem| with_spec(problem, &item));
         let mut version = item.digest.clone();
         match &content {
             Err(problem) if problem.reason != Problem::INVALID => {
@@ -47,6 +48,15 @@ pub(crate) async fn run(shared: &Shared) {
         let desired = plan::desired(&item, version, content);
         shared.built.lock().insert(item.key.clone(), desired);
         shared.notify();
+    }
+}
+
+fn with_spec(problem: Problem, item: &Item) -> Problem {
+    let field = |key: &'static str| Some((key.to_owned(), item.spec(key)?.clone()));
+    let fields = ["mode", "trigger", "then"].into_iter().filter_map(field);
+    Problem {
+        spec: Some(Box::new(Value::Object(fields.collect()))),
+        ..problem
     }
 }
 

@@ -86,7 +86,10 @@ fn of_observed(item: &Item, observed: &Observed, now: &str) -> Status {
     let mut valid = ("True", "Valid", String::new());
     let mut in_force = ("True", IN_FORCE, String::new());
     let mut readiness = Readiness::Ready;
-    if let Some(Problem { reason, message }) = &observed.problem {
+    if let Some(Problem {
+        reason, message, ..
+    }) = &observed.problem
+    {
         readiness = match STALLING.contains(&reason.as_str()) {
             true => Readiness::Stalled,
             false => Readiness::Reconciling,

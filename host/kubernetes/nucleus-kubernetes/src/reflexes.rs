@@ -9,11 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 use kgents_client::sync::{App, Content, Key, Problem};
 use kgents_config::kubernetes::Kubernetes;
 use kgents_config::mesh_file::Shipped;
+use kgents_directory::Directory;
 use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::{
     self, ComponentCache, ComponentCacheConfig, Deployed, ReflexConfig, ReflexEngine, Trigger,
 };
-use kgents_reflex_host::reflexes::{Owner, Rule};
+use kgents_reflex_host::reflexes::{GuardedCalls, MissingGuard, Owner, Rule};
 
 use crate::offload::{Connect, Offloaded};
 use crate::services::Services;
@@ -110,6 +111,13 @@ impl Reflexes {
                 Err(problem) => drop(problems.insert(key.clone(), problem)),
             }
         }
+        let missing = records.iter().filter_map(|record| {
+            let problem = problems.get(&record.key).or(record.problem.as_ref())?;
+            self.missing_guard(record, problem, settings, &directory)
+        });
+        services
+            .reflexes
+            .set_missing_guards("Kubernetes", missing.collect());
         for gone in before.into_values() {
             // The mesh folder may have taken the name.
             if services.reflexes.owner(&gone.name) == Some(gone.owner) {
@@ -124,6 +132,45 @@ impl Reflexes {
             .reflexes
             .set_failing("the mesh's namespace", is_failing);
         problems
+    }
+
+    /// The guard that a resource without an active version should define. A tenant's counts only
+    /// if it names an agent of that tenant.
+    fn missing_guard(
+        &self,
+        record: &Record,
+        problem: &Problem,
+        settings: &Kubernetes,
+        directory: &Directory,
+    ) -> Option<MissingGuard> {
+        let Record { key, good, .. } = record;
+        if self.active.contains_key(key) {
+            return None;
+        }
+        let loaded = good.as_ref().map(|good| self.load(key, good, settings));
+        let mut calls = match (loaded, &problem.spec) {
+            (Some(Ok((rule, _))), _) => GuardedCalls::of_manifest(rule.manifest())?,
+            (_, Some(spec)) => GuardedCalls::of_spec(spec)?,
+            (_, None) => GuardedCalls::all(),
+        };
+        let tenancy = Tenancy {
+            settings,
+            namespace: &key.namespace,
+        };
+        tenancy
+            .check_agent("to", calls.to.as_deref(), directory)
+            .ok()?;
+        // A model may have the name of a tenant's agent.
+        if let Some(kinds) = calls.kinds.as_mut().filter(|_| tenancy.is_tenant()) {
+            kinds.retain(|kind| *kind != reflexes::CallKind::Models);
+        }
+        let name = key.reflex_name(settings.namespace.get());
+        Some(MissingGuard {
+            name: name.unwrap_or_else(|_| key.to_string()),
+            calls,
+            reason: format!("{key}: {}", problem.message),
+            is_of_tenant: tenancy.is_tenant(),
+        })
     }
 
     /// Deletes the cached code of versions that are not deployed. Call it at the start only,

@@ -118,6 +118,10 @@ pub struct Problem {
     pub reason: String,
     /// The cause and the fix.
     pub message: String,
+    /// For a Reflex that was not compiled: the `mode`, `trigger` and `then` of its `spec`, which
+    /// decide which calls the nucleus refuses meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spec: Option<Box<Value>>,
 }
 
 impl Problem {
@@ -132,6 +136,7 @@ impl Problem {
         Self {
             reason: reason.to_owned(),
             message: message.into(),
+            spec: None,
         }
     }
 

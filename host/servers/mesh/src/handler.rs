@@ -7,7 +7,7 @@ use kgents_authorization::PolicyStore;
 use kgents_config::Config;
 use kgents_config::run::Run;
 use kgents_exchange::Exchange;
-use kgents_listener::http_handler::HttpHandler;
+use kgents_listener::http_handler::{HttpHandler, ReflexStatus};
 use kgents_mcp::legacy::Sessions;
 use std::sync::Arc;
 
@@ -40,6 +40,14 @@ pub fn build(config: &Config, run: &Run, layers: &Layers) -> HttpHandler {
     handler.sidecars = Some(Arc::clone(&layers.sidecars) as _);
     handler.gateways = Arc::clone(&layers.gateways);
     handler.console = Some(kgents_listener::console::file);
+    let (reflexes, loader) = (
+        Arc::clone(&layers.nucleus.reflexes),
+        Arc::clone(&layers.reflex_loader),
+    );
+    handler.reflex_status = Some(Arc::new(move || ReflexStatus {
+        missing_guards: reflexes.missing_guards(),
+        problems: loader.problems(),
+    }));
     handler
 }
 
@@ -74,6 +82,7 @@ pub fn for_calls(
         sidecars: None,
         agent: None,
         console: None,
+        reflex_status: None,
     }
 }
 

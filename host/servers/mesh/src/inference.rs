@@ -41,6 +41,16 @@ pub fn gateway(
     Ok(Arc::new(Gateway::new(catalog, accounts, metrics)?))
 }
 
+/// Whether `model` is an alias, or a provider serves it.
+pub fn serves(mesh: &kgents_config::MeshFile, model: &str) -> bool {
+    let providers = mesh.providers.iter();
+    let providers =
+        providers.map(|(name, settings)| provider(name.get(), settings, Path::new(".")));
+    // A catalog refuses an alias whose model no provider serves.
+    let alias = [(String::new(), vec![model.to_owned()])];
+    mesh.aliases.contains_key(model) || Catalog::new(providers.collect(), alias.into()).is_ok()
+}
+
 fn provider(name: &str, settings: &providers::Provider, dir: &Path) -> Provider {
     let prices = settings.prices.iter();
     Provider {

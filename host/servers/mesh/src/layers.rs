@@ -17,7 +17,12 @@ use kgents_reflex_host::reflexes::Reflexes;
 use kgents_sidecar_api::Sidecars;
 use prometheus_client::registry::Registry as Metrics;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::{JoinSet, block_in_place};
+
+/// How often to check that the guards from outside the mesh folder may still `screen`. The answer
+/// is cached until the policies or the agents change.
+const GUARD_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// All subsystems of a mesh.
 pub(crate) struct Layers {
@@ -108,6 +113,7 @@ impl Layers {
         )
         .await?;
         governance.register(metrics);
+        block_in_place(|| nucleus.reflexes.refresh_missing_guards());
         let nucleus = nucleus.with_extensions(Extensions {
             cluster: cluster.as_ref().map(|cluster| cluster.actions()),
             primary: federation.as_ref().and_then(Federation::primary),
@@ -136,10 +142,20 @@ impl Layers {
         tasks.spawn(Arc::clone(&self.sidecars).run());
         let (loader, clock) = (self.card_loader.clone(), &self.nucleus.exchange.clock);
         tasks.spawn(loader.fetch_urls(config.cards.clone(), Arc::clone(clock)));
+        if self.cluster.is_some() || !config.mesh.reflexes.elsewhere.is_empty() {
+            tasks.spawn(check_guards(Arc::clone(&self.nucleus.reflexes)));
+        }
         if let Some(cluster) = self.cluster.clone() {
             let mesh_key = self.sidecars.mesh_key().to_string();
             tasks.spawn(async move { cluster.run(&mesh_key).await });
         }
+    }
+}
+
+async fn check_guards(reflexes: Arc<Reflexes>) {
+    loop {
+        tokio::time::sleep(GUARD_CHECK_INTERVAL).await;
+        block_in_place(|| reflexes.refresh_missing_guards());
     }
 }
 

@@ -42,6 +42,7 @@ pub use gateway_key::{GatewayKey, GatewayKeySource};
 pub use listener::{bind, cannot_listen};
 pub use options::{Options, SuiteAddresses};
 pub use problems::{Problem, Subject};
+pub use remote_reflexes::probe_application;
 pub use server::{Mesh, start};
 pub use settings::encoder::EncoderStatus;
 pub use standby::Standby;

@@ -4,6 +4,7 @@
 use crate::GatewayKey;
 use crate::agents::CardLoader;
 use crate::layers::Layers;
+use crate::reflexes::{KnownNames, UNKNOWN_NAME_FIX};
 use kgents_config::{Card, MeshFile, folder};
 use kgents_directory::{Agent, Status};
 use kgents_exchange::Exchange;
@@ -84,6 +85,7 @@ impl Inspector {
         let mut problems = Vec::new();
         if let Some((dir, started_with)) = &self.folder {
             problems.extend(self.folder_problems(dir, started_with));
+            problems.extend(self.unknown_names(dir, started_with));
         }
         let directory = self.registry.directory();
         problems.extend(
@@ -113,6 +115,18 @@ impl Inspector {
         }));
         problems.extend(self.gateway_problem());
         problems
+    }
+
+    /// Warns of the agents, tools and models that rules name and the mesh does not have.
+    fn unknown_names(&self, dir: &Path, mesh: &MeshFile) -> Vec<Problem> {
+        let rules = self.reflexes.request_rules();
+        let manifests: Vec<_> = rules.iter().map(|it| it.0.manifest().clone()).collect();
+        let files = folder::read_rules(dir).unwrap_or_default();
+        let known = KnownNames::in_directory(&self.registry.directory(), mesh);
+        let unknown = known.unknown(&files, &manifests).into_iter();
+        unknown
+            .map(|message| warning(Subject::Reflexes, message, UNKNOWN_NAME_FIX))
+            .collect()
     }
 
     fn gateway_problem(&self) -> Option<Problem> {

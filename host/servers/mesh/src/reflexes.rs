@@ -1,16 +1,19 @@
 //! Loads the built-in reflexes and those of the mesh folder. A saved file is compiled, tested
 //! on its examples and deployed. If that fails, the last good version stays active, also
-//! across a restart or a failover.
+//! across a restart or a failover. A guard without one refuses the calls that it would see.
 
 mod built_in;
 mod files;
+mod guards;
+mod references;
 mod stored;
 mod trial;
 
 use anyhow::Context as _;
 pub use built_in::{HTTP_ADAPTERS, built_in};
 use files::{
-    ActiveVersion, FileState, Files, active_versions, holder, known, problems, track_renames,
+    ActiveVersion, FileState, Files, active_versions, holder, keep_unsplit_documents, known,
+    problems, track_renames,
 };
 use kgents_config::folder::{self, RuleFile};
 use kgents_config::mesh_file::Shipped;
@@ -21,12 +24,16 @@ use kgents_reflex_compiler::examples::prove;
 use kgents_reflex_host::reflexes::{Deployment, Owner, Reflexes, Rule};
 use kgents_storage_backend::State;
 use parking_lot::Mutex;
+pub use references::{KnownNames, UNKNOWN_NAME_FIX};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::Thread;
 use stored::{FOLDER, Stored, Versions};
+
+/// The folder's name as a source of reflexes.
+const SOURCE: &str = "the mesh folder";
 
 /// Compiles and deploys reflexes.
 pub(crate) struct ReflexLoader {
@@ -38,6 +45,8 @@ pub(crate) struct ReflexLoader {
     stored: Stored,
     /// Set if the versions could not be stored. The next reload tries again.
     is_unsaved: AtomicBool,
+    /// Whether the last reload left no guard missing. False before the first.
+    is_complete: AtomicBool,
     /// Locked during a reload, which may take minutes.
     files: Mutex<Files>,
     /// The problems of the last reload. Separate from `files`, so that readers do not wait.
@@ -75,6 +84,7 @@ impl ReflexLoader {
             shipped,
             stored,
             is_unsaved: AtomicBool::new(false),
+            is_complete: AtomicBool::new(false),
             files: Mutex::new(known(versions)),
             problems: Mutex::default(),
             remote_pollers: Vec::new(),
@@ -103,7 +113,9 @@ impl ReflexLoader {
     pub fn reload(&self, dir: &Path) {
         let mut files = self.files.lock();
         // If the folder cannot be listed, treat the known files as present but unreadable.
-        let mut read = folder::read_rules(dir).unwrap_or_else(|why| {
+        let listed = folder::read_rules(dir);
+        let listing_error = listed.as_ref().err().cloned();
+        let mut read = listed.unwrap_or_else(|why| {
             tracing::error!(
                 why,
                 "cannot read the reflex files; keeping the active reflexes"
@@ -115,6 +127,7 @@ impl ReflexLoader {
             };
             files.keys().map(unreadable).collect()
         });
+        keep_unsplit_documents(&files, &mut read);
         let before = active_versions(&files);
         // Remove first, since compiling may take long. Then load the quickest files first.
         let removed = track_renames(&mut files, &read);
@@ -135,6 +148,7 @@ impl ReflexLoader {
                 break;
             }
         }
+        self.report_missing_guards(&read, &files, listing_error);
         // Last, so that a reflex that moved to another file stays active while that is compiled.
         let active_names: BTreeSet<&str> = now.values().map(|good| &*good.reflex).collect();
         for (path, good) in &before {
@@ -152,8 +166,7 @@ impl ReflexLoader {
             self.save(&now);
         }
         let problems = problems(&files);
-        self.reflexes
-            .set_failing("the mesh folder", !problems.is_empty());
+        self.reflexes.set_failing(SOURCE, !problems.is_empty());
         *self.problems.lock() = problems;
     }
 

@@ -3,7 +3,8 @@
 //!
 //! While an application is down, its deny rules stay deployed and refuse the requests that they
 //! see. Their manifests are stored, so this also holds after a restart or a failover. Its other rules
-//! are inactive.
+//! are inactive. Until an application has answered once, its rules are unknown, and every call is
+//! refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,8 +15,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use kgents_engine::Remote;
 use kgents_engine::checksummed::Digest;
-use kgents_engine::reflexes::{Manifest, ReflexAction, RemoteReflex};
-use kgents_reflex_host::reflexes::{Owner, Reflexes};
+use kgents_engine::reflexes::{Manifest, RemoteReflex};
+use kgents_reflex_host::reflexes::{GuardedCalls, MissingGuard, Owner, Reflexes};
 use kgents_storage_api::Documents;
 use parking_lot::Mutex;
 
@@ -87,6 +88,15 @@ pub fn client(url: &str) -> Result<Arc<dyn Remote>, String> {
     Ok(Arc::new(CircuitBreaker::new(url)?))
 }
 
+/// Asks the application at `url` for its reflexes. Blocks.
+///
+/// # Errors
+/// Why it does not list them.
+pub fn probe_application(url: &str) -> Result<Vec<Manifest>, String> {
+    let listed = RemoteReflex::all(client(url)?).map_err(|error| error.to_string())?;
+    Ok(listed.iter().map(|it| it.manifest().clone()).collect())
+}
+
 /// The state of a remote application as of its last poll.
 struct Application {
     remote: Arc<dyn Remote>,
@@ -94,8 +104,8 @@ struct Application {
     /// The reflexes that it has deployed, each with all its versions since the mesh started.
     versions_by_name: BTreeMap<String, BTreeSet<String>>,
     problems: Problems,
-    /// The deny rules of its last list, and the document that stores them.
-    deny_rules: Vec<Manifest>,
+    /// The guards of its last list, and the document that stores them. `None` until it has answered.
+    deny_rules: Option<Vec<Manifest>>,
     folder: Documents,
     name: String,
     is_saved: bool,
@@ -153,10 +163,10 @@ pub fn watch(
     Ok((problems, threads))
 }
 
-fn read(folder: &Documents, name: &str) -> anyhow::Result<Vec<Manifest>> {
+fn read(folder: &Documents, name: &str) -> anyhow::Result<Option<Vec<Manifest>>> {
     match folder.read(name)? {
-        Some(bytes) => Ok(serde_json::from_slice(&bytes)?),
-        None => Ok(Vec::new()),
+        Some(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
+        None => Ok(None),
     }
 }
 
@@ -172,7 +182,7 @@ impl Application {
                 (listed, problem)
             }
             Err(error) => {
-                let known = self.deny_rules.iter().cloned();
+                let known = self.deny_rules.iter().flatten().cloned();
                 let known = known.map(|item| RemoteReflex::new(item, Arc::clone(&self.remote)));
                 (known.collect(), Some(error.to_string()))
             }
@@ -185,9 +195,27 @@ impl Application {
             }
             is_listed
         });
-        for reflex in listed {
-            problem = problem.or(self.deploy(&reflexes, reflex, is_down).err());
+        let mut missing = Vec::new();
+        if let (None, Some(problem)) = (&self.deny_rules, &problem) {
+            let reason = format!("it has never answered, so its rules are unknown: {problem}");
+            missing.push(missing_guard(
+                self.remote.url(),
+                GuardedCalls::all(),
+                reason,
+            ));
         }
+        for reflex in listed {
+            let name = reflex.manifest().name.clone();
+            let calls = GuardedCalls::of_manifest(reflex.manifest());
+            let Err(reason) = self.deploy(&reflexes, reflex, is_down) else {
+                continue;
+            };
+            let owner = reflexes.owner(&name);
+            let calls = calls.filter(|_| owner.is_none_or(|owner| owner.tenant().is_some()));
+            missing.extend(calls.map(|calls| missing_guard(&name, calls, reason.clone())));
+            problem.get_or_insert(reason);
+        }
+        reflexes.set_missing_guards(self.remote.url(), missing);
         let (url, mut problems) = (self.remote.url(), self.problems.lock());
         reflexes.set_failing(url, problem.is_some());
         let before = problems.remove(url);
@@ -207,8 +235,8 @@ impl Application {
     /// Stores the deny rules among the listed reflexes.
     fn store_deny_rules(&mut self, listed: &[RemoteReflex]) -> Result<(), String> {
         let manifests = listed.iter().map(RemoteReflex::manifest);
-        let deny_rules = manifests.filter(|item| item.may.contains(&ReflexAction::Deny));
-        let deny_rules: Vec<Manifest> = deny_rules.cloned().collect();
+        let deny_rules = manifests.filter(|item| item.is_guard());
+        let deny_rules = Some(deny_rules.cloned().collect());
         if deny_rules != self.deny_rules || !self.is_saved {
             (self.deny_rules, self.is_saved) = (deny_rules, false);
             let text = serde_json::to_string(&self.deny_rules).map_err(|e| e.to_string())?;
@@ -250,6 +278,15 @@ impl Application {
         deployed.map_err(|error| format!("cannot deploy `{name}`: {error}"))?;
         versions_by_name.insert(version);
         Ok(())
+    }
+}
+
+fn missing_guard(name: &str, calls: GuardedCalls, reason: String) -> MissingGuard {
+    MissingGuard {
+        name: name.to_owned(),
+        calls,
+        reason,
+        is_of_tenant: false,
     }
 }
 

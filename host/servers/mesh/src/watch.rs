@@ -19,6 +19,9 @@ use tokio::task::JoinSet;
 /// Editors save in several steps, which should cause one reload.
 const DEBOUNCE: Duration = Duration::from_millis(150);
 
+/// How soon a missing guard is compiled again. Installing rustc changes no watched file.
+const GUARD_RETRY: Duration = Duration::from_secs(10);
+
 /// Watches `dir` until `tasks` are aborted.
 pub fn start(dir: &Path, layers: &Layers, tasks: &mut JoinSet<()>) -> notify::Result<()> {
     let (changed, mut changes) = mpsc::unbounded_channel();
@@ -139,6 +142,7 @@ async fn reload_reflexes(
             },
             // A rollback changed the active version, which must be saved for the next start.
             () = reflexes.wait_for_rollback() => {}
+            () = tokio::time::sleep(GUARD_RETRY), if !loader.is_complete() => {}
         }
         let (dir, loader) = (dir.clone(), Arc::clone(&loader));
         let reloading = tokio::task::spawn_blocking(move || loader.reload(&dir));

@@ -8,10 +8,12 @@ mod grpc;
 mod mcp;
 mod metrics;
 pub mod peers;
+mod readiness;
 pub mod seen_gateways;
 
 pub use gateways::respond_in_lines;
 pub use metrics::metrics;
+pub use readiness::ReflexStatus;
 
 use crate::heartbeat::{with_heartbeats, with_keep_alives};
 use crate::serve::{close_after, serve_with};
@@ -31,7 +33,7 @@ use kgents_a2a::reply::EVENT_STREAM;
 use kgents_a2a::{
     Address, Encoded, ReplyBinding, ReplyShape, RequestHead, exchange_wire, passthrough,
 };
-use kgents_authorization::{PolicyStatus, PolicyStore};
+use kgents_authorization::PolicyStore;
 use kgents_exchange::{EventStream, Exchange, InboundCall, Peer, Reply, ReplyBody};
 use kgents_types::{Call, Failure, FailureKind, ReplyHead, Target};
 use std::convert::Infallible;
@@ -62,6 +64,8 @@ pub struct HttpHandler {
     pub exchange: Exchange,
     /// For `/readyz`.
     pub policies: Arc<PolicyStore>,
+    /// For `/readyz`; `None` where reflexes are only replicated.
+    pub reflex_status: Option<Arc<dyn Fn() -> ReflexStatus + Send + Sync>>,
     /// Largest request body, in bytes.
     pub body_max: usize,
     /// The configured public URL. Without one, the `Host` header is used.
@@ -288,29 +292,11 @@ impl HttpHandler {
                  verify\n";
             return text(StatusCode::SERVICE_UNAVAILABLE, message);
         }
-        let (status, message) = readiness(&self.policies.status());
+        let reflexes = self.reflex_status.as_ref().map(|status| status());
+        let (status, message) =
+            readiness::of(&self.policies.status(), &reflexes.unwrap_or_default());
         text(status, &message)
     }
-}
-
-/// Builds the `/readyz` response. The mesh is not ready if broken policies left none loaded.
-fn readiness(policies: &PolicyStatus) -> (StatusCode, String) {
-    let (status, mut message) = match (policies.problems.is_empty(), policies.in_force) {
-        (true, _) => (StatusCode::OK, "ready\n".to_owned()),
-        (false, 0) => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "no policy is loaded, so all requests are denied:\n".to_owned(),
-        ),
-        (false, _) => (
-            StatusCode::OK,
-            "ready, but the latest policies failed to load:\n".to_owned(),
-        ),
-    };
-    for problem in &policies.problems {
-        message.push_str(problem);
-        message.push('\n');
-    }
-    (status, message)
 }
 
 /// The failure for a direct caller of a mesh that serves only gateways.
@@ -392,27 +378,4 @@ pub fn json(value: &serde_json::Value) -> Response<Body> {
 /// Builds a plain-text response.
 pub fn text(status: StatusCode, message: &str) -> Response<Body> {
     whole(&ReplyHead::default(), ingress::plain(status, message))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_mesh_whose_broken_policies_leave_none_in_force_is_not_ready() {
-        let check = |in_force, problems: &[&str]| {
-            let problems = problems.iter().map(ToString::to_string).collect();
-            readiness(&PolicyStatus { in_force, problems })
-        };
-        assert_eq!(check(0, &[]), (StatusCode::OK, "ready\n".to_owned()));
-        let (status, message) = check(0, &["a.cedar:1: no"]);
-        assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(
-            message,
-            "no policy is loaded, so all requests are denied:\na.cedar:1: no\n"
-        );
-        let (status, message) = check(1, &["a.cedar:1: no"]);
-        assert_eq!(status, StatusCode::OK);
-        assert!(message.starts_with("ready, but"), "{message}");
-    }
 }

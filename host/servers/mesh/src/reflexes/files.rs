@@ -62,6 +62,27 @@ pub fn holder<'a>(
     files.find(|(other, known)| other.as_path() != path && holds(known))
 }
 
+/// Adds the known later documents (`PATH#2`) of each file that cannot be read or split, as
+/// unreadable. Otherwise they would count as deleted, and lose their last good versions.
+pub fn keep_unsplit_documents(files: &Files, read: &mut Vec<RuleFile>) {
+    let is_unsplit = |file: &&RuleFile| {
+        let bytes = file.read.as_ref().ok();
+        !file.is_component && bytes.is_none_or(|it| kgents_reflex_compiler::split(it).is_none())
+    };
+    let prefix = |file: &RuleFile| format!("{}#", file.path.display());
+    let prefixes: Vec<String> = read.iter().filter(is_unsplit).map(prefix).collect();
+    for path in files.keys() {
+        let is_later_document = |prefix: &String| path.to_string_lossy().starts_with(prefix);
+        if prefixes.iter().any(is_later_document) && !read.iter().any(|it| it.path == *path) {
+            read.push(RuleFile {
+                path: path.clone(),
+                is_component: false,
+                read: Err("its file cannot be read".to_owned()),
+            });
+        }
+    }
+}
+
 /// Forgets deleted files. A deleted file's state moves to a file that defines the same reflex and
 /// has no deployed version. Returns the reflexes that no file defines any more.
 pub fn track_renames(files: &mut Files, read: &[RuleFile]) -> BTreeMap<PathBuf, ActiveVersion> {
@@ -95,7 +116,7 @@ pub fn track_renames(files: &mut Files, read: &[RuleFile]) -> BTreeMap<PathBuf, 
 }
 
 /// Reads the name of a file's reflex without compiling it.
-fn name(file: &RuleFile) -> Option<String> {
+pub fn name(file: &RuleFile) -> Option<String> {
     let bytes = file.read.as_ref().ok()?;
     if file.is_component {
         return Some(Manifest::read(bytes).ok()?.name);

@@ -11,6 +11,7 @@ mod problems;
 mod reflexes;
 mod route_cache;
 mod routing;
+mod rules;
 mod runtime;
 mod secrets;
 mod settings;
@@ -148,7 +149,18 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
     let is_served =
         |folder| matches!(&found, Found::Running(run) if runtime::uses_folder(run, folder));
     let is_running = mesh.as_ref().is_some_and(is_served);
-    let reflex_findings = dir.map(|dir| reflexes::in_folder(&dir, is_running));
+    let config = mesh.as_ref().map(|folder| &folder.config);
+    let reflex_findings = dir.map(|dir| {
+        let (mut found, invalid_files) = reflexes::in_folder(&dir, is_running);
+        found.extend(rules::warnings(&dir));
+        if !is_running {
+            found.extend(rules::before_start(&dir, &context.data_dir, config));
+        }
+        if found.iter().any(|finding| finding.level == Level::Fail) {
+            found.retain(|finding| finding.level != Level::Ok);
+        }
+        (found, invalid_files)
+    });
     let (reflex_findings, invalid_files) = reflex_findings.unwrap_or_default();
     findings.extend(reflex_findings);
     // A configured embeddings endpoint replaces the installed model.

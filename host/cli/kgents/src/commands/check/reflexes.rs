@@ -14,8 +14,10 @@ use super::Finding;
 use crate::client::{Mesh, chain};
 use crate::config::folder::{self, RuleFile};
 
-const SUBJECT: &str = "reflexes";
+pub(super) const SUBJECT: &str = "reflexes";
 const FIX: &str = "correct the file; until then a running mesh keeps the last valid version";
+pub(super) const APPLICATION_FIX: &str =
+    "start the application at that URL, or remove it from `reflexes.elsewhere` in mesh.yaml";
 
 /// The admin listener's `/reflexes` response.
 #[derive(Deserialize)]
@@ -110,7 +112,7 @@ fn wrong(path: &Path, why: &str) -> Finding {
     Finding::fail(SUBJECT, format!("{}: {why}", path.display()), FIX)
 }
 
-fn checked(bytes: &[u8]) -> Result<Checked, Vec<Mistake>> {
+pub(super) fn checked(bytes: &[u8]) -> Result<Checked, Vec<Mistake>> {
     kgents_reflex_compiler::check(
         kgents_reflex_compiler::text(bytes).map_err(|mistake| vec![mistake])?,
     )
@@ -147,11 +149,7 @@ fn found(status: ReflexStatus, invalid_files: &[PathBuf]) -> Vec<Finding> {
             "`kgents reflex explain NAME` shows its recent runs; correct the reflex and save it \
              again",
         ),
-        (
-            status.remote_errors,
-            "start the application at that URL, or remove it from `reflexes.elsewhere` in \
-             mesh.yaml",
-        ),
+        (status.remote_errors, APPLICATION_FIX),
     ];
     let wrong = wrong.into_iter().filter(|(lines, _)| !lines.is_empty());
     let wrong = wrong.map(|(lines, fix)| Finding::fail(SUBJECT, lines.join("\n"), fix));
