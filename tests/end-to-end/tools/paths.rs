@@ -253,3 +253,52 @@ fn a_forbidden_tool_or_argument_arrives_by_no_path() {
         check(path, &shop.server);
     }
 }
+
+#[test]
+fn a_reflexs_denial_and_its_rate_limit_are_tool_errors_on_every_mcp_path() {
+    let rule = |name: &str, from: &str, action: &str| {
+        let text = format!(
+            "apiVersion: reflex.kgents.io/v1\nkind: Reflex\nmetadata: {{ name: {name} }}\nspec:\n  \
+             trigger: {{ request: {{ from: {from} }} }}\n  when: request.skill == 'lookup'\n  \
+             then: [ {action} ]\n"
+        );
+        (format!("reflexes/{name}.yaml"), text)
+    };
+    let mut setup = federation::setup("eu", "");
+    setup.files.extend([
+        rule("ban", "eve", "{ deny: { reason: banned } }"),
+        rule("ban-planner", "planner", "{ deny: { reason: banned } }"),
+        rule(
+            "slow",
+            "bob",
+            "{ limit: { caller: bob, rate: 1/h, for: 1h } }",
+        ),
+    ]);
+    let shop = Shop::with(setup, "");
+    let planner = Sidecar::join(&shop.mesh, "planner", None);
+    let (eve, bob) = (shop.mesh.client_of("eve"), shop.mesh.client_of("bob"));
+    let at_sidecar = planner.client();
+    let lookup = ToolCall {
+        tool: "lookup",
+        query: LOOKUP.to_owned(),
+    };
+    call(&bob, SHOP, "lookup", &lookup.arguments()).send();
+    for (client, expected) in [
+        (&eve, "banned"),
+        (&at_sidecar, "banned"),
+        (&bob, "try again in"),
+    ] {
+        // The first path is A2A.
+        let modern = named_paths(expected, client, "shop").into_iter().skip(1);
+        for path in modern.chain(session_paths(client)) {
+            let response = (path.send)(&lookup);
+            let is_tool_error = response.contains(r#""isError":true"#);
+            assert!(
+                is_tool_error && response.contains(expected),
+                "{}: {response}",
+                path.name
+            );
+        }
+    }
+    assert_eq!(shop.server.calls().len(), 1);
+}

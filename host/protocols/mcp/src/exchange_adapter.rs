@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use http::StatusCode;
+use kgents_a2a::reply::RETRY_AFTER_FACT;
 use kgents_types::{AgentError, Failure, FailureKind, McpCall, Payload};
 
 use crate::ask::{Ask, Client, Event};
@@ -179,6 +180,36 @@ pub fn event(piece: Result<Payload, Failure>) -> Event {
         },
         None if piece.has(OPENED) => Event::Opened,
         None => Event::End(Ok(piece.object("result"))),
+    }
+}
+
+/// Like [`event`], for the response to `tools/call`. A denial, a rate limit and an exhausted budget
+/// become tool errors, which a model can read and react to.
+pub(crate) fn tool_event(piece: Result<Payload, Failure>) -> Event {
+    match piece {
+        Err(failure)
+            if failure.agent_error.is_none()
+                && matches!(
+                    failure.kind,
+                    FailureKind::Denied | FailureKind::RateLimited | FailureKind::BudgetExhausted
+                ) =>
+        {
+            Event::End(Ok(tool_error(&failure_text(&failure))))
+        }
+        piece => event(piece),
+    }
+}
+
+/// Formats a failure for a model, with its hint and its retry time.
+pub(crate) fn failure_text(failure: &Failure) -> String {
+    let mut facts = failure.metadata.iter();
+    let seconds = facts.find(|(name, _)| name == RETRY_AFTER_FACT);
+    let retry = seconds.map(|(_, seconds)| format!("try again in {seconds} s"));
+    let retry = retry.filter(|retry| !failure.hint.iter().any(|hint| hint.contains(retry)));
+    let advice: Vec<String> = failure.hint.iter().cloned().chain(retry).collect();
+    match advice.is_empty() {
+        true => failure.message.clone(),
+        false => format!("{} ({})", failure.message, advice.join("; ")),
     }
 }
 

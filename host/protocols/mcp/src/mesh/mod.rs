@@ -29,6 +29,7 @@ use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead, Ta
 use serde_json::json;
 
 use crate::ask::{self, Ask, Events, META, SERVER_INFO, Service, TASKS};
+use crate::exchange_adapter::failure_text;
 use crate::fault::{self, Fault};
 use crate::modern::LISTEN;
 use crate::object::Object;
@@ -325,12 +326,4 @@ fn unexpected() -> Failure {
 /// Converts a failure outside a tool call to a protocol error.
 fn refusal(failure: &Failure) -> Fault {
     crate::exchange_adapter::fault_of(failure.clone())
-}
-
-/// Formats a failure and its hint for a model.
-fn failure_text(failure: &Failure) -> String {
-    match &failure.hint {
-        Some(hint) => format!("{} ({hint})", failure.message),
-        None => failure.message.clone(),
-    }
 }

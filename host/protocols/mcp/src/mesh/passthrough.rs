@@ -106,11 +106,15 @@ impl Service for Passthrough {
             return ask::once(Err(tasks::missing()));
         }
         let lists = ask.method == "tools/list";
+        let decode = match ask.method == "tools/call" {
+            true => exchange_adapter::tool_event,
+            false => exchange_adapter::event,
+        };
         let running = self.run(ask);
         let answered = async move { running.await.body.pieces() };
         let pieces = stream::once(answered).flatten();
         let server = self.clone();
-        let event = move |piece| match exchange_adapter::event(piece) {
+        let event = move |piece| match decode(piece) {
             Event::End(Ok(result)) if lists => Event::End(Ok(header_annotations::admitted(result))),
             Event::End(Ok(result)) => Event::End(Ok(a2a_content::without_reply_meta(result))),
             Event::Notification { method, params } if method == ACKNOWLEDGED => {
