@@ -197,19 +197,26 @@ fn deciders(workspace: &Workspace) -> Result<()> {
 
 /// Packs the reflex HTTP adapters, unless the packed file is newer than all of its inputs.
 fn reflex_faces(workspace: &Workspace, module: &Path) -> Result<()> {
-    let wit = workspace.root.join("wit/reflex/reflex.wit");
+    let wit = |world: faces::World| workspace.root.join(format!("wit/{0}/{0}.wit", world.name));
+    let wits = faces::WORLDS.map(wit);
     let faces = workspace.components.join("reflexes.faces");
     let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified());
     let xtask = std::env::current_exe().context("cannot find the path of xtask")?;
     if let Ok(packed) = modified(&faces)
-        && [module, &wit, &xtask]
+        && [module, &xtask]
             .into_iter()
+            .chain(wits.iter().map(AsRef::as_ref))
             .all(|input| modified(input).is_ok_and(|at| at < packed))
     {
         return Ok(());
     }
-    let wit = String::from_utf8(read(&wit)?).context("`reflex.wit` is not UTF-8")?;
-    write(&faces, &faces::pack(&read(module)?, &wit)?)
+    let text = |wit| String::from_utf8(read(wit)?).context("a reflex's WIT is not UTF-8");
+    let wits: Vec<_> = wits
+        .iter()
+        .map(AsRef::as_ref)
+        .map(text)
+        .collect::<Result<_>>()?;
+    write(&faces, &faces::pack(&read(module)?, &wits)?)
 }
 
 /// Wraps a core module as a component and validates it.

@@ -1,12 +1,12 @@
-//! Builds the HTTP adapter ("face") of reflexes, `components/reflexes`, as 31 components packed
-//! in one file: the first imports one reflex, the second two, and so on. A reflex application
-//! picks the matching variant, so creating one needs no compiler or library. Every variant is
-//! validated here.
+//! Builds the HTTP adapter ("face") of reflexes, `components/reflexes`, as 31 components for each
+//! world, packed in one file: the first imports one reflex, the second two, and so on. A reflex
+//! application picks the matching variants, so creating one needs no compiler or library. Every
+//! variant is validated here.
 //!
 //! Spin's composer accepts one dependency per package, so each import has its own package:
-//! `reflex:n01/react`, `reflex:n02/react`. The core module has a single import,
-//! `kgents:reflex/react`. A small dispatcher module (an "adapter" in wit-component's terms)
-//! implements that import: it looks up the selected reflex and calls it.
+//! `reflex:n01/react`, `reflex:n02/react`. The core module has one import for each world. A small
+//! dispatcher module (an "adapter" in wit-component's terms) implements that import: it looks up
+//! the selected reflex and calls it.
 
 use std::io::Write as _;
 
@@ -23,8 +23,26 @@ use wit_parser::Resolve;
 /// (`SPIN_WASMTIME_INSTANCE_MEMORIES`), and the HTTP adapter uses one.
 const REFLEXES_MAX: usize = 31;
 
-/// The interface that the core module imports.
-const IMPORT: &str = "kgents:reflex/react@0.1.0";
+/// A WIT world of reflexes.
+#[derive(PartialEq, Eq)]
+pub struct World {
+    /// The name of its package, and of its folder and file under `wit/`.
+    pub name: &'static str,
+    /// The name of its interface, and of that interface's only function.
+    function: &'static str,
+}
+
+/// The worlds, in the order of the packed file.
+pub const WORLDS: [World; 2] = [
+    World {
+        name: "reflex",
+        function: "react",
+    },
+    World {
+        name: "call-reflex",
+        function: "inspect",
+    },
+];
 
 /// The allocator for return values, which every wit-bindgen module exports.
 const REALLOC: &str = "cabi_realloc";
@@ -34,39 +52,50 @@ const MODULE: u8 = 1;
 
 /// Packs all variants in the format that `host/wasm/reflex-compiler/src/spin/http_adapter.rs`
 /// reads: the core module once, then each variant's bytes before and after that module. Each part
-/// has a 32-bit little-endian length prefix, and the file is zlib-compressed. `wit` is the text of
-/// `wit/reflex/reflex.wit`.
+/// has a 32-bit little-endian length prefix, and the file is zlib-compressed. `wits` are the texts
+/// of the [`WORLDS`].
 ///
 /// # Errors
 /// When the module is not the HTTP adapter.
-pub fn pack(module: &[u8], wit: &str) -> Result<Vec<u8>> {
-    let mut packages = Resolve::default();
-    for number in 1..=REFLEXES_MAX {
-        let own = format!("package {}@", package(number));
-        packages.push_str(
-            "reflex.wit",
-            &wit.replacen("package kgents:reflex@", &own, 1),
-        )?;
-    }
+pub fn pack(module: &[u8], wits: &[String]) -> Result<Vec<u8>> {
+    let built: Vec<_> = std::thread::scope(|threads| {
+        let worlds = WORLDS.iter().zip(wits);
+        let spawned = worlds.map(|(world, wit)| threads.spawn(move || faces(module, world, wit)));
+        let spawned: Vec<_> = spawned.collect();
+        spawned.into_iter().map(|thread| thread.join()).collect()
+    });
     let mut packed = Vec::new();
     let mut first = None;
-    for count in 1..=REFLEXES_MAX {
-        let face = face(module, &packages, count)
-            .with_context(|| format!("cannot build the face for {count} reflexes"))?;
-        let (before, inner, after) = split(&face)?;
-        match &first {
-            None => {
-                add(&mut packed, inner)?;
-                first = Some(inner.to_vec());
+    for faces in built {
+        for face in faces.unwrap_or_else(|_| bail!("a build thread panicked"))? {
+            let (before, inner, after) = split(&face)?;
+            match &first {
+                None => {
+                    add(&mut packed, inner)?;
+                    first = Some(inner.to_vec());
+                }
+                Some(first) => ensure!(first == inner, "the faces contain different core modules"),
             }
-            Some(first) => ensure!(first == inner, "the faces contain different core modules"),
+            add(&mut packed, before)?;
+            add(&mut packed, after)?;
         }
-        add(&mut packed, before)?;
-        add(&mut packed, after)?;
     }
     let mut file = ZlibEncoder::new(Vec::new(), Compression::default());
     file.write_all(&packed)?;
     Ok(file.finish()?)
+}
+
+/// Builds the variants of one world, for 1 to [`REFLEXES_MAX`] reflexes.
+fn faces(module: &[u8], world: &World, wit: &str) -> Result<Vec<Vec<u8>>> {
+    let mut packages = Resolve::default();
+    let declared = format!("package kgents:{}@", world.name);
+    let build = |count| {
+        let own = format!("package {}@", package(count));
+        packages.push_str("reflex.wit", &wit.replacen(&declared, &own, 1))?;
+        face(module, &packages, world, count)
+            .with_context(|| format!("cannot build the face for {count} of `{}`", world.name))
+    };
+    (1..=REFLEXES_MAX).map(build).collect()
 }
 
 fn add(packed: &mut Vec<u8>, piece: &[u8]) -> Result<()> {
@@ -105,13 +134,18 @@ fn end(bytes: &[u8], begin: usize) -> Result<usize> {
     bail!("invalid LEB128 section length")
 }
 
-/// Builds the variant for this number of reflexes.
-fn face(module: &[u8], packages: &Resolve, count: usize) -> Result<Vec<u8>> {
-    ComponentEncoder::default()
-        .validate(true)
-        .module(module)?
-        .adapter(IMPORT, &switch(packages, count)?)?
-        .encode()
+/// Builds the variant for this number of reflexes of `served`. The other world's dispatcher traps.
+fn face(module: &[u8], packages: &Resolve, served: &World, count: usize) -> Result<Vec<u8>> {
+    let mut encoder = ComponentEncoder::default();
+    encoder.validate(true).module(module)?;
+    for world @ World { name, function } in &WORLDS {
+        let switch = match world == served {
+            true => switch(packages, function, count)?,
+            false => switch(&Resolve::default(), function, 0)?,
+        };
+        encoder.adapter(&format!("kgents:{name}/{function}@0.1.0"), &switch)?;
+    }
+    encoder.encode()
 }
 
 /// The package of one reflex.
@@ -120,7 +154,7 @@ fn package(number: usize) -> String {
 }
 
 /// Builds the dispatcher module, which forwards a call to the selected reflex.
-fn switch(packages: &Resolve, count: usize) -> Result<Vec<u8>> {
+fn switch(packages: &Resolve, function: &str, count: usize) -> Result<Vec<u8>> {
     let reflexes = u32::try_from(count)?;
     let mut types = TypeSection::new();
     types.ty().function([ValType::I32, ValType::I32], []);
@@ -136,8 +170,8 @@ fn switch(packages: &Resolve, count: usize) -> Result<Vec<u8>> {
     };
     imports.import("env", "memory", memory);
     for number in 1..=count {
-        let name = format!("{}/react@0.1.0", package(number));
-        imports.import(&name, "react", EntityType::Function(0));
+        let name = format!("{}/{function}@0.1.0", package(number));
+        imports.import(&name, function, EntityType::Function(0));
     }
     imports.import("__main_module__", "called", EntityType::Function(1));
     imports.import("__main_module__", REALLOC, EntityType::Function(2));
@@ -147,7 +181,7 @@ fn switch(packages: &Resolve, count: usize) -> Result<Vec<u8>> {
     functions.function(0).function(2);
     let mut exports = ExportSection::new();
     exports
-        .export("react", ExportKind::Func, realloc + 1)
+        .export(function, ExportKind::Func, realloc + 1)
         .export("cabi_import_realloc", ExportKind::Func, realloc + 2);
 
     let mut react = Function::new([]);
@@ -181,9 +215,9 @@ fn switch(packages: &Resolve, count: usize) -> Result<Vec<u8>> {
         .section(&bodies);
     let mut module = module.finish();
     let mut resolve = packages.clone();
-    let mut world = "package kgents:switch;\nworld switch {\n".to_owned();
+    let mut world = format!("package kgents:{function}-switch;\nworld switch {{\n");
     for number in 1..=count {
-        world.push_str(&format!("import {}/react@0.1.0;\n", package(number)));
+        world.push_str(&format!("import {}/{function}@0.1.0;\n", package(number)));
     }
     world.push('}');
     let package = resolve.push_str("switch.wit", &world)?;

@@ -1,5 +1,5 @@
-//! Bindings generated from `wit/reflex`: the record types, and one import through which all of
-//! the application's reflexes are called.
+//! Bindings generated from `wit/reflex` and `wit/call-reflex`: the record types, and one import
+//! for each world, through which all of its reflexes are called.
 #![allow(
     missing_docs,
     reason = "generated from the WIT, which documents every item"
@@ -11,9 +11,11 @@ wit_bindgen::generate!({
 
         world face {
             import kgents:reflex/react@0.1.0;
+            import kgents:call-reflex/inspect@0.1.0;
         }
     ",
-    path: "../../wit/reflex",
+    path: ["../../wit/reflex", "../../wit/call-reflex"],
+    world: "kgents:reflexes/face",
     generate_all,
     additional_derives: [PartialEq, serde::Serialize, serde::Deserialize],
 });

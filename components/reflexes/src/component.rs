@@ -1,5 +1,5 @@
-//! The Spin HTTP handler. All reflexes are behind one import, which dispatches to the reflex
-//! whose index [`called`] returns.
+//! The Spin HTTP handler. All reflexes of a world are behind one import, which dispatches to the
+//! reflex whose index [`called`] returns.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -11,7 +11,7 @@ use wasip2::http::types::{
 };
 use wasip2::io::streams::StreamError;
 
-use crate::ask::{Entry, Fault, Reaction, Stimulus};
+use crate::ask::{AskAboutCall, Entry, Fault, Reaction, Stimulus, call};
 use crate::bindings::kgents::reflex::react;
 use crate::handle::{List, Reflexes, handle, has_body};
 
@@ -24,7 +24,7 @@ const PIECE_BYTES: u64 = 64 * 1024;
 /// Index of the reflex being called.
 static CALLED: AtomicU32 = AtomicU32::new(0);
 
-/// Returns the index of the reflex to dispatch to. Invoked during the `react` call.
+/// Returns the index of the reflex to dispatch to. Invoked during `react` and `inspect`.
 #[unsafe(no_mangle)]
 extern "C" fn called() -> u32 {
     CALLED.load(Relaxed)
@@ -136,5 +136,10 @@ impl Reflexes for Composed {
     ) -> Result<Reaction, Fault> {
         CALLED.store(u32::try_from(place).unwrap_or(u32::MAX), Relaxed);
         react::react(stimulus, memory)
+    }
+
+    fn inspect(&self, place: usize, ask: &AskAboutCall) -> Result<call::Reaction, call::Fault> {
+        CALLED.store(u32::try_from(place).unwrap_or(u32::MAX), Relaxed);
+        call::inspect(&ask.call, &ask.memory)
     }
 }

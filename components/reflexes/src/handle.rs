@@ -2,25 +2,36 @@
 
 use kgents_decide_wire::{Answer, Body, Refusal, from_json, to_json};
 use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::ask::{Ask, Entry, Fault, Reaction, Stimulus};
+use crate::ask::{Ask, AskAboutCall, Entry, Fault, Reaction, Stimulus, call};
 
 /// Path of the reflex list. Each reflex is at `/reflexes/NAME`.
 const PATH: &str = "/reflexes";
 /// The error for an unknown path.
 const NOT_FOUND: Refusal = Refusal::Path { list: PATH };
+const STIMULUS_HINT: &str = "the body must be {\"stimulus\": …, \"memory\": […]}, with the records \
+     of `kgents:reflex/react`";
+const CALL_HINT: &str = "the body must be {\"call\": …, \"memory\": […]}, with the records of \
+     `kgents:call-reflex/inspect`";
 
 /// The reflexes of the application.
 pub trait Reflexes {
     /// Returns the list of reflexes.
     fn list(&self) -> &List;
 
-    /// Runs the reflex at index `place` in the list.
+    /// Runs the reflex at index `place` among the listed reflexes without `calls`.
     ///
     /// # Errors
     /// If the rule fails to evaluate for this input.
     fn react(&self, place: usize, stimulus: &Stimulus, memory: &[Entry])
     -> Result<Reaction, Fault>;
+
+    /// Runs the reflex at index `place` among the listed reflexes with `calls`.
+    ///
+    /// # Errors
+    /// If the rule fails to evaluate for this input.
+    fn inspect(&self, place: usize, ask: &AskAboutCall) -> Result<call::Reaction, call::Fault>;
 }
 
 /// The reflex manifests as JSON text, and the names parsed from it.
@@ -28,27 +39,33 @@ pub trait Reflexes {
 pub struct List {
     text: String,
     names: Vec<String>,
+    /// The names of the reflexes with `calls`, which `names` omits.
+    call_names: Vec<String>,
 }
 
-/// The only manifest field that routing needs.
+/// The manifest fields that routing needs.
 #[derive(Deserialize)]
 struct Named {
     name: String,
+    calls: Option<IgnoredAny>,
 }
 
 impl List {
     /// Parses a JSON array of manifests. Invalid input gives an empty list.
     #[must_use]
     pub fn read(text: String) -> Self {
-        match serde_json::from_str::<Vec<Named>>(&text) {
-            Ok(all) => Self {
-                names: all.into_iter().map(|one| one.name).collect(),
-                text,
-            },
-            Err(_) => Self {
-                text: "[]".to_owned(),
-                names: Vec::new(),
-            },
+        let (all, text) = match serde_json::from_str::<Vec<Named>>(&text) {
+            Ok(all) => (all, text),
+            Err(_) => (Vec::new(), "[]".to_owned()),
+        };
+        let names = |has_calls: bool| {
+            let of_world = all.iter().filter(|one| one.calls.is_some() == has_calls);
+            of_world.map(|one| one.name.clone()).collect()
+        };
+        Self {
+            text,
+            names: names(false),
+            call_names: names(true),
         }
     }
 }
@@ -81,18 +98,27 @@ fn answer(
             _ => Err(Refusal::Method { allowed: "GET" }),
         };
     };
-    let mut names = reflexes.list().names.iter();
-    let place = names.position(|known| known == name).ok_or(NOT_FOUND)?;
+    let find = |names: &[String]| names.iter().position(|known| known == name);
+    let list = reflexes.list();
+    let call_place = find(&list.call_names);
+    let place = call_place.or_else(|| find(&list.names)).ok_or(NOT_FOUND)?;
     if method != "POST" {
         return Err(Refusal::Method { allowed: "POST" });
     }
-    let Ask { stimulus, memory } = from_json(body.whole()?).map_err(|wrong| Refusal::Body {
+    let json = if call_place.is_some() {
+        to_json(&reflexes.inspect(place, &parse(body, CALL_HINT)?))
+    } else {
+        let Ask { stimulus, memory } = parse(body, STIMULUS_HINT)?;
+        to_json(&reflexes.react(place, &stimulus, &memory))
+    };
+    json.map_err(Refusal::Unwritable)
+}
+
+fn parse<T: DeserializeOwned>(body: Body<'_>, hint: &str) -> Result<T, Refusal> {
+    from_json(body.whole()?).map_err(|wrong| Refusal::Body {
         wrong,
-        hint: "the body must be {\"stimulus\": …, \"memory\": […]}, with the records of \
-             `kgents:reflex/react`"
-            .to_owned(),
-    })?;
-    to_json(&reflexes.react(place, &stimulus, &memory)).map_err(Refusal::Unwritable)
+        hint: hint.to_owned(),
+    })
 }
 
 /// Extracts the reflex name from the path. Returns `None` for the path of the list.
@@ -119,12 +145,13 @@ mod tests {
 
     use super::*;
 
-    const LISTED: &str = r#"[{"name": "first", "cost": 1}, {"name": "second"}]"#;
+    const LISTED: &str =
+        r#"[{"name": "first", "cost": 1}, {"name": "guard", "calls": {}}, {"name": "second"}]"#;
 
-    /// Two fake reflexes: the first fires and returns its memory, and the second faults.
-    struct Two(List);
+    /// Fake reflexes: `first` fires and returns its memory, `second` faults, and `guard` denies.
+    struct Fakes(List);
 
-    impl Reflexes for Two {
+    impl Reflexes for Fakes {
         fn list(&self) -> &List {
             &self.0
         }
@@ -142,12 +169,22 @@ mod tests {
                 memory: Some(memory.to_vec()),
             })
         }
+
+        fn inspect(&self, place: usize, ask: &AskAboutCall) -> Result<call::Reaction, call::Fault> {
+            let reason = format!("rule {place} saw {} bytes", ask.call.text.len());
+            Ok(call::Reaction {
+                fired: true,
+                actions: vec![call::Action::Deny(reason)],
+                changes: Vec::new(),
+                memory: None,
+            })
+        }
     }
 
     fn check(method: &str, target: &str, body: &Value, status: u16, expected: &Value) {
-        let two = Two(List::read(LISTED.to_owned()));
+        let fakes = Fakes(List::read(LISTED.to_owned()));
         let body = body.to_string();
-        let answer = handle(method, target, Body::Whole(body.as_bytes()), &two);
+        let answer = handle(method, target, Body::Whole(body.as_bytes()), &fakes);
         let response: Value = serde_json::from_slice(&answer.body).unwrap();
         assert_eq!(answer.status, status, "{method} {target}: {response}");
         let response = match response.pointer("/error/details/0/reason") {
@@ -172,8 +209,27 @@ mod tests {
         check("POST", "/reflexes/first", &ask, 200, &ok);
         let err = json!({"err": {"place": "when", "reason": "division by zero"}});
         check("POST", "/reflexes/second?", &ask, 200, &err);
-        let list = json!({"reflexes": [{"name": "first", "cost": 1}, {"name": "second"}]});
+        let list = json!({"reflexes": [{"name": "first", "cost": 1}, {"name": "guard", "calls": {}}, {"name": "second"}]});
         check("GET", "/reflexes/", &Value::Null, 200, &list);
+    }
+
+    #[test]
+    fn a_call_with_four_mebibytes_of_escaped_text_is_inspected() {
+        let ask = json!({"memory": [], "call": {
+            "now": {"seconds": 7, "nanoseconds": 0}, "kind": "model", "method": "", "caller": "",
+            "groups": [], "origin": "", "tool": "", "arguments": [], "model": "", "budgetLeft": 1.0,
+            "headers": [], "text": "\n".repeat(4 << 20), "parts": [],
+        }});
+        let actions = json!([{"deny": "rule 0 saw 4194304 bytes"}]);
+        let ok = json!({"ok": {"fired": true, "actions": actions, "changes": []}});
+        check("POST", "/reflexes/guard", &ask, 200, &ok);
+        check(
+            "POST",
+            "/reflexes/first",
+            &ask,
+            400,
+            &json!("INVALID_PARAMS"),
+        );
     }
 
     #[test]

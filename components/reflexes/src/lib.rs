@@ -2,8 +2,8 @@
 //! returns the reaction. The nucleus executes the resulting actions, not this component.
 //!
 //! This is built as a core module. `cargo xtask build` wraps it in components with imports for
-//! one reflex, two, and so on; `kgents reflex build --spin` picks the one that an application
-//! needs.
+//! one reflex, two, and so on, of `wit/reflex` or of `wit/call-reflex`; `kgents reflex build --spin`
+//! picks those that an application needs.
 //!
 //! Reading order: [`ask`] (bodies), [`handle`] (routing), `component` (the Spin handler).
 

@@ -4,26 +4,12 @@ use std::fmt::Write as _;
 
 use kgents_engine::reflexes::Manifest;
 
-use super::{FACE, component_file};
+use super::{Face, World, component_file};
 
-/// The interface that each reflex exports. The adapter imports it under numbered names.
-const EXPORT: &str = "kgents:reflex/react@0.1.0";
-
-/// Writes `spin.toml`. The reflexes' manifests are in the order of the adapter's imports, which is
-/// how the adapter maps names to imports.
-pub(super) fn manifest(name: &str, reflexes: &[Manifest]) -> String {
-    let mut dependencies = String::new();
-    for (number, reflex) in (1..).zip(reflexes) {
-        let file = component_file(&reflex.name);
-        // Writing into a String cannot fail.
-        let _ = writeln!(
-            dependencies,
-            "\"reflex:n{number:02}/react@0.1.0\" = {{ path = \"{file}\", export = \"{EXPORT}\" }}"
-        );
-    }
-    let listed: Vec<String> = reflexes.iter().map(listed).collect();
-    let listed = listed.join(",\n");
-    format!(
+/// Writes `spin.toml`. The first adapter lists all reflexes and has the wildcard route. A second
+/// one has an exact route for each of its reflexes, which Spin prefers.
+pub(super) fn manifest(name: &str, reflexes: &[Manifest], faces: &[Face<'_>]) -> String {
+    let mut text = format!(
         r#"# Reflexes of an agent mesh over HTTP, made by `kgents reflex build --spin`. They decide
 # and do nothing: `POST /reflexes/NAME` with a stimulus is answered with what should be done.
 # Who may connect may ask, so keep it inside the cluster.
@@ -32,24 +18,60 @@ spin_manifest_version = 2
 [application]
 name = "{name}"
 version = "0.1.0"
+"#
+    );
+    if let Some((first, others)) = faces.split_first() {
+        text += &route("...", first.world);
+        text += &component(first, reflexes.iter());
+        for face in others {
+            text.extend(face.reflexes.iter().map(|one| route(&one.name, face.world)));
+            text += &component(face, face.reflexes.iter().copied());
+        }
+    }
+    text
+}
 
-[[trigger.http]]
-route = "/reflexes/..."
-component = "reflexes"
+fn route(suffix: &str, World { component, .. }: &World) -> String {
+    format!("\n[[trigger.http]]\nroute = \"/reflexes/{suffix}\"\ncomponent = \"{component}\"\n")
+}
 
-[component.reflexes]
-source = "{FACE}"
+/// Writes an adapter's tables. Its own reflexes are among `known` in the order of its imports,
+/// which is how it maps names to imports.
+fn component<'a>(face: &Face<'_>, known: impl Iterator<Item = &'a Manifest>) -> String {
+    let World {
+        package,
+        interface,
+        component,
+        file: source,
+        ..
+    } = face.world;
+    let mut dependencies = String::new();
+    for (number, reflex) in (1..).zip(&face.reflexes) {
+        let file = component_file(&reflex.name);
+        // Writing into a String cannot fail.
+        let _ = writeln!(
+            dependencies,
+            "\"reflex:n{number:02}/{interface}\" = \
+             {{ path = \"{file}\", export = \"{package}/{interface}\" }}"
+        );
+    }
+    let listed: Vec<String> = known.map(listed).collect();
+    let listed = listed.join(",\n");
+    format!(
+        r#"
+[component.{component}]
+source = "{source}"
 
 # What the reflexes say of themselves, in the order of the dependencies.
-[component.reflexes.environment]
+[component.{component}.environment]
 REFLEXES = '''[
 {listed}
 ]'''
 
-[component.reflexes.dependencies]
+[component.{component}.dependencies]
 {dependencies}
 # Only `kgents up -f` reads this. A reflex keeps nothing, so an instance may serve the next.
-[component.reflexes.tool.kgents]
+[component.{component}.tool.kgents]
 reuse = 1000
 timeout = "5s"
 "#

@@ -1,6 +1,6 @@
-//! Packages compiled reflexes as a Spin application: a prebuilt HTTP adapter, the unchanged
-//! reflexes, and a manifest that binds them to the adapter's imports. It runs on any Spin host,
-//! including SpinKube and `kgents up -f`.
+//! Packages compiled reflexes as a Spin application: a prebuilt HTTP adapter for each WIT world in
+//! use, the unchanged reflexes, and a manifest that binds them to the adapters' imports. It runs on
+//! any Spin host, including SpinKube and `kgents up -f`.
 
 mod http_adapter;
 mod manifests;
@@ -19,6 +19,48 @@ const MEMORIES_PER_COMPONENT: usize = 32;
 /// Spin's default limit on memories per process (`SPIN_WASMTIME_TOTAL_MEMORIES`).
 const MEMORIES_PER_PROCESS: usize = 1000;
 
+/// The most reflexes in one application.
+const REFLEXES_MAX: usize = MEMORIES_PER_COMPONENT - 1;
+
+/// A WIT world of reflexes, and the names of its adapter.
+struct World {
+    /// Its position in the packed adapters.
+    place: usize,
+    /// Whether its reflexes' manifests have `calls`.
+    has_calls: bool,
+    package: &'static str,
+    interface: &'static str,
+    /// The adapter's name in `spin.toml`.
+    component: &'static str,
+    /// The adapter's file.
+    file: &'static str,
+}
+
+const WORLDS: [World; 2] = [
+    World {
+        place: 0,
+        has_calls: false,
+        package: "kgents:reflex",
+        interface: "react@0.1.0",
+        component: "reflexes",
+        file: "face.wasm",
+    },
+    World {
+        place: 1,
+        has_calls: true,
+        package: "kgents:call-reflex",
+        interface: "inspect@0.1.0",
+        component: "call-reflexes",
+        file: "call-face.wasm",
+    },
+];
+
+/// An adapter and its reflexes, in the order of its imports; at least one.
+struct Face<'a> {
+    world: &'a World,
+    reflexes: Vec<&'a Manifest>,
+}
+
 /// One file of an application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
@@ -31,19 +73,22 @@ pub struct File {
 /// An application of reflexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Application {
-    /// `spin.toml`, `spinapp.yaml`, `face.wasm`, and `reflex-NAME.wasm` for each reflex.
+    /// `spin.toml`, `spinapp.yaml`, `face.wasm` or `call-face.wasm` or both, and
+    /// `reflex-NAME.wasm` for each reflex.
     pub files: Vec<File>,
     /// Its size relative to Spin's limits.
     pub room: SpinCapacity,
 }
 
 impl Application {
-    /// Returns the reflex files that an earlier `spin.toml` lists but this application lacks.
+    /// Returns the reflex and adapter files that an earlier `spin.toml` lists but this application lacks.
     pub fn dropped<'m>(&self, manifest: &'m str) -> Vec<&'m str> {
-        let paths = manifest.split("path = \"").skip(1);
+        let paths = manifest.split(" = \"").skip(1);
         let named = paths.filter_map(|rest| rest.split('"').next());
         named
-            .filter(|name| is_component_file(name))
+            .filter(|name| {
+                is_component_file(name) || WORLDS.iter().any(|world| world.file == *name)
+            })
             .filter(|name| self.files.iter().all(|file| file.name != *name))
             .collect()
     }
@@ -56,8 +101,8 @@ pub struct SpinCapacity {
     pub reflexes: usize,
     /// Maximum number of reflexes.
     pub reflexes_max: usize,
-    /// Concurrent requests per Spin process. Each request uses one memory for the adapter and one
-    /// per reflex.
+    /// Concurrent requests per Spin process. Each request uses one memory for its adapter and one
+    /// per reflex of that adapter.
     pub requests_at_once: usize,
 }
 
@@ -140,7 +185,7 @@ pub fn application(
     reflexes: &[(String, Vec<u8>)],
     adapters: &[u8],
 ) -> Result<Application, Error> {
-    let reflexes_max = MEMORIES_PER_COMPONENT - 1;
+    let reflexes_max = REFLEXES_MAX;
     if reflexes.is_empty() {
         return Err(Error::Empty);
     }
@@ -164,7 +209,7 @@ pub fn application(
         }
         manifests.push(manifest);
     }
-    let face = http_adapter::of(adapters, reflexes.len()).ok_or(Error::Faces)?;
+    let faces = faces(&manifests);
     let file = |name: &str, bytes: Vec<u8>| File {
         name: name.to_owned(),
         bytes,
@@ -172,11 +217,15 @@ pub fn application(
     let mut files = vec![
         file(
             "spin.toml",
-            manifests::manifest(name, &manifests).into_bytes(),
+            manifests::manifest(name, &manifests, &faces).into_bytes(),
         ),
         file("spinapp.yaml", manifests::spinapp(name, image).into_bytes()),
-        file(FACE, face),
     ];
+    for face in &faces {
+        let adapter = http_adapter::of(adapters, face).ok_or(Error::Faces)?;
+        files.push(file(face.world.file, adapter));
+    }
+    let largest = faces.iter().map(|face| face.reflexes.len()).max();
     for (manifest, (_, component)) in manifests.iter().zip(reflexes) {
         files.push(file(&component_file(&manifest.name), component.clone()));
     }
@@ -185,15 +234,22 @@ pub fn application(
         room: SpinCapacity {
             reflexes: reflexes.len(),
             reflexes_max,
-            requests_at_once: MEMORIES_PER_PROCESS / (reflexes.len() + 1),
+            requests_at_once: MEMORIES_PER_PROCESS / (largest.unwrap_or(0) + 1),
         },
     })
 }
 
-/// The adapter's file.
-const FACE: &str = "face.wasm";
+/// Groups reflexes by their world.
+fn faces(manifests: &[Manifest]) -> Vec<Face<'_>> {
+    let face = |world: &'static World| {
+        let is_of_world = |manifest: &&Manifest| manifest.calls.is_some() == world.has_calls;
+        let reflexes: Vec<_> = manifests.iter().filter(is_of_world).collect();
+        (!reflexes.is_empty()).then_some(Face { world, reflexes })
+    };
+    WORLDS.iter().filter_map(face).collect()
+}
 
-/// Returns a reflex's file name. The prefix prevents a collision with the adapter's file.
+/// Returns a reflex's file name. The prefix prevents a collision with an adapter's file.
 fn component_file(name: &str) -> String {
     format!("reflex-{name}.wasm")
 }

@@ -21,6 +21,8 @@ fn reflex(name: &str) -> (String, Vec<u8>) {
         pause: None,
         reads_words: true,
         reads_skill: false,
+        calls: None,
+        mode: Default::default(),
         cost: 1,
     };
     manifest.add(&mut component);
@@ -121,4 +123,43 @@ fn invalid_applications_are_rejected_with_an_error_code() {
         assert_eq!(error.code(), code);
         assert!(error.to_string().contains(told), "{error}");
     }
+}
+
+#[test]
+fn call_rules_get_their_own_adapter_and_exact_routes() {
+    let mut manifest = Manifest::read(&reflex("guard").1).unwrap();
+    let calls = serde_json::json!({ "phase": "request", "kinds": ["tools"] });
+    manifest.calls = Some(serde_json::from_value(calls).unwrap());
+    let mut guard = ("guard.yaml".to_owned(), b"\0asm\x0d\0\x01\0".to_vec());
+    manifest.add(&mut guard.1);
+    let mut packed = ZlibEncoder::new(Vec::new(), Compression::fast());
+    let variants = (1..=32).flat_map(|number| ["\0asm\x0d\0\x01\0".into(), format!("{number}")]);
+    for piece in ["M".to_owned()].into_iter().chain(variants) {
+        let length = u32::try_from(piece.len()).unwrap().to_le_bytes();
+        packed
+            .write_all(&[&length, piece.as_bytes()].concat())
+            .unwrap();
+    }
+    let packed = packed.finish().unwrap();
+    let text = |made: &Application, name: &str| {
+        let file = made.files.iter().find(|file| file.name == name).unwrap();
+        String::from_utf8(file.bytes.clone()).unwrap()
+    };
+
+    let mixed = application("rules", None, &[guard.clone(), reflex("a")], &packed).unwrap();
+    assert!(text(&mixed, "face.wasm").ends_with("M1"));
+    assert!(text(&mixed, "call-face.wasm").ends_with("M32"));
+    let manifest = text(&mixed, "spin.toml");
+    for part in [
+        "route = \"/reflexes/...\"\ncomponent = \"reflexes\"",
+        "route = \"/reflexes/guard\"\ncomponent = \"call-reflexes\"",
+        "\"reflex:n01/inspect@0.1.0\" = { path = \"reflex-guard.wasm\"",
+    ] {
+        assert!(manifest.contains(part), "{manifest}");
+    }
+
+    let alone = application("rules", None, &[guard], &packed).unwrap();
+    let wildcard = "route = \"/reflexes/...\"\ncomponent = \"call-reflexes\"";
+    assert!(text(&alone, "spin.toml").contains(wildcard));
+    assert_eq!(alone.dropped(&manifest), ["face.wasm", "reflex-a.wasm"]);
 }
