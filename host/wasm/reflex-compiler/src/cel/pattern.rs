@@ -11,6 +11,7 @@ use regex_automata::util::primitives::StateID;
 use regex_automata::util::syntax;
 
 use super::minimize::merged;
+use super::nfa;
 use super::re2::as_rust;
 use crate::program::Automaton;
 
@@ -25,27 +26,25 @@ const BUILD_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Work limit for determinization. Each cell can cost one step per NFA state, and an NFA can
 /// have tens of thousands of optional states.
 const STEPS_MAX: usize = 1 << 28;
+/// If an NFA can match at this cost per byte, a DFA that grows exponentially is given up early.
+const NFA_STEPS_MAX: u64 = 450;
+/// The states that such a DFA may have, beyond two for each state of the NFA.
+const QUICK_STATES: usize = 512;
 
-const TOO_LARGE: &str = "pattern is too complex to compile; make it shorter or more specific";
+pub(super) const TOO_LARGE: &str =
+    "pattern is too complex to compile; make it shorter or more specific";
 
 /// The two final states: no match (0) and match (1).
 const FINAL_STATES: usize = 2;
 
 /// Compiles `pattern` to a minimal DFA table, or returns an error message for its author.
 pub fn automaton(pattern: &str) -> Result<Automaton, String> {
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(TOO_LARGE.to_owned());
+    let nfa = thompson(pattern, false)?;
+    let mut cells_max = STEPS_MAX / nfa.states().len().max(1);
+    if nfa::compile(pattern).is_ok_and(|nfa| nfa.steps_per_byte() <= NFA_STEPS_MAX) {
+        let states = QUICK_STATES + 2 * nfa.states().len();
+        cells_max = cells_max.min(states << nfa.byte_classes().stride2());
     }
-    let nfa = thompson::Compiler::new()
-        .syntax(syntax::Config::new().utf8(false))
-        .configure(
-            thompson::Config::new()
-                .which_captures(thompson::WhichCaptures::None)
-                .nfa_size_limit(Some(BUILD_BYTES_MAX)),
-        )
-        .build(&as_rust(pattern)?)
-        .map_err(|error| error_message(&error, error.size_limit().is_some()))?;
-    let cells_max = STEPS_MAX / nfa.states().len().max(1);
     let bytes_max = BUILD_BYTES_MAX.min(cells_max * size_of::<StateID>());
     let dfa = dense::Builder::new()
         .configure(
@@ -60,6 +59,27 @@ pub fn automaton(pattern: &str) -> Result<Automaton, String> {
         .build_from_nfa(&nfa)
         .map_err(|error| error_message(&error, error.is_size_limit_exceeded()))?;
     table(pattern, &dfa).ok_or_else(|| TOO_LARGE.to_owned())
+}
+
+/// Whether `error`, from [`automaton`], is for a valid pattern whose table would be too large.
+pub fn is_too_large(error: &str) -> bool {
+    error == TOO_LARGE
+}
+
+/// Parses `pattern` into the library's NFA. With `is_utf8`, it may match only whole characters.
+pub(super) fn thompson(pattern: &str, is_utf8: bool) -> Result<thompson::NFA, String> {
+    if pattern.len() > PATTERN_BYTES_MAX {
+        return Err(TOO_LARGE.to_owned());
+    }
+    thompson::Compiler::new()
+        .syntax(syntax::Config::new().utf8(is_utf8))
+        .configure(
+            thompson::Config::new()
+                .which_captures(thompson::WhichCaptures::None)
+                .nfa_size_limit(Some(BUILD_BYTES_MAX)),
+        )
+        .build(&as_rust(pattern)?)
+        .map_err(|error| error_message(&error, error.size_limit().is_some()))
 }
 
 /// Converts a regex library error to a message for the pattern's author.
