@@ -229,44 +229,47 @@ impl Search<'_> {
         let (stamp, fails) = (place.stamp, !place.holds);
         *visited.first_mut()? = stamp;
         let (mut count, mut depth) = (0, 0);
-        for &[mut id, start] in threads {
-            loop {
-                let mark = visited.get_mut(id)?;
-                if *mark != stamp {
-                    *mark = stamp;
-                    let state = states.get(id)?;
-                    if state.needs & fails == 0 {
-                        let first = usize::from(state.first);
-                        if first != 0 && *visited.get(first)? != stamp {
-                            *self.stack.get_mut(depth)? = usize::from(state.rest);
-                            depth += 1;
-                            id = first;
-                            continue;
-                        }
-                        let to = *column.get(usize::from(state.row))?;
-                        if to != 0 {
-                            let to = usize::from(state.base) + usize::from(to);
-                            *next.get_mut(count)? = [to, start];
-                            count += 1;
-                        }
-                        id = usize::from(state.last);
-                        if id != 0 && *visited.get(id)? != stamp {
-                            continue;
-                        }
-                    } else if state.needs == NfaState::MATCH {
-                        return Some((count, Some(start)));
-                    } else if state.needs & place.undecided != 0 {
-                        *next.get_mut(count)? = [id, start];
+        let mut threads = threads.iter();
+        let [mut id, mut start] = [0; 2];
+        // One loop and not two, because each turn of a loop checks the run's time limit.
+        loop {
+            let mark = visited.get_mut(id)?;
+            if *mark != stamp {
+                *mark = stamp;
+                let state = states.get(id)?;
+                if state.needs & fails == 0 {
+                    let first = usize::from(state.first);
+                    if first != 0 && *visited.get(first)? != stamp {
+                        *self.stack.get_mut(depth)? = usize::from(state.rest);
+                        depth += 1;
+                        id = first;
+                        continue;
+                    }
+                    let to = *column.get(usize::from(state.row))?;
+                    if to != 0 {
+                        let to = usize::from(state.base) + usize::from(to);
+                        *next.get_mut(count)? = [to, start];
                         count += 1;
                     }
+                    id = usize::from(state.last);
+                    if id != 0 && *visited.get(id)? != stamp {
+                        continue;
+                    }
+                } else if state.needs == NfaState::MATCH {
+                    return Some((count, Some(start)));
+                } else if state.needs & place.undecided != 0 {
+                    *next.get_mut(count)? = [id, start];
+                    count += 1;
                 }
-                if depth == 0 {
-                    break;
-                }
+            }
+            if depth > 0 {
                 depth -= 1;
                 id = *self.stack.get(depth)?;
+            } else if let Some(thread) = threads.next() {
+                [id, start] = *thread;
+            } else {
+                return Some((count, None));
             }
         }
-        Some((count, None))
     }
 }
