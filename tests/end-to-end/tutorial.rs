@@ -79,6 +79,8 @@ fn steps(page: &str) -> Vec<Step> {
             }
             // The README's diagram, and its reflex, which a test of its own checks.
             "" | "yaml" if page.starts_with("# kgents\n") => continue,
+            // rust_reflex.rs runs this guide's server and policy.
+            "wit" | "python" | "cedar" if page.starts_with("# Write a reflex in Rust") => continue,
             "sh" => Mode::Once,
             "sh retry" => Mode::Retry,
             "sh needs: helm" => Mode::NeedsHelm,

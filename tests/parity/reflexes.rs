@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kgents_engine::Remote;
 use kgents_engine::reflexes::{
     Cause, Entry, Moment, Pheromone, Reflex, ReflexConfig, ReflexEngine, RemoteReflex, Request,
-    Stimulus, Value,
+    Stimulus, Value, call,
 };
 use kgents_tests::http::Client;
 use kgents_tests::{Agent, App, Mesh, Runtime, Setup, binary, root, until};
@@ -71,6 +71,58 @@ fn a_mesh_applies_remote_reflexes_while_their_application_runs() {
     assert_eq!(reflex["fired"], 1, "{reflex}");
     app.stop();
     assert_eq!(ship("production").status, 403);
+}
+
+#[test]
+fn a_call_rule_beside_another_rule_redacts_four_mebibytes_as_in_the_host_engine() {
+    let folder = tempfile::tempdir().unwrap();
+    let kgents = |arguments: &[&str]| {
+        let mut command = Command::new(binary());
+        command
+            .current_dir(&folder)
+            .args(["--data", "data", "reflex"]);
+        let ran = command.args(arguments).output().unwrap();
+        assert!(ran.status.success(), "{ran:?}");
+    };
+    kgents(&["new", "beat", "--on", "schedule"]);
+    kgents(&["new", "mask", "--on", "response"]);
+    kgents(&["build", "--spin", "rules", "mask.yaml", "beat.yaml"]);
+    let app = folder.path().join("rules");
+    let now = Moment {
+        seconds: 7,
+        nanoseconds: 0,
+    };
+    let mut call = call::Call::empty(call::Kind::Model, now);
+    call.text = "a\n".repeat(2 << 20) + "4111 1111 1111 1111";
+    call.parts = vec![call::Part {
+        role: call::Role::Assistant,
+        start: 0,
+        scan_from: 0,
+        end: call.text.len().try_into().unwrap(),
+        is_open: false,
+    }];
+    call.response = Some(call::Response {
+        is_last: true,
+        outcome: call::Outcome::Ok,
+        latency: 1,
+    });
+    let redacted = load(&app, "mask").inspect(&call, &[]).unwrap().unwrap();
+    assert_eq!(redacted.changes.len(), 1);
+    let tick = Stimulus {
+        now,
+        group: None,
+        cause: Cause::Schedule,
+    };
+    for runtime in [Some(Runtime::Ours), Runtime::spin()].into_iter().flatten() {
+        let served = App::start(&runtime, &app.join("spin.toml"), &[]);
+        let remote = Arc::new(TestTransport(served.client(None), served.url().to_owned()));
+        let in_app = RemoteReflex::all(remote).unwrap();
+        assert_eq!(in_app[0].inspect(&call, &[]), Ok(Ok(redacted.clone())));
+        assert_eq!(
+            in_app[1].react(&tick, &[]),
+            load(&app, "beat").react(&tick, &[])
+        );
+    }
 }
 
 /// Builds the application, with the build cache below `data`.

@@ -16,9 +16,9 @@ pub enum ReflexCommand {
     /// Create a reflex from a working template, with examples
     ///
     /// Prompts for missing arguments. Writes the file to the current folder, or to reflexes/ if
-    /// the current folder is a mesh folder.
+    /// the current folder is a mesh folder. With --rust, writes a crate to the folder NAME.
     #[command(
-        after_help = "Examples:\n  kgents reflex new\n  kgents reflex new quiet-nights --on request"
+        after_help = "Examples:\n  kgents reflex new\n  kgents reflex new quiet-nights --on request\n  kgents reflex new --rust strip-invisible"
     )]
     New(ReflexNewArgs),
     /// Validate reflexes without building them
@@ -50,7 +50,7 @@ pub enum ReflexCommand {
     ///
     /// Shows what the reflex would have done, compared with the active version if there is one.
     /// No actions are executed, and no running mesh is needed. `history` in mesh.yaml controls
-    /// what is recorded.
+    /// what is recorded. A rule whose trigger has `calls` cannot be replayed.
     #[command(
         after_help = "Examples:\n  kgents reflex replay quiet-nights.yaml\n  kgents reflex replay reflexes/back-off.yaml --since 7d --output json"
     )]
@@ -63,6 +63,9 @@ pub enum ReflexCommand {
         after_help = "Examples:\n  kgents reflex explain quiet-nights.yaml\n  kgents reflex explain sense-and-warn"
     )]
     Explain(ReflexExplainArgs),
+    /// List the running mesh's reflexes, and what each has matched
+    #[command(after_help = "Examples:\n  kgents reflex list\n  kgents reflex list --output json")]
+    List,
     /// Clear a reflex's stored state (memory) in the running mesh
     ///
     /// Also works for a removed reflex, whose state a new reflex with the same name would
@@ -83,6 +86,9 @@ pub struct ReflexNewArgs {
     /// One-sentence description
     #[arg(long, value_name = "TEXT")]
     pub description: Option<String>,
+    /// Write a Rust crate instead of a YAML rule
+    #[arg(long, conflicts_with = "on")]
+    pub rust: bool,
 }
 
 /// The trigger of a new reflex.
@@ -90,8 +96,10 @@ pub struct ReflexNewArgs {
 pub enum TriggerKind {
     /// Active pheromones
     Sense,
-    /// A request, before it is routed
+    /// A message, tool call or model call, before it is forwarded
     Request,
+    /// A response, before the caller gets it
+    Response,
     /// An interval or a cron schedule
     Schedule,
     /// A change in an agent's health
@@ -101,7 +109,7 @@ pub enum TriggerKind {
 /// `kgents reflex check` and `kgents reflex test`
 #[derive(Debug, Args)]
 pub struct ReflexFilesArgs {
-    /// Reflex YAML files, or folders of them
+    /// Reflex YAML files, Rust reflex crates, or folders of them
     #[arg(value_name = "FILE", required = true)]
     pub files: Vec<PathBuf>,
 }
@@ -109,7 +117,7 @@ pub struct ReflexFilesArgs {
 /// `kgents reflex build`
 #[derive(Debug, Args)]
 pub struct ReflexBuildArgs {
-    /// Reflex YAML file; with --spin, any number of YAML files, folders or compiled .wasm files
+    /// Reflex YAML file or Rust crate; with --spin, any number of them, folders or compiled .wasm files
     #[arg(value_name = "FILE", required = true)]
     pub files: Vec<PathBuf>,
     /// Output file; without it, the reflex is built and tested but not saved
@@ -168,7 +176,7 @@ pub enum Emit {
 /// `kgents reflex run`
 #[derive(Debug, Args)]
 pub struct ReflexRunArgs {
-    /// Reflex YAML file
+    /// Reflex YAML file or Rust crate
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     /// Rebuild and rerun the last input whenever the file is saved

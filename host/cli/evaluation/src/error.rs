@@ -37,6 +37,12 @@ pub enum Error {
     /// The decision history cannot be read.
     #[error("cannot read history: {0}")]
     History(#[source] std::io::Error),
+    /// The reflex's trigger has `calls`.
+    #[error(
+        "a rule whose trigger has `calls` cannot be replayed, because the history has no tool \
+         arguments, model calls or responses; deploy it with `mode: audit` to see what it would do"
+    )]
+    CallReflex,
     /// The policies cannot be loaded.
     #[error("cannot load the active policies")]
     NoPolicies,
@@ -61,6 +67,7 @@ impl Error {
             Self::Model(_) => "MODEL",
             Self::Less(_) => "ENCODER",
             Self::NoPolicies => "POLICIES",
+            Self::CallReflex => "REFLEX_REPLAY",
             Self::History(_) => "HISTORY",
             Self::Decider(_) | Self::Routing(_) => "ROUTER",
         }

@@ -18,7 +18,7 @@ use crate::resources::Budget;
 use crate::secrets;
 use crate::templates;
 use crate::values::CardSource;
-use crate::walk::has_extension;
+use crate::walk::{has_extension, is_of_rust_reflex};
 pub use budgets::read_budgets;
 use kgents_config_yaml::Mistake;
 use kgents_routing::examples::ExampleFile;
@@ -184,6 +184,7 @@ pub fn read_rules(dir: &Path) -> Result<Vec<RuleFile>, String> {
     };
     Ok(files
         .into_iter()
+        .filter(|file| !is_of_rust_reflex(dir, file))
         .map(read)
         .flat_map(RuleFile::split)
         .collect())

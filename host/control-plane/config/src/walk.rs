@@ -40,6 +40,23 @@ pub fn files_below(
     Ok(files)
 }
 
+/// The file that declares a reflex written in Rust.
+pub const RUST_REFLEX: &str = "reflex.yaml";
+
+/// Whether `folder` is the crate of a reflex written in Rust.
+pub fn is_rust_reflex(folder: &Path) -> bool {
+    folder.join(RUST_REFLEX).is_file() && folder.join("Cargo.toml").is_file()
+}
+
+/// Whether `file`, relative to `dir`, is the declaration or a build product of a Rust reflex. The
+/// mesh reads neither, because it never runs cargo.
+pub fn is_of_rust_reflex(dir: &Path, file: &Path) -> bool {
+    file.ancestors().skip(1).any(|folder| {
+        (file == folder.join(RUST_REFLEX) || file.starts_with(folder.join("target")))
+            && is_rust_reflex(&dir.join(folder))
+    })
+}
+
 /// Whether a file has one of these extensions, in upper or lower case.
 pub fn has_extension(file: &Path, extensions: &[&str]) -> bool {
     let extension = file.extension().unwrap_or_default();

@@ -29,7 +29,7 @@ use timeline::{TriggerEvent, TriggerHistory};
 ///
 /// # Errors
 /// [`Error::History`] when the history cannot be read, [`Error::Decider`] when pheromone strengths
-/// cannot be computed.
+/// cannot be computed, [`Error::CallReflex`] when the rule's trigger has `calls`.
 pub fn replay_reflex(
     history: &Path,
     span: Span,
@@ -38,6 +38,9 @@ pub fn replay_reflex(
     deployed: Option<Arc<dyn Rule>>,
     progress: &dyn ProgressSink,
 ) -> Result<ReflexReplay, Error> {
+    if rule.manifest().calls.is_some() {
+        return Err(Error::CallReflex);
+    }
     let trigger = rule.manifest().trigger.clone();
     let past = TriggerHistory::read(history, &trigger, span, progress)?;
     let mut report = ReflexReplay {
@@ -55,7 +58,8 @@ pub fn replay_reflex(
     };
     let mut candidate = DryRun::new(rule);
     // A version with another trigger sees other events, so it cannot be compared.
-    let comparable = deployed.filter(|other| other.manifest().trigger == trigger);
+    let comparable = deployed
+        .filter(|other| other.manifest().trigger == trigger && other.manifest().calls.is_none());
     let mut other = comparable.map(DryRun::new);
     let mut cases = Cases::default();
     let (mut differences, mut fired) = (Cases::default(), 0);

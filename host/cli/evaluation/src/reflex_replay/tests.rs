@@ -83,6 +83,8 @@ fn rule(trigger: Trigger, denies: fn(&Stimulus, i64) -> Option<String>) -> Arc<d
             pause: None,
             reads_words: false,
             reads_skill: false,
+            calls: None,
+            mode: Default::default(),
             cost: 1,
         },
         denies,

@@ -4,10 +4,10 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use crate::folder::{self, AGENTS, MESH_FILE, POLICIES};
+use crate::folder::{self, AGENTS, MESH_FILE, POLICIES, REFLEXES};
 use crate::mesh_file::MeshFile;
 use crate::values::CardSource;
-use crate::walk::{files_below, has_extension};
+use crate::walk::{RUST_REFLEX, files_below, has_extension, is_of_rust_reflex};
 
 /// How deep to look outside the folders that the mesh reads. A mesh folder may be a project's
 /// root, with any number of unrelated files below it.
@@ -36,6 +36,18 @@ pub fn files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
     let read: Vec<PathBuf> = listed.chain(main).collect();
     // Ignore listing errors: the code that loads a folder reports them.
     let all = files_below(dir, enter).unwrap_or_default();
+    let (of_crates, all): (Vec<_>, Vec<_>) =
+        (all.into_iter()).partition(|file| is_of_rust_reflex(dir, file));
+    let crates = of_crates
+        .iter()
+        .filter(|file| file.ends_with(RUST_REFLEX) && top_folder(file) == REFLEXES);
+    let crates = crates.filter_map(|file| file.parent()).map(|folder| {
+        format!(
+            "`{0}` is not read: it is a Rust crate; move it out of {REFLEXES}/, and deploy it with \
+             `kgents reflex build CRATE -o {REFLEXES}/NAME.wasm`",
+            folder.display()
+        )
+    });
     let unread = all.iter().filter(|file| {
         let is_other_yaml = || {
             let text = crate::files::text_of(dir, file).unwrap_or_default();
@@ -49,7 +61,7 @@ pub fn files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
         let fix = fix(file, || head(&dir.join(file)))?;
         Some(format!("`{}` is not read: {fix}", file.display()))
     };
-    unread.filter_map(message).collect()
+    unread.filter_map(message).chain(crates).collect()
 }
 
 fn top_folder(path: &Path) -> &str {

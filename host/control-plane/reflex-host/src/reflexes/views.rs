@@ -3,10 +3,11 @@
 use super::Reflexes;
 use super::deployed::{Deployed, Now};
 use super::run_log::{Outcome, ShownReaction};
-use kgents_engine::reflexes::{self as wit, Manifest, ReflexAction, Trigger};
+use kgents_engine::reflexes::{self as wit, CallTrigger, Manifest, Mode, ReflexAction, Trigger};
 use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// The deployed reflexes.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -25,6 +26,11 @@ struct ShownReflex {
     version: String,
     /// The trigger that runs it.
     trigger: Trigger,
+    /// The calls that run it; absent unless its trigger has `calls`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    calls: Option<CallTrigger>,
+    /// Whether its actions take effect.
+    mode: Mode,
     /// Whether it may run.
     state: State,
     /// Why a newer version was rolled back to this one; absent if none was.
@@ -36,6 +42,8 @@ struct ShownReflex {
     fired: u64,
     /// Number of runs in which an expression could not be evaluated.
     faults: u64,
+    /// Number of runs by action or category, for example `deny` or `redact:secret`, in both modes.
+    matched: BTreeMap<String, u64>,
 }
 
 /// Whether a reflex may run.
@@ -188,11 +196,14 @@ impl Reflexes {
             name: manifest.name.clone(),
             version: manifest.version.clone(),
             trigger: manifest.trigger.clone(),
+            calls: manifest.calls.clone(),
+            mode: manifest.mode,
             state,
             rolled_back: version.rollback_reason(),
             runs: reflex.run_log.runs(),
             fired: reflex.run_log.fired(),
             faults: reflex.run_log.faults(),
+            matched: reflex.run_log.matched(),
         }
     }
 

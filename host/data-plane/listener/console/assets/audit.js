@@ -37,6 +37,9 @@ function Search({ query }) {
       ${list(events, Boolean(filter.trace))}`)}`;
 }
 
+/** @param {Json} reflex */
+const reflexMatch = ({ name, mode, actions = [], categories = [] }) => `${name}${mode === "audit" ? " (audit)" : ""}: ${[...actions, ...categories].join(" ")}`;
+
 /** @param {Json[]} events @param {boolean} withDetails */
 function list(events, withDetails) {
   const rows = [...events].reverse().map(({ spec, metadata }) => [
@@ -44,11 +47,12 @@ function list(events, withDetails) {
     escapeInvisible(spec.action.tool ?? spec.action.prompt ?? spec.action.resource ?? spec.action.skill ?? ""), spec.routing?.method,
     html`${badge(spec.decision.outcome.toLowerCase())} <span class="dim">${spec.decision.reason}</span>`,
     html`${spec.decision.policy} ${spec.decision.outcome === "DENIED" && html`<a href=${explainLink(spec, metadata.chain)}>Explain</a>`}`,
+    escapeInvisible((spec.processing?.reflexes ?? []).map(reflexMatch).join("; ")),
     spec.trace?.trace_id && html`<a href=${link("audit", { trace: spec.trace.trace_id })}><code>${spec.trace.trace_id.slice(0, 8)}…</code></a>`,
     (metadata.chain?.onBehalfOf || ["INVOKE", "INFER"].includes(spec.action.type)) && html`<a href=${link("audit", { event: metadata.name })}>Tree</a>`,
   ]);
   return card(`Latest events: ${events.length}`,
-    table(["UTC", "Caller", "Action", "Target", "Tool", "Routed by", "Outcome", "Policy", "Trace", "Request"], rows, "No event matches."),
+    table(["UTC", "Caller", "Action", "Target", "Tool", "Routed by", "Outcome", "Policy", "Reflexes", "Trace", "Request"], rows, "No event matches."),
     [...events].reverse().filter(({ spec }) => spec.action.diff).map(({ spec: { timestamp, action } }) => html`<details>
       <summary>${utc(timestamp)} ${escapeInvisible(`${action.target}/${action.tool}: ${action.operation}`)}</summary>${diffView(action.diff)}
     </details>`),

@@ -1,9 +1,16 @@
 // Reflexes, and the pheromones that they sense.
 import { html } from "./vendor/preact.js";
 import { useApi } from "./api.js";
+import { escapeInvisible } from "./display.js";
 import { badge, bar, card, link, loaded, number, shortName, table } from "./widgets.js";
 
 /** @import { Json } from "./api.js" */
+
+/** @param {Json} reflex */
+const trigger = ({ calls, trigger }) => (calls ? `${calls.phase}: ${calls.kinds.join(", ")}` : Object.keys(trigger)[0]);
+
+/** @param {Json} reflex */
+const matched = (reflex) => escapeInvisible(Object.entries(reflex.matched ?? {}).map(([what, runs]) => `${what} ${number(runs)}`).join(", "));
 
 /** @param {{query: Record<string, string>}} props */
 export function Signals({ query }) {
@@ -11,8 +18,8 @@ export function Signals({ query }) {
   const chosen = useApi(query.name ? `reflexes/${encodeURIComponent(query.name)}` : null, 3000);
   const pheromones = useApi("pheromones?limit=100", 2000);
   return html`
-    ${card("Reflexes", loaded(reflexes, (data) => table(["Reflex", "State", "Trigger", "Runs", "Fired", "Faults"], data.reflexes.map((/** @type {Json} */ one) => [
-      html`<a href=${link("signals", { name: one.name })}>${one.name}</a>`, badge(one.state), Object.keys(one.trigger)[0], number(one.runs), number(one.fired), number(one.faults),
+    ${card("Reflexes", loaded(reflexes, (data) => table(["Reflex", "State", "Mode", "Trigger", "Runs", "Fired", "Faults", "Matched"], data.reflexes.map((/** @type {Json} */ one) => [
+      html`<a href=${link("signals", { name: one.name })}>${one.name}</a>`, badge(one.state), one.mode, trigger(one), number(one.runs), number(one.fired), number(one.faults), matched(one),
     ]), "None. Add one to the mesh folder's reflexes/.")))}
     ${query.name && card(query.name, loaded(chosen, (one) => html`<p>${one.description}</p>
       ${table(["Time", "Result", "Actions"], one.lately.map((/** @type {Json} */ run) => [run.at, run.came, run.why ?? run.did.join("; ")]), "It has not run.")}`))}

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use kgents_reflex_compiler::build::Built;
+use kgents_reflex_compiler::emit;
 use kgents_reflex_compiler::examples::prove;
-use kgents_reflex_compiler::{Checked, emit};
 use serde::Serialize;
 
 use super::build_env::{BuildEnv, write_failure};
+use super::rule::{Code, Rule};
 use super::{ReflexFile, counted, spin};
 use crate::cli::{Emit, ReflexBuildArgs};
 use crate::commands::Context;
@@ -39,8 +39,11 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
                  one application",
         ));
     };
+    let rule = ReflexFile::read(file, context)?;
     if let Some(out) = &args.out
-        && is_same(&context.environment.current_dir, file, out)
+        && [file, Path::new(&rule.shown)]
+            .iter()
+            .any(|source| is_same(&context.environment.current_dir, source, out))
     {
         let message = format!(
             "the output `{}` would overwrite the source file",
@@ -49,33 +52,40 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
         return Err(Failure::new(Exit::Usage, "REFLEX_OUT", message)
             .hint("choose another output file, for example `-o rule.wasm`"));
     }
-    let rule = ReflexFile::read(file, context)?;
     let checked = rule.checked(context)?;
     if args.emit == Emit::Rust {
-        let rust = emit::module(&checked.program);
+        let Code::Yaml(program) = &checked.code else {
+            let message = "`--emit rust` needs a YAML rule; this reflex is written in Rust";
+            return Err(Failure::new(Exit::Usage, "REFLEX_FILE", message));
+        };
+        let rust = emit::module(program);
         match &args.out {
             Some(out) => write(out, rust.as_bytes(), context)?,
             None => context.output.write(&rust),
         }
         return Ok(Exit::Done);
     }
-    let built = build_and_test(&rule, &checked, &BuildEnv::open(context)?)?;
+    let (component, version) = build_and_test(&rule, &checked, &BuildEnv::open(context)?)?;
     if let Some(out) = &args.out {
-        write(out, &built.component, context)?;
+        write(out, &component, context)?;
     }
     let report = BuildReport {
         name: checked.manifest.name,
-        version: checked.manifest.version,
-        bytes: built.component.len(),
+        version,
+        bytes: component.len(),
         examples: checked.examples.len(),
-        cost: checked.program.cost,
+        cost: checked.manifest.cost,
         out: args.out.as_ref().map(|out| out.display().to_string()),
     };
     context.output.show(&report, |style| {
-        let (bytes, cost) = (report.bytes, report.cost);
+        let bytes = report.bytes;
+        let cost = match checked.code {
+            Code::Yaml(_) => format!("at most {} steps per run, ", report.cost),
+            Code::Rust(_) => String::new(),
+        };
         let examples = counted(report.examples, "example");
         let mut text = format!(
-            "{} {}: {bytes} bytes, at most {cost} steps per run, {examples} passed",
+            "{} {}: {bytes} bytes, {cost}{examples} passed",
             style.green("built"),
             style.bold(&report.name),
         );
@@ -88,15 +98,16 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// Builds a reflex and runs its examples. Fails on the first failing example.
+/// Builds a reflex and runs its examples. Returns the component and its version, or fails on the
+/// first failing example.
 pub(super) fn build_and_test(
     rule: &ReflexFile,
-    checked: &Checked,
+    checked: &Rule,
     build_env: &BuildEnv,
-) -> Result<Built, Failure> {
-    let (built, reflex) = build_env.build(checked)?;
+) -> Result<(Vec<u8>, String), Failure> {
+    let (component, reflex) = build_env.build(checked)?;
     match prove(&reflex, &checked.examples).first() {
-        None => Ok(built),
+        None => Ok((component, reflex.manifest().version.clone())),
         Some(unmet) => {
             let message = format!("example `{}` failed: {}", unmet.name, unmet.reason);
             Err(Failure::new(Exit::Failed, "REFLEX_EXAMPLE", message)

@@ -1,12 +1,13 @@
 //! The build environment for reflexes: the compiler with its cache, and an engine to run the
 //! result.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kgents_engine::reflexes::{Reflex, ReflexConfig, ReflexEngine};
-use kgents_reflex_compiler::Checked;
-use kgents_reflex_compiler::build::{Builder, Built};
+use kgents_reflex_compiler::build::Builder;
 
+use super::cargo;
+use super::rule::{Code, Rule};
 use crate::commands::Context;
 use crate::config::paths::make_data_dir;
 use crate::exit::{Exit, Failure};
@@ -18,6 +19,7 @@ const FOLDER: &str = "reflexes/built";
 pub struct BuildEnv {
     builder: Builder,
     engine: ReflexEngine,
+    current_dir: PathBuf,
 }
 
 impl BuildEnv {
@@ -26,6 +28,7 @@ impl BuildEnv {
         let folder = &context.data_dir;
         make_data_dir(folder).map_err(|error| write_failure(folder, &error))?;
         Ok(Self {
+            current_dir: context.environment.current_dir.clone(),
             builder: Builder::new(folder.join(FOLDER)),
             engine: ReflexEngine::new(ReflexConfig::default())
                 .map_err(|error| failed(error.code(), &error))?,
@@ -38,16 +41,21 @@ impl BuildEnv {
     }
 
     /// Compiles a reflex and loads the component.
-    pub fn build(&self, checked: &Checked) -> Result<(Built, Reflex), Failure> {
-        let built = self
-            .builder
-            .build(&checked.program, &checked.manifest)
-            .map_err(|error| failed(error.code(), &error))?;
+    pub fn build(&self, rule: &Rule) -> Result<(Vec<u8>, Reflex), Failure> {
+        let component = match &rule.code {
+            Code::Yaml(program) => {
+                let built = self.builder.build(program, &rule.manifest);
+                built
+                    .map_err(|error| failed(error.code(), &error))?
+                    .component
+            }
+            Code::Rust(folder) => cargo::component(&self.current_dir.join(folder), &rule.manifest)?,
+        };
         let reflex = self
             .engine
-            .load(&built.component, None)
+            .load(&component, None)
             .map_err(|error| failed(error.code(), &error))?;
-        Ok((built, reflex))
+        Ok((component, reflex))
     }
 }
 

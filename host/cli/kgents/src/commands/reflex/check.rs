@@ -1,7 +1,6 @@
 //! `kgents reflex check`: validates reflex files without building them.
 
-use kgents_engine::reflexes::ReflexAction;
-use kgents_reflex_compiler::{Checked, Mistake, assumed};
+use kgents_reflex_compiler::Mistake;
 use serde::Serialize;
 
 use super::{FileReport, colour_diagnostic, counted, read_reflexes};
@@ -24,7 +23,7 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
         let mut warnings = Vec::new();
         let mistakes = match rule.check() {
             Ok(checked) => {
-                warnings = missing_value_warnings(&checked);
+                warnings = checked.warnings;
                 let examples = counted(checked.examples.len(), "example");
                 text.push_str(&format!(
                     "{}  {} ({examples})\n",
@@ -61,23 +60,4 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
     } else {
         Exit::Failed
     })
-}
-
-/// Returns a warning for each optional value that the reflex reads without checking it.
-fn missing_value_warnings(checked: &Checked) -> Vec<String> {
-    let outcome = match checked.manifest.may.contains(&ReflexAction::Deny) {
-        true => "is denied",
-        false => "causes a fault",
-    };
-    let headers = assumed::headers(&checked.program).into_iter();
-    let headers = headers.map(|name| (name, format!("\"{name}\" in request.headers")));
-    let fields = assumed::fields(&checked.program).into_iter();
-    let fields = fields.map(|name| (name, format!("has({name})")));
-    let warning = |(name, test)| {
-        format!(
-            "a request without `{name}` {outcome}, because the reflex reads the missing value; \
-             check `{test}` first"
-        )
-    };
-    headers.chain(fields).map(warning).collect()
 }

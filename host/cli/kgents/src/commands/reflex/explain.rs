@@ -1,17 +1,20 @@
 //! `kgents reflex explain`: describes a reflex from its source, its component or the running
 //! mesh, which also reports its recent runs.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use kgents_engine::reflexes::{Manifest, ReflexAction, SenseThreshold, Trigger};
+use kgents_engine::reflexes::{CallTrigger, Manifest, Mode, ReflexAction, SenseThreshold, Trigger};
 use kgents_reflex_compiler::words;
 use kgents_types::NucleusOperation::DescribeReflex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{ReflexFile, is_yaml};
+use super::rule::Code;
+use super::{ReflexFile, is_yaml, list};
 use crate::cli::ReflexExplainArgs;
 use crate::commands::Context;
+use crate::config::walk::is_rust_reflex;
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe};
 
@@ -37,6 +40,11 @@ struct ReflexStatus {
     runs: u64,
     fired: u64,
     faults: u64,
+    #[serde(default)]
+    mode: Mode,
+    calls: Option<CallTrigger>,
+    #[serde(default)]
+    matched: BTreeMap<String, u64>,
     /// How many groups were evicted. Older meshes omit this field.
     #[serde(default, rename = "forgotten")]
     evicted_groups: u64,
@@ -65,14 +73,20 @@ const RECENT_RUNS_SHOWN: usize = 5;
 
 pub async fn run(args: &ReflexExplainArgs, context: &Context) -> Result<Exit, Failure> {
     let file = Path::new(&args.what);
-    let is_file = is_yaml(file) || context.environment.current_dir.join(file).is_file();
+    let path = context.environment.current_dir.join(file);
+    let is_file = is_yaml(file) || path.is_file();
+    // A crate's bare name means the running reflex, and `NAME/` its folder.
     if !is_file && kgents_reflex_compiler::formats::check("kgents-label", &args.what).is_ok() {
         return live(&args.what, context).await;
     }
-    let explained = if is_yaml(file) {
+    let explained = if is_yaml(file) || is_rust_reflex(&path) {
         let checked = ReflexFile::read(file, context)?.checked(context)?;
+        let when = match checked.code {
+            Code::Yaml(program) => Some(program.when.text),
+            Code::Rust(_) => None,
+        };
         Explained {
-            when: Some(checked.program.when.text).filter(|when| !when.is_empty()),
+            when: when.filter(|when| !when.is_empty()),
             manifest: checked.manifest,
         }
     } else {
@@ -150,6 +164,8 @@ fn live_text(live: &ReflexStatus, style: &Style) -> String {
         pause: None,
         reads_words: true,
         reads_skill: false,
+        calls: live.calls.clone(),
+        mode: live.mode,
         cost: live.cost,
     };
     let state = if live.state == "running" {
@@ -163,6 +179,9 @@ fn live_text(live: &ReflexStatus, style: &Style) -> String {
         format!("\n{state}: {runs} runs, fired {fired} times, {faults} faults"),
         safe(&live.idle_reason),
     ];
+    if !live.matched.is_empty() {
+        lines.push(format!("matched: {}", list::matches(&live.matched)));
+    }
     if live.evicted_groups > 0 {
         lines.push(style.yellow(&format!(
             "group limit exceeded: {} groups were evicted, and start with empty state if they \
@@ -175,6 +194,9 @@ fn live_text(live: &ReflexStatus, style: &Style) -> String {
         let group = group.map_or_else(String::new, |group| format!(" ({group})"));
         let what = match &reaction.why {
             Some(why) => style.yellow(&format!("{}: {}", safe(&reaction.outcome), safe(why))),
+            None if reaction.outcome == "audited" => {
+                format!("audit only: {}", safe(&reaction.actions.join(", ")))
+            }
             None => safe(&reaction.actions.join(", ")),
         };
         let at = style.dim(&safe(&reaction.at));

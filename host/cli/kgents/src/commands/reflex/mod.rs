@@ -2,11 +2,14 @@
 
 mod build;
 mod build_env;
+mod cargo;
 mod check;
 mod explain;
 mod forget;
+mod list;
 mod new;
 mod replay;
+mod rule;
 mod run;
 mod spin;
 mod test;
@@ -15,13 +18,14 @@ pub use spin::HTTP_ADAPTERS;
 
 use std::path::{Path, PathBuf};
 
-use kgents_reflex_compiler::{Checked, Mistake};
+use kgents_reflex_compiler::Mistake;
 use serde::Serialize;
 
+use self::rule::Rule;
 use super::Context;
 use crate::cli::ReflexCommand;
 use crate::config::bytes_of;
-use crate::config::walk::{files_below, has_extension};
+use crate::config::walk::{RUST_REFLEX, files_below, has_extension, is_rust_reflex};
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, print_stderr, safe};
 
@@ -34,6 +38,7 @@ pub async fn run(command: ReflexCommand, context: &Context) -> Result<Exit, Fail
         ReflexCommand::Run(args) => run::run(&args, context),
         ReflexCommand::Replay(args) => replay::run(&args, context),
         ReflexCommand::Explain(args) => explain::run(&args, context).await,
+        ReflexCommand::List => list::run(context).await,
         ReflexCommand::Forget(args) => forget::run(&args, context).await,
     }
 }
@@ -52,10 +57,14 @@ struct ReflexFile {
 }
 
 impl ReflexFile {
-    /// Reads a file that the command line names.
+    /// Reads a file that the command line names, or the reflex file of a Rust crate.
     fn read(file: &Path, context: &Context) -> Result<Self, Failure> {
-        let shown = file.display().to_string();
         let folder = &context.environment.current_dir;
+        let file = &match is_rust_reflex(&folder.join(file)) {
+            true => file.join(RUST_REFLEX),
+            false => file.to_owned(),
+        };
+        let shown = file.display().to_string();
         // Read YAML files as the mesh does, which requires a regular file. Other paths may
         // be devices, such as /dev/stdin.
         let read = if is_yaml(file) {
@@ -98,17 +107,22 @@ impl ReflexFile {
         texts.into_iter().map(rule).collect()
     }
 
-    fn check(&self) -> Result<Checked, Vec<Mistake>> {
+    fn check(&self) -> Result<Rule, Vec<Mistake>> {
+        let folder = Path::new(&self.shown).parent().map(Path::to_owned);
         match &self.read_error {
-            None => kgents_reflex_compiler::check(&self.text),
+            None => Rule::check(&self.text, folder.unwrap_or_default()),
             Some(mistake) => Err(vec![mistake.clone()]),
         }
     }
 
-    /// Validates the reflex, and prints its errors on stderr.
-    fn check_and_report(&self, context: &Context) -> Result<Checked, Vec<Mistake>> {
-        self.check().inspect_err(|mistakes| {
-            let style = &context.output.error_style;
+    /// Validates the reflex, and prints its errors or warnings on stderr.
+    fn check_and_report(&self, context: &Context) -> Result<Rule, Vec<Mistake>> {
+        let (checked, style) = (self.check(), &context.output.error_style);
+        for warning in checked.iter().flat_map(|rule| &rule.warnings) {
+            let warning = safe(&format!("{}: {warning}", self.shown));
+            print_stderr(&format!("{}  {warning}", style.yellow("warning")));
+        }
+        checked.inspect_err(|mistakes| {
             for mistake in mistakes {
                 print_stderr(&colour_diagnostic(
                     &mistake.shown(&self.shown, &self.text),
@@ -119,7 +133,7 @@ impl ReflexFile {
     }
 
     /// Like [`Self::check_and_report`], but converts the errors to a failure.
-    fn checked(&self, context: &Context) -> Result<Checked, Failure> {
+    fn checked(&self, context: &Context) -> Result<Rule, Failure> {
         self.check_and_report(context).map_err(|mistakes| {
             let message = format!("`{}` has {}", self.shown, counted(mistakes.len(), "error"));
             Failure::new(Exit::Failed, "REFLEX_WRONG", message)
@@ -148,7 +162,7 @@ fn files(named: &[PathBuf], context: &Context) -> Result<Vec<PathBuf>, Failure> 
     let mut files = Vec::new();
     for name in named {
         let path = context.environment.current_dir.join(name);
-        if !path.is_dir() {
+        if !path.is_dir() || is_rust_reflex(&path) {
             files.push(name.clone());
             continue;
         }

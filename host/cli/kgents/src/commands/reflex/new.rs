@@ -1,15 +1,17 @@
-//! `kgents reflex new`: creates a reflex from a template. The templates are the tested examples
-//! in `reflexes/`.
+//! `kgents reflex new`: creates a reflex from a template. The templates are the tested rules in
+//! `reflexes/` and `templates/`.
 
 use std::io::{BufRead as _, IsTerminal as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
 use super::ReflexFile;
+use super::build_env::write_failure;
 use crate::cli::{ReflexNewArgs, TriggerKind};
 use crate::commands::Context;
 use crate::config::folder::mesh_file;
+use crate::config::walk::RUST_REFLEX;
 use crate::exit::{Exit, Failure};
 
 #[derive(Serialize)]
@@ -21,11 +23,26 @@ struct Written {
 const fn template(on: TriggerKind) -> &'static str {
     match on {
         TriggerKind::Sense => include_str!("../../../../../../reflexes/back-off-on-warnings.yaml"),
-        TriggerKind::Request => include_str!("../../../../../../reflexes/deny-by-header.yaml"),
+        TriggerKind::Request => include_str!("templates/request.yaml"),
+        TriggerKind::Response => include_str!("../../../../../../reflexes/redact-secrets.yaml"),
         TriggerKind::Schedule => include_str!("../../../../../../reflexes/heartbeat.yaml"),
         TriggerKind::Health => include_str!("../../../../../../reflexes/call-for-help.yaml"),
     }
 }
+
+/// The reflex file of a Rust crate.
+const RUST_TEMPLATE: &str = include_str!("templates/rust.yaml");
+
+/// The other files of a Rust crate. `{{name}}` stands for the reflex's name.
+const CRATE: [(&str, &str); 4] = [
+    ("Cargo.toml", include_str!("templates/Cargo.toml.in")),
+    ("src/lib.rs", include_str!("templates/lib.rs.in")),
+    (
+        "wit/call-reflex.wit",
+        include_str!("../../../../../../wit/call-reflex/call-reflex.wit"),
+    ),
+    (".gitignore", "/target\n"),
+];
 
 pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
     let name = match &args.name {
@@ -34,11 +51,14 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
     };
     kgents_reflex_compiler::formats::check("kgents-label", &name)
         .map_err(|message| Failure::new(Exit::Usage, "REFLEX_NAME", message))?;
+    if args.rust {
+        return write_crate(&name, args.description.as_deref(), context);
+    }
     let on = match args.on {
         Some(on) => on,
         None => parse_trigger(&prompt(
             context,
-            "Trigger (`sense` for pheromones, `request`, `schedule` or `health`):",
+            "Trigger (`sense` for pheromones, `request`, `response`, `schedule` or `health`):",
             "--on",
         )?)?,
     };
@@ -81,6 +101,34 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
+/// Writes a Rust crate to the new folder `name`. It is never put in reflexes/, which holds only
+/// what is deployed.
+fn write_crate(name: &str, description: Option<&str>, context: &Context) -> Result<Exit, Failure> {
+    let new = ReflexFile {
+        shown: Path::new(name).join(RUST_REFLEX).display().to_string(),
+        text: render_template(RUST_TEMPLATE, name, description),
+        read_error: None,
+    };
+    new.checked(context)
+        .map_err(|failure| failure.hint("nothing was written; choose another description"))?;
+    let folder = context.environment.current_dir.join(name);
+    std::fs::create_dir(&folder)
+        .map_err(|error| write_failure(Path::new(name), &error).hint("choose another name"))?;
+    write(folder.join(RUST_REFLEX), &new.text)?;
+    for (file, text) in CRATE {
+        write(folder.join(file), &text.replace("{{name}}", name))?;
+    }
+    context.output.show(&Written { file: new.shown }, |style| {
+        format!(
+            "{} {name}/\n\nNext:\n  kgents reflex test {name}\n  \
+             kgents reflex build {name} -o {name}.wasm\n\
+             Deploy it by saving {name}.wasm in the mesh folder's reflexes/.",
+            style.green("wrote")
+        )
+    });
+    Ok(Exit::Done)
+}
+
 /// Prompts for a missing argument. Without a terminal, that is a usage error.
 fn prompt(context: &Context, question: &str, argument: &str) -> Result<String, Failure> {
     if !std::io::stdin().is_terminal() {
@@ -105,7 +153,7 @@ fn parse_trigger(answer: &str) -> Result<TriggerKind, Failure> {
     <TriggerKind as clap::ValueEnum>::from_str(answer, true).map_err(|_| {
         let message = format!("unknown trigger `{answer}`");
         Failure::new(Exit::Usage, "REFLEX_NEW", message)
-            .hint("expected sense, request, schedule or health")
+            .hint("expected sense, request, response, schedule or health")
     })
 }
 
@@ -167,6 +215,7 @@ mod tests {
         for on in [
             TriggerKind::Sense,
             TriggerKind::Request,
+            TriggerKind::Response,
             TriggerKind::Schedule,
             TriggerKind::Health,
         ] {
@@ -175,6 +224,7 @@ mod tests {
                 let checked = kgents_reflex_compiler::check(&text).unwrap();
                 assert_eq!(checked.program.name, "my-rule");
                 assert!(!checked.examples.is_empty());
+                assert_eq!(checked.warnings, []);
                 if let Some(description) = description {
                     assert_eq!(checked.program.description, description);
                 }

@@ -6,14 +6,15 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use kgents_engine::reflexes::{Ask, Entry, Fault, Reaction, Reflex, to_wire_json};
-use kgents_reflex_compiler::Checked;
-use kgents_reflex_compiler::examples::{ActionView, parse_stimulus};
+use kgents_engine::reflexes::call::Reaction;
+use kgents_engine::reflexes::{Ask, AskAboutCall, Entry, Error, Fault, Reflex, to_wire_json};
+use kgents_reflex_compiler::examples::{ActionView, Given, parse_given};
 use notify::{RecursiveMode, Watcher as _};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::build_env::BuildEnv;
+use super::rule::{Code, Rule};
 use super::{ReflexFile, colour_diagnostic};
 use crate::cli::ReflexRunArgs;
 use crate::commands::Context;
@@ -92,7 +93,7 @@ struct Repl<'a> {
     build_env: BuildEnv,
     context: &'a Context,
     source: Source,
-    rule: Option<(Checked, Reflex)>,
+    rule: Option<(Rule, Reflex)>,
     memory: Vec<Entry>,
     /// Becomes `Failed` after any invalid input.
     exit: Exit,
@@ -108,6 +109,11 @@ pub fn run(args: &ReflexRunArgs, context: &Context) -> Result<Exit, Failure> {
         exit: Exit::Done,
     };
     repl.load(&args.file)?;
+    let is_rust = |(rule, _): &(Rule, _)| matches!(rule.code, Code::Rust(_));
+    if args.watch && repl.rule.as_ref().is_some_and(is_rust) {
+        let message = "--watch needs a YAML rule; run a Rust reflex again after changing it";
+        return Err(Failure::new(Exit::Usage, "REFLEX_WATCH", message));
+    }
     context.output.note(
         "enter one input per line, in the format of an example's `given`; {} uses the \
              defaults, Ctrl-D exits",
@@ -218,7 +224,7 @@ impl Repl<'_> {
         let Some((checked, reflex)) = &self.rule else {
             return;
         };
-        let (stimulus, memory) = match parse_stimulus(line, &checked.program) {
+        let mut given = match parse_given(line, &checked.manifest) {
             Ok(read) => read,
             Err(mistakes) => {
                 self.exit = Exit::Failed;
@@ -229,10 +235,10 @@ impl Repl<'_> {
                 return;
             }
         };
-        if let Some(memory) = memory {
+        if let Some(memory) = given.memory.take() {
             self.memory = memory;
         }
-        let result = match reflex.react(&stimulus, &self.memory) {
+        let (record, result) = match run_once(reflex, &given, &self.memory) {
             Ok(result) => result,
             Err(error) => {
                 let failure = Failure::new(Exit::Failed, "REFLEX_STOPPED", error.to_string());
@@ -240,11 +246,8 @@ impl Repl<'_> {
                 return;
             }
         };
-        let record = RunRecord {
-            input: to_wire_json(&Ask::new(&stimulus, &self.memory)),
-            result: to_wire_json(&result),
-        };
-        output.show_next(&record, |style| text(&result, style));
+        let content = given.call.as_ref().map_or("", |call| &call.text);
+        output.show_next(&record, |style| text(&result, content, style));
         if let Ok(Reaction {
             memory: Some(memory),
             ..
@@ -255,7 +258,26 @@ impl Repl<'_> {
     }
 }
 
-fn text(result: &Result<Reaction, Fault>, style: &Style) -> String {
+/// Runs a reflex of either world.
+fn run_once(
+    reflex: &Reflex,
+    given: &Given,
+    memory: &[Entry],
+) -> Result<(RunRecord, Result<Reaction, Fault>), Error> {
+    let (input, result, reaction) = if let Some(call) = &given.call {
+        let reaction = reflex.inspect(call, memory)?;
+        let input = to_wire_json(&AskAboutCall { call, memory });
+        (input, to_wire_json(&reaction), reaction)
+    } else {
+        let reaction = reflex.react(&given.stimulus, memory)?;
+        let input = to_wire_json(&Ask::new(&given.stimulus, memory));
+        (input, to_wire_json(&reaction), reaction.map(Reaction::from))
+    };
+    Ok((RunRecord { input, result }, reaction))
+}
+
+/// Describes a result. `content` is the text that its redactions refer to.
+fn text(result: &Result<Reaction, Fault>, content: &str, style: &Style) -> String {
     let reaction = match result {
         Ok(reaction) if reaction.fired => reaction,
         Ok(_) => return style.dim("not fired: the condition is false"),
@@ -265,10 +287,8 @@ fn text(result: &Result<Reaction, Fault>, style: &Style) -> String {
         }
     };
     let memory = reaction.memory.as_deref().map(ActionView::memory);
-    let done: Vec<String> = reaction
-        .actions
-        .iter()
-        .map(ActionView::from)
+    let done: Vec<String> = ActionView::all(reaction, content)
+        .into_iter()
         .chain(memory)
         .map(|seen| safe(&seen.to_string()))
         .collect();
@@ -324,7 +344,7 @@ mod tests {
             Ok(Reaction {
                 fired,
                 actions,
-                memory: None,
+                ..Reaction::default()
             })
         };
         let fault = Err(Fault {
@@ -343,7 +363,7 @@ mod tests {
             ),
             (fault, "`when` has no value: no such key"),
         ] {
-            assert_eq!(text(&result, &Style::plain()), expected);
+            assert_eq!(text(&result, "", &Style::plain()), expected);
         }
     }
 }

@@ -111,7 +111,7 @@ fn component(
         Some(open) => open,
         None => BuildEnv::open(context)?,
     };
-    build_and_test(&rule, &checked, build_env.insert(open)).map(|built| built.component)
+    build_and_test(&rule, &checked, build_env.insert(open)).map(|(component, _)| component)
 }
 
 /// Names the application after its folder, if that is a valid label.

@@ -1,11 +1,11 @@
 //! `kgents reflex test`: builds reflexes and runs their examples.
 
+use kgents_reflex_compiler::Mistake;
 use kgents_reflex_compiler::examples::{FailedExample, prove};
-use kgents_reflex_compiler::{Checked, Mistake};
 use serde::Serialize;
 
 use super::build_env::BuildEnv;
-use super::{FileReport, counted, read_reflexes};
+use super::{FileReport, Rule, counted, read_reflexes};
 use crate::cli::ReflexFilesArgs;
 use crate::commands::Context;
 use crate::exit::{Exit, Failure};
@@ -66,7 +66,7 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
 }
 
 /// Builds a reflex and runs its examples.
-fn run_examples(checked: &Checked, build_env: &BuildEnv) -> Result<TestResult, Failure> {
+fn run_examples(checked: &Rule, build_env: &BuildEnv) -> Result<TestResult, Failure> {
     let (_, reflex) = build_env.build(checked)?;
     let failed = prove(&reflex, &checked.examples);
     Ok(TestResult {

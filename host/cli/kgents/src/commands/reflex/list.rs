@@ -1,0 +1,124 @@
+//! `kgents reflex list`: lists the running mesh's reflexes.
+
+use std::collections::BTreeMap;
+
+use kgents_engine::reflexes::{CallKind, CallTrigger, Mode, Phase, Trigger};
+use kgents_types::NucleusOperation::ListReflexes;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::commands::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{Style, safe, table};
+
+/// The response of `/v1/reflexes`.
+#[derive(Deserialize)]
+struct List {
+    reflexes: Vec<Listed>,
+}
+
+/// Older meshes omit `mode`, `calls` and `matched`.
+#[derive(Deserialize)]
+struct Listed {
+    name: String,
+    state: String,
+    trigger: Trigger,
+    runs: u64,
+    fired: u64,
+    #[serde(default)]
+    mode: Mode,
+    calls: Option<CallTrigger>,
+    #[serde(default)]
+    matched: BTreeMap<String, u64>,
+}
+
+pub async fn run(context: &Context) -> Result<Exit, Failure> {
+    let mesh = context.mesh()?;
+    let response: Value = mesh.call_route(ListReflexes.route(), "", &()).await?;
+    let list = List::deserialize(&response).map_err(|error| {
+        let message = format!("cannot parse the mesh's list of reflexes: {error}");
+        Failure::new(Exit::Failed, "REFLEX_ANSWER", message)
+            .hint("use the same kgents version as the mesh")
+    })?;
+    let output = &context.output;
+    output.show(&response, |style| text(&list, output.columns, style));
+    Ok(Exit::Done)
+}
+
+fn text(list: &List, columns: Option<usize>, style: &Style) -> String {
+    if list.reflexes.is_empty() {
+        return "no reflexes; create one with `kgents reflex new`".to_owned();
+    }
+    let row = |reflex: &Listed| {
+        let mode = match reflex.mode {
+            Mode::Enforce => "enforce",
+            Mode::Audit => "audit",
+        };
+        vec![
+            safe(&reflex.name),
+            safe(&reflex.state),
+            mode.to_owned(),
+            trigger(reflex),
+            reflex.runs.to_string(),
+            reflex.fired.to_string(),
+            matches(&reflex.matched),
+        ]
+    };
+    let rows: Vec<_> = list.reflexes.iter().map(row).collect();
+    let head = [
+        "NAME", "STATE", "MODE", "TRIGGER", "RUNS", "FIRED", "MATCHED",
+    ];
+    table(style, columns, &head, &rows, |_, _, cell| cell.to_owned())
+}
+
+/// `deny 2, redact:secret 5`, or `-`.
+pub fn matches(matched: &BTreeMap<String, u64>) -> String {
+    let counts = matched.iter().map(|(what, runs)| format!("{what} {runs}"));
+    match matched.is_empty() {
+        true => "-".to_owned(),
+        false => safe(&counts.collect::<Vec<_>>().join(", ")),
+    }
+}
+
+fn trigger(reflex: &Listed) -> String {
+    let Some(calls) = &reflex.calls else {
+        return match &reflex.trigger {
+            Trigger::Sense { kind, .. } => format!("sense: {}", safe(kind)),
+            Trigger::Request { .. } => "request".to_owned(),
+            Trigger::Schedule(_) => "schedule".to_owned(),
+            Trigger::Health { .. } => "health".to_owned(),
+        };
+    };
+    let kinds = calls.kinds.iter().map(|kind| match kind {
+        CallKind::Messages => "messages",
+        CallKind::Tools => "tools",
+        CallKind::Models => "models",
+    });
+    let kinds = kinds.collect::<Vec<_>>().join(",");
+    match calls.phase {
+        Phase::Request => format!("request: {kinds}"),
+        Phase::Response => format!("response: {kinds}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_row_shows_the_mode_the_calls_and_the_matches() {
+        let list = json!({"reflexes": [
+            {"name": "mask", "state": "running", "trigger": {"request": {}}, "runs": 9, "fired": 3,
+             "mode": "audit", "calls": {"phase": "response", "kinds": ["tools", "models"]},
+             "matched": {"redact:card": 1, "redact:secret": 2}},
+            {"name": "old", "state": "stopped", "trigger": {"health": {}}, "runs": 0, "fired": 0},
+        ]});
+        assert_eq!(
+            text(&List::deserialize(&list).unwrap(), None, &Style::plain()),
+            "NAME  STATE    MODE     TRIGGER                 RUNS  FIRED  MATCHED\n\
+             mask  running  audit    response: tools,models  9     3      redact:card 1, redact:secret 2\n\
+             old   stopped  enforce  health                  0     0      -"
+        );
+    }
+}
