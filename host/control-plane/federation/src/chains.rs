@@ -234,6 +234,7 @@ mod tests {
                 client: Payload::EMPTY,
                 session: String::new(),
                 mirrored: Vec::new(),
+                is_changed: false,
             })
         };
         let received = request(json!({"baggage": "kgents.chain=1", "other": 1}));

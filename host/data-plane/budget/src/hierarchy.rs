@@ -255,6 +255,26 @@ mod tests {
     }
 
     #[test]
+    fn the_share_left_is_the_smallest_of_all_limits() {
+        let mut ledger = Ledger::default();
+        let mut team = budget("team", 1_000, None);
+        team.terms.cost_micros = Some(100);
+        ledger.configure(&[team, budget("a", 100, Some("team"))], 0);
+        let reserved = held("a", 50, 0);
+        ledger.apply(Entry::Reserve(reserved.clone()), 0).unwrap();
+        assert_eq!(ledger.share_left("a", 0), 1.0);
+        ledger
+            .apply(Entry::Settle { reserved, used: 25 }, 0)
+            .unwrap();
+        assert_eq!(ledger.share_left("a", 0), 0.75);
+        assert_eq!(ledger.share_left("team", 0), 0.975);
+        let (account, micros) = ("a".into(), 90);
+        ledger.apply(Entry::Spend { account, micros }, 0).unwrap();
+        assert_eq!(ledger.share_left("a", 0), 0.1);
+        assert_eq!(ledger.share_left("unknown", 0), 1.0);
+    }
+
+    #[test]
     fn siblings_share_their_ancestors_limits() {
         let mut tenant = budget("tenant", 100, None);
         tenant.terms.cost_micros = Some(10);

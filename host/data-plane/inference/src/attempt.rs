@@ -163,6 +163,10 @@ impl Attempt<'_> {
             match self
                 .additions
                 .after_refusal(self.request, &body)
+                .or_else(|| {
+                    let retry = self.additions.after_invalid_signature(self.request, &body);
+                    retry.filter(|_| interaction.has_response_rules())
+                })
                 .filter(|_| may_retry)
             {
                 Some(additions) => (self.additions, retries) = (additions, retries + 1),

@@ -22,6 +22,8 @@ pub(crate) struct Additions {
     cap_field: &'static str,
     /// Whether the mesh, and not the caller, asks for the usage of a chat stream.
     pub asks_usage: bool,
+    /// Whether the thinking blocks of earlier turns are left out.
+    drops_thinking: bool,
 }
 
 impl Additions {
@@ -36,6 +38,7 @@ impl Additions {
                 _ => provider.added_cap_field(),
             },
             asks_usage: is_chat_stream && !request.wants_usage && provider.asks_stream_usage,
+            drops_thinking: false,
         }
     }
 
@@ -84,6 +87,18 @@ impl Additions {
         })
     }
 
+    /// Returns additions without the request's thinking blocks, if the provider's `error` is about the
+    /// signature of one. A reflex that redacts thinking in a response invalidates that signature.
+    pub fn after_invalid_signature(self, request: &Request, error: &str) -> Option<Self> {
+        let is_about_signature = error.contains("signature") && error.contains("thinking");
+        (request.call.api.is_anthropic() && is_about_signature && !self.drops_thinking).then_some(
+            Self {
+                drops_thinking: true,
+                ..self
+            },
+        )
+    }
+
     /// The body for a candidate. Members that do not change keep their bytes.
     pub fn body(self, request: &Request, candidate: &Candidate) -> Bytes {
         let body = &request.call.body;
@@ -102,6 +117,9 @@ impl Additions {
                 "input",
                 input.map(|input| stored::without_ids(&input, &candidate.foreign_ids)),
             ));
+        }
+        if self.drops_thinking {
+            changes.push(("messages", body.member("messages").map(without_thinking)));
         }
         if changes.is_empty() {
             return body.as_bytes().clone();
@@ -156,6 +174,22 @@ impl Additions {
         }
         changes
     }
+}
+
+/// Removes the thinking blocks from the messages of Anthropic's API.
+fn without_thinking(messages: Payload) -> Payload {
+    let thinking = Some(Payload::of(&"thinking"));
+    let strip = |message: Payload| {
+        let mut blocks = message
+            .member("content")
+            .map_or_else(Vec::new, |it| it.elements());
+        blocks.retain(|block| block.member("type") != thinking);
+        match blocks.is_empty() {
+            true => message,
+            false => message.amended(&[("content", Some(Payload::of(&blocks)))]),
+        }
+    };
+    Payload::of(&Vec::from_iter(messages.elements().into_iter().map(strip)))
 }
 
 #[cfg(test)]
@@ -233,5 +267,18 @@ mod tests {
             let found = next.map(|next| (next.cap.unwrap(), next.cap_field, next.asks_usage));
             assert_eq!(found, expected, "{error}");
         }
+    }
+
+    #[test]
+    fn only_thinking_blocks_are_dropped() {
+        let (text, user) = (
+            json!({"type": "text", "text": "hi"}),
+            json!({"content": "thinking"}),
+        );
+        let thinking =
+            json!({"type": "thinking", "thinking": "[REDACTED:secret]", "signature": "s"});
+        let messages = Payload::of(&json!([user, {"content": [thinking, text]}]));
+        let expected = Payload::of(&json!([user, {"content": [text]}]));
+        assert_eq!(without_thinking(messages), expected);
     }
 }

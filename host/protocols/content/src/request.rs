@@ -7,7 +7,7 @@ use crate::json::{Document, Node};
 use crate::places::Place;
 use crate::run::{Layout, Run};
 use crate::splice::{self, Splice};
-use crate::{Error, Redaction, Role, Text, tool};
+use crate::{Error, Redaction, Role, Text};
 
 /// Stands in for a message's only block, since a message must have content.
 const EMPTY_BLOCK: &str = r#"{"type":"text","text":"[REDACTED]"}"#;
@@ -107,9 +107,8 @@ pub(crate) fn changed(call: &Call, splices: Vec<Splice>) -> Result<Call, Error> 
             derive(message)?;
         }
         Operation::Mcp(mcp) => {
-            let params = splice::payload(&mcp.params, splices);
-            mcp.mirrored = tool::mirrored(mcp, &params)?;
-            mcp.params = params;
+            mcp.params = splice::payload(&mcp.params, splices);
+            (mcp.mirrored, mcp.is_changed) = (Vec::new(), true);
         }
         Operation::Infer(infer) => infer.body = splice::payload(&infer.body, splices),
         _ => {}

@@ -2,17 +2,13 @@
 
 use std::borrow::Cow;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use kgents_types::{Call, McpCall, Operation, Payload};
+use kgents_types::{Call, Operation, Payload};
 
 use crate::json::{self, Document, Node};
 use crate::splice::{self, Splice};
 use crate::{Error, request};
 
 const ARGUMENTS: &str = "arguments";
-/// The wrapping of a header value in base64. Source: MCP 2026-07-28, "Request Metadata".
-const ENCODED: (&str, &str) = ("=?base64?", "?=");
 
 /// A call of a tool.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -171,71 +167,4 @@ fn only<'a>(object: Node<'a>, name: &str) -> Result<Option<Node<'a>>, Error> {
 
 fn fold(name: &str) -> String {
     name.to_uppercase().to_lowercase()
-}
-
-/// The `Mcp-Param-*` headers for changed `params`. Only the tool's schema says which argument a
-/// header mirrors, so this finds it by its old value. A header without an argument is dropped.
-pub(crate) fn mirrored(old: &McpCall, params: &Payload) -> Result<Vec<(String, String)>, Error> {
-    if old.mirrored.is_empty() {
-        return Ok(Vec::new());
-    }
-    let (before, after) = (Document::of(&old.params)?, Document::of(params)?);
-    let letters = |name: &str| fold(name).replace(['-', '_'], "");
-    let update = |(header, value): &(String, String)| {
-        let mut found = Vec::new();
-        let arguments = before.root().get(ARGUMENTS)?;
-        let new = after.root().get(ARGUMENTS);
-        find_mirrored(arguments, new, &decode_header(value)?, &mut found);
-        // Of several arguments with this value, prefer the header's namesake, then a changed one.
-        let own_name = letters(header.trim_start_matches("mcp-param-"));
-        let (_, old, new) = found.into_iter().max_by_key(|(key, old, new)| {
-            let is_changed = new.map(Node::raw) != Some(old.raw());
-            (letters(&key.text()) == own_name, is_changed)
-        })?;
-        let new = new.filter(|new| !new.raw().starts_with(['[', '{']))?;
-        let value = match new.raw() == old.raw() {
-            true => value.clone(),
-            false => encode_header(&new.text()),
-        };
-        Some((header.clone(), value))
-    };
-    Ok(old.mirrored.iter().filter_map(update).collect())
-}
-
-/// Collects the key, old value and new value of the members whose old value is `header`.
-fn find_mirrored<'a>(
-    old: Node<'a>,
-    new: Option<Node<'a>>,
-    header: &str,
-    found: &mut Vec<(Node<'a>, Node<'a>, Option<Node<'a>>)>,
-) {
-    let members = new.into_iter().flat_map(Node::members);
-    let members = members.filter(|(_, value)| !value.is_null());
-    let new: std::collections::HashMap<_, _> = members.map(|(key, it)| (key.text(), it)).collect();
-    let number = header.parse::<f64>().ok();
-    for (key, value) in old.members() {
-        let new = new.get(&key.text()).copied();
-        if value.is_object() {
-            find_mirrored(value, new, header, found);
-        } else if value.text() == header || (number.is_some() && value.raw().parse().ok() == number)
-        {
-            found.push((key, value, new));
-        }
-    }
-}
-
-fn decode_header(value: &str) -> Option<String> {
-    let digits = value.strip_prefix(ENCODED.0);
-    match digits.and_then(|rest| rest.strip_suffix(ENCODED.1)) {
-        Some(digits) => String::from_utf8(STANDARD.decode(digits).ok()?).ok(),
-        None => Some(value.to_owned()),
-    }
-}
-
-fn encode_header(value: &str) -> String {
-    let is_printable = value.bytes().all(|byte| (0x20..0x7f).contains(&byte));
-    if is_printable && value.trim_ascii() == value && !value.starts_with(ENCODED.0) {
-        return value.to_owned();
-    }
-    format!("{}{}{}", ENCODED.0, STANDARD.encode(value), ENCODED.1)
 }

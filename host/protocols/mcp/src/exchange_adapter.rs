@@ -64,6 +64,7 @@ pub fn call(ask: Ask) -> McpCall {
         client: Payload::of(&client),
         session,
         mirrored: ask.mirrored,
+        is_changed: false,
     }
 }
 

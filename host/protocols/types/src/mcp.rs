@@ -20,6 +20,9 @@ pub struct McpCall {
     /// The `Mcp-Param-*` headers as received.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mirrored: Vec<(String, String)>,
+    /// Whether a reflex has changed `params`. The headers are then derived from the tool's schema.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_changed: bool,
 }
 
 impl McpCall {
@@ -122,6 +125,7 @@ mod tests {
             client: Payload::EMPTY,
             session: String::new(),
             mirrored: Vec::new(),
+            is_changed: false,
         };
         let one = json!({ "taskId": "t1", "notifications": { "taskIds": ["t2", "t3"] } });
         assert_eq!(call("tasks/get", one.clone()).tasks(), ["t1"]);

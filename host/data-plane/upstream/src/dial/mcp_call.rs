@@ -73,8 +73,9 @@ impl UpstreamClient {
             client.map_err(refused)?
         };
         if let Some(offer) = self.servers.offer_for(agent, &listing, &ask).await {
-            if ask.client.is_legacy {
-                // Clients of earlier revisions do not know of such headers.
+            let is_changed = matches!(operation, Operation::Mcp(call) if call.is_changed);
+            if ask.client.is_legacy || is_changed {
+                // Clients of earlier revisions do not know of such headers, and a reflex outdates them.
                 ask.mirrored = Offer::mirrored(&offer, &ask);
             } else {
                 // Checked here, since a stdio server never sees the headers.

@@ -107,6 +107,7 @@ pub fn request(protocol: Protocol, json: &str) -> Call {
             client: Payload::EMPTY,
             session: String::new(),
             mirrored: Vec::new(),
+            is_changed: false,
         }),
         Protocol::Model(api) => Operation::Infer(InferenceCall::new(api, params)),
     })

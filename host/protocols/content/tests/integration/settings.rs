@@ -105,26 +105,18 @@ fn an_argument_is_forced_or_defaulted() {
 }
 
 #[test]
-fn mirrored_headers_follow_their_arguments() {
-    let params = r#"{"name":"t","arguments":{"in":{"token":"key-1234"},"max":9.0,"min":9}}"#;
-    let headers = |pairs: &[(&str, &str)]| -> Vec<_> {
-        let header =
-            |(name, value): &(&str, &str)| (format!("mcp-param-{name}"), value.to_string());
-        pairs.iter().map(header).collect()
-    };
-    let mut call = request(Protocol::Mcp, params);
+fn a_changed_call_has_no_mirrored_headers() {
+    let mut call = request(
+        Protocol::Mcp,
+        r#"{"name":"t","arguments":{"token":"key-1234"}}"#,
+    );
     if let Operation::Mcp(mcp) = &mut call.operation {
-        let stray = ("stray", "key-5678");
-        mcp.mirrored = headers(&[("auth", "key-1234"), ("max", "9"), ("min", "9"), stray]);
+        mcp.mirrored = vec![("mcp-param-auth".into(), "key-1234".into())];
     }
-    let call = set_argument(&redacted(&call), "max", "5", false)
-        .unwrap()
-        .unwrap();
-    let Operation::Mcp(mcp) = call.operation else {
+    let Operation::Mcp(mcp) = redacted(&call).operation else {
         panic!("not MCP");
     };
-    let expected = [("auth", "=?base64?PCLDqSI+?="), ("max", "5"), ("min", "9")];
-    assert_eq!(mcp.mirrored, headers(&expected));
+    assert!(mcp.is_changed && mcp.mirrored.is_empty());
 }
 
 #[test]

@@ -648,6 +648,7 @@ async fn a_call_whose_headers_contradict_its_arguments_is_not_forwarded() {
             client: Payload::EMPTY,
             session: String::new(),
             mirrored: header.into_iter().collect(),
+            is_changed: false,
         });
         let refusal = world.dial(&call, LONG_TIMEOUT).await.err();
         let code = refusal.map(|failure| failure.agent_error.unwrap().code);

@@ -123,6 +123,7 @@ async fn a_forbid_ends_the_progress_of_a_tool_call() {
         client: Payload::EMPTY,
         session: String::new(),
         mirrored: Vec::new(),
+        is_changed: false,
     });
     let mut events = opened(world.ask("helper", call).await).await;
     world.policy.forbid("ada", Action::Invoke, "helper");

@@ -374,6 +374,7 @@ async fn an_mcp_subscription_ends_when_its_caller_loses_permission() {
             client: Payload::EMPTY,
             session: String::new(),
             mirrored: Vec::new(),
+            is_changed: false,
         });
         let ReplyBody::Events(mut events) = world.ask("helper", listen).await.body else {
             panic!("a stream is expected");

@@ -229,6 +229,7 @@ fn operation(steps: &[Step], kind: Kind) -> (&'static str, Operation) {
             client: Payload::EMPTY,
             session: String::new(),
             mirrored: Vec::new(),
+            is_changed: false,
         })
     };
     match kind {
