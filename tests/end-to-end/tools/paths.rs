@@ -259,7 +259,7 @@ fn a_reflexs_denial_and_its_rate_limit_are_tool_errors_on_every_mcp_path() {
     let rule = |name: &str, from: &str, action: &str| {
         let text = format!(
             "apiVersion: reflex.kgents.io/v1\nkind: Reflex\nmetadata: {{ name: {name} }}\nspec:\n  \
-             trigger: {{ request: {{ from: {from} }} }}\n  when: request.skill == 'lookup'\n  \
+             trigger: {{ request: {{ from: {from} }} }}\n  when: has(request.skill)\n  \
              then: [ {action} ]\n"
         );
         (format!("reflexes/{name}.yaml"), text)
