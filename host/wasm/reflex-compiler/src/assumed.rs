@@ -9,10 +9,18 @@ use crate::program::{Expr, Field, Function, Kind, Literal, Program};
 
 /// Returns the headers that a rule reads without an `in` test, sorted.
 pub fn headers(program: &Program) -> Vec<&str> {
+    keys(program, Field::RequestHeaders)
+}
+
+/// Returns the tool arguments that a rule reads without an `in` or `has(…)` test, sorted.
+pub fn arguments(program: &Program) -> Vec<&str> {
+    keys(program, Field::CallArguments)
+}
+
+fn keys(program: &Program, map: Field) -> Vec<&str> {
     let (mut read, mut tested) = (BTreeSet::new(), BTreeSet::new());
-    let values = program.then.iter().flat_map(|step| step.action.values());
-    for value in values.chain([&program.when]) {
-        collect_headers(value, &mut read, &mut tested);
+    for value in program.values() {
+        collect_keys(value, map, &mut read, &mut tested);
     }
     read.difference(&tested).copied().collect()
 }
@@ -44,9 +52,9 @@ pub fn reads(program: &Program, field: Field) -> bool {
     )
 }
 
-fn any(program: &Program, predicate: &dyn Fn(&Kind) -> bool) -> bool {
-    let values = program.then.iter().flat_map(|step| step.action.values());
-    let mut pending: Vec<&Expr> = values.chain([&program.when]).collect();
+/// Whether any expression of a rule satisfies `predicate`.
+pub(crate) fn any(program: &Program, predicate: &dyn Fn(&Kind) -> bool) -> bool {
+    let mut pending: Vec<&Expr> = program.values().collect();
     while let Some(expr) = pending.pop() {
         if predicate(&expr.kind) {
             return true;
@@ -56,25 +64,28 @@ fn any(program: &Program, predicate: &dyn Fn(&Kind) -> bool) -> bool {
     false
 }
 
-fn collect_headers<'a>(
+fn collect_keys<'a>(
     expr: &'a Expr,
+    field: Field,
     read: &mut BTreeSet<&'a str>,
     tested: &mut BTreeSet<&'a str>,
 ) {
+    let is_map = |map: &Expr| matches!(map.kind, Kind::Field(_, of) if of == field);
+    if let Kind::HasKey(map, key) = &expr.kind
+        && is_map(map)
+    {
+        tested.insert(key);
+    }
     if let Kind::Call(function, operands) = &expr.kind {
         match (function, &operands[..]) {
-            (Function::Index, [map, key]) if is_headers(map) => read.extend(text(key)),
-            (Function::In, [key, map]) if is_headers(map) => tested.extend(text(key)),
+            (Function::Index, [map, key]) if is_map(map) => read.extend(text(key)),
+            (Function::In, [key, map]) if is_map(map) => tested.extend(text(key)),
             _ => {}
         }
     }
     for part in expr.parts() {
-        collect_headers(part, read, tested);
+        collect_keys(part, field, read, tested);
     }
-}
-
-fn is_headers(expr: &Expr) -> bool {
-    matches!(expr.kind, Kind::Field(_, Field::RequestHeaders))
 }
 
 fn text(expr: &Expr) -> Option<&str> {

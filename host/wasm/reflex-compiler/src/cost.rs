@@ -2,15 +2,32 @@
 //! nanosecond. Lists count at their maximum length, and a macro's body counts once per item.
 //! A string operation is charged at least two steps per nanosecond that its slowest input takes.
 
+mod size;
+
 use std::collections::BTreeMap;
 
 use kgents_engine::reflexes::SENSED_MAX;
 
-use crate::program::{Action, Comprehension, Expr, Field, Function, Kind, Literal, Program, Type};
+use crate::cel::nfa::Nfa;
+use crate::program::{
+    Action, Change, Comprehension, Expr, Field, Function, Kind, Program, Step, Type,
+};
+use size::Size;
 
 /// Maximum steps per run. At a nanosecond each, this is the engine's timeout. Two nested macros
 /// over `sensed` still fit.
 pub const STEPS_MAX: u64 = 20_000_000;
+
+/// The length of text at which [`per_byte`] is computed: the default limit on a request's body.
+const LONG_TEXT_BYTES: u64 = 4 * 1024 * 1024;
+/// Maximum steps for each byte of a call's content. The engine adds as many nanoseconds to a run.
+pub const STEPS_PER_BYTE_MAX: u64 = 500;
+/// Cost per byte of one built-in detector.
+const DETECTOR_STEPS: u64 = 32;
+/// The least that one argument adds to the size of a call's content, in bytes.
+const ARGUMENT_BYTES_MIN: u64 = 16;
+/// Cost of a binary search among the arguments.
+const LOOKUP_STEPS: u64 = 1_024;
 
 /// The assumed length of a list whose length is unknown at compile time.
 const LIST_ITEMS_MAX: u64 = SENSED_MAX as u64;
@@ -26,64 +43,45 @@ const BYTE_STEPS: u64 = 16;
 const PIECE_STEPS: u64 = 80;
 /// Cost of formatting a double or a time: about a microsecond.
 const FORMAT_STEPS: u64 = 4_096;
-/// The host's limit, in bytes, on request text, all headers, a health reason and remembered text.
+/// The host's limit, in bytes, on all headers, a health reason, remembered text, and the text for a
+/// rule without `calls` that cannot deny. [`of`] assumes it for every text.
 const TEXT_BYTES_MAX: u64 = 16 * 1024;
 /// Maximum number of headers; each counts as at least 32 bytes.
 const HEADERS_MAX: u64 = TEXT_BYTES_MAX / 32;
 /// The longest string that a run can build before its memory is exhausted.
 const ARENA_BYTES: u64 = 1024 * 1024;
+/// The memory that each byte of long content adds to a run.
+const ARENA_BYTES_PER_BYTE: u64 = 7;
 
-/// Returns the worst-case cost of one run, in steps.
+/// Returns the worst-case cost of one run on at most 16 KiB of content, in steps.
 pub fn of(program: &Program) -> u64 {
-    let mut costs = Costs::default();
+    on(program, TEXT_BYTES_MAX)
+}
+
+/// Returns the steps that each byte of a long text or of its arguments adds to [`of`]. Costs grow at
+/// least linearly, so this also bounds shorter content.
+pub fn per_byte(program: &Program) -> u64 {
+    on(program, LONG_TEXT_BYTES).saturating_sub(of(program)) / LONG_TEXT_BYTES
+}
+
+fn on(program: &Program, content_bytes: u64) -> u64 {
+    let mut costs = Costs::new(content_bytes);
     let when = costs.expr(&program.when);
-    let steps = program.then.iter().map(|step| costs.action(&step.action));
+    let steps = program.then.iter().map(|step| costs.step(step));
     steps.fold(when, u64::saturating_add)
 }
 
 /// Returns the index in `spec.then` of the costliest action; `None` if the condition costs more.
 pub fn costliest_action(program: &Program) -> Option<usize> {
-    let mut costs = Costs::default();
+    let mut costs = Costs::new(TEXT_BYTES_MAX);
     let when = costs.expr(&program.when);
     let steps = program.then.iter();
     let costliest_action = steps
-        .map(|step| (costs.action(&step.action), step.place))
+        .map(|step| (costs.step(step), step.place))
         .max_by_key(|(cost, _)| *cost);
     costliest_action
         .filter(|(cost, _)| *cost > when)
         .map(|(_, place)| place)
-}
-
-/// An upper bound on the size of a value.
-#[derive(Clone, Copy, Default)]
-struct Size {
-    /// Items of a list or map; 0 for other types.
-    members: u64,
-    /// Bytes of all strings in it. Names count as 0, since [`STRING_STEPS`] covers them.
-    bytes: u64,
-}
-
-impl Size {
-    const fn text(bytes: u64) -> Self {
-        Self { members: 0, bytes }
-    }
-
-    /// The size of one list item. If that is itself a list, it may have one piece per byte.
-    fn item(bytes: u64) -> Self {
-        Self {
-            members: bytes.max(LIST_ITEMS_MAX),
-            bytes,
-        }
-    }
-
-    /// Bytes of all texts in it, names included.
-    const fn total_bytes(self) -> u64 {
-        match (self.bytes, self.members) {
-            (0, 0) => NAME_BYTES,
-            (0, members) => members.saturating_mul(NAME_BYTES),
-            (bytes, _) => bytes,
-        }
-    }
 }
 
 /// The variable of a comprehension.
@@ -95,13 +93,39 @@ struct Variable<'p> {
 }
 
 /// Counts the steps of one rule.
-#[derive(Default)]
 struct Costs<'p> {
+    /// The assumed size of a call's text, and of its arguments.
+    content_bytes: u64,
     /// Comprehension variables, by number.
     variables: BTreeMap<u32, Variable<'p>>,
 }
 
 impl<'p> Costs<'p> {
+    const fn new(content_bytes: u64) -> Self {
+        Self {
+            content_bytes,
+            variables: BTreeMap::new(),
+        }
+    }
+
+    fn step(&mut self, step: &'p Step) -> u64 {
+        let own = match &step.action {
+            Action::Redact(redact) => {
+                let pattern = redact.pattern.as_ref().map_or(0, Nfa::steps_per_byte);
+                let per_byte = pattern + redact.detectors.len() as u64 * DETECTOR_STEPS;
+                // A short text with many matches is scanned twice.
+                (self.content_bytes + TEXT_BYTES_MAX).saturating_mul(per_byte)
+            }
+            Action::Change(Change::SetArgument {
+                value,
+                is_json: false,
+                ..
+            }) => self.payload_field(value),
+            _ => 0,
+        };
+        total([self.sum(&step.when), self.action(&step.action), own].into_iter())
+    }
+
     fn action(&mut self, action: &'p Action) -> u64 {
         let fields = match action {
             Action::Emit { payload, .. } => payload.as_slice(),
@@ -130,6 +154,7 @@ impl<'p> Costs<'p> {
                 let chosen = self.expr(yes).max(self.expr(no));
                 self.expr(test).saturating_add(chosen)
             }
+            Kind::Call(Function::Index, parts) if self.is_iterated_argument(parts) => LOOKUP_STEPS,
             // A function of a list may have to visit every item.
             Kind::Call(_, parts) => {
                 let cost = self.sum(parts);
@@ -141,6 +166,8 @@ impl<'p> Costs<'p> {
         };
         let extra = match &of.kind {
             Kind::Matches(text, _) => self.scan_cost([&**text]),
+            Kind::MatchesNfa(text, nfa) => self.search_cost(text, nfa.steps_per_byte()),
+            Kind::Detects(text, _) => self.search_cost(text, DETECTOR_STEPS),
             Kind::Join(values) => self.format_cost(values),
             Kind::Call(function, operands) => self.call(*function, operands, &of.of),
             _ => 0,
@@ -189,6 +216,19 @@ impl<'p> Costs<'p> {
         }
     }
 
+    /// Whether these are the operands of `request.arguments[name]`, in a macro over the arguments.
+    fn is_iterated_argument(&self, operands: &[Expr]) -> bool {
+        matches!(operands, [map, key]
+            if matches!(map.kind, Kind::Field(_, Field::CallArguments))
+                && self.iterated_value_bytes(map, key).is_some())
+    }
+
+    /// Cost of a search that takes `per_byte` steps for each byte, also in a name.
+    fn search_cost(&self, text: &Expr, per_byte: u64) -> u64 {
+        let bytes = self.size(text).total_bytes();
+        bytes.saturating_mul(per_byte).saturating_add(STRING_STEPS)
+    }
+
     /// Cost of scanning these strings once.
     fn scan_cost<'a>(&self, texts: impl IntoIterator<Item = &'a Expr>) -> u64 {
         let bytes = self.all_bytes(texts).saturating_mul(BYTE_STEPS);
@@ -227,133 +267,6 @@ impl<'p> Costs<'p> {
 
     fn all_bytes<'a>(&self, parts: impl IntoIterator<Item = &'a Expr>) -> u64 {
         total(parts.into_iter().map(|part| self.bytes(part)))
-    }
-
-    /// Bounds the size of a value. Visits each subexpression once, to stay linear under nesting.
-    fn size(&self, of: &Expr) -> Size {
-        let is_text = match of.of {
-            Type::String | Type::Bytes => true,
-            Type::List(_) | Type::Map(..) => false,
-            _ => return Size::default(),
-        };
-        let size = match &of.kind {
-            Kind::Literal(_) => Size::text(literal(of).unwrap_or(0)),
-            Kind::Memory(_) | Kind::Field(_, Field::RequestText | Field::ChangeReason) => {
-                Size::text(TEXT_BYTES_MAX)
-            }
-            Kind::Field(_, Field::RequestHeaders) => Size {
-                members: HEADERS_MAX,
-                bytes: TEXT_BYTES_MAX,
-            },
-            Kind::Local(number) => {
-                Size::item(self.variables.get(number).map_or(0, |local| local.bytes))
-            }
-            Kind::If(_, yes, no) => {
-                let (yes, no) = (self.size(yes), self.size(no));
-                Size {
-                    members: yes.members.max(no.members),
-                    bytes: yes.bytes.max(no.bytes),
-                }
-            }
-            Kind::List(items) => Size {
-                members: items.len() as u64,
-                bytes: self.all_bytes(items),
-            },
-            Kind::Map(entries) => Size {
-                members: entries.len() as u64,
-                bytes: self.all_bytes(of.parts()),
-            },
-            Kind::Over(over) => {
-                let Size { members, bytes } = self.size(&over.over);
-                let each = over.each.as_ref().map(|each| self.bytes(each));
-                Size {
-                    members,
-                    bytes: each.map_or(bytes, |each| each.saturating_mul(members)),
-                }
-            }
-            Kind::Join(values) => self.joined(values),
-            Kind::Call(Function::Add | Function::Convert, values) if is_text => self.joined(values),
-            Kind::Call(function, operands) => self.result_size(*function, operands),
-            _ => Size {
-                members: LIST_ITEMS_MAX,
-                bytes: 0,
-            },
-        };
-        if is_text {
-            return Size::text(size.bytes.min(ARENA_BYTES));
-        }
-        size
-    }
-
-    /// Size of the concatenation of these values.
-    fn joined(&self, values: &[Expr]) -> Size {
-        Size::text(total(values.iter().map(|value| self.inserted_bytes(value))))
-    }
-
-    /// Bytes that a value adds to a string.
-    fn inserted_bytes(&self, value: &Expr) -> u64 {
-        literal(value).unwrap_or_else(|| self.size(value).total_bytes())
-    }
-
-    /// Size of a function's result.
-    fn result_size(&self, function: Function, operands: &[Expr]) -> Size {
-        match (function, operands) {
-            (Function::Split, [text, ..]) => {
-                let text = self.size(text);
-                Size {
-                    members: text.total_bytes().saturating_add(1),
-                    bytes: text.bytes,
-                }
-            }
-            (Function::Replace, [text, old, new]) => {
-                let (text, inserted_bytes) = (self.size(text), self.inserted_bytes(new));
-                // The string grows only if the replacement is longer than the pattern.
-                if inserted_bytes <= literal(old).unwrap_or(0) {
-                    return text;
-                }
-                Size::text(
-                    text.total_bytes()
-                        .saturating_mul(inserted_bytes.saturating_add(1)),
-                )
-            }
-            (Function::JoinWith, [list, between @ ..]) => {
-                let list = self.size(list);
-                let inserted_bytes =
-                    total(between.iter().map(|between| self.inserted_bytes(between)));
-                let between = inserted_bytes.saturating_mul(list.members);
-                Size::text(list.total_bytes().saturating_add(between))
-            }
-            (Function::Index, [all, key]) => {
-                let extra = self.iterated_value_bytes(all, key);
-                Size::item(extra.unwrap_or_else(|| self.bytes(all)))
-            }
-            // Only `+` concatenates two lists into a longer one.
-            _ => {
-                let sizes = operands.iter().map(|operand| self.size(operand));
-                sizes.fold(Size::default(), |all, size| Size {
-                    members: all.members.saturating_add(size.members),
-                    bytes: all.bytes.saturating_add(size.bytes),
-                })
-            }
-        }
-    }
-
-    /// Average bytes of `map[key]` inside a comprehension over that map, which visits each value once.
-    fn iterated_value_bytes(&self, map: &Expr, key: &Expr) -> Option<u64> {
-        let Kind::Local(number) = &key.kind else {
-            return None;
-        };
-        let key = self.variables.get(number)?;
-        (key.over == map).then_some(key.bytes)
-    }
-}
-
-/// Length of a string or bytes literal; `None` for other expressions.
-fn literal(of: &Expr) -> Option<u64> {
-    match &of.kind {
-        Kind::Literal(Literal::String(text)) => Some(text.len() as u64),
-        Kind::Literal(Literal::Bytes(bytes)) => Some(bytes.len() as u64),
-        _ => None,
     }
 }
 

@@ -8,7 +8,7 @@ use serde::{Serialize, Serializer};
 
 use crate::source_map::SourceMap;
 
-/// An error in a specification.
+/// An error or a warning in a specification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Mistake {
     /// The kind of error, serialized as its code.
@@ -140,9 +140,18 @@ impl Mistake {
     /// Renders the error with its source line underlined. `file` is the file's name and `text` its
     /// contents.
     pub fn shown(&self, file: &str, text: &str) -> String {
+        self.shown_as("error", file, text)
+    }
+
+    /// Like [`Self::shown`], for a warning.
+    pub fn shown_as_warning(&self, file: &str, text: &str) -> String {
+        self.shown_as("warning", file, text)
+    }
+
+    fn shown_as(&self, severity: &str, file: &str, text: &str) -> String {
         let mut shown = match self.kind {
-            MistakeKind::Wrong => format!("error: {}\n", self.message),
-            kind => format!("error[{}]: {}\n", kind.code(), self.message),
+            MistakeKind::Wrong => format!("{severity}: {}\n", self.message),
+            kind => format!("{severity}[{}]: {}\n", kind.code(), self.message),
         };
         let index = usize::try_from(self.line).unwrap_or(0).checked_sub(1);
         let line = index.and_then(|index| text.lines().nth(index));

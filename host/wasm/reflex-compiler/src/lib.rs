@@ -7,6 +7,7 @@
 //! - [`program`]: the checked, typed rule;
 //! - [`cost`], [`static_analysis`] and [`assumed`]: analyses of a program;
 //! - [`emit`] and [`build`]: code generation and compilation;
+//! - `manifest` and `external`: the manifest of a rule, and of a component from another toolchain;
 //! - [`examples`]: a rule's tests;
 //! - [`words`]: a human-readable summary of a rule;
 //! - [`spin`]: compiled rules as a Spin application.
@@ -30,7 +31,9 @@ pub mod cost;
 pub mod diagnostic;
 pub mod emit;
 pub mod examples;
+mod external;
 pub mod formats;
+mod manifest;
 pub mod program;
 pub mod rule;
 pub mod source_map;
@@ -44,12 +47,12 @@ use std::sync::OnceLock;
 
 use kgents_config_yaml::{Node, Value, schema_of, shape};
 use kgents_engine::reflexes::{Manifest, ReflexAction};
-use sha2::{Digest as _, Sha256};
 
 use cel::scope::Scope;
 pub use diagnostic::{Mistake, MistakeKind};
 pub use examples::Example;
-use program::{Action, Program};
+pub use external::{External, check_external, is_external};
+use program::{Kind, Program};
 use rule::part::Part;
 use rule::trigger::guess_trigger;
 use rule::{Reader, unsupported};
@@ -66,6 +69,8 @@ pub struct Checked {
     pub examples: Vec<Example>,
     /// The manifest to embed in its component.
     pub manifest: Manifest,
+    /// Valid parts that probably do not do what the author expects, in the order of the file.
+    pub warnings: Vec<Mistake>,
 }
 
 /// Reads a ReflexSpec, in YAML or JSON.
@@ -73,6 +78,15 @@ pub struct Checked {
 /// # Errors
 /// Every mistake, in the order of the file; at least one.
 pub fn check(text: &str) -> Result<Checked, Vec<Mistake>> {
+    check_with(text, schema(), read)
+}
+
+/// Validates a document against `schema`, and then calls `read`, even after errors.
+fn check_with<T>(
+    text: &str,
+    schema: &serde_json::Value,
+    read: fn(&mut Reader<'_>, &Node) -> Option<T>,
+) -> Result<T, Vec<Mistake>> {
     if text.len() > TEXT_BYTES_MAX {
         let message = format!(
             "file is too large ({} bytes, limit {TEXT_BYTES_MAX})",
@@ -93,27 +107,29 @@ pub fn check(text: &str) -> Result<Checked, Vec<Mistake>> {
     }
     kgents_config_yaml::kubernetes::strip_server_fields(&mut document);
     unsupported::complete(&mut document);
-    let schema_errors = shape::check(&document, schema(), formats::check);
+    let schema_errors = shape::check(&document, schema, formats::check);
     let mut reader = Reader::new(
         text,
         schema_errors.into_iter().map(unsupported::reword).collect(),
     );
     let checked = read(&mut reader, &document);
     reader.mistakes.extend(bidi_errors);
-    let mut mistakes = reader.mistakes;
     match checked {
-        Some(checked) if mistakes.is_empty() => Ok(checked),
-        _ => {
-            mistakes.sort_by_key(|mistake| (mistake.line, mistake.column));
-            let lines: Vec<&str> = text.lines().collect();
-            for mistake in &mut mistakes {
-                let index = usize::try_from(mistake.line).unwrap_or(0).checked_sub(1);
-                let line = index.and_then(|index| lines.get(index));
-                mistake.widen(line.copied().unwrap_or_default());
-            }
-            Err(mistakes)
-        }
+        Some(checked) if reader.mistakes.is_empty() => Ok(checked),
+        _ => Err(located(reader.mistakes, text)),
     }
+}
+
+/// Sorts diagnostics by position, and extends their underlines.
+fn located(mut mistakes: Vec<Mistake>, text: &str) -> Vec<Mistake> {
+    mistakes.sort_by_key(|mistake| (mistake.line, mistake.column));
+    let lines: Vec<&str> = text.lines().collect();
+    for mistake in &mut mistakes {
+        let index = usize::try_from(mistake.line).unwrap_or(0).checked_sub(1);
+        let line = index.and_then(|index| lines.get(index));
+        mistake.widen(line.copied().unwrap_or_default());
+    }
+    mistakes
 }
 
 /// Splits a YAML file into one text per reflex, padded to keep the file's line numbers. Returns
@@ -216,12 +232,13 @@ fn read(reader: &mut Reader<'_>, document: &Node) -> Option<Checked> {
     let trigger = part.as_ref().and_then(|part| reader.trigger(part));
     let has_valid_trigger = trigger.is_some();
     let (memory, invalid_cells) = reader.memory(&spec);
-    let Some(trigger) = trigger.or_else(|| part.as_ref().and_then(guess_trigger)) else {
+    let Some((trigger, calls)) = trigger.or_else(|| part.as_ref().and_then(guess_trigger)) else {
         reader.grammar(&spec);
         return None;
     };
     let scope = Scope {
         trigger: &trigger,
+        calls: calls.as_ref(),
         memory: &memory,
         invalid_cells: &invalid_cells,
     };
@@ -245,83 +262,65 @@ fn read(reader: &mut Reader<'_>, document: &Node) -> Option<Checked> {
         when: when?,
         then,
         cost: 0,
+        calls,
+        mode: spec
+            .get("mode")
+            .and_then(|mode| reader.typed(&mode))
+            .unwrap_or_default(),
     };
     program.cost = cost::of(&program);
-    if program.cost > cost::STEPS_MAX {
-        let message = format!(
-            "rule is too expensive (up to {} steps per run, limit {})",
-            program.cost,
-            cost::STEPS_MAX
-        );
-        let action = cost::costliest_action(&program)
-            .and_then(|place| spec.get("then")?.items().into_iter().nth(place));
-        let at = action.or_else(|| spec.get("when")).unwrap_or(spec);
-        reader.report(Mistake::at(at.node, at.path, message).too_complex().hint(
-            "nested macros multiply the cost: `filter` first, then iterate over the result; a \
-             single `matches` with `a|b|c` finds many words at once",
-        ));
-    }
-    let manifest = manifest(&program);
+    let manifest = manifest::of(&program);
+    check_cost(reader, &spec, &program, &manifest);
+    reader.warn_of_gaps(&spec, &program, &manifest);
+    reader.warn_of_waiting(&spec, &manifest);
     Some(Checked {
         program,
         examples,
         manifest,
+        warnings: located(std::mem::take(&mut reader.warnings), reader.file),
     })
 }
 
-/// Derives a rule's manifest.
-fn manifest(program: &Program) -> Manifest {
-    let mut may = Vec::new();
-    let mut counts = Vec::new();
-    for step in &program.then {
-        let required_action = match &step.action {
-            Action::Emit { kind, .. } => match &kind.kind {
-                program::Kind::Literal(program::Literal::String(kind)) => {
-                    kgents_engine::reflexes::kubernetes::reflex_action(kind)
-                        .unwrap_or(ReflexAction::Emit)
-                }
-                _ => ReflexAction::Emit,
-            },
-            Action::Call { .. } => ReflexAction::Call,
-            Action::Route { .. } => ReflexAction::Route,
-            Action::Allow => ReflexAction::Allow,
-            Action::Deny { .. } => ReflexAction::Deny,
-            Action::Limit { .. } => ReflexAction::Limit,
-            Action::Mark { .. } => ReflexAction::Mark,
-            Action::Log { .. } => ReflexAction::Log,
-            Action::Count { name, .. } => {
-                if !counts.contains(name) {
-                    counts.push(name.clone());
-                }
-                ReflexAction::Count
-            }
-            Action::Remember(_) => continue,
-        };
-        if !may.contains(&required_action) {
-            may.push(required_action);
-        }
+/// Reports a rule that could exceed the engine's time limit.
+fn check_cost(reader: &mut Reader<'_>, spec: &Part<'_>, program: &Program, manifest: &Manifest) {
+    let has_whole_text = program.calls.is_some() || manifest.may.contains(&ReflexAction::Deny);
+    let per_byte = if has_whole_text {
+        cost::per_byte(program)
+    } else {
+        0
+    };
+    let (steps, unit, limit) = if program.cost > cost::STEPS_MAX {
+        (program.cost, "run", cost::STEPS_MAX)
+    } else if per_byte > cost::STEPS_PER_BYTE_MAX {
+        (per_byte, "byte of text", cost::STEPS_PER_BYTE_MAX)
+    } else {
+        return;
+    };
+    let action = cost::costliest_action(program)
+        .and_then(|place| spec.get("then")?.items().into_iter().nth(place));
+    let at = action
+        .or_else(|| spec.get("when"))
+        .unwrap_or_else(|| spec.clone());
+    let cost = format!("up to {steps} steps per {unit}, limit {limit}");
+    let hint = "nested macros multiply the cost: `filter` first, then iterate over the result; a \
+                single `matches` with `a|b|c` finds many words at once";
+    // Earlier releases limited only the cost per run, and their rules must stay valid.
+    let is_new = |kind: &Kind| matches!(kind, Kind::MatchesNfa(..) | Kind::Detects(..));
+    if program.cost <= cost::STEPS_MAX && program.calls.is_none() && !assumed::any(program, &is_new)
+    {
+        let message = format!("rule may time out on a long text and refuse the request ({cost})");
+        return reader.warn(&at, message, hint);
     }
-    // Hash the checked rule rather than its text, so that comments, key order and `60s` versus `1m`
-    // do not change the version.
-    let digest = Sha256::digest(format!("{program:?}").as_bytes());
-    let mut version = hex::encode(digest);
-    version.truncate(32);
-    Manifest {
-        name: program.name.clone(),
-        description: program.description.clone(),
-        version,
-        trigger: program.trigger.clone(),
-        memory: program.memory.clone(),
-        may,
-        counts,
-        least: static_analysis::least(program),
-        pause: static_analysis::pause(program),
-        reads_words: static_analysis::reads_words(program),
-        reads_skill: assumed::reads(program, program::Field::RequestSkill),
-        cost: program.cost,
-    }
+    let message = format!("rule is too expensive ({cost})");
+    reader.report(
+        Mistake::at(at.node, at.path, message)
+            .too_complex()
+            .hint(hint),
+    );
 }
 
+#[cfg(test)]
+mod call_tests;
 #[cfg(test)]
 mod semantics;
 #[cfg(test)]

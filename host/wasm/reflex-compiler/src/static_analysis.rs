@@ -7,7 +7,8 @@
 
 use kgents_engine::reflexes::{Pause, SenseThreshold};
 
-use crate::program::{Comprehension, Expr, Field, Function, Kind, Literal, Macro, Program};
+use crate::cel::scope::members;
+use crate::program::{Comprehension, Expr, Field, Function, Kind, Literal, Macro, Program, Type};
 
 /// Returns the pheromone threshold (count and intensity) below which a sense rule cannot fire.
 pub fn least(program: &Program) -> SenseThreshold {
@@ -88,18 +89,26 @@ fn nanoseconds(span: &Expr) -> Option<i64> {
 
 /// Whether a rule reads a request's text or headers.
 pub fn reads_words(program: &Program) -> bool {
-    let values = program.then.iter().flat_map(|step| step.action.values());
-    values.chain([&program.when]).any(reads_text_or_headers)
+    uses(program, &[Field::RequestText, Field::RequestHeaders])
 }
 
-fn reads_text_or_headers(of: &Expr) -> bool {
-    match &of.kind {
-        Kind::Field(on, field) | Kind::HasField(on, field) if on.kind == Kind::Request => {
-            matches!(field, Field::RequestText | Field::RequestHeaders)
+/// Whether a rule reads or tests any of these fields of `request` or `response`.
+pub fn uses(program: &Program, fields: &[Field]) -> bool {
+    program.values().any(|value| uses_field(value, fields))
+}
+
+fn uses_field(of: &Expr, fields: &[Field]) -> bool {
+    match (&of.kind, &of.of) {
+        (Kind::Field(on, field) | Kind::HasField(on, field), _)
+            if matches!(on.kind, Kind::Request | Kind::Response) =>
+        {
+            fields.contains(field)
         }
-        // The entire request is used, for example in a comparison.
-        Kind::Request => true,
-        _ => of.parts().into_iter().any(reads_text_or_headers),
+        // The entire record is used, for example in a comparison.
+        (Kind::Request | Kind::Response, Type::Record(record)) => members(*record)
+            .iter()
+            .any(|(_, field)| fields.contains(field)),
+        _ => of.parts().into_iter().any(|part| uses_field(part, fields)),
     }
 }
 
@@ -272,6 +281,8 @@ fn can_fault(of: &Expr) -> bool {
         | Kind::Group
         | Kind::Sensed
         | Kind::Request
+        | Kind::Response
+        | Kind::Detects(..)
         | Kind::Health
         | Kind::Local(_)
         | Kind::HasMemory(_)
@@ -302,7 +313,9 @@ fn can_fault(of: &Expr) -> bool {
                 | Function::EndsWith
         ),
         // These fault on an unset memory cell, a duplicate map key or a failed allocation.
-        Kind::Memory(_) | Kind::Map(_) | Kind::List(_) | Kind::Join(_) => true,
+        Kind::Memory(_) | Kind::Map(_) | Kind::List(_) | Kind::Join(_) | Kind::MatchesNfa(..) => {
+            true
+        }
     };
     node_can_fault || of.parts().into_iter().any(can_fault)
 }

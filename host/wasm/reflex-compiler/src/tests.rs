@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::program::{Function, Kind, Type};
+use crate::program::{Action, Function, Kind, Type};
 use kgents_engine::reflexes::{Action as Done, Emission, Limit, Reaction};
 
 /// The example specification from the documentation.

@@ -2,14 +2,21 @@
 
 use std::time::Duration;
 
-use kgents_engine::reflexes::{Cron, GroupBy, Manifest, ReflexAction, Schedule, Trigger};
+use kgents_engine::reflexes::{
+    CallGroup, CallKind, CallTrigger, Cron, GroupBy, Input, Manifest, Phase, ReflexAction,
+    Schedule, Trigger,
+};
 
 use crate::cel::scope::scalar;
 use crate::time;
 
 /// Summarizes a rule as (label, description) pairs, in display order.
 pub fn summary_rows(manifest: &Manifest) -> Vec<(&'static str, String)> {
-    let mut rows = vec![("wakes", describe_trigger(&manifest.trigger))];
+    let calls = manifest.calls.as_ref();
+    let mut rows = vec![match calls {
+        Some(calls) => ("wakes", describe_calls(calls, &manifest.trigger)),
+        None => ("wakes", describe_trigger(&manifest.trigger)),
+    }];
     let actions: Vec<&str> = manifest.may.iter().map(|action| may(*action)).collect();
     rows.push((
         "may",
@@ -21,6 +28,17 @@ pub fn summary_rows(manifest: &Manifest) -> Vec<(&'static str, String)> {
             ),
         },
     ));
+    if !manifest.mode.is_enforce() {
+        let audit = "audit: the mesh records these actions, and does not perform them";
+        rows.push(("mode", audit.to_owned()));
+    }
+    if let Some(calls) = calls {
+        let reads: Vec<&str> = calls.reads.iter().map(|read| input(*read)).collect();
+        let categories: Vec<&str> = calls.categories.iter().map(String::as_str).collect();
+        let lists = [("reads", reads), ("redacts", categories)].into_iter();
+        let lists = lists.filter(|(_, list)| !list.is_empty());
+        rows.extend(lists.map(|(label, list)| (label, joined(&list))));
+    }
     let cells = manifest.memory.iter();
     let cells: Vec<String> = cells
         .map(|cell| format!("{} ({})", cell.name, scalar(cell.of)))
@@ -34,18 +52,48 @@ pub fn summary_rows(manifest: &Manifest) -> Vec<(&'static str, String)> {
                 ..
             }
         );
-        let each = if each {
-            ", separately for each group"
-        } else {
-            ""
+        let each = match calls.and_then(|calls| calls.group_by) {
+            Some(CallGroup::Caller) => ", separately for each caller",
+            Some(CallGroup::Target) => ", separately for each target",
+            None if each => ", separately for each group",
+            None => "",
         };
         rows.push(("remembers", format!("{}{each}", joined(&cells))));
     }
-    rows.push((
-        "costs",
-        format!("at most {} steps per run", with_separators(manifest.cost)),
-    ));
+    let content = if calls.is_some() {
+        " on 16 KiB of content"
+    } else {
+        ""
+    };
+    let steps = with_separators(manifest.cost);
+    rows.push(("costs", format!("at most {steps} steps per run{content}")));
     rows
+}
+
+fn describe_calls(calls: &CallTrigger, trigger: &Trigger) -> String {
+    let kinds = calls.kinds.iter().map(|kind| match kind {
+        CallKind::Messages => "message",
+        CallKind::Tools => "tool call",
+        CallKind::Models => "model call",
+    });
+    let mut each = format!("each {}", joined(&kinds.collect::<Vec<_>>()));
+    if let Trigger::Request { to, from } = trigger {
+        each.extend(from.iter().map(|from| format!(" from {from}")));
+        each.extend(to.iter().map(|to| format!(" to {to}")));
+    }
+    match calls.phase {
+        Phase::Request => format!("on {each}, before it is forwarded"),
+        Phase::Response => format!("on the response to {each}"),
+    }
+}
+
+const fn input(input: Input) -> &'static str {
+    match input {
+        Input::Text => "the text",
+        Input::WholeResponse => "the complete response",
+        Input::Tool => "the tool with its arguments",
+        Input::Budget => "the budget that is left",
+    }
 }
 
 fn describe_trigger(trigger: &Trigger) -> String {
@@ -91,7 +139,7 @@ const fn may(action: ReflexAction) -> &'static str {
     match action {
         ReflexAction::Emit => "emit pheromones",
         ReflexAction::Call => "call agents",
-        ReflexAction::Route => "route the request to an agent",
+        ReflexAction::Route => "route the request",
         ReflexAction::Allow => "allow the request",
         ReflexAction::Deny => "deny the request",
         ReflexAction::Limit => "rate-limit requests",
@@ -101,6 +149,8 @@ const fn may(action: ReflexAction) -> &'static str {
         ReflexAction::Event => "record Kubernetes Events",
         ReflexAction::Annotate => "annotate Deployments",
         ReflexAction::Propose => "propose changes",
+        ReflexAction::Redact => "redact text",
+        ReflexAction::Set => "set arguments and output caps",
         ReflexAction::Scale => "scale Deployments",
     }
 }

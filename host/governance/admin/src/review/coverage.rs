@@ -46,8 +46,13 @@ pub(crate) fn of_reflex(folder: &dyn MeshFolder, texts: [Option<&str>; 2]) -> i3
         [before, after].map(|one| one.map(|one| one.examples).unwrap_or_default());
     let is_in = |example: &Example, all: &[Example]| {
         all.iter().any(|other| {
-            (&other.stimulus, &other.memory, other.wanted())
-                == (&example.stimulus, &example.memory, example.wanted())
+            (&other.stimulus, &other.call, &other.memory, other.wanted())
+                == (
+                    &example.stimulus,
+                    &example.call,
+                    &example.memory,
+                    example.wanted(),
+                )
         })
     };
     let added: Vec<Example> = after

@@ -1,5 +1,5 @@
-//! Wraps a reflex's core module as a component. All reflexes have the same export, so the
-//! wrapper is a fixed byte string; a library to derive it would add 90 s to the build.
+//! Wraps a reflex's core module as a component. All reflexes of a world have the same export, so
+//! its wrapper is a fixed byte string; a library to derive it would add 90 s to the build.
 
 /// Magic number and version of a component, as opposed to a core module.
 const PREAMBLE: &[u8] = b"\0asm\x0d\0\x01\0";
@@ -9,12 +9,24 @@ const MODULE: u8 = 1;
 const CUSTOM: u8 = 0;
 /// The sections that follow the module. A test checks them against `wit/reflex`.
 const WRAPPER_SECTIONS: &[u8] = include_bytes!("shell.bin");
+/// The same for `wit/call-reflex`.
+const CALL_WRAPPER_SECTIONS: &[u8] = include_bytes!("call_shell.bin");
 
-/// Wraps a core module from the reflex compiler as a component.
+/// Wraps a core module from the reflex compiler as a component of `wit/reflex`.
 #[must_use]
 pub fn around(module: &[u8]) -> Vec<u8> {
-    let mut component =
-        Vec::with_capacity(PREAMBLE.len() + 6 + module.len() + WRAPPER_SECTIONS.len());
+    wrap(module, WRAPPER_SECTIONS)
+}
+
+/// Like [`around`], for `wit/call-reflex`. [`module`] does not unwrap the result, so the engine
+/// calls it as a component.
+#[must_use]
+pub fn around_call(module: &[u8]) -> Vec<u8> {
+    wrap(module, CALL_WRAPPER_SECTIONS)
+}
+
+fn wrap(module: &[u8], wrapper: &[u8]) -> Vec<u8> {
+    let mut component = Vec::with_capacity(PREAMBLE.len() + 6 + module.len() + wrapper.len());
     component.extend(PREAMBLE);
     component.push(MODULE);
     let mut length = module.len();
@@ -24,7 +36,7 @@ pub fn around(module: &[u8]) -> Vec<u8> {
     }
     component.push(length as u8);
     component.extend(module);
-    component.extend(WRAPPER_SECTIONS);
+    component.extend(wrapper);
     component
 }
 
@@ -70,6 +82,7 @@ mod tests {
             assert_eq!(module(&with_custom_section), Some(&inner[..]));
             for other in [
                 &component[1..],
+                &around_call(&inner),
                 &component[..component.len() - 1],
                 &[&component[..], &[MODULE, 0]].concat(),
                 &[&component[..], &[CUSTOM, 9, 1]].concat(),

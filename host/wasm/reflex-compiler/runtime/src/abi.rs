@@ -1,12 +1,13 @@
-//! The component model's canonical ABI for the one function of `wit/reflex`, written without a
-//! bindings generator.
+//! The component model's canonical ABI for the functions of `wit/reflex` and `wit/call-reflex`,
+//! written without a bindings generator.
 
 use core::ptr;
 
 use crate::arena::Arena;
+use crate::call_records::{CallAnswer, CallReaction, CallRecord};
 use crate::context::Call;
 use crate::fault::{Failure, Fault};
-use crate::records::{Answer, Entry, Reaction, Stimulus};
+use crate::records::{Answer, Cause, Entry, Reaction, Stimulus};
 
 /// The arguments of `react`, in their canonical ABI layout.
 #[derive(Clone, Copy, Debug)]
@@ -16,12 +17,20 @@ pub struct Arguments<'a> {
     memory: &'a [Entry<'a>],
 }
 
+/// The arguments of `inspect`, in their canonical ABI layout.
+#[derive(Clone, Copy, Debug)]
+#[repr(C)]
+pub struct CallArguments<'a> {
+    call: CallRecord<'a>,
+    memory: &'a [Entry<'a>],
+}
+
 /// WIT's `result<reaction, fault>`.
 #[derive(Clone, Copy, Debug)]
 #[repr(C, u8)]
-pub enum AbiResult<'a> {
+pub enum AbiResult<'a, T = Reaction<'a>> {
     /// The rule was evaluated.
-    Ok(Reaction<'a>),
+    Ok(T),
     /// An expression could not be evaluated.
     Err(Failure<'a>),
 }
@@ -41,10 +50,10 @@ static MEMORY: Memory = Memory {
 };
 
 /// The result if the arena has no room left for a result.
-static FULL: AbiResult<'static> = AbiResult::Err(Failure {
+const FULL: Failure<'static> = Failure {
     place: "trigger",
     reason: Fault::Memory.reason(),
-});
+};
 
 unsafe extern "C" {
     /// The end of static data and stack, defined by the linker.
@@ -85,17 +94,44 @@ pub unsafe fn enter(
     let arena = &MEMORY.arena;
     // SAFETY: guaranteed by the caller.
     let arguments = unsafe { &*arguments };
+    arena.limit_for(match arguments.stimulus.cause {
+        Cause::Request(request) => request.text.len(),
+        _ => 0,
+    });
     let answer = rule(&Call {
         arena,
         stimulus: &arguments.stimulus,
         memory: arguments.memory,
     });
+    finish(answer, &AbiResult::Err(FULL))
+}
+
+/// Like [`enter`], for a rule with `calls`.
+///
+/// # Safety
+/// `arguments` must point to memory from [`realloc`], in the canonical ABI layout.
+pub unsafe fn enter_call(
+    arguments: *const CallArguments<'static>,
+    rule: impl for<'a> Fn(&'a Arena, &'a CallRecord<'a>, &'a [Entry<'a>]) -> CallAnswer<'a>,
+) -> *const AbiResult<'static, CallReaction<'static>> {
+    // SAFETY: guaranteed by the caller.
+    let arguments = unsafe { &*arguments };
+    MEMORY.arena.limit_for(arguments.call.content_bytes());
+    let answer = rule(&MEMORY.arena, &arguments.call, arguments.memory);
+    finish(answer, &AbiResult::Err(FULL))
+}
+
+/// Ends the call, and returns a pointer to its result, or to `full` if there is no room for it.
+fn finish<T: Copy>(
+    answer: Result<T, Failure<'static>>,
+    full: &'static AbiResult<'static, T>,
+) -> *const AbiResult<'static, T> {
     MEMORY.call_ended.set(true);
     let result = match answer {
         Ok(reaction) => AbiResult::Ok(reaction),
         Err(failure) => AbiResult::Err(failure),
     };
-    arena.keep([result]).map_or(&raw const FULL, <[_]>::as_ptr)
+    MEMORY.arena.keep([result]).map_or(full, <[_]>::as_ptr)
 }
 
 /// Exports a rule with its context type: `export!(SenseContext, rule::react)`.
@@ -112,6 +148,38 @@ macro_rules! export {
             unsafe { $crate::abi::enter(arguments, rule) }
         }
 
+        $crate::export_realloc!();
+    };
+}
+
+/// Exports a rule with `calls`, with the constructor of its context:
+/// `export_call!(of, rule::react)`.
+#[macro_export]
+macro_rules! export_call {
+    ($context:ident, $react:path) => {
+        #[unsafe(export_name = "kgents:call-reflex/inspect@0.1.0#inspect")]
+        unsafe extern "C" fn inspect(
+            arguments: *const $crate::abi::CallArguments<'static>,
+        ) -> *const $crate::abi::AbiResult<'static, $crate::CallReaction<'static>> {
+            fn rule<'a>(
+                arena: &'a $crate::Arena,
+                call: &'a $crate::CallRecord<'a>,
+                memory: &'a [$crate::Entry<'a>],
+            ) -> $crate::CallAnswer<'a> {
+                let context = $crate::CallContext::$context(arena, call, memory);
+                $react(&$crate::At::at(context, "trigger")?)
+            }
+            unsafe { $crate::abi::enter_call(arguments, rule) }
+        }
+
+        $crate::export_realloc!();
+    };
+}
+
+/// Exports the allocator for the host's arguments.
+#[macro_export]
+macro_rules! export_realloc {
+    () => {
         #[unsafe(export_name = "cabi_realloc")]
         extern "C" fn realloc(
             old: *const u8,

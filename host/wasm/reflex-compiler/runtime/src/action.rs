@@ -37,6 +37,11 @@ pub fn small(number: u64) -> Outcome<u32> {
     u32::try_from(number).map_err(|_| Fault::Range)
 }
 
+/// Checks that a number of tokens is positive and fits in 32 bits.
+pub fn tokens(number: u64) -> Outcome<u32> {
+    small(number).and_then(|tokens| (tokens > 0).then_some(tokens).ok_or(Fault::Range))
+}
+
 /// Parses the name of a health status.
 pub fn status(name: &str) -> Outcome<Status> {
     [

@@ -8,6 +8,9 @@ use core::slice;
 
 use crate::fault::{Fault, Outcome};
 
+/// The engine's limit on an instance's memory, for a call with the longest content.
+const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
+
 /// Memory for one call.
 #[derive(Debug)]
 pub struct Arena {
@@ -15,6 +18,12 @@ pub struct Arena {
     next: Cell<usize>,
     /// Address just past the memory available so far.
     end: Cell<usize>,
+    /// The size to which linear memory may grow. Growing past the engine's limit would trap, whereas
+    /// a fault can name the expression.
+    limit: Cell<usize>,
+    /// The last argument and result of `lowerAscii`. Rules often repeat it on one long text.
+    #[cfg(target_family = "wasm")]
+    pub(crate) lowered: Cell<Option<(*const str, *const str)>>,
 }
 
 impl Arena {
@@ -23,6 +32,8 @@ impl Arena {
     pub(crate) const EMPTY: Self = Self {
         next: Cell::new(0),
         end: Cell::new(0),
+        limit: Cell::new(MEMORY_BYTES_MAX),
+        lowered: Cell::new(None),
     };
 
     /// Creates an arena that owns `memory`.
@@ -31,6 +42,9 @@ impl Arena {
         Self {
             next: Cell::new(start),
             end: Cell::new(start + memory.len()),
+            limit: Cell::new(MEMORY_BYTES_MAX),
+            #[cfg(target_family = "wasm")]
+            lowered: Cell::new(None),
         }
     }
 
@@ -42,6 +56,17 @@ impl Arena {
     pub(crate) unsafe fn start_again(&self, start: usize, end: usize) {
         self.next.set(start);
         self.end.set(end);
+        // The host's arguments come first, and the engine's limit allows for them.
+        self.limit.set(MEMORY_BYTES_MAX);
+        self.lowered.set(None);
+    }
+
+    /// Applies the engine's limit for a run on `content_bytes` of text and arguments.
+    // INVARIANT: the numbers are those of the engine's `ReflexConfig::for_content`.
+    #[cfg(target_family = "wasm")]
+    pub(crate) fn limit_for(&self, content_bytes: usize) {
+        let bytes = content_bytes.saturating_mul(7).saturating_add(1024 * 1024);
+        self.limit.set(bytes.min(MEMORY_BYTES_MAX));
     }
 
     /// Allocates `bytes` and returns their address. `align` is a power of two.
@@ -54,7 +79,8 @@ impl Arena {
             & !(align - 1);
         let next = start.checked_add(bytes).ok_or(Fault::Memory)?;
         if next > self.end.get() {
-            self.end.set(grow(next).ok_or(Fault::Memory)?);
+            let end = grow(next, self.limit.get());
+            self.end.set(end.ok_or(Fault::Memory)?);
         }
         self.next.set(next);
         Ok(start)
@@ -84,6 +110,23 @@ impl Arena {
         })
     }
 
+    /// Lends `count` zeros to `work`, and frees them afterwards unless `work` allocates.
+    pub(crate) fn with_zeros<T>(
+        &self,
+        count: usize,
+        work: impl FnOnce(&mut [usize]) -> T,
+    ) -> Outcome<T> {
+        let list = self.list::<usize>(count)?;
+        let start = list.slots.as_mut_ptr().cast::<usize>();
+        // SAFETY: the list owns `count` aligned slots, and `write_bytes` initializes all of them.
+        let result = work(unsafe {
+            start.write_bytes(0, count);
+            slice::from_raw_parts_mut(start, count)
+        });
+        list.done();
+        Ok(result)
+    }
+
     /// Starts an empty string.
     pub const fn text(&self) -> TextBuilder<'_> {
         TextBuilder {
@@ -94,15 +137,12 @@ impl Arena {
     }
 }
 
-/// Grows linear memory to at least the address `to`, and returns the new end.
+/// Grows linear memory to at least the address `to` and at most `limit`, and returns the new end.
 #[cfg(target_family = "wasm")]
-fn grow(to: usize) -> Option<usize> {
+fn grow(to: usize, limit: usize) -> Option<usize> {
     use core::arch::wasm32::{memory_grow, memory_size};
     const PAGE: usize = 65_536;
-    /// 1 MiB, the engine's limit per instance. Growing past it would trap, whereas a fault can
-    /// name the expression.
-    const MEMORY_BYTES_MAX: usize = 16 * PAGE;
-    if to > MEMORY_BYTES_MAX {
+    if to > limit - limit % PAGE {
         return None;
     }
     let pages = memory_size(0);
@@ -111,7 +151,7 @@ fn grow(to: usize) -> Option<usize> {
 }
 
 #[cfg(not(target_family = "wasm"))]
-const fn grow(_to: usize) -> Option<usize> {
+const fn grow(_to: usize, _limit: usize) -> Option<usize> {
     None
 }
 

@@ -25,6 +25,13 @@ pub fn string<'a>(arena: &'a Arena, all: &[&dyn Show]) -> Outcome<&'a str> {
     Ok(text.done())
 }
 
+/// Formats a value as JSON.
+pub fn json<'a>(arena: &'a Arena, value: &dyn Show) -> Outcome<&'a str> {
+    let mut text = arena.text();
+    value.json(&mut text)?;
+    Ok(text.done())
+}
+
 /// Formats `members` as a JSON object.
 pub fn object<'a>(arena: &'a Arena, members: &[(&str, &dyn Show)]) -> Outcome<&'a str> {
     let mut text = arena.text();

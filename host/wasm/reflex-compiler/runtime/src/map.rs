@@ -58,6 +58,15 @@ impl<'a, K, V> Map<'a, K, V> {
     }
 }
 
+impl<'a> Map<'a, &'a str, &'a str> {
+    /// Like [`Self::get`], with a binary search first: a call can have many thousand arguments.
+    pub fn get_sorted(self, key: &'a str) -> Outcome<&'a str> {
+        let index = self.0.binary_search_by(|pair| pair.key.cmp(key));
+        let pair = index.ok().and_then(|index| self.0.get(index));
+        pair.map_or_else(|| self.get(key), |pair| Ok(pair.value))
+    }
+}
+
 /// Maps are equal if they have the same entries, in any order.
 impl<K: PartialEq, V: PartialEq> PartialEq for Map<'_, K, V> {
     fn eq(&self, other: &Self) -> bool {

@@ -76,7 +76,18 @@ pub fn contains(text: &str, part: &str) -> bool {
 
 /// `text.lowerAscii()`
 pub fn lower_ascii<'a>(arena: &'a Arena, text: &str) -> Outcome<&'a str> {
-    each_ascii(arena, text, |byte| byte.to_ascii_lowercase())
+    #[cfg(target_family = "wasm")]
+    if let Some((original, lowered)) = arena.lowered.get()
+        && core::ptr::eq(original, text)
+    {
+        // SAFETY: `lowered` is in the arena, whose reset clears this cache.
+        return Ok(unsafe { &*lowered });
+    }
+    let lowered = each_ascii(arena, text, |byte| byte.to_ascii_lowercase())?;
+    // INVARIANT: a rule's strings are static or in the arena, so an address identifies one.
+    #[cfg(target_family = "wasm")]
+    arena.lowered.set(Some((text, lowered)));
+    Ok(lowered)
 }
 
 /// `text.upperAscii()`

@@ -4,6 +4,8 @@
 //! In reading order: `toolchain`, `sandbox`, `cache`, and then the two build steps here.
 
 mod cache;
+#[cfg(test)]
+mod call_tests;
 mod error;
 mod sandbox;
 #[cfg(test)]
@@ -35,6 +37,14 @@ const RUNTIME: &[(&str, &str)] = &[
     ("action.rs", include_str!("../../runtime/src/action.rs")),
     ("arena.rs", include_str!("../../runtime/src/arena.rs")),
     (
+        "call_context.rs",
+        include_str!("../../runtime/src/call_context.rs"),
+    ),
+    (
+        "call_records.rs",
+        include_str!("../../runtime/src/call_records.rs"),
+    ),
+    (
         "comprehension.rs",
         include_str!("../../runtime/src/comprehension.rs"),
     ),
@@ -48,6 +58,18 @@ const RUNTIME: &[(&str, &str)] = &[
     ("matcher.rs", include_str!("../../runtime/src/matcher.rs")),
     ("number.rs", include_str!("../../runtime/src/number.rs")),
     ("records.rs", include_str!("../../runtime/src/records.rs")),
+    ("detect.rs", include_str!("../../runtime/src/detect.rs")),
+    (
+        "detect_personal.rs",
+        include_str!("../../runtime/src/detect_personal.rs"),
+    ),
+    (
+        "detect_secret.rs",
+        include_str!("../../runtime/src/detect_secret.rs"),
+    ),
+    ("nfa.rs", include_str!("../../runtime/src/nfa.rs")),
+    ("scan.rs", include_str!("../../runtime/src/scan.rs")),
+    ("redact.rs", include_str!("../../runtime/src/redact.rs")),
     ("text.rs", include_str!("../../runtime/src/text.rs")),
     ("time.rs", include_str!("../../runtime/src/time.rs")),
     (
@@ -111,7 +133,7 @@ impl Builder {
     /// If the toolchain is missing or fails, or the rule is [too large](Error::is_of_rule).
     pub fn build(&self, program: &Program, manifest: &Manifest) -> Result<Built, Error> {
         let (root, rust) = (emit::root(program), emit::module(program));
-        let (mut component, from_cache) = self.component(&program.name, &root, &rust)?;
+        let (mut component, from_cache) = self.component(program, &root, &rust)?;
         manifest.add(&mut component);
         Ok(Built {
             rust,
@@ -123,7 +145,7 @@ impl Builder {
     /// Builds a component without a manifest from two source files. The flag is true on a cache hit.
     pub(crate) fn component(
         &self,
-        name: &str,
+        program: &Program,
         root: &str,
         rule: &str,
     ) -> Result<(Vec<u8>, bool), Error> {
@@ -132,8 +154,11 @@ impl Builder {
         if let Some(component) = self.cache.component(&key) {
             return Ok((component, true));
         }
-        let module = self.compile(name, root, rule, &runtime)?;
-        let component = shell::around(&module);
+        let module = self.compile(&program.name, root, rule, &runtime)?;
+        let component = match program.calls {
+            Some(_) => shell::around_call(&module),
+            None => shell::around(&module),
+        };
         self.cache.keep(&key, &component)?;
         Ok((component, false))
     }

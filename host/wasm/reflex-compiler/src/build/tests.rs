@@ -208,14 +208,32 @@ fn a_rule_that_hits_a_resource_limit_is_too_large() {
 /// On failure, the message explains how to update `shell.bin`.
 #[test]
 fn the_shell_matches_the_wit_package() {
-    const MODULE: &str = r#"(module
+    check_shell("reflex", "react", shell::around, "shell.bin");
+}
+
+#[test]
+fn the_call_shell_matches_the_wit_package() {
+    check_shell(
+        "call-reflex",
+        "inspect",
+        shell::around_call,
+        "call_shell.bin",
+    );
+}
+
+fn check_shell(package: &str, function: &str, around: fn(&[u8]) -> Vec<u8>, file: &str) {
+    let text = format!(
+        r#"(module
         (memory (export "memory") 1)
         (func (export "cabi_realloc") (param i32 i32 i32 i32) (result i32) unreachable)
-        (func (export "kgents:reflex/react@0.1.0#react") (param i32) (result i32) unreachable))"#;
-    let mut module = wat::parse_str(MODULE).unwrap();
-    let stored = shell::around(&module);
+        (func (export "kgents:{package}/{function}@0.1.0#{function}") (param i32) (result i32) unreachable))"#
+    );
+    let mut module = wat::parse_str(text).unwrap();
+    let stored = around(&module);
     let mut resolve = wit_parser::Resolve::default();
-    let wit = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../wit/reflex");
+    let wit = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../../wit")
+        .join(package);
     let (package, _) = resolve.push_dir(&wit).unwrap();
     let world = resolve.select_world(&[package], None).unwrap();
     let utf8 = wit_component::StringEncoding::UTF8;
@@ -228,10 +246,10 @@ fn the_shell_matches_the_wit_package() {
         sections_after_module(&derived),
     );
     if stored != derived {
-        let right = folder().join("shell.bin");
+        let right = folder().join(file);
         fs::write(&right, derived).unwrap();
         panic!(
-            "copy `{}` over `host/wasm/engine/src/reflexes/shell.bin`",
+            "copy `{}` over `host/wasm/engine/src/reflexes/{file}`",
             right.display()
         );
     }

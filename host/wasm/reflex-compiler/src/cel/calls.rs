@@ -9,11 +9,12 @@ use super::ast::{Kind as Node, Name, Tree};
 use super::check::Checker;
 use super::functions::{self, GLOBAL_FUNCTIONS, METHODS};
 use super::types::{a, conversion_hint, infer_empty_operands, moment, of_literal, span};
-use super::{impossible, pattern, zone};
+use super::{impossible, zone};
 use crate::diagnostic::AN_AGENT;
 use crate::diagnostic::unknown;
 use crate::formats;
 use crate::program::{Comprehension, Expr, Field, Function, Kind, Literal, Macro, Type};
+use crate::spec::Role;
 
 /// The comprehension macros, by name.
 const MACROS: [(&str, Macro); 6] = [
@@ -66,6 +67,7 @@ impl Checker<'_> {
             "has" => return self.has(tree, arguments),
             "size" => return self.apply(tree, Function::Size, arguments),
             "hash" => return self.apply(tree, Function::Hash, arguments),
+            "detects" => return self.detects(tree, arguments),
             "matches" => {
                 if let [text, pattern] = arguments {
                     return self.matches(text, pattern);
@@ -198,22 +200,6 @@ impl Checker<'_> {
         self.report(Problem::new(at, message))
     }
 
-    fn matches(&mut self, text: &Tree, pattern: &Tree) -> Option<Expr> {
-        let text = self.typed(text, &Type::String);
-        let Node::Literal(Literal::String(source)) = &pattern.kind else {
-            let message =
-                "the pattern must be a string literal, because it is compiled with the rule";
-            return self.report(Problem::new(pattern.at.clone(), message));
-        };
-        match pattern::automaton(source) {
-            Ok(automaton) => {
-                let kind = Kind::Matches(Box::new(text?), automaton);
-                Some(Expr::new(kind, Type::Bool))
-            }
-            Err(message) => self.report(Problem::new(pattern.at.clone(), message)),
-        }
-    }
-
     fn comprehension(
         &mut self,
         tree: &Tree,
@@ -292,18 +278,22 @@ impl Checker<'_> {
             (function, arguments, operands.as_slice())
             && let Kind::Literal(Literal::String(key)) = &key.kind
         {
-            self.header(map, key, &at.at);
+            self.key(map, key, &at.at);
         }
         self.call(tree, function, operands)
     }
 
-    /// Reports a header name that can never match, since rules see header names in lower case.
-    pub(super) fn header(&mut self, map: &Expr, key: &str, at: &Range<usize>) {
-        if matches!(map.kind, Kind::Field(_, Field::RequestHeaders))
-            && let Err(message) = formats::header(key)
-        {
-            self.found.push(Problem::new(at.clone(), message));
-        }
+    /// Reports a key that the map never has: a header that rules do not see, or an unknown role.
+    pub(super) fn key(&mut self, map: &Expr, key: &str, at: &Range<usize>) {
+        let message = match map.kind {
+            Kind::Field(_, Field::RequestHeaders) => formats::header(key).err(),
+            Kind::Field(_, Field::CallTextByRole) if !Role::NAMES.contains(&key) => {
+                Some(unknown(key, Role::NAMES.into_iter()))
+            }
+            _ => None,
+        };
+        self.found
+            .extend(message.map(|message| Problem::new(at.clone(), message)));
     }
 
     fn call(
@@ -317,8 +307,7 @@ impl Checker<'_> {
         let types: Vec<Type> = operands.iter().map(|operand| operand.of.clone()).collect();
         if let Some(of) = functions::result(function, &types) {
             if self.rejects_impossible
-                && let Some(reason) =
-                    impossible::comparison(function, &operands, self.scope.trigger)
+                && let Some(reason) = impossible::comparison(function, &operands, self.scope)
             {
                 return self.report(Problem::new(tree.at.clone(), reason));
             }

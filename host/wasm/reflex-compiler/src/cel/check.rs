@@ -7,7 +7,7 @@ use super::functions::METHODS;
 use super::scope::{self, Scope};
 use super::types::{a, adopt, conversion_hint, fits, of_literal};
 use crate::diagnostic::unknown;
-use crate::program::{Expr, Function, Kind, Literal, Type};
+use crate::program::{Expr, Field, Function, Kind, Literal, Record, Type};
 
 /// Type-checks the expressions in one field of a rule.
 #[derive(Debug)]
@@ -15,6 +15,8 @@ pub struct Checker<'a> {
     pub(super) scope: Scope<'a>,
     /// The errors found so far.
     pub found: Vec<Problem>,
+    /// Valid expressions that are probably mistakes.
+    pub warnings: Vec<Problem>,
     /// Variables of the enclosing macros, innermost last.
     pub(super) locals: Vec<(String, u32, Type)>,
     /// The next variable's number, unique in the program.
@@ -29,6 +31,7 @@ impl<'a> Checker<'a> {
         Self {
             scope,
             found: Vec::new(),
+            warnings: Vec::new(),
             locals: Vec::new(),
             next,
             rejects_impossible: true,
@@ -149,19 +152,16 @@ impl<'a> Checker<'a> {
             );
         }
         match &of.of {
-            Type::Record(record) => {
-                let members = scope::members(*record);
-                let found = members.iter().find(|(known, _)| *known == name.text);
-                let Some((_, field)) = found else {
-                    let message = unknown(&name.text, members.iter().map(|(name, _)| *name));
-                    return self.report(Problem::new(name.at.clone(), message));
-                };
-                let kind = Kind::Field(Box::new(of), *field);
-                Some(Expr::new(kind, scope::member(*field)))
-            }
+            Type::Record(record) => match self.field(*record, &name.text) {
+                Ok(field) => Some(Expr::new(
+                    Kind::Field(Box::new(of), field),
+                    scope::member(field),
+                )),
+                Err(message) => self.report(Problem::new(name.at.clone(), message)),
+            },
             Type::Map(key, value) if **key == Type::String => {
                 let value = (**value).clone();
-                self.header(&of, &name.text, &name.at);
+                self.key(&of, &name.text, &name.at);
                 let key = of_literal(Literal::String(name.text.clone()));
                 let kind = Kind::Call(Function::Index, vec![of, key]);
                 Some(Expr::new(kind, value))
@@ -178,6 +178,29 @@ impl<'a> Checker<'a> {
                     problem
                 })
             }
+        }
+    }
+
+    /// Resolves a field of a record, or returns an error message.
+    fn field(&self, record: Record, name: &str) -> Result<Field, String> {
+        let find = |record| {
+            scope::members(record)
+                .iter()
+                .find(|(known, _)| *known == name)
+        };
+        match find(record) {
+            Some((_, field)) => match self.scope.lacks(*field) {
+                Some(reason) => Err(format!("`{name}` {reason}")),
+                None => Ok(*field),
+            },
+            None if record == Record::Request && find(Record::Call).is_some() => Err(format!(
+                "`{name}` needs `calls` in the trigger, for example `calls: [messages, tools, \
+                 models]`"
+            )),
+            None => Err(unknown(
+                name,
+                scope::members(record).iter().map(|(name, _)| *name),
+            )),
         }
     }
 

@@ -30,11 +30,12 @@ pub const METHODS: [(&str, Function); 20] = [
 ];
 
 /// Global functions such as `size(list)`. Conversions are listed with their result type.
-pub const GLOBAL_FUNCTIONS: [(&str, Option<Type>); 12] = [
+pub const GLOBAL_FUNCTIONS: [(&str, Option<Type>); 13] = [
     ("size", None),
     ("hash", None),
     ("has", None),
     ("matches", None),
+    ("detects", None),
     ("bool", Some(Type::Bool)),
     ("int", Some(Type::Int)),
     ("uint", Some(Type::Uint)),

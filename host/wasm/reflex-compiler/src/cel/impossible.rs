@@ -3,9 +3,10 @@
 
 use std::ops::RangeInclusive;
 
-use kgents_engine::reflexes::Trigger;
+use kgents_engine::reflexes::{CallKind, Trigger};
 use kgents_types::{McpCall, PushVerb};
 
+use super::scope::Scope;
 use crate::program::{Expr, Field, Function, Kind, Literal, Type};
 
 const STATUSES: [&str; 4] = ["unknown", "healthy", "degraded", "failed"];
@@ -20,28 +21,47 @@ const METHODS: [&str; 7] = [
     "Route",
 ];
 
+/// The methods of calls to models.
+const MODEL_METHODS: [&str; 10] = [
+    "CreateChatCompletion",
+    "CreateResponse",
+    "CreateEmbedding",
+    "CreateMessage",
+    "CountMessageTokens",
+    "GetResponse",
+    "DeleteResponse",
+    "ListResponseInputItems",
+    "CompactResponse",
+    "CountResponseInputTokens",
+];
+const OUTCOMES: [&str; 3] = ["ok", "error", "timeout"];
+/// The value of `request.kind` for each kind of call.
+const KINDS: [(CallKind, &str); 3] = [
+    (CallKind::Messages, "message"),
+    (CallKind::Tools, "tool"),
+    (CallKind::Models, "model"),
+];
+
 /// If the call compares with an impossible value, returns an explanation.
 pub(super) fn comparison(
     function: Function,
     operands: &[Expr],
-    trigger: &Trigger,
+    scope: Scope<'_>,
 ) -> Option<String> {
     use Function as F;
     let [left, right] = operands else {
         return None;
     };
     let equal = |value: &Expr, literal: &Expr| {
-        wrong_text(value, literal, trigger, |known, text| known == text)
+        wrong_text(value, literal, scope, |known, text| known == text)
             .or_else(|| out_of_range(value, literal, |range, n| range.contains(&n)))
     };
     match (function, &right.kind) {
         (F::Equal | F::NotEqual, _) => equal(left, right).or_else(|| equal(right, left)),
         (F::In, Kind::List(items)) => items.iter().find_map(|item| equal(left, item)),
-        (F::Contains, _) => wrong_text(left, right, trigger, |known, text| known.contains(text)),
-        (F::StartsWith, _) => {
-            wrong_text(left, right, trigger, |known, text| known.starts_with(text))
-        }
-        (F::EndsWith, _) => wrong_text(left, right, trigger, |known, text| known.ends_with(text)),
+        (F::Contains, _) => wrong_text(left, right, scope, |known, text| known.contains(text)),
+        (F::StartsWith, _) => wrong_text(left, right, scope, |known, text| known.starts_with(text)),
+        (F::EndsWith, _) => wrong_text(left, right, scope, |known, text| known.ends_with(text)),
         (F::Greater, _) => less(right, left, false),
         (F::GreaterEqual, _) => less(right, left, true),
         (F::Less, _) => less(left, right, false),
@@ -107,33 +127,50 @@ fn number(literal: &Expr) -> Option<f64> {
     }
 }
 
+/// Returns the values that `request.method` can have.
+fn methods(scope: Scope<'_>) -> Vec<&'static str> {
+    let mut methods = Vec::new();
+    let has_tools = scope.calls.is_none() || scope.sees(CallKind::Tools);
+    // An A2A message to an MCP server is a tool call.
+    if has_tools || scope.sees(CallKind::Messages) {
+        let push = [
+            PushVerb::Create,
+            PushVerb::Get,
+            PushVerb::List,
+            PushVerb::Delete,
+        ];
+        methods.extend(METHODS.into_iter().chain(push.map(PushVerb::method)));
+    }
+    if has_tools {
+        methods.extend(McpCall::METHODS.into_iter().chain([McpCall::OTHER]));
+    }
+    if scope.sees(CallKind::Models) {
+        methods.extend(MODEL_METHODS);
+    }
+    methods
+}
+
 /// Reports a string `literal` that no possible value of `value` matches.
 fn wrong_text(
     value: &Expr,
     literal: &Expr,
-    trigger: &Trigger,
+    scope: Scope<'_>,
     matches: fn(&str, &str) -> bool,
 ) -> Option<String> {
     let Kind::Literal(Literal::String(text)) = &literal.kind else {
         return None;
     };
-    let (name, known): (&str, Vec<&str>) = match (&value.kind, trigger) {
+    let (name, known): (&str, Vec<&str>) = match (&value.kind, scope.trigger) {
         (Kind::Field(_, Field::ChangeStatus | Field::ChangeWas), _) => {
             ("a status", STATUSES.to_vec())
         }
-        (Kind::Field(_, Field::RequestMethod), _) => {
-            let push = [
-                PushVerb::Create,
-                PushVerb::Get,
-                PushVerb::List,
-                PushVerb::Delete,
-            ];
-            let a2a = METHODS.into_iter().chain(push.map(PushVerb::method));
+        (Kind::Field(_, Field::RequestMethod), _) => ("`request.method`", methods(scope)),
+        (Kind::Field(_, Field::ResponseOutcome), _) => ("an outcome", OUTCOMES.to_vec()),
+        (Kind::Field(_, Field::CallKind), _) => {
+            let seen = KINDS.into_iter().filter(|(kind, _)| scope.sees(*kind));
             (
-                "`request.method`",
-                a2a.chain(McpCall::METHODS)
-                    .chain([McpCall::OTHER])
-                    .collect(),
+                "with this trigger, `request.kind`",
+                seen.map(|(_, name)| name).collect(),
             )
         }
         (Kind::Field(_, Field::PheromoneType), Trigger::Sense { kind, .. }) if !kind.is_empty() => {
@@ -184,6 +221,7 @@ fn out_of_range(
             )
         }
         Kind::Field(_, Field::PheromoneIntensity) => ("intensity", 0.0..=1.0),
+        Kind::Field(_, Field::CallBudgetLeft) => ("budget_left", 0.0..=1.0),
         Kind::Call(part, operands)
             if operands.first()?.of == Type::Timestamp && is_computed(operands) =>
         {

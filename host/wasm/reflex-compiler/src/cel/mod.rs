@@ -2,7 +2,7 @@
 //! text into a typed expression, or into a list of errors with their positions.
 //!
 //! In reading order: [`token`] and [`string_literal`] (lexer); [`parse`], `cursor` and [`ast`]
-//! (parser); [`check`], `calls`, [`scope`], [`functions`] and [`types`] (type checker);
+//! (parser); [`check`], `calls`, [`search`], [`scope`], [`functions`] and [`types`] (type checker);
 //! [`value`] (`${…}` interpolation); [`pattern`], `re2` and `minimize` (regular expressions).
 
 pub mod ast;
@@ -12,10 +12,12 @@ mod cursor;
 pub mod functions;
 mod impossible;
 mod minimize;
+pub mod nfa;
 pub mod parse;
 pub mod pattern;
 mod re2;
 pub mod scope;
+pub mod search;
 pub mod string_literal;
 pub mod token;
 pub mod types;

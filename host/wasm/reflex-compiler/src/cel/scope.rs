@@ -1,7 +1,7 @@
 //! The variables in scope for a rule's trigger and memory, and the fields of the built-in
 //! records.
 
-use kgents_engine::reflexes::{Cell, Scalar, Trigger};
+use kgents_engine::reflexes::{CallKind, CallTrigger, Cell, Phase, Scalar, Trigger};
 
 use crate::program::{Field, Kind, Record, Type};
 
@@ -10,6 +10,8 @@ use crate::program::{Field, Kind, Record, Type};
 pub struct Scope<'a> {
     /// The rule's trigger, which determines its variables.
     pub trigger: &'a Trigger,
+    /// The trigger's `calls`, if it has them.
+    pub calls: Option<&'a CallTrigger>,
     /// The declared memory cells.
     pub memory: &'a [Cell],
     /// Memory cells with an invalid declaration. Their uses are not reported as further errors.
@@ -17,12 +19,13 @@ pub struct Scope<'a> {
 }
 
 /// All variables, each with a description of the rules that have it.
-const NAMES: [(&str, &str); 6] = [
+const NAMES: [(&str, &str); 7] = [
     ("now", "every rule"),
     ("memory", "rules that declare `memory`"),
     ("sensed", "rules with a `sense` trigger"),
-    ("group", "rules with a `sense` trigger and `group_by`"),
-    ("request", "rules with a `request` trigger"),
+    ("group", "rules whose trigger has `group_by`"),
+    ("request", "rules with a `request` or `response` trigger"),
+    ("response", "rules with a `response` trigger"),
     ("health", "rules with a `health` trigger"),
 ];
 
@@ -41,10 +44,48 @@ impl Scope<'_> {
                     group_by: Some(_), ..
                 },
             ) => (Kind::Group, Type::String),
+            ("group", _) if self.calls?.group_by.is_some() => (Kind::Group, Type::String),
+            ("request", _) if self.calls.is_some() => (Kind::Request, Type::Record(Record::Call)),
+            ("response", _) if self.is_response() => {
+                (Kind::Response, Type::Record(Record::Response))
+            }
             ("request", Trigger::Request { .. }) => (Kind::Request, Type::Record(Record::Request)),
             ("health", Trigger::Health { .. }) => (Kind::Health, Type::Record(Record::Change)),
             _ => return None,
         })
+    }
+
+    /// Whether the trigger is `response`.
+    pub fn is_response(&self) -> bool {
+        self.calls
+            .is_some_and(|calls| calls.phase == Phase::Response)
+    }
+
+    /// Whether the trigger's `calls` has this kind.
+    pub fn sees(&self, kind: CallKind) -> bool {
+        self.calls.is_some_and(|calls| calls.kinds.contains(&kind))
+    }
+
+    /// Explains why a field of `request` never has a value in this rule.
+    pub fn lacks(&self, field: Field) -> Option<&'static str> {
+        self.calls?;
+        match field {
+            Field::RequestText | Field::CallTextByRole if self.is_response() => {
+                Some("is not available in a `response` rule; read `response.text`")
+            }
+            Field::CallTool | Field::CallArguments if !self.sees(CallKind::Tools) => {
+                Some("is always empty unless the trigger's `calls` has `tools`")
+            }
+            Field::CallModel if !self.sees(CallKind::Models) => {
+                Some("is always empty unless the trigger's `calls` has `models`")
+            }
+            Field::RequestTarget | Field::RequestSkill
+                if !self.sees(CallKind::Messages) && !self.sees(CallKind::Tools) =>
+            {
+                Some("is never set for a model call; read `request.model`")
+            }
+            _ => None,
+        }
     }
 
     /// Returns the index and type of `memory.NAME`.
@@ -109,6 +150,27 @@ pub const fn members(record: Record) -> &'static [(&'static str, Field)] {
             ("text", Field::RequestText),
             ("headers", Field::RequestHeaders),
         ],
+        Record::Call => &[
+            ("kind", Field::CallKind),
+            ("method", Field::RequestMethod),
+            ("caller", Field::RequestCaller),
+            ("groups", Field::CallGroups),
+            ("origin", Field::CallOrigin),
+            ("target", Field::RequestTarget),
+            ("skill", Field::RequestSkill),
+            ("tool", Field::CallTool),
+            ("arguments", Field::CallArguments),
+            ("model", Field::CallModel),
+            ("budget_left", Field::CallBudgetLeft),
+            ("text", Field::RequestText),
+            ("text_by_role", Field::CallTextByRole),
+            ("headers", Field::RequestHeaders),
+        ],
+        Record::Response => &[
+            ("text", Field::ResponseText),
+            ("outcome", Field::ResponseOutcome),
+            ("latency", Field::ResponseLatency),
+        ],
         Record::Change => &[
             ("agent", Field::ChangeAgent),
             ("was", Field::ChangeWas),
@@ -121,9 +183,13 @@ pub const fn members(record: Record) -> &'static [(&'static str, Field)] {
 /// The type of a member.
 pub fn member(field: Field) -> Type {
     match field {
-        Field::PheromoneIntensity => Type::Double,
+        Field::PheromoneIntensity | Field::CallBudgetLeft => Type::Double,
+        Field::ResponseLatency => Type::Duration,
+        Field::CallGroups => Type::List(Box::new(Type::String)),
         Field::PheromoneEmittedAt => Type::Timestamp,
-        Field::RequestHeaders => Type::Map(Box::new(Type::String), Box::new(Type::String)),
+        Field::RequestHeaders | Field::CallArguments | Field::CallTextByRole => {
+            Type::Map(Box::new(Type::String), Box::new(Type::String))
+        }
         Field::PheromoneType
         | Field::PheromoneSource
         | Field::PheromoneTarget
@@ -132,6 +198,12 @@ pub fn member(field: Field) -> Type {
         | Field::RequestTarget
         | Field::RequestSkill
         | Field::RequestText
+        | Field::CallKind
+        | Field::CallTool
+        | Field::CallModel
+        | Field::CallOrigin
+        | Field::ResponseText
+        | Field::ResponseOutcome
         | Field::ChangeAgent
         | Field::ChangeWas
         | Field::ChangeStatus
@@ -153,7 +225,8 @@ impl std::fmt::Display for Type {
             Self::List(of) => return write!(formatter, "list({of})"),
             Self::Map(key, value) => return write!(formatter, "map({key}, {value})"),
             Self::Record(Record::Pheromone) => "pheromone",
-            Self::Record(Record::Request) => "request",
+            Self::Record(Record::Request | Record::Call) => "request",
+            Self::Record(Record::Response) => "response",
             Self::Record(Record::Change) => "health change",
         })
     }

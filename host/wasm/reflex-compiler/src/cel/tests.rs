@@ -31,6 +31,7 @@ fn with_checker<T>(read: impl FnOnce(&mut Checker<'_>) -> T) -> (T, Vec<Problem>
     ];
     let scope = Scope {
         trigger: &trigger,
+        calls: None,
         memory: &memory,
         invalid_cells: &[],
     };
@@ -153,7 +154,7 @@ fn errors_have_a_position_and_a_hint() {
         (
             "request.text",
             "request",
-            "`request` is only available in rules with a `request` trigger",
+            "`request` is only available in rules with a `request` or `response` trigger",
             "",
         ),
         (

@@ -7,37 +7,76 @@ use super::expression::Writer;
 use crate::program::{Action, Allowance, Expr, Kind, Level, Literal, Type};
 
 /// The generated code for a rule's `then`.
+#[derive(Default)]
 pub(super) struct Actions {
     /// Values of the runtime's `Action`, in order.
-    pub(super) actions: Vec<TokenStream>,
+    pub(super) actions: Items,
     /// Values of the runtime's `Entry`: the memory updates.
-    pub(super) memory: Vec<TokenStream>,
+    pub(super) memory: Items,
+    /// Values of the runtime's `CallChange`.
+    pub(super) changes: Items,
+    /// Values of the runtime's `Redact`.
+    pub(super) redacts: Items,
 }
 
 impl Actions {
     /// Generates code for all actions of the writer's rule.
     pub(super) fn of(writer: &mut Writer<'_>) -> Self {
-        let mut all = Self {
-            actions: Vec::new(),
-            memory: Vec::new(),
-        };
+        let mut all = Self::default();
         for step in &writer.program.then {
-            let mut step_writer = StepWriter {
-                writer,
-                place: format!("then[{}]", step.place),
+            let place = format!("then[{}]", step.place);
+            let when = step.when.as_ref();
+            let when = when.map(|when| writer.part(&format!("{place}.when"), when));
+            let mut step_writer = StepWriter { writer, place };
+            let (list, values) = match &step.action {
+                Action::Remember(cells) => (&mut all.memory, step_writer.entries(cells)),
+                Action::Change(change) => (&mut all.changes, vec![step_writer.change(change)]),
+                Action::Redact(redact) => (&mut all.redacts, vec![step_writer.redact(redact)]),
+                action => (&mut all.actions, vec![step_writer.action(action)]),
             };
-            match &step.action {
-                Action::Remember(cells) => all.memory.extend(step_writer.entries(cells)),
-                action => all.actions.push(step_writer.action(action)),
-            }
+            list.0
+                .extend(values.into_iter().map(|value| (when.clone(), value)));
         }
         all
     }
 }
 
+/// The items of a generated list, each with the condition of its action, if that has one.
+#[derive(Default)]
+pub(super) struct Items(Vec<(Option<TokenStream>, TokenStream)>);
+
+impl Items {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn is_conditional(&self) -> bool {
+        self.0.iter().any(|(when, _)| when.is_some())
+    }
+
+    /// Generates `let name = …;`: an array, or a slice in the arena if any item is conditional.
+    pub(super) fn bound_to(&self, name: &TokenStream) -> TokenStream {
+        if !self.is_conditional() {
+            let values = self.0.iter().map(|(_, value)| value);
+            return quote!(let #name = [#(#values),*];);
+        }
+        let capacity = proc_macro2::Literal::usize_unsuffixed(self.0.len());
+        let additions = self.0.iter().map(|(when, value)| {
+            let add = quote!(#name.add(#value).at("then")?;);
+            when.as_ref()
+                .map_or_else(|| add.clone(), |when| quote!(if #when { #add }))
+        });
+        quote! {
+            let mut #name = ctx.arena.list(#capacity).at("then")?;
+            #(#additions)*
+            let #name = #name.done();
+        }
+    }
+}
+
 /// A run-time check on a value, beyond its type.
 #[derive(Clone, Copy)]
-enum Constraint {
+pub(super) enum Constraint {
     /// No check.
     Any,
     /// Between 0.0 and 1.0.
@@ -48,14 +87,16 @@ enum Constraint {
     Positive,
     /// 32 bits.
     FitsU32,
+    /// 32 bits, and above zero.
+    Tokens,
     /// The name of a health status.
     HealthStatus,
 }
 
 /// Generates code for one item of `then`.
-struct StepWriter<'w, 'p> {
-    writer: &'w mut Writer<'p>,
-    place: String,
+pub(super) struct StepWriter<'w, 'p> {
+    pub(super) writer: &'w mut Writer<'p>,
+    pub(super) place: String,
 }
 
 impl StepWriter<'_, '_> {
@@ -110,8 +151,8 @@ impl StepWriter<'_, '_> {
                 let by = self.value("count.by", by, Constraint::Any);
                 quote!(Action::Count(Count { name: #name, by: #by }))
             }
-            // Memory updates are returned separately from actions.
-            Action::Remember(_) => quote!(),
+            // Memory updates and changes are returned separately from actions.
+            Action::Remember(_) | Action::Change(_) | Action::Redact(_) => quote!(),
         }
     }
 
@@ -243,7 +284,12 @@ impl StepWriter<'_, '_> {
     }
 
     /// Generates an action's value, with its run-time check.
-    fn value(&mut self, name: &str, value: &Expr, constraint: Constraint) -> TokenStream {
+    pub(super) fn value(
+        &mut self,
+        name: &str,
+        value: &Expr,
+        constraint: Constraint,
+    ) -> TokenStream {
         let place = format!("{}.{name}", self.place);
         if let Some(valid_literal) = valid_literal(value, constraint) {
             return valid_literal;
@@ -254,6 +300,7 @@ impl StepWriter<'_, '_> {
             Constraint::Finite => quote!(finite),
             Constraint::Positive => quote!(above_zero),
             Constraint::FitsU32 => quote!(small),
+            Constraint::Tokens => quote!(tokens),
             Constraint::HealthStatus => quote!(status),
         };
         let code = self.writer.part_code(&place, value);

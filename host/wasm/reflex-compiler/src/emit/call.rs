@@ -6,7 +6,7 @@ use quote::{format_ident, quote};
 use super::code::{Code, Level};
 use super::expression::Writer;
 use super::literal::bare;
-use crate::program::{Expr, Function, Kind, Literal, Type};
+use crate::program::{Expr, Field, Function, Kind, Literal, Type};
 
 impl Writer<'_> {
     /// Generates a call. The type checker guarantees the number of operands.
@@ -205,9 +205,13 @@ impl Writer<'_> {
         if matches!(collection.of, Type::List(_)) {
             return self.runtime_call(&quote!(index), &[collection, position], Returns::Fallible);
         }
+        let get = match collection.kind {
+            Kind::Field(_, Field::CallArguments) => quote!(get_sorted),
+            _ => quote!(get),
+        };
         let [collection, position] = [collection, position].map(|part| self.code(part));
         let (map, key) = (collection.at(Level::Tight), position.value());
-        Code::outcome(quote!(#map.get(#key))).of(&[&collection, &position])
+        Code::outcome(quote!(#map.#get(#key))).of(&[&collection, &position])
     }
 
     fn convert(&mut self, value: &Expr, to: &Type) -> Code {

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use proc_macro2::{Ident, Literal as Token, TokenStream};
 use quote::{format_ident, quote};
 
+use super::change::detector;
 use super::code::{Code, Level};
 use super::literal::literal;
 use super::{context_type, function, names};
+use crate::cel::nfa::Nfa;
 use crate::program::{Automaton, Expr, Kind, Literal, Program, Type};
 
 /// Generates the expressions of one rule, and collects the functions and tables that they need.
@@ -57,7 +59,7 @@ impl<'p> Writer<'p> {
             .iter()
             .map(|(name, value)| format!("{name}: {}", value.text));
         let text = lines.collect::<Vec<_>>().join("\n");
-        let context_type = context_type(&self.program.trigger);
+        let context_type = context_type(self.program);
         self.items.push(function(
             place,
             &text,
@@ -73,11 +75,11 @@ impl<'p> Writer<'p> {
     pub(super) fn part_code(&mut self, place: &str, expr: &Expr) -> Code {
         let code = self.code(expr);
         let short = matches!(expr.kind, Kind::Literal(_) | Kind::Now | Kind::Group)
-            || matches!(&expr.kind, Kind::Field(of, _) if matches!(of.kind, Kind::Request | Kind::Health));
+            || matches!(&expr.kind, Kind::Field(of, _) if matches!(of.kind, Kind::Request | Kind::Response | Kind::Health));
         if short && !code.can_fail() {
             return code;
         }
-        let context_type = context_type(&self.program.trigger);
+        let context_type = context_type(self.program);
         let item = function(place, &expr.text, &context_type, &code, &expr.of);
         self.items.push(item);
         let name = names::function(place);
@@ -95,6 +97,8 @@ impl<'p> Writer<'p> {
             Kind::Now => Code::tight(quote!(ctx.now)),
             Kind::Group => Code::tight(quote!(ctx.group)),
             Kind::Sensed => Code::tight(quote!(ctx.sensed)),
+            Kind::Request if self.program.calls.is_some() => Code::tight(quote!(ctx.request)),
+            Kind::Response => Code::tight(quote!(ctx.response)),
             Kind::Request => Code::new(quote!(*ctx.request), Level::Unary),
             Kind::Health => Code::new(quote!(*ctx.health), Level::Unary),
             Kind::Local(number) => {
@@ -124,6 +128,16 @@ impl<'p> Writer<'p> {
             Kind::Map(pairs) => self.map(pairs, &expr.of),
             Kind::Call(function, operands) => self.call(*function, operands, &expr.of),
             Kind::Matches(text, automaton) => self.matches(text, automaton),
+            Kind::MatchesNfa(text, nfa) => {
+                let (name, text) = (self.nfa(nfa), self.code(text));
+                let value = text.value();
+                Code::outcome(quote!(matches_nfa(ctx.arena, #value, &#name))).of(&[&text])
+            }
+            Kind::Detects(text, of) => {
+                let (of, text) = (detector(*of), self.code(text));
+                let value = text.value();
+                Code::tight(quote!(detects(#value, #of))).of(&[&text])
+            }
             Kind::Over(over) => self.over(over),
             Kind::Join(parts) => {
                 let parts: Vec<_> = parts.iter().collect();
@@ -207,6 +221,15 @@ impl<'p> Writer<'p> {
         }
         let all: Vec<_> = parts.iter().collect();
         Code::outcome(quote!(Map::new(ctx.arena, [#((#keys, #values)),*]))).of(&all)
+    }
+
+    /// Generates the tables of an NFA, and returns their name.
+    pub(super) fn nfa(&mut self, nfa: &Nfa) -> Ident {
+        let name = format_ident!("PATTERN{}", self.patterns);
+        self.patterns += 1;
+        let tables = super::nfa::tokens(nfa);
+        self.items.push(quote!(static #name: Nfa = #tables;));
+        name
     }
 
     fn matches(&mut self, text: &Expr, automaton: &Automaton) -> Code {

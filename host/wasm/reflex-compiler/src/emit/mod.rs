@@ -2,16 +2,18 @@
 //! specification can only become a literal or a comment.
 //!
 //! In reading order: `code`, `names`, `literal`, `expression` (with `record`, `logic`,
-//! `comprehension` and `call`), `action`, and then the enclosing module here.
+//! `comprehension` and `call`), `nfa`, `action`, `change`, and then the enclosing module here.
 
 mod action;
 mod call;
+mod change;
 mod code;
 mod comprehension;
 mod expression;
 mod literal;
 mod logic;
 mod names;
+pub mod nfa;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -19,7 +21,8 @@ mod tests;
 use proc_macro2::TokenStream;
 use quote::quote;
 
-use crate::program::{Program, Type};
+use crate::program::{Field, Program, Type};
+use crate::static_analysis::uses;
 use action::Actions;
 use expression::Writer;
 use kgents_engine::reflexes::Trigger;
@@ -55,19 +58,28 @@ fn with_large_stack(write: &(dyn Fn() -> String + Sync)) -> String {
     })
 }
 
-/// Generates the crate root, which exports the module's `react` for `wit/reflex`.
+/// Generates the crate root, which exports the module's `react` for `wit/reflex`, or for
+/// `wit/call-reflex` if the trigger has `calls`.
 pub fn root(program: &Program) -> String {
-    let context_type = context_type(&program.trigger);
+    let context_type = context_type(program);
+    let export = match program.calls {
+        None => quote!(export!(#context_type, rule::react)),
+        Some(_) if uses(program, &[Field::CallTextByRole]) => {
+            quote!(export_call!(with_text_by_role, rule::react))
+        }
+        Some(_) => quote!(export_call!(of, rule::react)),
+    };
     print(quote! {
         #![no_std]
         mod rule;
-        runtime::export!(#context_type, rule::react);
+        runtime::#export;
     })
 }
 
-/// Returns the runtime's context type for a trigger.
-pub(crate) fn context_type(trigger: &Trigger) -> TokenStream {
-    match trigger {
+/// Returns the runtime's context type for a rule.
+pub(crate) fn context_type(program: &Program) -> TokenStream {
+    match program.trigger {
+        _ if program.calls.is_some() => quote!(CallContext),
         Trigger::Sense { .. } => quote!(SenseContext),
         Trigger::Request { .. } => quote!(RequestContext),
         Trigger::Schedule(_) => quote!(ScheduleContext),
@@ -91,35 +103,55 @@ fn head(program: &Program) -> TokenStream {
 fn react(writer: &mut Writer<'_>) -> TokenStream {
     let program = writer.program;
     let when = writer.part("when", &program.when);
+    let (answer, reaction) = match program.calls {
+        Some(_) => (quote!(CallAnswer), quote!(CallReaction)),
+        None => (quote!(Answer), quote!(Reaction)),
+    };
     let condition = match &program.when.kind {
         crate::program::Kind::Literal(crate::program::Literal::Bool(true)) => quote!(),
         _ => quote! {
             if !#when {
-                return Ok(Reaction::NONE);
+                return Ok(#reaction::NONE);
             }
         },
     };
-    let Actions { actions, memory } = Actions::of(writer);
-    let (mut before, mut parts) = (Vec::new(), [quote!(&[]), quote!(Maybe::None)]);
+    let Actions {
+        actions,
+        memory,
+        changes,
+        redacts,
+    } = Actions::of(writer);
+    let mut before = Vec::new();
+    let (mut kept, mut updated, mut changed) = (quote!(&[]), quote!(Maybe::None), quote!());
     if !actions.is_empty() {
-        before.push(quote!(let actions = [#(#actions),*];));
-        parts[0] = quote!(ctx.arena.keep(actions).at("then")?);
+        before.push(actions.bound_to(&quote!(actions)));
+        kept = match actions.is_conditional() {
+            true => quote!(actions),
+            false => quote!(ctx.arena.keep(actions).at("then")?),
+        };
     }
     if !memory.is_empty() {
-        before.push(quote!(let updates = [#(#memory),*];));
-        parts[1] = quote!(ctx.memory.with(ctx.arena, &updates).at("then")?);
+        before.push(memory.bound_to(&quote!(updates)));
+        updated = quote!(ctx.memory.with(ctx.arena, &updates).at("then")?);
     }
-    let [actions, memory] = parts;
-    let context_type = context_type(&program.trigger);
+    if program.calls.is_some() {
+        before.extend([
+            changes.bound_to(&quote!(others)),
+            redacts.bound_to(&quote!(redacts)),
+        ]);
+        changed = quote!(changes: changes(ctx, &others, &redacts).at("then")?,);
+    }
+    let context_type = context_type(program);
     quote! {
         /// Evaluates the condition and builds the actions.
-        pub fn react<'a>(ctx: &#context_type<'a>) -> Answer<'a> {
+        pub fn react<'a>(ctx: &#context_type<'a>) -> #answer<'a> {
             #condition
             #(#before)*
-            Ok(Reaction {
+            Ok(#reaction {
                 fired: true,
-                actions: #actions,
-                memory: #memory,
+                actions: #kept,
+                #changed
+                memory: #updated,
             })
         }
     }

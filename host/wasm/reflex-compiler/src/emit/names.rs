@@ -51,6 +51,8 @@ pub(super) fn of(of: &Type) -> TokenStream {
         }
         Type::Record(Record::Pheromone) => quote!(Pheromone<'a>),
         Type::Record(Record::Request) => quote!(Request<'a>),
+        Type::Record(Record::Call) => quote!(CallRequest<'a>),
+        Type::Record(Record::Response) => quote!(CallResponse<'a>),
         Type::Record(Record::Change) => quote!(Change<'a>),
     }
 }

@@ -49,7 +49,7 @@ impl Writer<'_> {
 
 /// How a member of a record is read.
 enum Member {
-    /// A text that may be empty.
+    /// A text or a list that may be empty.
     Always,
     Map,
     Number,
@@ -69,8 +69,18 @@ fn member(field: Field) -> (Ident, Member) {
         Field::RequestMethod => ("method", Member::Always),
         Field::RequestCaller => ("caller", Member::Always),
         Field::RequestSkill => ("skill", Member::Maybe),
-        Field::RequestText => ("text", Member::Always),
+        Field::RequestText | Field::ResponseText => ("text", Member::Always),
         Field::RequestHeaders => ("headers", Member::Map),
+        Field::CallKind => ("kind", Member::Always),
+        Field::CallTool => ("tool", Member::Always),
+        Field::CallArguments => ("arguments", Member::Map),
+        Field::CallModel => ("model", Member::Always),
+        Field::CallGroups => ("groups", Member::Always),
+        Field::CallOrigin => ("origin", Member::Always),
+        Field::CallBudgetLeft => ("budget_left", Member::Number),
+        Field::CallTextByRole => ("text_by_role", Member::Map),
+        Field::ResponseOutcome => ("outcome", Member::Always),
+        Field::ResponseLatency => ("latency", Member::Time),
         Field::ChangeAgent => ("agent", Member::Always),
         Field::ChangeWas => ("was", Member::Status),
         Field::ChangeStatus => ("status", Member::Status),

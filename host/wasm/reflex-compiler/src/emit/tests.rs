@@ -112,8 +112,8 @@ spec:
         let mut joined = Expr::new(Kind::Join(vec![value.clone(), value.clone()]), Type::String);
         joined.text.clone_from(&text);
         rule.description.clone_from(&text);
-        rule.then.push(Step { place: 1, action: Action::Deny { reason: value } });
-        rule.then.push(Step { place: 2, action: Action::Deny { reason: joined } });
+        rule.then.push(Step { place: 1, when: None, action: Action::Deny { reason: value } });
+        rule.then.push(Step { place: 2, when: None, action: Action::Deny { reason: joined } });
         let rust = module(&rule);
         let hidden = |c: char| c.is_control() && c != '\n' || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
         prop_assert!(!rust.contains(hidden), "{rust}");

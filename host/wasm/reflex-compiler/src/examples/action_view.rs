@@ -3,7 +3,9 @@
 
 use std::fmt;
 
-use kgents_engine::reflexes::{Action, Allowance, Entry, Level, Moment, Status, Value, kubernetes};
+use kgents_engine::reflexes::{
+    Action, Allowance, Entry, Level, LimitTarget, Moment, Status, Value, kubernetes,
+};
 
 /// An action, or the fields of one that an example asserts.
 #[derive(Clone, Debug, PartialEq)]
@@ -120,8 +122,14 @@ impl From<&Action> for ActionView {
             Action::Allow => Self::of("allow"),
             Action::Deny(reason) => Self::of("deny").with("reason", Some(&**reason)),
             Action::Limit(limit) => {
-                let view = Self::of("limit")
-                    .with("agent", limit.agent.as_deref())
+                let target = limit.agent.as_deref().map(LimitTarget::parse);
+                let view = Self::of("limit").with("agent", target.and_then(LimitTarget::agent));
+                let view = match target {
+                    Some(LimitTarget::Tool { tool, .. }) => view.with("tool", Some(tool)),
+                    Some(LimitTarget::Model(model)) => view.with("model", Some(model)),
+                    _ => view,
+                };
+                let view = view
                     .with("caller", limit.caller.as_deref())
                     .with("for", Some(ViewValue::Span(limit.lasts)));
                 match &limit.allowance {

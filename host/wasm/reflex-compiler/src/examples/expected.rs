@@ -1,6 +1,6 @@
 //! Compares a rule's reaction with an example's `expect`.
 
-use kgents_engine::reflexes::{Level, Reaction};
+use kgents_engine::reflexes::{Level, Reaction, call};
 
 use super::Example;
 use super::action_view::{ActionView, ViewValue};
@@ -16,15 +16,22 @@ use crate::time;
 impl Example {
     /// Describes how `reaction` differs from `expect`; `None` if the example passes.
     pub fn unmet(&self, reaction: &Reaction) -> Option<String> {
-        let mut actual: Vec<ActionView> = reaction.actions.iter().map(ActionView::from).collect();
+        self.unmet_by(&reaction.clone().into())
+    }
+
+    /// Like [`Self::unmet`], for a reaction that may have changes.
+    pub fn unmet_by(&self, reaction: &call::Reaction) -> Option<String> {
+        let text = self.call.as_ref().map_or("", |call| &call.text);
+        let mut actual = ActionView::all(reaction, text);
+        // For example a `redact` that finds nothing.
+        let is_idle = self.call.is_some() && actual.is_empty() && reaction.memory.is_none();
         if reaction.fired {
             // If the memory did not change, compare with the memory that the example started with.
             let memory = reaction.memory.as_ref().unwrap_or(&self.memory);
             actual.push(ActionView::memory(memory));
         }
         if self.wanted.is_empty() {
-            return reaction
-                .fired
+            return (reaction.fired && !is_idle)
                 .then(|| format!("expected nothing, got {}", listed(&actual)));
         }
         if !reaction.fired {
@@ -102,6 +109,9 @@ impl Reader<'_> {
 /// Converts an expected action, other than `remember`, to its comparable form.
 fn view(expected: Expected) -> Option<ActionView> {
     let text = |text: &Option<String>| text.as_deref().map(ViewValue::from);
+    if let Some(change) = change_view(&expected) {
+        return Some(change);
+    }
     if let Some(emit) = expected.emit {
         let view = ActionView::of("emit")
             .with("type", text(&emit.kind))
@@ -117,9 +127,6 @@ fn view(expected: Expected) -> Option<ActionView> {
         let view = ActionView::of("call").with("agent", text(&call.agent));
         return Some(view.with("text", text(&call.text)));
     }
-    if let Some(route) = expected.route {
-        return Some(ActionView::of("route").with("agent", text(&route.agent)));
-    }
     if expected.allow.is_some() {
         return Some(ActionView::of("allow"));
     }
@@ -129,6 +136,8 @@ fn view(expected: Expected) -> Option<ActionView> {
     if let Some(limit) = expected.limit {
         let view = ActionView::of("limit")
             .with("agent", text(&limit.agent))
+            .with("tool", text(&limit.tool))
+            .with("model", text(&limit.model))
             .with("caller", text(&limit.caller))
             .with("factor", limit.factor)
             .with("for", span(limit.lasts.as_deref()));
@@ -165,6 +174,31 @@ fn view(expected: Expected) -> Option<ActionView> {
     let count = expected.count?;
     let view = ActionView::of("count").with("name", text(&count.name));
     Some(view.with("by", count.by.map(|by| ViewValue::Whole(by.into()))))
+}
+
+/// Converts an expected `route`, `redact` or `set`.
+fn change_view(expected: &Expected) -> Option<ActionView> {
+    if let Some(route) = &expected.route {
+        let view = ActionView::of("route").with("agent", route.agent.as_deref());
+        return Some(
+            view.with("model", route.model.as_deref())
+                .with("share", route.share),
+        );
+    }
+    if let Some(redact) = &expected.redact {
+        return Some(ActionView::of("redact").with("text", redact.text.as_deref()));
+    }
+    let set = expected.set.as_ref()?;
+    let view = ActionView::of("set")
+        .with("argument", set.argument.as_deref())
+        .with("value", set.value.clone())
+        .with("default", set.default.clone())
+        .with("max_output_tokens", set.max_output_tokens.map(f64::from))
+        .with(
+            "default_output_tokens",
+            set.default_output_tokens.map(f64::from),
+        );
+    Some(view)
 }
 
 /// Parses an optional expected duration.

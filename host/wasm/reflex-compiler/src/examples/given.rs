@@ -23,7 +23,7 @@ const NOW: Moment = Moment {
 };
 
 /// The default name of a caller, source or agent.
-const DEFAULT_NAME: &str = "somebody";
+pub(super) const DEFAULT_NAME: &str = "somebody";
 
 impl Reader<'_> {
     /// Builds the stimulus from an example's `given`; `None` if it is invalid.
@@ -41,13 +41,7 @@ impl Reader<'_> {
             let part = part.get(name).unwrap_or(part);
             self.report(Mistake::at(part.node, part.path, message));
         };
-        let is_grouped = matches!(
-            scope.trigger,
-            Trigger::Sense {
-                group_by: Some(_),
-                ..
-            }
-        );
+        let is_grouped = scope.variable("group").is_some();
         if is_grouped && group.is_none() {
             report_field(
                 "group",
@@ -64,6 +58,7 @@ impl Reader<'_> {
             ("group", group.is_some(), is_grouped),
             ("sensed", given.sensed.is_some(), sense),
             ("request", given.request.is_some(), request),
+            ("response", given.response.is_some(), scope.is_response()),
             ("health", given.health.is_some(), health),
         ] {
             if is_given && !fits {

@@ -1,16 +1,18 @@
 //! A rule's examples, which are its tests. Each has a [`Stimulus`] and a memory as input, and
 //! [`Example::unmet`] checks the reaction.
 //!
-//! In reading order: `given` (input), `expected` (assertions), `action_view` (the form in which
+//! In reading order: `given` and `call` (input), `expected` (assertions), `action_view` and `change_view` (the form in which
 //! actions are compared), `run`.
 
 mod action_view;
+mod call;
+mod change_view;
 mod expected;
 mod given;
 mod run;
 
 use kgents_config_yaml::{Key, Node, Value, schema_of, shape};
-use kgents_engine::reflexes::{Entry, Stimulus};
+use kgents_engine::reflexes::{Entry, Manifest, Stimulus, call::Call};
 
 pub use run::{FailedExample, prove};
 
@@ -31,6 +33,8 @@ pub struct Example {
     pub line: u64,
     /// The event that triggers the rule.
     pub stimulus: Stimulus,
+    /// For a rule with `calls`, the input in place of `stimulus`.
+    pub call: Option<Call>,
     /// The rule's memory before the run.
     pub memory: Vec<Entry>,
     /// The expected actions, each once; empty if the rule must not fire.
@@ -44,6 +48,31 @@ impl Example {
     }
 }
 
+/// The input of one run.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Given {
+    /// The event that triggers the rule.
+    pub stimulus: Stimulus,
+    /// For a rule with `calls`, the input in place of `stimulus`.
+    pub call: Option<Call>,
+    /// The memory, if the text has one.
+    pub memory: Option<Vec<Entry>>,
+}
+
+/// Like [`parse_stimulus`], for any reflex.
+///
+/// # Errors
+/// Every mistake, with its place in `text`.
+pub fn parse_given(text: &str, manifest: &Manifest) -> Result<Given, Vec<Mistake>> {
+    let scope = Scope {
+        trigger: &manifest.trigger,
+        calls: manifest.calls.as_ref(),
+        memory: &manifest.memory,
+        invalid_cells: &[],
+    };
+    parse(text, scope)
+}
+
 /// Parses a stimulus in the syntax of an example's `given`, such as `{ group: a, sensed: [ {} ] }`.
 /// Also returns the memory, if the text has one.
 ///
@@ -53,6 +82,16 @@ pub fn parse_stimulus(
     text: &str,
     program: &Program,
 ) -> Result<(Stimulus, Option<Vec<Entry>>), Vec<Mistake>> {
+    let scope = Scope {
+        trigger: &program.trigger,
+        calls: program.calls.as_ref(),
+        memory: &program.memory,
+        invalid_cells: &[],
+    };
+    parse(text, scope).map(|given| (given.stimulus, given.memory))
+}
+
+fn parse(text: &str, scope: Scope<'_>) -> Result<Given, Vec<Mistake>> {
     let mut node = Node::parse(text).map_err(|mistake| vec![mistake.into()])?;
     if node.value == Value::Null {
         node.value = Value::Map(Vec::new());
@@ -72,16 +111,15 @@ pub fn parse_stimulus(
         column,
     };
     let part = Part::whole(&example);
-    let scope = Scope {
-        trigger: &program.trigger,
-        memory: &program.memory,
-        invalid_cells: &[],
-    };
     let read = given.and_then(|given| {
         let remembers = part.get("given")?.get("memory").is_some();
         let memory = reader.facts(&part, "given.memory", &given.memory, scope);
-        let stimulus = reader.given(&part, given, scope)?;
-        Some((stimulus, remembers.then_some(memory)))
+        let (stimulus, call) = reader.input(&part, given, scope)?;
+        Some(Given {
+            stimulus,
+            call,
+            memory: remembers.then_some(memory),
+        })
     });
     match read {
         Some(read) if reader.mistakes.is_empty() => Ok(read),
@@ -106,17 +144,19 @@ impl Reader<'_> {
             let expect: Option<spec::Expect> = expect.and_then(|expect| self.typed(&expect));
             let situation = given.and_then(|given| {
                 let memory = self.facts(&part, "given.memory", &given.memory, scope);
-                Some((self.given(&part, given, scope)?, memory))
+                Some((self.input(&part, given, scope)?, memory))
             });
             let wanted = expect.map(|expect| self.expected(&part, expect, scope));
             let name = part.get("name");
             let name = name.as_ref().and_then(|name| name.node.text());
-            if let (Some((stimulus, memory)), Some(wanted), Some(name)) = (situation, wanted, name)
+            if let (Some(((stimulus, call), memory)), Some(wanted), Some(name)) =
+                (situation, wanted, name)
             {
                 examples.push(Example {
                     name: name.to_owned(),
                     line: part.node.line,
                     stimulus,
+                    call,
                     memory,
                     wanted,
                 });

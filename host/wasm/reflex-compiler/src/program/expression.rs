@@ -1,5 +1,8 @@
 //! Typed expressions.
 
+use crate::cel::nfa::Nfa;
+use crate::spec::Detector;
+
 /// The type of a value. Source: the CEL specification's types, without `dyn`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Type {
@@ -36,6 +39,10 @@ pub enum Record {
     Request,
     /// A change of an agent's health.
     Change,
+    /// The request of a rule with `calls`.
+    Call,
+    /// The response to a call.
+    Response,
 }
 
 /// A member of a record. Each belongs to one record and has one type.
@@ -63,6 +70,28 @@ pub enum Field {
     RequestText,
     /// `headers` of a request: map(string, string).
     RequestHeaders,
+    /// `kind` of a call: string, one of message, tool, model.
+    CallKind,
+    /// `tool` of a call: string.
+    CallTool,
+    /// `arguments` of a call: map(string, string).
+    CallArguments,
+    /// `model` of a call: string.
+    CallModel,
+    /// `groups` of a call: list(string).
+    CallGroups,
+    /// `origin` of a call: string.
+    CallOrigin,
+    /// `budget_left` of a call: double.
+    CallBudgetLeft,
+    /// `text_by_role` of a call: map(string, string).
+    CallTextByRole,
+    /// `text` of a response: string.
+    ResponseText,
+    /// `outcome` of a response: string, one of ok, error, timeout.
+    ResponseOutcome,
+    /// `latency` of a response: duration.
+    ResponseLatency,
     /// `agent` of a change: string.
     ChangeAgent,
     /// `was` of a change: string, one of unknown, healthy, degraded, failed.
@@ -103,6 +132,7 @@ impl Expr {
             | Kind::Group
             | Kind::Sensed
             | Kind::Request
+            | Kind::Response
             | Kind::Health
             | Kind::Local(_)
             | Kind::Memory(_)
@@ -110,7 +140,9 @@ impl Expr {
             Kind::Field(on, _)
             | Kind::HasField(on, _)
             | Kind::HasKey(on, _)
-            | Kind::Matches(on, _) => vec![on],
+            | Kind::Matches(on, _)
+            | Kind::MatchesNfa(on, _)
+            | Kind::Detects(on, _) => vec![on],
             Kind::And(left, right) | Kind::Or(left, right) => vec![left, right],
             Kind::If(test, yes, no) => vec![test, yes, no],
             Kind::List(parts) | Kind::Join(parts) | Kind::Call(_, parts) => parts.iter().collect(),
@@ -136,6 +168,8 @@ pub enum Kind {
     Sensed,
     /// `request`; only with a request trigger.
     Request,
+    /// `response`; only with a response trigger.
+    Response,
     /// `health`: change; only with a health trigger.
     Health,
     /// The variable of a comprehension, by its number, unique in the program.
@@ -164,6 +198,10 @@ pub enum Kind {
     Call(Function, Vec<Expr>),
     /// `text.matches('pattern')`: whether the pattern matches anywhere in the text.
     Matches(Box<Expr>, Automaton),
+    /// Like `Matches`, for a pattern whose DFA would be too large.
+    MatchesNfa(Box<Expr>, Box<Nfa>),
+    /// `detects(text, 'secret')`: whether the detector finds anything in the text.
+    Detects(Box<Expr>, Detector),
     /// A comprehension.
     Over(Box<Comprehension>),
     /// `"${a} and ${b}"`: the concatenation of `string()` of each part.

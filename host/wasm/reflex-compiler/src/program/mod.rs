@@ -7,10 +7,15 @@ pub use expression::{
     Automaton, Comprehension, Expr, Field, Function, Kind, Literal, Macro, Record, Type,
 };
 
-use kgents_engine::reflexes::{Cell, Trigger};
+use std::fmt;
+
+use kgents_engine::reflexes::{CallTrigger, Cell, Mode, Trigger};
+
+use crate::cel::nfa::Nfa;
+use crate::spec::{Detector, Role};
 
 /// A rule, ready to be written as Rust.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub struct Program {
     /// `metadata.name`, an RFC 1123 label.
     pub name: String,
@@ -26,15 +31,71 @@ pub struct Program {
     pub then: Vec<Step>,
     /// The worst-case cost of one run, in steps; see `cost`.
     pub cost: u64,
+    /// The trigger's `calls` and `group_by`. Only the manifest has its `reads` and `categories`.
+    pub calls: Option<CallTrigger>,
+    /// `spec.mode`.
+    pub mode: Mode,
+}
+
+impl Program {
+    /// Returns the condition and the expressions of all actions.
+    pub fn values(&self) -> impl Iterator<Item = &Expr> {
+        self.then.iter().flat_map(Step::values).chain([&self.when])
+    }
+}
+
+/// Omits `calls` and `mode` unless they are set, so that rules without them keep their versions.
+impl fmt::Debug for Program {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = formatter.debug_struct("Program");
+        fields
+            .field("name", &self.name)
+            .field("description", &self.description)
+            .field("trigger", &self.trigger)
+            .field("memory", &self.memory)
+            .field("when", &self.when)
+            .field("then", &self.then)
+            .field("cost", &self.cost);
+        if let Some(calls) = &self.calls {
+            fields.field("calls", calls);
+        }
+        if !self.mode.is_enforce() {
+            fields.field("mode", &self.mode);
+        }
+        fields.finish()
+    }
 }
 
 /// An action with its position, which faults report as `then[2]`.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub struct Step {
     /// The index in `spec.then`.
     pub place: usize,
     /// The action to take.
     pub action: Action,
+    /// The action's own condition, of type [`Type::Bool`].
+    pub when: Option<Expr>,
+}
+
+impl Step {
+    /// Returns its condition and the expressions of its action.
+    pub fn values(&self) -> impl Iterator<Item = &Expr> {
+        self.when.iter().chain(self.action.values())
+    }
+}
+
+/// Omits `when` unless it is set, so that rules without one keep their versions.
+impl fmt::Debug for Step {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = formatter.debug_struct("Step");
+        fields
+            .field("place", &self.place)
+            .field("action", &self.action);
+        if let Some(when) = &self.when {
+            fields.field("when", when);
+        }
+        fields.finish()
+    }
 }
 
 /// An action. Each field's comment gives the type of its expression.
@@ -76,7 +137,7 @@ pub enum Action {
     },
     /// Sets a temporary rate limit.
     Limit {
-        /// string
+        /// string: an agent, a tool or a model, in the text form of the engine's `LimitTarget`
         agent: Option<Expr>,
         /// string
         caller: Option<Expr>,
@@ -112,6 +173,66 @@ pub enum Action {
         /// uint
         by: Expr,
     },
+    /// Replaces parts of a call's text.
+    Redact(Redact),
+    /// Changes a request in another way.
+    Change(Change),
+}
+
+/// A `redact` action.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Redact {
+    /// The built-in detectors, each once.
+    pub detectors: Vec<Detector>,
+    /// A pattern that never matches the empty text.
+    pub pattern: Option<Nfa>,
+    /// The roles whose text is scanned.
+    pub roles: Vec<Role>,
+    /// The replacement; `[REDACTED:CATEGORY]` if `None`.
+    pub with: Option<String>,
+}
+
+impl Redact {
+    /// Returns the category of each detector, and then the pattern's.
+    pub fn categories(&self) -> impl Iterator<Item = &'static str> {
+        let detectors = self.detectors.iter().map(|detector| detector.name());
+        detectors.chain(self.pattern.as_ref().map(|_| "pattern"))
+    }
+}
+
+/// A change to a request. Each field's comment gives the type of its expression.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Change {
+    /// Sets a tool's argument.
+    SetArgument {
+        /// string
+        name: Expr,
+        /// Any scalar; or, if `is_json`, a string with the JSON text.
+        value: Expr,
+        /// Whether `value` is already encoded.
+        is_json: bool,
+        /// Whether the caller's value is kept.
+        is_default: bool,
+    },
+    /// Caps a model's output.
+    CapOutput {
+        /// uint
+        tokens: Expr,
+        /// Whether the caller's cap is kept.
+        is_default: bool,
+    },
+    /// Calls another model.
+    RouteModel {
+        /// string
+        model: Expr,
+    },
+    /// Sends a share of new conversations to another agent.
+    Canary {
+        /// string
+        agent: Expr,
+        /// double
+        share: Expr,
+    },
 }
 
 impl Action {
@@ -135,7 +256,7 @@ impl Action {
             }
             Self::Call { agent, text } => vec![agent, text],
             Self::Route { agent } => vec![agent],
-            Self::Allow => Vec::new(),
+            Self::Allow | Self::Redact(_) => Vec::new(),
             Self::Deny { reason } => vec![reason],
             Self::Limit {
                 agent,
@@ -163,6 +284,10 @@ impl Action {
             Self::Remember(values) => values.iter().map(|(_, value)| value).collect(),
             Self::Log { text, .. } => vec![text],
             Self::Count { by, .. } => vec![by],
+            Self::Change(Change::SetArgument { name, value, .. }) => vec![name, value],
+            Self::Change(Change::CapOutput { tokens, .. }) => vec![tokens],
+            Self::Change(Change::RouteModel { model }) => vec![model],
+            Self::Change(Change::Canary { agent, share }) => vec![agent, share],
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Reads and type-checks the actions under `then`.
 
-use kgents_config_yaml::{Node, Value};
 use kgents_engine::reflexes::{Trigger, kubernetes};
 
 use super::Reader;
+use super::changes::is_change;
 use super::part::Part;
 use crate::cel::scope::Scope;
 use crate::cel::types::of_literal;
-use crate::cel::value::{ExpectedType, is_code};
+use crate::cel::value::ExpectedType;
 use crate::diagnostic::Mistake;
 use crate::diagnostic::unknown;
 use crate::formats;
@@ -31,7 +31,8 @@ impl Reader<'_> {
         let mut steps = Vec::new();
         let mut verdict = None;
         for (place, part) in then.items().into_iter().enumerate() {
-            let entries = part.entries();
+            let mut entries = part.entries();
+            entries.retain(|(key, _)| key.name != "when");
             let [(key, of)] = entries.as_slice() else {
                 if self.passed_schema(&part) {
                     let message =
@@ -57,7 +58,7 @@ impl Reader<'_> {
                 );
                 report_action(message, "set `io_pattern: k8s-api` under `spec`");
             }
-            if matches!(name, "route" | "allow" | "deny") {
+            if matches!(name, "route" | "allow" | "deny") && !is_change(name, of, scope) {
                 if !matches!(scope.trigger, Trigger::Request { .. }) {
                     let message = format!(
                         "`{name}` requires a request, and this rule is not triggered by one"
@@ -76,10 +77,15 @@ impl Reader<'_> {
                 verdict = verdict.or(Some(name));
             }
             // Check the action even if the schema rejected part of it, to report its other errors.
+            let when = part.get("when").and_then(|_| self.when(&part, scope));
             if let Some(action) = self.action(name, of, scope)
                 && self.passed_schema(&part)
             {
-                steps.push(Step { place, action });
+                steps.push(Step {
+                    place,
+                    action,
+                    when,
+                });
             }
         }
         steps
@@ -98,12 +104,12 @@ impl Reader<'_> {
 }
 
 /// The values of one action.
-struct Values<'r, 'a> {
-    reader: &'r mut Reader<'a>,
-    of: &'r Part<'r>,
-    scope: Scope<'r>,
+pub(super) struct Values<'r, 'a> {
+    pub(super) reader: &'r mut Reader<'a>,
+    pub(super) of: &'r Part<'r>,
+    pub(super) scope: Scope<'r>,
     /// Whether all fields read so far are valid.
-    is_valid: bool,
+    pub(super) is_valid: bool,
 }
 
 impl Values<'_, '_> {
@@ -127,15 +133,15 @@ impl Values<'_, '_> {
                     text: text?,
                 }
             }
-            "route" => Action::Route {
-                agent: self.name("agent")?,
-            },
+            "route" => self.route()?,
+            "redact" => Action::Redact(self.redact()?),
+            "set" => Action::Change(self.set()?),
             "allow" => Action::Allow,
             "deny" => Action::Deny {
                 reason: self.field("reason", &ExpectedType::Text)?,
             },
             "limit" => {
-                let (agent, caller) = (self.name("agent"), self.name("caller"));
+                let (agent, caller) = (self.limit_target(), self.name("caller"));
                 let (allowance, lasts) = (self.allowance(), self.span("for", DURATION_HOURS_MAX));
                 Action::Limit {
                     agent,
@@ -207,12 +213,12 @@ impl Values<'_, '_> {
     }
 
     /// Reads the field `name`, if it is present.
-    fn field(&mut self, name: &str, want: &ExpectedType) -> Option<Expr> {
+    pub(super) fn field(&mut self, name: &str, want: &ExpectedType) -> Option<Expr> {
         let part = self.of.get(name)?;
         self.value(&part, want)
     }
 
-    fn value(&mut self, part: &Part<'_>, want: &ExpectedType) -> Option<Expr> {
+    pub(super) fn value(&mut self, part: &Part<'_>, want: &ExpectedType) -> Option<Expr> {
         let value = if self.reader.passed_schema(part) {
             self.reader.value(part, want, self.scope)
         } else {
@@ -243,7 +249,7 @@ impl Values<'_, '_> {
     }
 
     /// The name of an agent or a caller.
-    fn name(&mut self, name: &str) -> Option<Expr> {
+    pub(super) fn name(&mut self, name: &str) -> Option<Expr> {
         self.checked(name, formats::name)
     }
 
@@ -364,51 +370,4 @@ fn status(text: &str) -> Result<(), String> {
     Err(format!(
         "unknown status `{text}`; expected one of `{known}`"
     ))
-}
-
-impl Reader<'_> {
-    /// Reads an action's field: a YAML scalar, or a string with `${…}`.
-    fn value(&mut self, part: &Part<'_>, want: &ExpectedType, scope: Scope<'_>) -> Option<Expr> {
-        if let Some(text) = part.node.text() {
-            let mut value = self.text(
-                part,
-                |checker| crate::cel::value::value(text, want, checker),
-                scope,
-            )?;
-            if is_code(text) {
-                text.clone_into(&mut value.text);
-            }
-            return Some(value);
-        }
-        let literal = literal(part.node, want);
-        if literal.is_none() {
-            let description = match want {
-                ExpectedType::Exactly(of) => format!("a value of type {of}"),
-                ExpectedType::Text | ExpectedType::Scalar => "text".to_owned(),
-            };
-            let message = format!("expected {description}, found {}", part.node.kind());
-            self.report(Mistake::at(part.node, &*part.path, message));
-        }
-        literal.map(of_literal)
-    }
-}
-
-/// Converts a YAML scalar other than a string to a literal of the expected type.
-fn literal(node: &Node, want: &ExpectedType) -> Option<Literal> {
-    let of = match want {
-        ExpectedType::Exactly(of) => Some(of),
-        ExpectedType::Text | ExpectedType::Scalar => None,
-    };
-    Some(match (&node.value, of) {
-        (Value::Truth(truth), None | Some(Type::Bool)) => Literal::Bool(*truth),
-        (Value::Whole(number), Some(Type::Uint)) => Literal::Uint(*number),
-        (Value::Whole(number), None | Some(Type::Int)) => {
-            Literal::Int(i64::try_from(*number).ok()?)
-        }
-        (Value::Negative(number), None | Some(Type::Int)) => Literal::Int(*number),
-        (Value::Whole(number), Some(Type::Double)) => Literal::Double(*number as f64),
-        (Value::Negative(number), Some(Type::Double)) => Literal::Double(*number as f64),
-        (Value::Real(number), None | Some(Type::Double)) => Literal::Double(*number),
-        _ => return None,
-    })
 }

@@ -1,12 +1,15 @@
 //! Reads a rule from a YAML document, continuing after errors so that one does not hide the
 //! next.
 //!
-//! In reading order: [`unsupported`], [`trigger`], [`actions`].
+//! In reading order: [`unsupported`], [`trigger`], [`actions`], `changes`, [`warnings`].
 
 pub mod actions;
+mod changes;
 pub mod part;
 pub mod trigger;
 pub mod unsupported;
+mod value;
+pub mod warnings;
 
 use serde::de::DeserializeOwned;
 
@@ -23,9 +26,11 @@ use part::Part;
 #[derive(Debug)]
 pub struct Reader<'a> {
     /// The file's text.
-    file: &'a str,
+    pub(crate) file: &'a str,
     /// The errors found so far.
     pub mistakes: Vec<Mistake>,
+    /// Valid parts that probably do not do what the author expects.
+    pub warnings: Vec<Mistake>,
     /// Paths with schema errors, which are not checked further.
     invalid_paths: Vec<String>,
     /// Numbers the variables of macros.
@@ -40,6 +45,7 @@ impl<'a> Reader<'a> {
             file,
             invalid_paths: invalid_paths.collect(),
             mistakes,
+            warnings: Vec::new(),
             next: 0,
         }
     }
@@ -85,6 +91,9 @@ impl<'a> Reader<'a> {
         let mut checker = Checker::new(scope, &mut self.next);
         let expr = read(&mut checker);
         let found = std::mem::take(&mut checker.found);
+        let warnings = std::mem::take(&mut checker.warnings);
+        self.warnings
+            .extend(Mistake::of_text(self.file, part.node, &part.path, warnings));
         let is_valid = found.is_empty();
         self.problems(part, found);
         expr.filter(|_| is_valid)
@@ -95,7 +104,7 @@ impl<'a> Reader<'a> {
             .extend(Mistake::of_text(self.file, part.node, &part.path, found));
     }
 
-    /// Reads the condition, which defaults to true.
+    /// Reads the condition of the rule or of one action, which defaults to true.
     pub fn when(&mut self, spec: &Part<'_>, scope: Scope<'_>) -> Option<Expr> {
         let constant = |truth| Some(of_literal(Literal::Bool(truth)));
         let Some(part) = spec.get("when") else {

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use kgents_config_yaml::{Key, distance};
-use kgents_engine::reflexes::{Cell, GroupBy, Schedule, Trigger};
+use kgents_engine::reflexes::{
+    CallGroup, CallKind, CallTrigger, Cell, GroupBy, Phase, Schedule, Trigger,
+};
 
 use super::Reader;
 use super::part::Part;
@@ -21,60 +23,114 @@ const TYPO_EDITS_MAX: usize = 2;
 const MEMORY_MAX: usize = 32;
 
 /// Guesses the kind of an invalid trigger, so that the condition's variables can still be checked.
-pub fn guess_trigger(part: &Part<'_>) -> Option<Trigger> {
+pub fn guess_trigger(part: &Part<'_>) -> Option<(Trigger, Option<CallTrigger>)> {
     let entries = part.entries();
     let [(key, of)] = entries.as_slice() else {
         return None;
     };
-    let names = ["sense", "request", "schedule", "health"].into_iter();
+    let names = ["sense", "request", "response", "schedule", "health"].into_iter();
     let nearest = names.min_by_key(|known| distance(known, &key.name));
     let nearest = nearest.filter(|known| distance(known, &key.name) <= TYPO_EDITS_MAX)?;
-    Some(match nearest {
-        "sense" => {
-            let is_group = |key: &Key| distance(&key.name, "group_by") <= TYPO_EDITS_MAX;
-            let groups = of.entries().into_iter().any(|(key, _)| is_group(key));
-            Trigger::Sense {
-                kind: String::new(),
-                every: Duration::ZERO,
-                group_by: groups.then_some(GroupBy::Target),
-            }
-        }
-        "request" => Trigger::Request {
+    let has = |name| {
+        let is_near = |key: &Key| distance(&key.name, name) <= TYPO_EDITS_MAX;
+        of.entries().into_iter().any(|(key, _)| is_near(key))
+    };
+    let phase = match nearest {
+        "response" => Some(Phase::Response),
+        "request" if has("calls") || has("group_by") => Some(Phase::Request),
+        _ => None,
+    };
+    let kinds = vec![CallKind::Messages, CallKind::Tools, CallKind::Models];
+    let group_by = has("group_by").then_some(CallGroup::Caller);
+    let trigger = match nearest {
+        "sense" => Trigger::Sense {
+            kind: String::new(),
+            every: Duration::ZERO,
+            group_by: has("group_by").then_some(GroupBy::Target),
+        },
+        "request" | "response" => Trigger::Request {
             to: None,
             from: None,
         },
         "schedule" => Trigger::Schedule(Schedule::Every(Duration::ZERO)),
         _ => Trigger::Health { agent: None },
-    })
+    };
+    Some((
+        trigger,
+        phase.map(|phase| call_trigger(phase, kinds, group_by)),
+    ))
+}
+
+fn call_trigger(
+    phase: Phase,
+    mut kinds: Vec<CallKind>,
+    group_by: Option<CallGroup>,
+) -> CallTrigger {
+    kinds.sort_unstable();
+    kinds.dedup();
+    CallTrigger {
+        phase,
+        kinds,
+        group_by,
+        reads: Vec::new(),
+        categories: Vec::new(),
+    }
 }
 
 impl Reader<'_> {
-    /// Reads the trigger; `None` if it is invalid.
-    pub fn trigger(&mut self, part: &Part<'_>) -> Option<Trigger> {
+    /// Reads the trigger and its `calls`; `None` if it is invalid.
+    pub fn trigger(&mut self, part: &Part<'_>) -> Option<(Trigger, Option<CallTrigger>)> {
         let entries = part.entries();
         let [(key, _)] = entries.as_slice() else {
-            let message =
-                "a rule needs exactly one trigger: `sense`, `request`, `schedule` or `health`";
+            let message = "a rule needs exactly one trigger: `sense`, `request`, `response`, `schedule` or `health`";
             self.report(Mistake::at(part.node, &*part.path, message));
             return None;
         };
         let of = part.get(&key.name)?;
         let trigger: spec::Trigger = self.typed(part)?;
+        let (phase, kinds, group_by) = match (&trigger.request, &trigger.response) {
+            (Some(request), _) => (Phase::Request, request.calls.clone(), request.group_by),
+            (_, Some(response)) => (
+                Phase::Response,
+                Some(response.calls.clone()),
+                response.group_by,
+            ),
+            _ => (Phase::Request, None, None),
+        };
+        let calls = kinds.map(|kinds| call_trigger(phase, kinds, group_by));
+        let conflict = match &calls {
+            None => of.get("group_by").filter(|_| group_by.is_some()).zip(Some(
+                "`group_by` needs `calls`, for example `calls: [messages, tools]`",
+            )),
+            Some(calls) => of.get("to").filter(|_| calls.kinds == [CallKind::Models]).zip(Some(
+                "`to` names an agent, so it matches no model call; test `request.model` in `when`",
+            )),
+        };
+        if let Some((at, message)) = conflict {
+            self.report(Mistake::at(at.node, at.path, message));
+            return None;
+        }
+        Some((self.event(&of, trigger)?, calls))
+    }
+
+    /// Converts the one field of `trigger` that is set. `of` is its node.
+    fn event(&mut self, of: &Part<'_>, trigger: spec::Trigger) -> Option<Trigger> {
         Some(match trigger {
             spec::Trigger {
                 sense: Some(sense), ..
             } => Trigger::Sense {
-                every: self.every(&of, &sense.every, EVERY_SENSE)?,
+                every: self.every(of, &sense.every, EVERY_SENSE)?,
                 kind: sense.kind,
                 group_by: sense.group_by,
             },
             spec::Trigger {
-                request: Some(request),
+                request: Some(spec::Request { to, from, .. }),
                 ..
-            } => Trigger::Request {
-                to: request.to,
-                from: request.from,
-            },
+            }
+            | spec::Trigger {
+                response: Some(spec::Response { to, from, .. }),
+                ..
+            } => Trigger::Request { to, from },
             spec::Trigger {
                 health: Some(health),
                 ..
@@ -85,14 +141,14 @@ impl Reader<'_> {
                 spec::Schedule {
                     every: Some(every),
                     cron: None,
-                } => Schedule::Every(self.every(&of, &every, EVERY_SCHEDULE)?),
+                } => Schedule::Every(self.every(of, &every, EVERY_SCHEDULE)?),
                 spec::Schedule {
                     every: None,
                     cron: Some(cron),
                 } => Schedule::Cron(cron),
                 _ => {
                     let message = "a schedule needs exactly one of `every` and `cron`";
-                    self.report(Mistake::at(of.node, of.path, message));
+                    self.report(Mistake::at(of.node, &*of.path, message));
                     return None;
                 }
             }),

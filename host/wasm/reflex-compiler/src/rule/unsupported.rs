@@ -86,6 +86,11 @@ pub fn reword(mistake: kgents_config_yaml::Mistake) -> Mistake {
             ..mistake
         };
     }
+    if mistake.path == "spec" && value == "rust" {
+        let message = "a reflex with `rust` is built from its crate, not from this file".to_owned();
+        return Mistake { message, ..mistake }
+            .hint("run `kgents reflex build` on the crate's folder, and deploy the `.wasm` file");
+    }
     let is_typo = IO_PATTERNS.iter().any(|known| distance(known, value) <= 2);
     if mistake.path == "spec.io_pattern" && !value.is_empty() && !is_typo {
         let message = format!("a reflex cannot access `{value}`: it has no network or file access");

@@ -44,6 +44,7 @@ impl Batch {
     pub fn add(&mut self, text: &str) -> Result<(u32, Type), String> {
         let scope = Scope {
             trigger: &self.trigger,
+            calls: None,
             memory: &self.memory,
             invalid_cells: &[],
         };
@@ -78,9 +79,12 @@ impl Batch {
             then: vec![Step {
                 place: 0,
                 action: Action::Remember(vec![(memory.len() - 1, expr)]),
+                when: None,
             }],
             memory,
             cost: 0,
+            calls: None,
+            mode: Default::default(),
         };
         let number = self.count;
         self.count += 1;
@@ -102,16 +106,18 @@ impl Batch {
             when: Expr::new(Kind::Literal(Literal::Bool(true)), Type::Bool),
             then: Vec::new(),
             cost: 0,
+            calls: None,
+            mode: Default::default(),
         };
         let root = emit::root(&program);
-        let context_type = emit::context_type(&self.trigger);
+        let context_type = emit::context_type(&program);
         let rules = format!(
             "{}\npub fn react<'a>(ctx: &runtime::{context_type}<'a>) -> runtime::Answer<'a> {{
                 match ctx.now.nanoseconds {{ {} _ => Ok(runtime::Reaction::NONE) }}
             }}",
             self.rules, self.choice
         );
-        let built = Builder::new(folder().join("reflexes")).component("batch", &root, &rules);
+        let built = Builder::new(folder().join("reflexes")).component(&program, &root, &rules);
         let (mut component, _) = built.unwrap_or_else(|error| panic!("{error:?}"));
         let manifest = Manifest {
             name: "batch".into(),
@@ -125,6 +131,8 @@ impl Batch {
             pause: None,
             reads_words: true,
             reads_skill: false,
+            calls: None,
+            mode: Default::default(),
             cost: 0,
         };
         manifest.add(&mut component);

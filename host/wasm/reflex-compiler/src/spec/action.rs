@@ -5,17 +5,22 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An action. Set exactly one field.
+use super::{Condition, Redact, Set};
+
+/// An action. Set exactly one field, apart from `when`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Action {
+    /// A further condition for this action alone, in CEL.
+    #[serde(default)]
+    pub when: Option<Condition>,
     /// Emits a pheromone: a signal to other agents that decays over time.
     #[serde(default)]
     pub emit: Option<Emit>,
     /// Sends a message to an agent without waiting for the response.
     #[serde(default)]
     pub call: Option<Call>,
-    /// Routes the request to an agent, ahead of semantic routing.
+    /// Routes the request to an agent, ahead of semantic routing, or to another model.
     #[serde(default)]
     pub route: Option<Route>,
     /// Allows the request and skips the remaining reflexes. Policies still apply.
@@ -24,7 +29,13 @@ pub struct Action {
     /// Denies the request.
     #[serde(default)]
     pub deny: Option<Deny>,
-    /// Temporarily rate-limits requests to an agent, from a caller, or both.
+    /// Replaces secrets, personal data or the matches of a pattern. Needs `calls`.
+    #[serde(default)]
+    pub redact: Option<Redact>,
+    /// Sets a tool's argument, or caps a model's output. Needs `calls`.
+    #[serde(default)]
+    pub set: Option<Set>,
+    /// Temporarily rate-limits requests to an agent, a tool or a model, from a caller, or both.
     #[serde(default)]
     pub limit: Option<Limit>,
     /// Temporarily sets an agent's health, overriding its probes.
@@ -117,12 +128,19 @@ pub struct Call {
     pub text: String,
 }
 
-/// The destination of a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// The destination of a request. Set either `agent` or `model`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Route {
-    /// The agent's name.
-    pub agent: String,
+    /// The agent's name. With the trigger's `calls` and `to`, it is a canary for that agent.
+    #[serde(default)]
+    pub agent: Option<String>,
+    /// The share of new conversations that go to the canary, 0 to 1. Default: 1.
+    #[serde(default)]
+    pub share: Option<Share>,
+    /// The model or alias to call instead. Needs `calls` with `models`.
+    #[serde(default)]
+    pub model: Option<String>,
 }
 
 /// Takes no fields: `allow: {}`.
@@ -145,6 +163,12 @@ pub struct Limit {
     /// Limits requests to this agent. Default: any agent.
     #[serde(default)]
     pub agent: Option<String>,
+    /// Limits calls of this MCP tool: of the server `agent`, or of any server.
+    #[serde(default)]
+    pub tool: Option<String>,
+    /// Limits calls of this model or alias. Excludes `agent` and `tool`.
+    #[serde(default)]
+    pub model: Option<String>,
     /// Limits requests from this caller. Default: all callers combined.
     #[serde(default)]
     pub caller: Option<String>,

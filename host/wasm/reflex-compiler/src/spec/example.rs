@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Allow, Level};
+use super::{
+    Allow, ExpectedRedact, ExpectedSet, GivenArguments, GivenKind, GivenResponse, GivenTexts, Level,
+};
 
 /// A test case: an input and the expected actions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -39,9 +41,12 @@ pub struct Given {
     /// For rules with a `sense` trigger: the active pheromones.
     #[serde(default)]
     pub sensed: Option<Vec<Sensed>>,
-    /// For rules with a `request` trigger: the request.
+    /// For rules with a `request` or `response` trigger: the request.
     #[serde(default)]
     pub request: Option<GivenRequest>,
+    /// For rules with a `response` trigger: the response.
+    #[serde(default)]
+    pub response: Option<GivenResponse>,
     /// For rules with a `health` trigger: the health change.
     #[serde(default)]
     pub health: Option<GivenHealth>,
@@ -84,10 +89,10 @@ pub struct Sensed {
 }
 
 /// An incoming request.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GivenRequest {
-    /// The request method. Default: `SendMessage`.
+    /// The request method. Default: `SendMessage`, `tools/call` or `CreateChatCompletion`.
     #[serde(default)]
     pub method: Option<String>,
     /// The caller. Default: the trigger's `from`, or `somebody`.
@@ -107,6 +112,32 @@ pub struct GivenRequest {
     /// Request headers, with lower-case names. Default: none.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
+    /// With `calls`: the kind. Default: `tool` or `model` if one is given, or the first in `calls`.
+    #[serde(default)]
+    pub kind: Option<GivenKind>,
+    /// With `calls`: the MCP tool.
+    #[serde(default)]
+    pub tool: Option<String>,
+    /// With `calls`: the tool's arguments. Their strings are also text, with the role `tool`.
+    #[serde(default)]
+    pub arguments: GivenArguments,
+    /// With `calls`: the model or alias.
+    #[serde(default)]
+    pub model: Option<String>,
+    /// With `calls`: the caller's groups. Default: none.
+    #[serde(default)]
+    pub groups: Vec<String>,
+    /// With `calls`: the first caller of the chain. Default: the caller.
+    #[serde(default)]
+    #[schemars(extend("format" = "kgents-name"))]
+    pub origin: Option<String>,
+    /// With `calls`: the share of the caller's budget that is left. Default: 1.
+    #[serde(default)]
+    #[schemars(range(min = 0, max = 1))]
+    pub budget_left: Option<f64>,
+    /// With `calls`: texts by role. `text` has the role `user`, or `tool` in a tool call.
+    #[serde(default)]
+    pub text_by_role: GivenTexts,
 }
 
 /// A change of an agent's health.
@@ -158,7 +189,7 @@ pub enum Expect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Nothing {
-    /// The rule's condition is false.
+    /// The rule's condition is false or, with `calls`, the rule does nothing.
     Nothing,
 }
 
@@ -177,6 +208,10 @@ pub struct Expected {
     pub allow: Option<Allow>,
     #[serde(default)]
     pub deny: Option<ExpectedDeny>,
+    #[serde(default)]
+    pub redact: Option<ExpectedRedact>,
+    #[serde(default)]
+    pub set: Option<ExpectedSet>,
     #[serde(default)]
     pub limit: Option<ExpectedLimit>,
     #[serde(default)]
@@ -232,10 +267,14 @@ pub struct ExpectedCall {
 }
 
 /// The fields to check on a `route` action.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "the fields are documented on the action")]
 pub struct ExpectedRoute {
+    #[serde(default)]
+    pub model: Option<String>,
+    #[serde(default)]
+    pub share: Option<f64>,
     #[serde(default)]
     pub agent: Option<String>,
 }
@@ -254,6 +293,10 @@ pub struct ExpectedDeny {
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "the fields are documented on the action")]
 pub struct ExpectedLimit {
+    #[serde(default)]
+    pub tool: Option<String>,
+    #[serde(default)]
+    pub model: Option<String>,
     #[serde(default)]
     pub agent: Option<String>,
     #[serde(default)]

@@ -2,14 +2,18 @@
 //! editors display and the compiler validates documents against.
 
 mod action;
+mod call;
 mod example;
+mod external;
 
 use std::collections::BTreeMap;
 
 pub use action::*;
+pub use call::*;
 pub use example::*;
+pub use external::*;
 use kgents_engine::deciders::pheromone::KINDS;
-use kgents_engine::reflexes::{GroupBy, Scalar};
+use kgents_engine::reflexes::{CallGroup, CallKind, GroupBy, Mode, Scalar};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +85,10 @@ pub struct Spec {
     /// Where the rule runs in Kubernetes. A mesh folder's rules are always embedded.
     #[serde(default)]
     pub runtime: Runtime,
-    /// The event that runs the rule: one of `sense`, `request`, `schedule`, `health`.
+    /// `audit` records what the rule would do, and changes nothing.
+    #[serde(default)]
+    pub mode: Mode,
+    /// The event that runs the rule: one of `sense`, `request`, `response`, `schedule`, `health`.
     pub trigger: Trigger,
     /// Values kept between runs, read as `memory.NAME`. Each is unset at first, so check
     /// with `has(memory.NAME)`.
@@ -134,6 +141,9 @@ pub struct Trigger {
     /// Runs before each request is routed; the request is available as `request`.
     #[serde(default)]
     pub request: Option<Request>,
+    /// Runs before each response is returned; it is available as `response`, beside `request`.
+    #[serde(default)]
+    pub response: Option<Response>,
     /// Runs on a schedule.
     #[serde(default)]
     pub schedule: Option<Schedule>,
@@ -181,6 +191,14 @@ enum Group {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Request {
+    /// The kinds of call whose content the rule sees and may change. Without it, the rule sees no
+    /// model calls and no tool arguments.
+    #[serde(default)]
+    #[schemars(length(min = 1))]
+    pub calls: Option<Vec<CallKind>>,
+    /// Keeps one memory for each caller or target, which is available as `group`. Needs `calls`.
+    #[serde(default)]
+    pub group_by: Option<CallGroup>,
     /// Only requests to this agent, whether the caller names it or the mesh routes to it.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name", "examples" = ["translation"]))]

@@ -1,0 +1,86 @@
+//! Generates code for the actions that change a call.
+
+use proc_macro2::TokenStream;
+use quote::{format_ident, quote};
+
+use super::action::{Constraint, StepWriter};
+use crate::program::{Change, Redact, Type};
+use crate::spec::Detector;
+
+impl StepWriter<'_, '_> {
+    /// Generates a value of the runtime's `CallChange`.
+    pub(super) fn change(&mut self, change: &Change) -> TokenStream {
+        match change {
+            Change::SetArgument {
+                name,
+                value,
+                is_json,
+                is_default,
+            } => {
+                let name = self.value("set.argument", name, Constraint::Any);
+                let field = if *is_default {
+                    "set.default"
+                } else {
+                    "set.value"
+                };
+                let constraint = match value.of {
+                    Type::Double => Constraint::Finite,
+                    _ => Constraint::Any,
+                };
+                let mut value = self.value(field, value, constraint);
+                if !is_json {
+                    let place = format!("{}.{field}", self.place);
+                    value = quote!(json(ctx.arena, &#value).at(#place)?);
+                }
+                quote! {
+                    CallChange::SetArgument(Argument { name: #name, value: #value, is_default: #is_default })
+                }
+            }
+            Change::CapOutput { tokens, is_default } => {
+                let field = match is_default {
+                    true => "set.default_output_tokens",
+                    false => "set.max_output_tokens",
+                };
+                let tokens = self.value(field, tokens, Constraint::Tokens);
+                quote!(CallChange::CapOutput(OutputCap { tokens: #tokens, is_default: #is_default }))
+            }
+            Change::RouteModel { model } => {
+                let model = self.value("route.model", model, Constraint::Any);
+                quote!(CallChange::RouteModel(#model))
+            }
+            Change::Canary { agent, share } => {
+                let agent = self.value("route.agent", agent, Constraint::Any);
+                let share = self.value("route.share", share, Constraint::Share);
+                quote!(CallChange::Canary(Canary { agent: #agent, share: #share }))
+            }
+        }
+    }
+
+    /// Generates a value of the runtime's `Redact`. Its slices are constants.
+    pub(super) fn redact(&mut self, redact: &Redact) -> TokenStream {
+        let detectors = redact.detectors.iter().copied().map(detector);
+        let pattern = redact.pattern.iter().map(|nfa| self.writer.nfa(nfa));
+        let labels = redact.categories().map(|category| {
+            let default = || format!("[REDACTED:{category}]");
+            let replacement = redact.with.clone().unwrap_or_else(default);
+            quote!((#category, #replacement))
+        });
+        let roles = redact
+            .roles
+            .iter()
+            .map(|role| format_ident!("{}", format!("{role:?}")));
+        quote! {
+            Redact {
+                finders: const { &[#(Finder::Detector(#detectors),)* #(Finder::Pattern(&#pattern),)*] },
+                labels: &[#(#labels),*],
+                roles: &[#(Role::#roles),*],
+            }
+        }
+    }
+}
+
+/// Generates the runtime's `Detector`, whose variants have the same names.
+pub(super) fn detector(detector: Detector) -> TokenStream {
+    let name = format_ident!("{}", format!("{detector:?}"));
+    quote!(Detector::#name)
+}

@@ -1,0 +1,115 @@
+//! Derives a checked rule's manifest: its version, its actions and the inputs that it needs.
+
+use kgents_engine::reflexes::{CallTrigger, Input, Manifest, Phase, ReflexAction};
+use sha2::{Digest as _, Sha256};
+
+use crate::assumed;
+use crate::program::{self, Action, Change, Field, Program};
+use crate::static_analysis::{self, uses};
+
+/// Derives a rule's manifest.
+pub(crate) fn of(program: &Program) -> Manifest {
+    let mut may = Vec::new();
+    let mut counts = Vec::new();
+    for step in &program.then {
+        let required_action = match &step.action {
+            Action::Emit { kind, .. } => match &kind.kind {
+                program::Kind::Literal(program::Literal::String(kind)) => {
+                    kgents_engine::reflexes::kubernetes::reflex_action(kind)
+                        .unwrap_or(ReflexAction::Emit)
+                }
+                _ => ReflexAction::Emit,
+            },
+            Action::Call { .. } => ReflexAction::Call,
+            Action::Route { .. }
+            | Action::Change(Change::RouteModel { .. } | Change::Canary { .. }) => {
+                ReflexAction::Route
+            }
+            Action::Change(Change::SetArgument { .. } | Change::CapOutput { .. }) => {
+                ReflexAction::Set
+            }
+            Action::Redact(_) => ReflexAction::Redact,
+            Action::Allow => ReflexAction::Allow,
+            Action::Deny { .. } => ReflexAction::Deny,
+            Action::Limit { .. } => ReflexAction::Limit,
+            Action::Mark { .. } => ReflexAction::Mark,
+            Action::Log { .. } => ReflexAction::Log,
+            Action::Count { name, .. } => {
+                if !counts.contains(name) {
+                    counts.push(name.clone());
+                }
+                ReflexAction::Count
+            }
+            Action::Remember(_) => continue,
+        };
+        if !may.contains(&required_action) {
+            may.push(required_action);
+        }
+    }
+    let calls = program
+        .calls
+        .clone()
+        .map(|calls| with_inputs(calls, program, &may));
+    let reads_text = calls.as_ref().is_some_and(|calls| calls.reads(Input::Text));
+    Manifest {
+        name: program.name.clone(),
+        description: program.description.clone(),
+        // Hash the checked rule rather than its text, so that comments, key order and `60s` versus
+        // `1m` do not change the version.
+        version: version(program),
+        trigger: program.trigger.clone(),
+        memory: program.memory.clone(),
+        may,
+        counts,
+        least: static_analysis::least(program),
+        pause: static_analysis::pause(program),
+        reads_words: reads_text || static_analysis::reads_words(program),
+        reads_skill: assumed::reads(program, Field::RequestSkill),
+        calls,
+        mode: program.mode,
+        cost: program.cost,
+    }
+}
+
+/// Returns the version for a description of everything that determines a reflex's behavior.
+pub(crate) fn version(of: &impl std::fmt::Debug) -> String {
+    let mut version = hex::encode(Sha256::digest(format!("{of:?}").as_bytes()));
+    version.truncate(32);
+    version
+}
+
+/// Adds the inputs and categories that the rule needs to its `calls`.
+fn with_inputs(mut calls: CallTrigger, program: &Program, may: &[ReflexAction]) -> CallTrigger {
+    let mut sets_argument = false;
+    for step in &program.then {
+        match &step.action {
+            Action::Redact(redact) => calls
+                .categories
+                .extend(redact.categories().map(String::from)),
+            Action::Change(Change::SetArgument { .. }) => sets_argument = true,
+            _ => {}
+        }
+    }
+    calls.categories.sort_unstable();
+    calls.categories.dedup();
+    let redacts = may.contains(&ReflexAction::Redact);
+    let withholds = redacts || may.contains(&ReflexAction::Deny);
+    let texts: &[Field] = match calls.phase {
+        Phase::Request => &[Field::RequestText, Field::CallTextByRole],
+        Phase::Response => &[Field::ResponseText],
+    };
+    let reads_end = uses(program, &[Field::ResponseOutcome, Field::ResponseLatency]);
+    let tool = [Field::CallKind, Field::CallTool, Field::CallArguments];
+    let inputs = [
+        (Input::Text, redacts || uses(program, texts)),
+        (
+            Input::WholeResponse,
+            uses(program, &[Field::ResponseText]) || (withholds && reads_end),
+        ),
+        (Input::Tool, sets_argument || uses(program, &tool)),
+        (Input::Budget, uses(program, &[Field::CallBudgetLeft])),
+    ];
+    let read = inputs.into_iter().filter(|(_, is_read)| *is_read);
+    calls.reads = read.map(|(input, _)| input).collect();
+    calls
+}
