@@ -1046,22 +1046,59 @@ spec:
                           nullable: true
                           type: string
                         request:
-                          description: 'For rules with a `request` trigger: the request.'
+                          description: 'For rules with a `request` or `response` trigger:
+                            the request.'
                           nullable: true
                           properties:
+                            arguments:
+                              description: 'With `calls`: the tool''s arguments. Their
+                                strings are also text, with the role `tool`.'
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                            budget_left:
+                              description: 'With `calls`: the share of the caller''s
+                                budget that is left. Default: 1.'
+                              maximum: 1
+                              minimum: 0
+                              nullable: true
+                              type: number
                             caller:
                               description: 'The caller. Default: the trigger''s `from`,
                                 or `somebody`.'
                               nullable: true
                               type: string
+                            groups:
+                              description: 'With `calls`: the caller''s groups. Default:
+                                none.'
+                              items:
+                                type: string
+                              type: array
                             headers:
                               additionalProperties:
                                 type: string
                               description: 'Request headers, with lower-case names.
                                 Default: none.'
                               type: object
+                            kind:
+                              description: 'With `calls`: the kind. Default: `tool`
+                                or `model` if one is given, or the first in `calls`.'
+                              enum:
+                              - message
+                              - tool
+                              - model
+                              type: string
                             method:
-                              description: 'The request method. Default: `SendMessage`.'
+                              description: 'The request method. Default: `SendMessage`,
+                                `tools/call` or `CreateChatCompletion`.'
+                              nullable: true
+                              type: string
+                            model:
+                              description: 'With `calls`: the model or alias.'
+                              nullable: true
+                              type: string
+                            origin:
+                              description: 'With `calls`: the first caller of the
+                                chain. Default: the caller.'
                               nullable: true
                               type: string
                             skill:
@@ -1076,6 +1113,50 @@ spec:
                               type: string
                             text:
                               description: 'The message text. Default: empty.'
+                              type: string
+                            text_by_role:
+                              description: 'With `calls`: texts by role. `text` has
+                                the role `user`, or `tool` in a tool call.'
+                              properties:
+                                assistant:
+                                  nullable: true
+                                  type: string
+                                definition:
+                                  nullable: true
+                                  type: string
+                                system:
+                                  nullable: true
+                                  type: string
+                                tool:
+                                  nullable: true
+                                  type: string
+                                user:
+                                  nullable: true
+                                  type: string
+                              type: object
+                            tool:
+                              description: 'With `calls`: the MCP tool.'
+                              nullable: true
+                              type: string
+                          type: object
+                        response:
+                          description: 'For rules with a `response` trigger: the response.'
+                          nullable: true
+                          properties:
+                            latency:
+                              description: 'The time since the request arrived. Default:
+                                `0s`.'
+                              nullable: true
+                              type: string
+                            outcome:
+                              description: 'How the call ended. Default: `ok`.'
+                              enum:
+                              - ok
+                              - error
+                              - timeout
+                              type: string
+                            text:
+                              description: 'The response''s text. Default: empty.'
                               type: string
                           type: object
                         sensed:
@@ -1148,6 +1229,13 @@ spec:
                   Values kept between runs, read as `memory.NAME`. Each is unset at first, so check
                   with `has(memory.NAME)`.
                 type: object
+              mode:
+                description: '`audit` records what the rule would do, and changes
+                  nothing.'
+                enum:
+                - enforce
+                - audit
+                type: string
               requires_llm:
                 description: 'Must be `false`: a reflex cannot use a language model.'
                 type: boolean
@@ -1167,7 +1255,7 @@ spec:
                 description: The actions, in order; all or none are performed. In
                   values, `${…}` is CEL.
                 items:
-                  description: An action. Set exactly one field.
+                  description: An action. Set exactly one field, apart from `when`.
                   properties:
                     allow:
                       description: Allows the request and skips the remaining reflexes.
@@ -1290,8 +1378,8 @@ spec:
                       - text
                       type: object
                     limit:
-                      description: Temporarily rate-limits requests to an agent, from
-                        a caller, or both.
+                      description: Temporarily rate-limits requests to an agent, a
+                        tool or a model, from a caller, or both.
                       nullable: true
                       properties:
                         agent:
@@ -1312,11 +1400,21 @@ spec:
                         for:
                           description: How long the limit lasts, for example `60s`.
                           type: string
+                        model:
+                          description: Limits calls of this model or alias. Excludes
+                            `agent` and `tool`.
+                          nullable: true
+                          type: string
                         rate:
                           description: Allows a fixed rate, for example `20/s`. Set
                             either this or `factor`.
                           nullable: true
                           x-kubernetes-preserve-unknown-fields: true
+                        tool:
+                          description: 'Limits calls of this MCP tool: of the server
+                            `agent`, or of any server.'
+                          nullable: true
+                          type: string
                       required:
                       - for
                       type: object
@@ -1382,6 +1480,51 @@ spec:
                       - content
                       - reason
                       type: object
+                    redact:
+                      description: Replaces secrets, personal data or the matches
+                        of a pattern. Needs `calls`.
+                      nullable: true
+                      properties:
+                        detect:
+                          description: Built-in detectors.
+                          items:
+                            description: A built-in detector.
+                            enum:
+                            - secret
+                            - card
+                            - iban
+                            - email
+                            - phone
+                            type: string
+                          minItems: 1
+                          nullable: true
+                          type: array
+                        pattern:
+                          description: A regular expression in RE2 syntax. Its category
+                            is `pattern`.
+                          nullable: true
+                          type: string
+                        roles:
+                          description: 'Only text with these roles. Default: all but
+                            `definition`.'
+                          items:
+                            description: The author of a text.
+                            enum:
+                            - system
+                            - user
+                            - assistant
+                            - tool
+                            - definition
+                            type: string
+                          minItems: 1
+                          nullable: true
+                          type: array
+                        with:
+                          description: 'The replacement, as plain text. Default: `[REDACTED:CATEGORY]`.'
+                          maxLength: 64
+                          nullable: true
+                          type: string
+                      type: object
                     remember:
                       additionalProperties:
                         description: A literal value, or a string in which `${…}`
@@ -1392,14 +1535,24 @@ spec:
                       type: object
                     route:
                       description: Routes the request to an agent, ahead of semantic
-                        routing.
+                        routing, or to another model.
                       nullable: true
                       properties:
                         agent:
-                          description: The agent's name.
+                          description: The agent's name. With the trigger's `calls`
+                            and `to`, it is a canary for that agent.
+                          nullable: true
                           type: string
-                      required:
-                      - agent
+                        model:
+                          description: The model or alias to call instead. Needs `calls`
+                            with `models`.
+                          nullable: true
+                          type: string
+                        share:
+                          description: 'The share of new conversations that go to
+                            the canary, 0 to 1. Default: 1.'
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
                       type: object
                     scale:
                       description: Scales an agent's Deployment.
@@ -1415,12 +1568,46 @@ spec:
                       - agent
                       - replicas
                       type: object
+                    set:
+                      description: Sets a tool's argument, or caps a model's output.
+                        Needs `calls`.
+                      nullable: true
+                      properties:
+                        argument:
+                          description: The name of a top-level argument of the tool.
+                            Needs `value` or `default`.
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        default:
+                          description: 'Applies only if the caller gave no value:
+                            any JSON value, or `"${…}"`.'
+                          x-kubernetes-preserve-unknown-fields: true
+                        default_output_tokens:
+                          description: Caps a model's output only if the caller gave
+                            no cap.
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
+                        max_output_tokens:
+                          description: Caps a model's output. A lower cap of the caller
+                            is kept.
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
+                        value:
+                          description: 'Replaces the caller''s value: any JSON value,
+                            or `"${…}"`.'
+                          x-kubernetes-preserve-unknown-fields: true
+                      type: object
+                    when:
+                      description: A further condition for this action alone, in CEL.
+                      nullable: true
+                      x-kubernetes-preserve-unknown-fields: true
                   type: object
                 minItems: 1
                 type: array
               trigger:
                 description: 'The event that runs the rule: one of `sense`, `request`,
-                  `schedule`, `health`.'
+                  `response`, `schedule`, `health`.'
                 properties:
                   health:
                     description: Runs when an agent's health changes; the change is
@@ -1437,16 +1624,73 @@ spec:
                       available as `request`.
                     nullable: true
                     properties:
+                      calls:
+                        description: |-
+                          The kinds of call whose content the rule sees and may change. Without it, the rule sees no
+                          model calls and no tool arguments.
+                        items:
+                          description: A kind of call.
+                          enum:
+                          - messages
+                          - tools
+                          - models
+                          type: string
+                        minItems: 1
+                        nullable: true
+                        type: array
                       from:
                         description: Only requests from this caller; `anonymous` matches
                           unauthenticated callers.
                         nullable: true
+                        type: string
+                      group_by:
+                        description: Keeps one memory for each caller or target, which
+                          is available as `group`. Needs `calls`.
+                        enum:
+                        - caller
+                        - target
                         type: string
                       to:
                         description: Only requests to this agent, whether the caller
                           names it or the mesh routes to it.
                         nullable: true
                         type: string
+                    type: object
+                  response:
+                    description: Runs before each response is returned; it is available
+                      as `response`, beside `request`.
+                    nullable: true
+                    properties:
+                      calls:
+                        description: The kinds of call whose responses the rule sees
+                          and may redact.
+                        items:
+                          description: A kind of call.
+                          enum:
+                          - messages
+                          - tools
+                          - models
+                          type: string
+                        minItems: 1
+                        type: array
+                      from:
+                        description: Only responses to this caller; `anonymous` matches
+                          unauthenticated callers.
+                        nullable: true
+                        type: string
+                      group_by:
+                        description: Keeps one memory for each caller or target, which
+                          is available as `group`.
+                        enum:
+                        - caller
+                        - target
+                        type: string
+                      to:
+                        description: Only responses of this agent or MCP server.
+                        nullable: true
+                        type: string
+                    required:
+                    - calls
                     type: object
                   schedule:
                     description: Runs on a schedule.

@@ -424,11 +424,11 @@ fn a_rule_needs_exactly_one_valid_trigger() {
         ),
         (
             "request: {}, health: {}",
-            "a rule needs exactly one trigger: `sense`, `request`, `schedule` or `health`",
+            "a rule needs exactly one trigger: `sense`, `request`, `response`, `schedule` or `health`",
         ),
         (
             "",
-            "a rule needs exactly one trigger: `sense`, `request`, `schedule` or `health`",
+            "a rule needs exactly one trigger: `sense`, `request`, `response`, `schedule` or `health`",
         ),
         (
             "requests: {}",
