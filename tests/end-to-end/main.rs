@@ -21,6 +21,7 @@ mod clients;
 #[path = "../compatibility/mod.rs"]
 mod compatibility;
 mod compliance;
+mod content_rules;
 mod crash;
 mod damage;
 mod database;
@@ -51,6 +52,7 @@ mod replay;
 mod replica_status;
 mod replicas;
 mod routing;
+mod rust_reflex;
 mod secrets;
 mod servers;
 mod sidecars;
