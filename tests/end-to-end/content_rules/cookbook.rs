@@ -1,7 +1,6 @@
 //! The rules in `reflexes/` that see or change content, each as it is shipped.
 
 use std::fs;
-use std::time::Duration;
 
 use kgents_tests::http::message;
 use kgents_tests::{root, until};
@@ -12,8 +11,7 @@ use super::{
     CHAT, File, MESSAGES, RESPONSES, TELLER, World, assert_tool_error, call_tool, chat, file,
     send_tool_message,
 };
-use crate::governance::{assert_has, budget, setup};
-use crate::in_process::TestClock;
+use crate::governance::{assert_has, budget};
 
 fn shipped(name: &str) -> File {
     let path = format!("reflexes/{name}.yaml");
@@ -187,8 +185,7 @@ fn cap_output_lowers_or_adds_the_cap_in_each_api() {
 
 #[test]
 fn circuit_breaker_refuses_a_target_for_a_while_after_five_failures_in_a_row() {
-    let (clock, rules) = (TestClock::new(), [shipped("circuit-breaker")]);
-    let world = World::with(setup("", &[]), &rules, |setup| clock.start(setup));
+    let world = World::start(&[shipped("circuit-breaker")]);
     let say = || world.ada.say(TELLER, "hello");
     let failure = json!({ "error": { "code": -32603, "message": "out of order" } });
     for (script, calls) in [(&failure, 4), (&Value::Null, 1), (&failure, 5)] {
@@ -200,7 +197,7 @@ fn circuit_breaker_refuses_a_target_for_a_while_after_five_failures_in_a_row() {
     world.upstream.answer_with(&Value::Null);
     assert_eq!(world.stopped(say).refusal().reason, "RATE_LIMITED");
     world.passed(|| call_tool(&world.ada, "lookup", &json!({})));
-    clock.advance(Duration::from_secs(30));
+    // Limits follow real time, so this waits for 30 s.
     until("the breaker to close", || {
         (say().words() == "fine").then_some(())
     });

@@ -41,12 +41,12 @@ struct World {
 impl World {
     /// Returns once the rules among `files` are in force.
     fn start(files: &[File]) -> Self {
-        Self::with(setup("", &[]), files, Mesh::with)
+        Self::with(setup("", &[]), files)
     }
 
-    fn with(setup: Setup, files: &[File], start: impl FnOnce(Setup) -> Mesh) -> Self {
+    fn with(setup: Setup, files: &[File]) -> Self {
         let upstream = Upstream::start();
-        let mesh = start(configure(setup, &upstream, files));
+        let mesh = Mesh::with(configure(setup, &upstream, files));
         mesh.json(&["agents", "add", &upstream.card_url("teller")]);
         for (path, _) in files {
             if let Some(file) = path.strip_prefix("reflexes/") {

@@ -19,7 +19,7 @@ fn start(mut setup: Setup) -> World {
     setup
         .env
         .push(("KGENTS_LOG".to_owned(), "debug".to_owned()));
-    let world = World::with(setup, &redacting_rules(), Mesh::with);
+    let world = World::with(setup, &redacting_rules());
     let card = world.upstream.card_url("elder");
     world.mesh.json(&["agents", "add", &card]);
     world

@@ -1,7 +1,7 @@
 //! What a rule sees, and how its changes combine with modes, policies, budgets and tenants.
 
 use kgents_tests::http::message;
-use kgents_tests::{Answer, Mesh, until};
+use kgents_tests::{Answer, until};
 use serde_json::{Value, json};
 
 use super::secret::{expand, is_leaked};
@@ -156,7 +156,7 @@ fn a_rule_sees_the_end_of_a_text_of_four_mebibytes() {
         rule("with-calls", &denying("request", &calls, "gossip")),
         rule("without-calls", &denying("request", &json!({}), "rumour")),
     ];
-    let world = World::with(setup("limits: { body: 8388608 }", &[]), &rules, Mesh::with);
+    let world = World::with(setup("limits: { body: 8388608 }", &[]), &rules);
     let ada = &world.ada;
     let long = |word: &str| "harmless words. ".repeat(4 * 1024 * 1024 / 16) + word;
     let arguments = |word: &str| json!({ "query": long(word) });
