@@ -248,6 +248,8 @@ pub fn requests(settings: &Settings, times: usize) -> Result<Table> {
         lineage: &Lineage::default(),
         event: "evt-measured",
         model: None,
+        task_tool: None,
+        is_skill_routed: false,
         budget: &*mesh.nucleus.exchange.budget,
     };
     let template = ReflexTemplate::open(&shipped("route-by-rule")?)?;

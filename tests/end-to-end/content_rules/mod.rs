@@ -1,6 +1,7 @@
 //! Reflexes that see and change the content of messages, tool calls and model calls.
 
 mod clients;
+mod combinations;
 mod cookbook;
 mod paths;
 mod places;

@@ -202,8 +202,7 @@ fn a_rule_that_denies_on_the_text_of_a_response_delivers_nothing_of_its_stream()
             .ada
             .rpc(TELLER, "SendStreamingMessage", &message("hello"))
     };
-    let askers: [&dyn Fn([&str; 3]) -> Answer; 2] = [&ask_model, &ask_agent];
-    for ask in askers {
+    for ask in [&ask_model as &dyn Fn([&str; 3]) -> Answer, &ask_agent] {
         let refused = ask(["The opening. ", "Some gos", "sip."]).text();
         assert_has(&refused, "no-gossip");
         assert!(

@@ -32,6 +32,9 @@ pub struct TaskOwner {
     /// Whether another replica has used this id for another caller's task.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_ambiguous: bool,
+    /// The MCP tool that started the task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tool: Option<String>,
     /// Set if the id names state that a model provider stores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<Box<StoredState>>,
@@ -81,6 +84,7 @@ impl TaskOwner {
             on_behalf_of: None,
             replica: None,
             is_ambiguous: false,
+            tool: None,
             stored: None,
             holder: None,
         }
@@ -107,6 +111,7 @@ impl TaskOwner {
     pub fn merged(mut self, earlier: &Self) -> Self {
         if self.is_same(earlier) {
             self.replica = self.replica.or(earlier.replica);
+            self.tool = self.tool.or_else(|| earlier.tool.clone());
             self.is_ambiguous |= earlier.is_ambiguous;
             self.on_behalf_of = self.on_behalf_of.or_else(|| earlier.on_behalf_of.clone());
         } else if self.displaces(earlier) {

@@ -88,6 +88,9 @@ impl Reflexes {
             };
             let deployed = self.load(key, content, settings).and_then(|(rule, app)| {
                 let named = match &rule.manifest().trigger {
+                    Trigger::Request { to, .. } if is_on_responses(rule.manifest()) => {
+                        Some(("spec.trigger.response.to", to))
+                    }
                     Trigger::Request { to, .. } => Some(("spec.trigger.request.to", to)),
                     Trigger::Health { agent } => Some(("spec.trigger.health.agent", agent)),
                     Trigger::Sense { .. } | Trigger::Schedule(_) => None,
@@ -264,4 +267,8 @@ impl Reflexes {
                 .get_or_insert(Problem::new("RolledBack", message));
         }
     }
+}
+
+fn is_on_responses(manifest: &reflexes::Manifest) -> bool {
+    (manifest.calls.as_ref()).is_some_and(|calls| calls.phase == reflexes::Phase::Response)
 }

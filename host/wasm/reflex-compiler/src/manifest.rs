@@ -78,7 +78,7 @@ pub(crate) fn version(of: &impl std::fmt::Debug) -> String {
     version
 }
 
-/// Adds the inputs and categories that the rule needs to its `calls`.
+/// Adds the inputs, categories and canaries that the rule needs to its `calls`.
 fn with_inputs(mut calls: CallTrigger, program: &Program, may: &[ReflexAction]) -> CallTrigger {
     let mut sets_argument = false;
     for step in &program.then {
@@ -87,6 +87,11 @@ fn with_inputs(mut calls: CallTrigger, program: &Program, may: &[ReflexAction]) 
                 .categories
                 .extend(redact.categories().map(String::from)),
             Action::Change(Change::SetArgument { .. }) => sets_argument = true,
+            Action::Change(Change::Canary { agent, .. }) if program.mode.is_enforce() => {
+                if let program::Kind::Literal(program::Literal::String(name)) = &agent.kind {
+                    calls.canaries.push(name.clone());
+                }
+            }
             _ => {}
         }
     }

@@ -82,6 +82,7 @@ impl CallInput {
             origin: who.origin().entity().to_owned(),
             target: request.target.clone(),
             skill: request.skill.clone(),
+            tool: intercepted.task_tool.unwrap_or_default().to_owned(),
             model: intercepted.model.unwrap_or_default().to_owned(),
             headers: intercepted.call.headers.clone(),
             ..call::Call::empty(kind, now)

@@ -21,13 +21,14 @@ pub(super) fn is_deferred(reflex: &Deployed, call: &Call) -> bool {
         || awaits_target(reflex, call)
 }
 
-/// Whether a reflex can send the named agent's call to a canary without reading its text. A tenant's
-/// reflex may then run before routing.
+/// Whether a reflex only chooses a canary for the named agent, without text or memory. A tenant's
+/// reflex may then run before routing, because it can keep nothing of a call that policies will deny.
 fn chooses_canary(reflex: &Deployed, call: &Call) -> bool {
     let version = reflex.current();
     let manifest = version.manifest();
     call.target != Target::Mesh
-        && manifest.may.contains(&ReflexAction::Route)
+        && manifest.may == [ReflexAction::Route]
+        && manifest.memory.is_empty()
         && (manifest.calls.as_ref()).is_some_and(|calls| !calls.reads(Input::Text))
 }
 
@@ -57,12 +58,14 @@ fn awaits_target(reflex: &Deployed, call: &Call) -> bool {
 
 /// Whether a reflex must wait for routing to choose the skill. A reflex that may route cannot wait.
 pub(super) fn awaits_skill(reflex: &Deployed, call: &Call) -> bool {
-    let version = reflex.version();
+    is_routed(call) && can_await_skill(reflex) && named_skill(call).is_none()
+}
+
+/// Whether a reflex waits for the skill of a message that names none.
+pub(super) fn can_await_skill(reflex: &Deployed) -> bool {
+    let version = reflex.current();
     let manifest = version.manifest();
-    is_routed(call)
-        && manifest.reads_skill
-        && !manifest.may.contains(&ReflexAction::Route)
-        && named_skill(call).is_none()
+    manifest.reads_skill && !manifest.may.contains(&ReflexAction::Route)
 }
 
 /// Returns the skill that the caller names, found the same way as when an MCP tool is selected.

@@ -13,10 +13,11 @@
 
 use super::Reflexes;
 use super::call_rule::{self, CallInput, sees, sized};
-use super::deferral::{awaits_skill, is_deferred, named_skill};
+use super::deferral::{awaits_skill, can_await_skill, is_deferred, named_skill};
 use super::deployed::{Activation, Deployed, Now};
 use super::executor::RequestDecision;
 use super::history_record::{self, Words};
+use super::request_filters::RequestFilters;
 use super::response_rules::{Context, Pipeline, Stage};
 use super::rule::moment;
 use kgents_a2a::card::declarations::SUBJECT_LABEL;
@@ -94,7 +95,9 @@ impl Interceptor for Reflexes {
                 (Trigger::Request { to: Some(to), .. }, Target::Agent(named)) => to != named,
                 (trigger, _) => matches!(trigger, Trigger::Request { to: Some(_), .. }),
             };
-            guards_unnamed || is_deferred(reflex, call)
+            guards_unnamed
+                || is_deferred(reflex, call)
+                || (intercepted.is_skill_routed && can_await_skill(reflex))
         });
         self.run_request_rules(&rules, intercepted, Some(agent), skill)
     }
@@ -102,7 +105,9 @@ impl Interceptor for Reflexes {
     /// Whether a reflex needs the skill of `agent` that this request is routed to.
     fn needs_skill(&self, who: &Principal, call: &Call, agent: &str) -> bool {
         let request_filters = self.request_filters.load();
-        let matching = request_filters.requests.matching(Some(agent), who.entity());
+        let matching = request_filters
+            .requests
+            .matching_served(call, agent, who.entity());
         matching.iter().any(|reflex| awaits_skill(reflex, call))
     }
 
@@ -125,9 +130,11 @@ impl Interceptor for Reflexes {
         let (call, caller) = (intercepted.call, intercepted.who.entity());
         let request_filters = self.request_filters.load();
         let matching = match agent {
-            Some(agent) => request_filters
-                .responses
-                .matching_served(call, agent, caller),
+            _ if request_filters.responses.is_empty() => return None,
+            Some(agent) => {
+                let names = self.guarded_names(&request_filters, call, agent);
+                (request_filters.responses).matching_any(names.iter().map(String::as_str), caller)
+            }
             None => request_filters.responses.matching(None, caller),
         };
         if matching.is_empty() {
@@ -196,6 +203,23 @@ fn cannot_read(
 }
 
 impl Reflexes {
+    /// The names whose response rules apply to `agent`: its own, the one that the caller used, those of
+    /// which it is a canary, and its name in its own cluster. So they apply however its task is read.
+    fn guarded_names(&self, filters: &RequestFilters, call: &Call, agent: &str) -> Vec<String> {
+        let mut names = vec![agent.to_owned()];
+        if let Target::Agent(named) = &call.target {
+            names.push(named.clone());
+        }
+        let sources = filters.canary_sources.get(agent).into_iter().flatten();
+        let sources = sources.filter(|(_, reflex)| self.may_see(reflex, Some(agent)));
+        names.extend(sources.map(|(name, _)| name.clone()));
+        let directory = (self.executor.directory)();
+        names.extend((directory.agent(agent)).map(|agent| agent.home_name().to_owned()));
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
     fn facts(
         &self,
         intercepted: &InterceptedCall<'_>,
@@ -234,7 +258,7 @@ impl Reflexes {
         for &reflex in matching {
             let (tenant, version) = (reflex.tenant(), reflex.version());
             let manifest = version.manifest();
-            if allowed_by == Some(tenant)
+            if (allowed_by == Some(tenant) && !version.rule.is_placeholder())
                 || !self.may_see(reflex, target)
                 || !sees(manifest.calls.as_ref(), intercepted.call, facts.is_server)
             {
@@ -258,7 +282,7 @@ impl Reflexes {
                 .extend(decision.matched.into_audit(manifest));
             if changed.canary.is_some() && is_deferred(reflex, intercepted.call) {
                 let reason = "the canary is ignored, because the rule runs after routing; put it in a \
-                              rule of its own that reads no text, skill or tool";
+                              rule of its own that has no memory and reads no text, skill or tool";
                 reflex.failed(facts.now.wall_ms, reason.to_owned());
             }
             let reflex = || Arc::clone(&reflex.name);

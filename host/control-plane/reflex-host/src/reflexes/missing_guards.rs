@@ -210,6 +210,7 @@ impl Placeholder {
                 group_by: None,
                 reads: Vec::new(),
                 categories: Vec::new(),
+                canaries: Vec::new(),
             }),
             mode: Mode::Enforce,
         })
@@ -227,6 +228,10 @@ impl Placeholder {
 impl Rule for Placeholder {
     fn manifest(&self) -> &Manifest {
         &self.0
+    }
+
+    fn is_placeholder(&self) -> bool {
+        true
     }
 
     fn react(&self, _: &Stimulus, _: &[Entry]) -> Result<Result<Reaction, Fault>, Error> {

@@ -11,6 +11,8 @@ use std::sync::Arc;
 pub(super) struct RequestFilters {
     pub requests: Index,
     pub responses: Index,
+    /// For each canary, the agents that it stands in for, with the rule that says so.
+    pub canary_sources: HashMap<String, Vec<(String, Arc<Deployed>)>>,
 }
 
 /// The reflexes of one phase.
@@ -30,24 +32,29 @@ impl RequestFilters {
             let Trigger::Request { to, from } = &version.manifest().trigger else {
                 continue;
             };
-            let index = match &version.manifest().calls {
-                Some(calls) if calls.phase == Phase::Response => &mut request_filters.responses,
-                _ => &mut request_filters.requests,
-            };
-            // A reflex with both filters is indexed by agent, and its caller is checked on lookup.
-            let bucket = match (to, from) {
-                (Some(to), _) => index.to.entry(to.clone()).or_default(),
-                (None, Some(from)) => index.from.entry(from.clone()).or_default(),
-                (None, None) => &mut index.all,
-            };
-            bucket.push(Arc::clone(reflex));
+            let (calls, is_placeholder) =
+                (&version.manifest().calls, version.rule.is_placeholder());
+            let is_on_responses = calls.as_ref().is_some_and(|it| it.phase == Phase::Response);
+            if !is_on_responses {
+                (request_filters.requests).add(reflex, to.as_ref(), from.as_ref());
+            }
+            // A placeholder may stand for a response rule, which also guards push notifications.
+            if is_on_responses || (is_placeholder && calls.is_some()) {
+                (request_filters.responses).add(reflex, to.as_ref(), from.as_ref());
+            }
+            let canaries = calls.iter().flat_map(|calls| &calls.canaries);
+            for (canary, to) in canaries.zip(to.iter().cycle()) {
+                let sources = request_filters.canary_sources.entry(canary.clone());
+                sources.or_default().push((to.clone(), Arc::clone(reflex)));
+            }
         }
         request_filters
     }
 
     /// Iterates over all request and response reflexes, in no particular order.
     pub fn each(&self) -> impl Iterator<Item = &Arc<Deployed>> {
-        self.requests.each().chain(self.responses.each())
+        let responses = self.responses.each();
+        (self.requests.each()).chain(responses.filter(|it| !it.current().rule.is_placeholder()))
     }
 }
 
@@ -62,25 +69,45 @@ impl Index {
 
     /// Returns the reflexes whose filter matches: the operator's and then tenants', each by name.
     pub fn matching(&self, to: Option<&str>, from: &str) -> Vec<&Arc<Deployed>> {
-        let mut matching = to.map_or_else(Vec::new, |to| self.matching_agent(to, from));
-        matching.extend(self.from.get(from).into_iter().flatten());
-        matching.extend(&self.all);
-        sort(&mut matching);
-        matching
+        self.matching_any(to, from)
     }
 
     /// Like [`Self::matching`], for a call that `agent` serves. If the caller named another agent, as
-    /// with a canary, that agent's rules with `calls` are included.
+    /// with a canary, that agent's rules are included.
     pub fn matching_served(&self, call: &Call, agent: &str, from: &str) -> Vec<&Arc<Deployed>> {
-        let mut matching = self.matching(Some(agent), from);
-        if let Target::Agent(named) = &call.target
-            && named != agent
-        {
-            let guards = self.matching_agent(named, from).into_iter();
-            matching.extend(guards.filter(|reflex| reflex.current().manifest().calls.is_some()));
-            sort(&mut matching);
-        }
+        let named = match &call.target {
+            Target::Agent(named) if named != agent => Some(named.as_str()),
+            _ => None,
+        };
+        self.matching_any(named.into_iter().chain([agent]), from)
+    }
+
+    /// Like [`Self::matching`], for any of several distinct `agents`.
+    pub fn matching_any<'a>(
+        &self,
+        agents: impl IntoIterator<Item = &'a str>,
+        from: &str,
+    ) -> Vec<&Arc<Deployed>> {
+        let guards = agents.into_iter();
+        let mut matching = Vec::from_iter(guards.flat_map(|to| self.matching_agent(to, from)));
+        matching.extend(self.from.get(from).into_iter().flatten());
+        matching.extend(&self.all);
+        matching.sort_by(|a, b| (a.tenant(), &a.name).cmp(&(b.tenant(), &b.name)));
         matching
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.to.is_empty() && self.from.is_empty() && self.all.is_empty()
+    }
+
+    fn add(&mut self, reflex: &Arc<Deployed>, to: Option<&String>, from: Option<&String>) {
+        // A reflex with both filters is indexed by agent, and its caller is checked on lookup.
+        let bucket = match (to, from) {
+            (Some(to), _) => self.to.entry(to.clone()).or_default(),
+            (None, Some(from)) => self.from.entry(from.clone()).or_default(),
+            (None, None) => &mut self.all,
+        };
+        bucket.push(Arc::clone(reflex));
     }
 
     /// Returns the matching reflexes that filter on `agent`, sorted by name.
@@ -92,8 +119,4 @@ impl Index {
         let matching_agent = self.to.get(agent).into_iter().flatten();
         matching_agent.filter(is_from).collect()
     }
-}
-
-fn sort(reflexes: &mut [&Arc<Deployed>]) {
-    reflexes.sort_by(|a, b| (a.tenant(), &a.name).cmp(&(b.tenant(), &b.name)));
 }

@@ -15,9 +15,9 @@ use kgents_engine::reflexes::{Input, call};
 use kgents_ports::clock::Clock;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::{Ending, ResponseOutcome, ResponseRules, RuleDenial};
-use kgents_types::{Call, Failure, FailureKind, Operation, Payload};
+use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ResultMetadata, TaskState};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The facts about a call that all of its stages share.
 pub(super) struct Context {
@@ -50,6 +50,8 @@ struct StageRule {
     input: CallInput,
     reads_text: bool,
     is_guard: bool,
+    /// Whether its last run takes actions and updates its memory.
+    has_effects: bool,
     matched: Matched,
     /// Whether the run log has `matched`.
     is_recorded: bool,
@@ -92,6 +94,7 @@ impl Stage {
                 input,
                 reads_text,
                 is_guard,
+                has_effects: true,
                 matched: Matched::default(),
                 is_recorded: false,
             },
@@ -99,7 +102,7 @@ impl Stage {
     }
 
     /// Passes `value` through `filter`, which scans with this rule. A rule that is no guard only
-    /// observes, so its result is `unchanged(value)`. The last scan has effects if there is an `ending`.
+    /// observes, so its result is `unchanged(value)`. An `ending` marks the last scan.
     fn pass<V: Clone, T>(
         &mut self,
         context: &Context,
@@ -109,7 +112,7 @@ impl Stage {
     ) -> Result<T, RuleDenial> {
         let rule = &mut self.rule;
         if !rule.is_guard && !rule.reads_text {
-            if ending.is_some() {
+            if rule.has_effects && ending.is_some() {
                 let _ = rule.scan(context, Text::default(), true, ending);
             }
             return Ok(unchanged(value));
@@ -173,7 +176,7 @@ impl StageRule {
         self.input.call.now = super::moment(now.wall_ms);
         self.input.call.response = Some(response(is_last, ending));
         let decision = sized(self.input.call.text.len(), || {
-            self.run(context, now, ending.is_some())
+            self.run(context, now, self.has_effects && ending.is_some())
         });
         self.input.set_text(Text::default());
         let Some(mut decision) = decision else {
@@ -223,6 +226,14 @@ fn response(is_last: bool, ending: Option<Ending>) -> call::Response {
     }
 }
 
+/// A response that reports a failed task is an error, also if it only reads that task.
+fn with_state(mut ending: Ending, last: &Payload) -> Ending {
+    if ResultMetadata::of(last).state == Some(TaskState::Failed) {
+        ending.outcome = ResponseOutcome::Error;
+    }
+    ending
+}
+
 impl Pipeline {
     fn check_readable(&self) -> Result<(), RuleDenial> {
         self.unreadable.clone().map_or(Ok(()), Err)
@@ -241,6 +252,9 @@ impl ResponseRules for Pipeline {
     fn end(&mut self, last: Option<Payload>, ending: Ending) -> Result<Vec<Payload>, RuleDenial> {
         self.check_readable()?;
         let (context, has_last) = (&self.context, last.is_some());
+        let ending = last
+            .as_ref()
+            .map_or(ending, |last| with_state(ending, last));
         let mut events = Vec::from_iter(last);
         for stage in &mut self.stages {
             let last = events.pop_if(|_| has_last);
@@ -268,16 +282,21 @@ impl ResponseRules for Pipeline {
 
     fn filter(&mut self, document: Payload) -> Result<Payload, RuleDenial> {
         self.check_readable()?;
-        self.stages
-            .iter_mut()
-            .try_fold(document, |document, stage| {
-                let mut own = ResponseFilter::new(stage.protocol, Delivery::Incremental);
-                let filter = |_: &mut _, document, scan: Scan<'_>| {
-                    let filtered = own.push(document, true, scan)?.pop();
-                    filtered.ok_or_else(kgents_ports::bug)
-                };
-                stage.pass(&self.context, (document, None), |it| it, filter)
-            })
+        let ending = Ending {
+            outcome: ResponseOutcome::Ok,
+            latency: Duration::ZERO,
+        };
+        let ending = Some(with_state(ending, &document));
+        let mut stages = self.stages.iter_mut();
+        stages.try_fold(document, |document, stage| {
+            stage.rule.has_effects = false;
+            let mut own = ResponseFilter::new(stage.protocol, Delivery::Incremental);
+            let filter = |_: &mut _, document, scan: Scan<'_>| {
+                let filtered = own.push(document, true, scan)?.pop();
+                filtered.ok_or_else(kgents_ports::bug)
+            };
+            stage.pass(&self.context, (document, ending), |it| it, filter)
+        })
     }
 
     fn is_guarded(&self) -> bool {

@@ -41,6 +41,11 @@ pub trait Rule: Send + Sync {
         false
     }
 
+    /// Whether it denies calls in place of a guard that is not in force. An `allow` does not skip it.
+    fn is_placeholder(&self) -> bool {
+        false
+    }
+
     /// Returns the digest of its component, if that is in the local cache.
     fn component(&self) -> Option<Digest> {
         None

@@ -22,6 +22,10 @@ pub struct InterceptedCall<'a> {
     pub event: &'a str,
     /// The model that the request names, as policies know it.
     pub model: Option<&'a str>,
+    /// The tool that started the MCP task which the request reads.
+    pub task_tool: Option<&'a str>,
+    /// Whether the caller named no skill, although the request may name one by now.
+    pub is_skill_routed: bool,
     /// Knows how much of the caller's budget is left.
     pub budget: &'a dyn Budget,
 }

@@ -162,6 +162,8 @@ impl Admin {
             lineage: &Lineage::default(),
             event: "",
             model: None,
+            task_tool: None,
+            is_skill_routed: false,
             budget: &*self.budget,
         };
         (self

@@ -20,6 +20,9 @@ pub struct CallTrigger {
     /// The categories that its redactions may name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub categories: Vec<String>,
+    /// The canaries that it names literally. The response rules of its `to` apply to them too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub canaries: Vec<String>,
 }
 
 /// The half of a call that a reflex sees.

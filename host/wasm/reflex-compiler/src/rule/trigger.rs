@@ -74,6 +74,7 @@ fn call_trigger(
         group_by,
         reads: Vec::new(),
         categories: Vec::new(),
+        canaries: Vec::new(),
     }
 }
 

@@ -70,10 +70,6 @@ pub trait Callee: Send {
 }
 
 /// The result of an admission that did not refuse the call.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost every call an allocation"
-)]
 pub enum Admission<C: Callee> {
     /// The call may be forwarded.
     Admitted(Admitted<C>),

@@ -62,7 +62,7 @@ impl Exchange {
     ) -> Result<Option<Box<Call>>, Refusal> {
         let target = interaction.context.target.clone();
         let skill = match self.interceptor.needs_skill(principal, call, &target) {
-            true => self.routed_skill(call, &target).await?,
+            true => Some(self.routed_skill(call, &target).await?),
             false => None,
         };
         let server = self.catalog.directory().agent(&target).cloned();
@@ -109,17 +109,22 @@ impl Exchange {
         .await
     }
 
-    /// Runs the post-route reflexes, and returns the call if they changed it.
+    /// Runs the post-route reflexes, and returns the call if they changed it. `skill` is set if a reflex
+    /// has waited for routing to choose one.
     pub(crate) fn check_post_route_rules(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
         call: &Call,
         agent: &str,
-        skill: Option<String>,
+        skill: Option<Option<String>>,
     ) -> Result<Option<Box<Call>>, RuleDenial> {
-        let intercepted = self.intercepted(interaction, principal, call);
-        let mut verdict = (self.interceptor).run_post_route_rules(&intercepted, agent, skill);
+        let intercepted = InterceptedCall {
+            is_skill_routed: skill.is_some(),
+            ..self.intercepted(interaction, principal, call)
+        };
+        let mut verdict =
+            (self.interceptor).run_post_route_rules(&intercepted, agent, skill.flatten());
         interaction.note_verdict(&mut verdict);
         verdict.refused.map_or(Ok(verdict.changed), Err)
     }
@@ -137,6 +142,8 @@ impl Exchange {
             lineage: &interaction.context.lineage,
             event: &interaction.context.event,
             model: None,
+            task_tool: None,
+            is_skill_routed: false,
             budget: &*self.budget,
         }
     }
@@ -205,6 +212,8 @@ impl Interaction {
     /// Moves the matches of a verdict to the audit event. The event names an MCP request's item, and so
     /// must name it as the reflexes changed it.
     fn note_verdict(&mut self, verdict: &mut Verdict) {
+        // An approved call was changed before it was held, and runs as the approver saw it.
+        verdict.changed.take_if(|_| self.is_resumed);
         self.context
             .processing
             .reflexes

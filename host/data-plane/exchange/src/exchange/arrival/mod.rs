@@ -55,7 +55,7 @@ impl Exchange {
                 let credential = Credential {
                     peer,
                     token,
-                    resumed: None,
+                    ..Credential::default()
                 };
                 let lineage = Lineage::default();
                 self.interact(
@@ -90,14 +90,32 @@ impl Exchange {
         lineage: Lineage,
         base_url: &Address,
     ) -> Reply {
-        self.resume(principal, None, call, lineage, base_url).await
+        self.open(principal, Credential::default(), call, lineage, base_url)
+            .await
     }
 
-    /// Like [`Self::open_interaction`], for a call that may have waited with its chain.
+    /// Like [`Self::open_interaction`], for a call that has waited for approval with its chain.
     pub(super) async fn resume(
         &self,
         principal: Principal,
         resumed: Option<Arc<Hop>>,
+        call: &Call,
+        lineage: Lineage,
+        base_url: &Address,
+    ) -> Reply {
+        let credential = Credential {
+            resumed,
+            is_resumed: true,
+            ..Credential::default()
+        };
+        self.open(principal, credential, call, lineage, base_url)
+            .await
+    }
+
+    async fn open(
+        &self,
+        principal: Principal,
+        credential: Credential,
         call: &Call,
         lineage: Lineage,
         base_url: &Address,
@@ -107,10 +125,6 @@ impl Exchange {
             // Boxed, so that it does not enlarge every call's future.
             return Box::pin(self.refuse_unauthenticated(call, failure, now_ms)).await;
         }
-        let credential = Credential {
-            resumed,
-            ..Credential::default()
-        };
         self.interact(principal, credential, call, lineage, None, base_url)
             .await
     }
@@ -148,6 +162,7 @@ impl Exchange {
         }
         let span = audit_context.log_span();
         let mut interaction = Interaction::begin(self, audit_context);
+        interaction.is_resumed = credential.is_resumed;
         interaction.reauthorization =
             Reauthorization::of(self, &interaction.context, call, credential);
         let mut ready = constrained;

@@ -29,7 +29,7 @@ impl Exchange {
         }
         let mut callee = AgentCall::new(self, principal, call, None);
         let delivered = self.deliver(interaction, &mut callee).await;
-        // A twin gets the message as the request reflexes changed it, because they run only once.
+        // A twin gets the message as the reflexes changed it for the first agent.
         let call = callee.changed.as_deref().unwrap_or(call);
         match (delivered, callee.route.take().zip(message_of(call))) {
             (Err(failure), Some((route, message)))
@@ -57,6 +57,9 @@ impl Exchange {
         };
         let (agent, grant) = (&admitted.target, admitted.grant.as_ref());
         let call = admitted.changed.as_deref().unwrap_or(call);
+        if callee.route.is_some() {
+            callee.changed.clone_from(&admitted.changed);
+        }
         if let Some(grant) = grant {
             grant.consume(self).await?;
         }

@@ -31,6 +31,8 @@ pub struct Interaction {
     pub reauthorization: Reauthorization,
     /// The replica that answered. Before the call, the one that an MCP `requestState` names.
     pub(crate) replica: Option<ReplicaId>,
+    /// Whether this is the run of a call that has waited for approval.
+    pub(crate) is_resumed: bool,
     /// Set once the request has been forwarded to an MCP server.
     pub(crate) mcp_response: Option<McpResponse>,
     /// The reflexes that see its response, from its admission until its response ends.
@@ -74,6 +76,7 @@ impl Interaction {
             context,
             reauthorization: Reauthorization::default(),
             replica: None,
+            is_resumed: false,
             mcp_response: None,
             response_rules: None,
             open_call: None,

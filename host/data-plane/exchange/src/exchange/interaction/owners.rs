@@ -25,6 +25,7 @@ impl Interaction {
             let owner = TaskOwner {
                 replica: self.replica,
                 on_behalf_of: self.begun_for(),
+                tool: self.context.action.tool.clone(),
                 ..TaskOwner::new(agent.clone(), task.to_owned(), caller)
             };
             self.task = self.exchange.catalog.own(&owner).then_some(owner);

@@ -54,6 +54,8 @@ pub(crate) struct Credential {
     pub token: Option<String>,
     /// The chain of a call that has waited for approval, with the earlier callers only.
     pub resumed: Option<Arc<Hop>>,
+    /// Whether the call has waited for approval.
+    pub is_resumed: bool,
 }
 
 /// The permissions that a stream needs.

@@ -3,9 +3,10 @@
 
 use crate::exchange::admission::reflexes::reflex_decision;
 use crate::exchange::{Exchange, Interaction, Refusal};
+use kgents_ports::ownership::{TaskOwner, caller};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Ending, InterceptedCall, ResponseOutcome, ResponseRules, RuleDenial, bug};
-use kgents_types::{Call, Failure, FailureKind, Payload};
+use kgents_types::{Call, Failure, FailureKind, Operation, Payload};
 
 /// The response reflexes for tasks and events that are not the response to a call of their own.
 pub struct DocumentRules(Option<Box<dyn ResponseRules>>);
@@ -48,12 +49,24 @@ impl Exchange {
         principal: &Principal,
         call: &Call,
     ) {
+        let agent = interaction.context.agent.as_deref();
+        let task_tool = agent.and_then(|agent| self.task_tool(principal, agent, call));
         let intercepted = InterceptedCall {
             model: interaction.model(),
+            task_tool: task_tool.as_deref(),
             ..self.intercepted(interaction, principal, call)
         };
-        let agent = interaction.context.agent.as_deref();
         interaction.response_rules = self.interceptor.response_rules(&intercepted, agent);
+    }
+
+    /// The tool that started the MCP task whose result `call` reads.
+    fn task_tool(&self, principal: &Principal, agent: &str, call: &Call) -> Option<String> {
+        let Operation::Mcp(request) = &call.operation else {
+            return None;
+        };
+        let task = request.tasks().into_iter().next()?;
+        let key = TaskOwner::new(agent.to_owned(), task, caller(principal));
+        self.catalog.locate(&key)?.tool
     }
 
     /// Selects the reflexes for documents of `agent` that `call` carries or lists.

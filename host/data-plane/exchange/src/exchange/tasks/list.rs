@@ -58,10 +58,10 @@ impl Exchange {
                 self.authorize_agent(interaction, principal, &agent, Action::ReadTask)?;
                 interaction.set_agent(&agent.name);
                 fan_out_deadline = self.deadline(interaction);
-                let canary = verdict.canary.iter().map(|canary| &canary.agent);
+                let canary = verdict.canary.as_ref().map(|canary| &canary.agent);
                 let canary =
                     canary.filter(|name| **name != agent.name && owned.contains_key(*name));
-                let mut agents = match canary.last() {
+                let mut agents = match canary {
                     Some(name) => self.readable_agents(interaction, principal, call, [name])?,
                     None => Vec::new(),
                 };
