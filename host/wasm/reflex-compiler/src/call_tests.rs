@@ -96,6 +96,7 @@ fn a_rule_that_cannot_work_is_an_error() {
         (MODELS, "request.target == 'a'", "never set"),
         (TOOLS, "request.model == 'a'", "has `models`"),
         (TOOLS, "request.kind == 'model'", "never matches"),
+        (TOOLS, "request.arguments['amount'] > 500", "`double(…)`"),
         (ALL, "request.budget_left > 20.0", "between 0 and 1"),
         (
             ALL,
@@ -125,6 +126,7 @@ fn a_rule_that_cannot_work_is_an_error() {
         (OLD, "redact: { detect: [card] }", "with `calls`"),
         (ALL, "redact: {}", "`detect`, `pattern` or both"),
         (ALL, "redact: { pattern: 'a*' }", "empty text"),
+        (ALL, r"redact: { pattern: '\bJosé\b' }", "only ASCII"),
         (ALL, r#"redact: { pattern: "\ba" }"#, "backspace"),
         (
             ALL,

@@ -86,7 +86,7 @@ impl Reflexes {
         let _one_at_a_time = self.deploy_lock.lock();
         let existing = self.deployed.read().get(&*manifest.name).cloned();
         if existing.is_some_and(|reflex| {
-            reflex.is_active_or_rolled_back(&manifest.version) && reflex.current().owner == owner
+            reflex.is_active_or_rolled_back(manifest) && reflex.current().owner == owner
         }) {
             return Ok(Deployment::Unchanged);
         }

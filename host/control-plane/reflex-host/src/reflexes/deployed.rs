@@ -152,11 +152,13 @@ impl Deployed {
         self.current.load()
     }
 
-    /// Whether `version` is active or was rolled back.
-    pub fn is_active_or_rolled_back(&self, version: &str) -> bool {
-        let current = self.current.load();
+    /// Whether this version is active or was rolled back. A remote manifest is written by hand, and can
+    /// change without a new version.
+    pub fn is_active_or_rolled_back(&self, manifest: &Manifest) -> bool {
+        let (current, version) = (self.current.load(), manifest.version.as_str());
+        let is_edited = current.rule.is_elsewhere() && current.manifest() != manifest;
         let refused = current.refused.as_ref();
-        current.manifest().version == version
+        (current.manifest().version == version && !is_edited)
             || refused.is_some_and(|refused| refused.version == version)
     }
 

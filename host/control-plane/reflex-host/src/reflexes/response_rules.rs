@@ -80,7 +80,7 @@ impl Stage {
             Operation::Infer(request) => Protocol::Model(request.api),
             _ => Protocol::A2a,
         };
-        let delivery = match reads(Input::WholeResponse) {
+        let delivery = match manifest.needs_whole_response() {
             true => Delivery::Whole,
             false => Delivery::Incremental,
         };

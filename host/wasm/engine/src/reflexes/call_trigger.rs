@@ -14,8 +14,8 @@ pub struct CallTrigger {
     /// Keeps one memory for each caller or target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_by: Option<CallGroup>,
-    /// The inputs that it reads. The host leaves the others empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// The inputs that it reads. The host leaves the others empty. Default: all but `budget`.
+    #[serde(default = "content_inputs")]
     pub reads: Vec<Input>,
     /// The categories that its redactions may name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -23,6 +23,11 @@ pub struct CallTrigger {
     /// The canaries that it names literally. The response rules of its `to` apply to them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub canaries: Vec<String>,
+}
+
+/// A manifest that does not list its inputs must not get an empty text.
+fn content_inputs() -> Vec<Input> {
+    vec![Input::Text, Input::WholeResponse, Input::Tool]
 }
 
 /// The half of a call that a reflex sees.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{CallTrigger, Entry, Mode, Moment, Pheromone, Value};
+use super::{CallTrigger, Entry, Input, Mode, Moment, Phase, Pheromone, Value};
 
 /// Limit on the pheromones passed to one run, strongest first. It bounds the cost of a run.
 pub const SENSED_MAX: usize = 1_000;
@@ -283,6 +283,15 @@ impl Manifest {
         self.mode.is_enforce() && guards.iter().any(|action| self.may.contains(action))
     }
 
+    /// Whether it must see a stream as one text. A rule that can deny does, because a piece of a text
+    /// can look harmless.
+    pub fn needs_whole_response(&self) -> bool {
+        self.calls.as_ref().is_some_and(|calls| {
+            let denies_text = calls.reads(Input::Text) && self.may.contains(&ReflexAction::Deny);
+            calls.phase == Phase::Response && (calls.reads(Input::WholeResponse) || denies_text)
+        })
+    }
+
     /// Reads the manifest from a component's custom section.
     pub fn read(component: &[u8]) -> Result<Self, Error> {
         let mut rest = component
@@ -433,6 +442,24 @@ mod tests {
             );
         }
         assert!(!pause.holds(at(100), &[]));
+    }
+
+    #[test]
+    fn a_response_rule_that_can_deny_or_lists_no_inputs_sees_the_whole_response() {
+        for (reads, may, is_whole) in [
+            (r#","reads":["text"]"#, ReflexAction::Redact, false),
+            (r#","reads":["text"]"#, ReflexAction::Deny, true),
+            (r#","reads":[]"#, ReflexAction::Deny, false),
+            ("", ReflexAction::Redact, true),
+        ] {
+            let calls = format!(r#"{{"phase":"response","kinds":["models"]{reads}}}"#);
+            let manifest = Manifest {
+                calls: Some(serde_json::from_str(&calls).unwrap()),
+                may: vec![may],
+                ..manifest("")
+            };
+            assert_eq!(manifest.needs_whole_response(), is_whole, "{calls}");
+        }
     }
 
     #[test]

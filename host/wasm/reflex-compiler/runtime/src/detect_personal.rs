@@ -8,6 +8,16 @@ const ALPHANUMERIC: Class = Class::ALPHANUMERIC;
 const LOCAL: Class = ALPHANUMERIC.and(b"._%+-'");
 const LOCAL_BYTES_MAX: usize = 64;
 
+/// Whether a byte begins a Latin letter with an accent, U+00C0 to U+017F.
+const fn begins_accented(byte: u8) -> bool {
+    matches!(byte, 0xc3..=0xc5)
+}
+
+/// Whether a byte can be in the part of an address before the `@`.
+const fn is_local(byte: u8) -> bool {
+    LOCAL.has(byte) || begins_accented(byte) || matches!(byte, 0x80..=0xbf)
+}
+
 /// Card issuers, as ranges of the first four digits and of the length. Source: ISO/IEC 7812 and
 /// the networks' published ranges.
 #[rustfmt::skip]
@@ -84,7 +94,7 @@ pub(crate) fn skip_to_email(bytes: &[u8], at: usize) -> usize {
     let sign = skip_to(bytes, at, *b"@@");
     let floor = at.max(sign.saturating_sub(LOCAL_BYTES_MAX));
     let before = bytes.get(floor..sign).unwrap_or_default().iter().rev();
-    sign - before.take_while(|byte| LOCAL.has(**byte)).count()
+    sign - before.take_while(|byte| is_local(**byte)).count()
 }
 
 /// Whether a number can start at `at`: not in a word, a decimal or a hyphenated number.
@@ -114,13 +124,13 @@ pub(crate) fn card(text: &Reader, start: usize) -> Option<Range> {
     if end - start != 4 {
         return (end - start >= 12 && is_card(text, (start, end))).then_some((start, end));
     }
-    let separator = Some(text.byte(end)).filter(|byte| matches!(byte, b' ' | b'-'))?;
+    let mut separators = [" ", "-", "\u{a0}", "\u{202f}"].into_iter();
+    let separator = separators.find(|separator| text.literal(end, separator).is_some())?;
     let mut longest = None;
     for group in 1..5 {
-        if text.byte(end) != separator {
+        let Some(digits) = text.literal(end, separator) else {
             break;
-        }
-        let digits = end + 1;
+        };
         end = text.run(digits, 7, Class::DIGIT);
         if !(1..=6).contains(&(end - digits)) {
             break;
@@ -192,10 +202,12 @@ pub(crate) fn email(text: &Reader, start: usize) -> Option<Range> {
         (text.behind(start), first),
         ([.., b'\\'], b'n' | b'r' | b't')
     );
-    if is_escape || !(ALPHANUMERIC.has(first) || first == b'_') || !text.starts_word(start) {
+    let can_start = ALPHANUMERIC.has(first) || first == b'_' || begins_accented(first);
+    if is_escape || !can_start || !text.starts_word(start) {
         return None;
     }
-    let domain = text.literal(text.run(start, LOCAL_BYTES_MAX, LOCAL), "@")?;
+    let local = (start..start + LOCAL_BYTES_MAX).take_while(|at| is_local(text.byte(*at)));
+    let domain = text.literal(start + local.count(), "@")?;
     text.resume.set(domain);
     let (mut label, mut end) = (domain, None);
     while label - domain < 254 {

@@ -323,6 +323,15 @@ impl Checker<'_> {
         let problem = Problem::new(tree.at.clone(), message);
         // Prefer the hint that rewrites a literal to the one that adds a conversion.
         let hints = match operands.as_slice() {
+            // As strings, 1000 is less than 500.
+            [text, number] | [number, text]
+                if text.of == Type::String
+                    && !matches!(text.kind, Kind::Literal(_))
+                    && matches!(number.of, Type::Int | Type::Uint | Type::Double)
+                    && function != Function::Add =>
+            {
+                vec![Some("convert the string with `double(…)`".to_owned())]
+            }
             [left, right] => vec![
                 conversion_hint(right, &left.of),
                 conversion_hint(left, &right.of),

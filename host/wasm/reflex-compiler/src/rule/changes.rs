@@ -190,6 +190,16 @@ impl Values<'_, '_> {
                 format!("{message}; write the pattern in single quotes"),
             );
         }
+        let is_foreign = |letter: char| letter.is_alphabetic() && !letter.is_ascii();
+        let pieces: Vec<&str> = pattern.split(r"\b").collect();
+        let mut boundaries = pieces.iter().zip(pieces.iter().skip(1));
+        if boundaries
+            .any(|(before, after)| before.ends_with(is_foreign) || after.starts_with(is_foreign))
+        {
+            let message =
+                r"`\b` knows only ASCII letters, so this word would not match; remove the `\b`";
+            return self.refuse("pattern", message);
+        }
         match nfa::compile(pattern) {
             Ok(nfa) if nfa.matches_empty() => {
                 self.refuse("pattern", "the pattern must not match the empty text")

@@ -1,6 +1,6 @@
 //! Finds valid rules that probably do less than their authors expect.
 
-use kgents_engine::reflexes::{Input, Manifest, ReflexAction, Trigger};
+use kgents_engine::reflexes::{Manifest, ReflexAction, Trigger};
 
 use super::Reader;
 use super::part::Part;
@@ -65,12 +65,11 @@ impl Reader<'_> {
 
     /// Warns if the mesh must hold streams back for this rule.
     pub fn warn_of_waiting(&mut self, spec: &Part<'_>, manifest: &Manifest) {
-        let calls = manifest.calls.as_ref();
-        if manifest.is_guard() && calls.is_some_and(|calls| calls.reads(Input::WholeResponse)) {
+        if manifest.is_guard() && manifest.needs_whole_response() {
             self.warn(
                 &spec.get("trigger").unwrap_or_else(|| spec.clone()),
                 "this rule needs the whole response, so callers get a stream only after it ends",
-                "a `redact` that does not read `response` works on a stream as it passes",
+                "a rule that only redacts, and does not read `response`, works on a stream as it passes",
             );
         }
     }

@@ -89,7 +89,12 @@ impl Deployed {
         let reflex = &*self.name;
         tracing::warn!(reflex, reason, "reflex cannot evaluate a request");
         self.note(activation, Outcome::Failed(reason));
-        deny_unevaluated(version, activation, UNEVALUATED)
+        let is_remote = matches!(error, Error::Elsewhere { .. });
+        deny_unevaluated(
+            version,
+            activation,
+            if is_remote { FAULTED } else { UNEVALUATED },
+        )
     }
 
     /// Handles a remote rule whose application does not respond. The version is not at fault, so it

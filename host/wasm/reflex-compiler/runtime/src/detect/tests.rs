@@ -100,6 +100,7 @@ fn ordinary_text_has_no_secret() {
 fn cards_need_an_issuer_and_a_checksum() {
     for marked in [
         "«4111 1111 1111 1111» 12/30, «5555-5555-5555-4444».",
+        "«4111\u{a0}1111\u{a0}1111\u{a0}1111»",
         "«4111111111111111» «3782 822463 10005»,«6011111111111117»",
         "4111 1111 1111 1112, 1111111111111117, 4111 1111-1111 1111",
         "94111111111111111 41111111111111110000 0.4111111111111111 4111111111111111.5",
@@ -126,6 +127,10 @@ fn emails_need_a_domain() {
     check(
         Email,
         "'«sam.o'neil+x@mail.example.co.uk»'. to=«a@b.io»\\n«c@d.io».",
+    );
+    check(
+        Email,
+        "«josé.garcía@example.com» «émile@example.com» 请写«sam@example.com»",
     );
     check(Email, "@sam sam@host react@18.2.0 icon@2x.png");
 }
