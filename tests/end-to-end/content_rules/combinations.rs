@@ -85,7 +85,7 @@ fn a_response_rule_knows_the_tool_of_an_mcp_task() {
         world.upstream.answer_with(&json!({ "result": started }));
         world.passed(|| call_tool(&world.ada, tool, &json!({})));
         let read = world.ada.mcp(SHOP, "tasks/get", &json!({ "taskId": tool }));
-        let read = read.send().text();
+        let read = read.header("mcp-name", tool).send().text();
         assert_eq!(read.contains("lookups are private"), is_withheld, "{read}");
     }
 }

@@ -96,7 +96,6 @@ fn a_rule_that_cannot_work_is_an_error() {
         (MODELS, "request.target == 'a'", "never set"),
         (TOOLS, "request.model == 'a'", "has `models`"),
         (TOOLS, "request.kind == 'model'", "never matches"),
-        (TOOLS, "request.arguments['amount'] > 500", "`double(…)`"),
         (ALL, "request.budget_left > 20.0", "between 0 and 1"),
         (
             ALL,
@@ -165,6 +164,13 @@ fn a_rule_that_cannot_work_is_an_error() {
             "{text}{found:?}"
         );
     }
+}
+
+#[test]
+fn an_argument_that_is_compared_with_a_number_is_converted_to_a_number() {
+    let found = check(&rule(TOOLS, "request.arguments['amount'] > 500", DENY)).unwrap_err();
+    let hint = found[0].hint.as_deref();
+    assert_eq!(hint, Some("convert the string with `double(…)`"));
 }
 
 #[test]

@@ -45,6 +45,7 @@ pub enum Phase {
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "ReflexCallKind")]
 pub enum CallKind {
     /// A2A messages and task calls.
     Messages,

@@ -1147,8 +1147,11 @@ async fn a_limit_refuses_messages_with_a_retry_time() {
     world.deploy(version("3", rule("limiter", ANY_REQUEST, fails)));
     world.agent.set_behavior(AgentBehavior::Answer(costly(1)));
     once(world.ask("helper", send("five")).await).unwrap();
-    let limited = failure(world.ask("helper", send("err")).await);
+    let limited = failure(world.ask("helper", send("too many")).await);
     assert_eq!(limited.kind, FailureKind::RateLimited);
+    // The rule can deny, so the request on which it misbehaves is refused.
+    let refused = failure(world.ask("helper", send("err")).await);
+    assert_eq!(refused.kind, FailureKind::Denied);
     world.reflexes.catch_up();
     world.agent.set_behavior(AgentBehavior::Answer(costly(1)));
     once(world.ask("helper", send("six")).await).unwrap();

@@ -37,6 +37,9 @@ enum Step {
     Budget,
 }
 
+/// A part of the refusal of another caller's id in a model call. Ids are checked with the reservation.
+const FOREIGN_ID: &str = "no response to you has named";
+
 /// Each step, and a part of the message with which it refuses.
 const STEPS: [(Step, &str); 19] = [
     (Step::Identity, "bad credential"),
@@ -123,7 +126,7 @@ fn expected((step, refusal): (Step, &'static str), kind: Kind, deployment: Deplo
         (TargetReflex, Model | StreamedModel, _) => Exempt("named-model"),
         (Approval, Model | StreamedModel, _) => Exempt("model-approval"),
         (ItemPolicy | RequestState, Model | StreamedModel, _) => Exempt("model-provider"),
-        (TaskOwner | Conversation, Model | StreamedModel, _) => Refused("no response to you has named"),
+        (TaskOwner | Conversation, Model | StreamedModel, _) => Refused(FOREIGN_ID),
         (TargetReflex, Tool | McpRead, _) => Exempt("mcp-named-server"),
         (Conversation, Tool | McpRead, _) => Exempt("mcp-session"),
         (StoppedRequest | OriginKey | LoneCaller | LoneOrigin | Loop, McpRead, _) => Exempt("mcp-read"),
@@ -153,9 +156,9 @@ async fn check(
     let is_free = || scene.world.mesh() == account;
     let is_expected = match (expected, &seen) {
         (Expected::Refused(part), Seen::Refused(message)) => {
-            let may_use_permit = steps
-                .iter()
-                .any(|step| *step >= Step::RateLimit && STEPS.contains(&(*step, part)));
+            let may_use_permit = part == FOREIGN_ID
+                || (steps.iter())
+                    .any(|step| *step >= Step::RateLimit && STEPS.contains(&(*step, part)));
             message.contains(part) && is_free() && (may_use_permit || !ports.has_used_permit())
         }
         (Expected::Held, Seen::Held) => is_free() && !ports.has_used_permit(),
@@ -191,9 +194,16 @@ async fn of_two_admission_steps_that_would_refuse_the_earlier_one_does() {
             *step != Step::LoneCaller && matches!(expected, Expected::Refused(_) | Expected::Held)
         });
         let mut refusing: Vec<_> = refusing.collect();
-        if matches!(kind, Kind::Model | Kind::StreamedModel) {
+        let is_model = matches!(kind, Kind::Model | Kind::StreamedModel);
+        if is_model {
             // Only a caller who may use a model learns whether it is served.
-            refusing[1..4].rotate_left(1);
+            refusing[2..5].rotate_left(1);
+            let owner = refusing
+                .iter()
+                .position(|it| it.0 == Step::TaskOwner)
+                .unwrap();
+            assert_eq!(refusing[owner + 1].0, Step::RateLimit);
+            refusing.swap(owner, owner + 1);
         }
         for (index, (first, earlier)) in refusing.iter().enumerate() {
             for (second, later) in &refusing[index + 1..] {
@@ -203,7 +213,7 @@ async fn of_two_admission_steps_that_would_refuse_the_earlier_one_does() {
                     [
                         Step::RequestReflex,
                         Step::UnknownTarget | Step::PolicyOutage,
-                    ] => later,
+                    ] if !is_model => later,
                     _ => earlier,
                 };
                 faults.extend(check(&scene, &steps, kind, deployment, *expected).await);
