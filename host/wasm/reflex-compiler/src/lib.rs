@@ -12,9 +12,6 @@
 //! - [`words`]: a human-readable summary of a rule;
 //! - [`spin`]: compiled rules as a Spin application.
 //!
-//! INVARIANT: a reflex's version is a digest of its [`Program`]'s `Debug` output, so renaming a
-//! type, variant or field in it changes every version.
-//!
 //! Design:
 //! - The CEL parser and type checker are our own. The `cel` crate is slow to build and gives no
 //!   source positions. Without `dyn`, every error is found before rustc runs.
@@ -34,10 +31,8 @@ pub mod examples;
 mod external;
 pub mod formats;
 mod manifest;
-pub mod program;
 pub mod rule;
 pub mod source_map;
-pub mod spec;
 pub mod spin;
 pub mod static_analysis;
 pub mod time;
@@ -47,6 +42,8 @@ use std::sync::OnceLock;
 
 use kgents_config_yaml::{Node, Value, schema_of, shape};
 use kgents_engine::reflexes::{Manifest, ReflexAction};
+
+pub use kgents_reflex_language::{program, spec};
 
 use cel::scope::Scope;
 pub use diagnostic::{Mistake, MistakeKind};

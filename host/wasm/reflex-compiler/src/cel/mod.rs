@@ -3,7 +3,7 @@
 //!
 //! In reading order: [`token`] and [`string_literal`] (lexer); [`parse`], `cursor` and [`ast`]
 //! (parser); [`check`], `calls`, [`search`], [`scope`], [`functions`] and [`types`] (type checker);
-//! [`value`] (`${…}` interpolation); [`pattern`], `re2` and `minimize` (regular expressions).
+//! [`value`] (`${…}` interpolation); [`pattern`] and [`nfa`] (regular expressions).
 
 pub mod ast;
 mod calls;
@@ -11,11 +11,7 @@ pub mod check;
 mod cursor;
 pub mod functions;
 mod impossible;
-mod minimize;
-pub mod nfa;
 pub mod parse;
-pub mod pattern;
-mod re2;
 pub mod scope;
 pub mod search;
 pub mod string_literal;
@@ -28,3 +24,4 @@ mod zone;
 mod tests;
 
 pub use crate::diagnostic::Problem;
+pub use kgents_reflex_language::pattern::{self, nfa};

@@ -210,24 +210,3 @@ pub fn member(field: Field) -> Type {
         | Field::ChangeReason => Type::String,
     }
 }
-
-impl std::fmt::Display for Type {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(match self {
-            Self::Bool => "bool",
-            Self::Int => "int",
-            Self::Uint => "uint",
-            Self::Double => "double",
-            Self::String => "string",
-            Self::Bytes => "bytes",
-            Self::Timestamp => "timestamp",
-            Self::Duration => "duration",
-            Self::List(of) => return write!(formatter, "list({of})"),
-            Self::Map(key, value) => return write!(formatter, "map({key}, {value})"),
-            Self::Record(Record::Pheromone) => "pheromone",
-            Self::Record(Record::Request | Record::Call) => "request",
-            Self::Record(Record::Response) => "response",
-            Self::Record(Record::Change) => "health change",
-        })
-    }
-}

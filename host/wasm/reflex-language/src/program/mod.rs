@@ -3,15 +3,14 @@
 
 mod expression;
 
-pub use expression::{
-    Automaton, Comprehension, Expr, Field, Function, Kind, Literal, Macro, Record, Type,
-};
+pub use expression::{Comprehension, Expr, Field, Function, Kind, Literal, Macro, Record, Type};
 
 use std::fmt;
 
 use kgents_engine::reflexes::{CallTrigger, Cell, Mode, Trigger};
 
-use crate::cel::nfa::Nfa;
+pub use crate::pattern::Automaton;
+use crate::pattern::nfa::Nfa;
 use crate::spec::{Detector, Role};
 
 /// A rule, ready to be written as Rust.

@@ -2,6 +2,10 @@
 //! byte. As CEL specifies, patterns have RE2 semantics: unanchored, over Unicode, with ASCII
 //! `\w`, `\d` and `\s`.
 
+mod minimize;
+pub mod nfa;
+mod re2;
+
 use std::collections::HashMap;
 
 use regex_automata::Input;
@@ -10,10 +14,23 @@ use regex_automata::nfa::thompson;
 use regex_automata::util::primitives::StateID;
 use regex_automata::util::syntax;
 
-use super::minimize::merged;
-use super::nfa;
-use super::re2::as_rust;
-use crate::program::Automaton;
+use minimize::merged;
+use re2::as_rust;
+
+/// A regular expression compiled to a DFA table, so that matching takes one step per byte.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Automaton {
+    /// The source pattern, for a comment in generated code.
+    pub pattern: String,
+    /// Class of each byte, below `width - 1`; the last class is the end of the text.
+    pub classes: Vec<u8>,
+    /// The number of columns per state: the byte classes plus the end-of-text class.
+    pub width: u16,
+    /// The next state: `next[state * width + class]`. States 0 (no match) and 1 (match) are final.
+    pub next: Vec<u16>,
+    /// The initial state.
+    pub start: u16,
+}
 
 /// Longest pattern, in bytes.
 const PATTERN_BYTES_MAX: usize = 1_000;
@@ -31,8 +48,7 @@ const NFA_STEPS_MAX: u64 = 450;
 /// The states that such a DFA may have, beyond two for each state of the NFA.
 const QUICK_STATES: usize = 512;
 
-pub(super) const TOO_LARGE: &str =
-    "pattern is too complex to compile; make it shorter or more specific";
+const TOO_LARGE: &str = "pattern is too complex to compile; make it shorter or more specific";
 
 /// The two final states: no match (0) and match (1).
 const FINAL_STATES: usize = 2;
@@ -67,7 +83,7 @@ pub fn is_too_large(error: &str) -> bool {
 }
 
 /// Parses `pattern` into the library's NFA. With `is_utf8`, it may match only whole characters.
-pub(super) fn thompson(pattern: &str, is_utf8: bool) -> Result<thompson::NFA, String> {
+fn thompson(pattern: &str, is_utf8: bool) -> Result<thompson::NFA, String> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(TOO_LARGE.to_owned());
     }

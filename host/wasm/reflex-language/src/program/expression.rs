@@ -1,6 +1,7 @@
 //! Typed expressions.
 
-use crate::cel::nfa::Nfa;
+use crate::pattern::Automaton;
+use crate::pattern::nfa::Nfa;
 use crate::spec::Detector;
 
 /// The type of a value. Source: the CEL specification's types, without `dyn`.
@@ -341,17 +342,23 @@ pub enum Function {
     Milliseconds,
 }
 
-/// A regular expression compiled to a DFA table, so that matching takes one step per byte.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Automaton {
-    /// The source pattern, for a comment in generated code.
-    pub pattern: String,
-    /// Class of each byte, below `width - 1`; the last class is the end of the text.
-    pub classes: Vec<u8>,
-    /// The number of columns per state: the byte classes plus the end-of-text class.
-    pub width: u16,
-    /// The next state: `next[state * width + class]`. States 0 (no match) and 1 (match) are final.
-    pub next: Vec<u16>,
-    /// The initial state.
-    pub start: u16,
+impl std::fmt::Display for Type {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(match self {
+            Self::Bool => "bool",
+            Self::Int => "int",
+            Self::Uint => "uint",
+            Self::Double => "double",
+            Self::String => "string",
+            Self::Bytes => "bytes",
+            Self::Timestamp => "timestamp",
+            Self::Duration => "duration",
+            Self::List(of) => return write!(formatter, "list({of})"),
+            Self::Map(key, value) => return write!(formatter, "map({key}, {value})"),
+            Self::Record(Record::Pheromone) => "pheromone",
+            Self::Record(Record::Request | Record::Call) => "request",
+            Self::Record(Record::Response) => "response",
+            Self::Record(Record::Change) => "health change",
+        })
+    }
 }

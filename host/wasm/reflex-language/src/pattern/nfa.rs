@@ -8,7 +8,7 @@ use regex_automata::util::look::Look;
 use regex_automata::util::primitives::StateID;
 use runtime::NfaState;
 
-use super::pattern::{TOO_LARGE, thompson};
+use super::{TOO_LARGE, thompson};
 
 /// Most states: 96 KiB in the component. One Unicode letter class takes 300.
 const STATES_MAX: usize = 8_192;
@@ -30,15 +30,16 @@ const TOO_SLOW: &str = "pattern is too complex to compile; use smaller counts, s
 
 /// A regular expression as the tables of [`runtime::Nfa`], which documents them.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the runtime documents the tables")]
 pub struct Nfa {
     /// The pattern as its author wrote it.
     pub pattern: String,
-    pub(crate) classes: [u8; 256],
-    pub(crate) first_bytes: [u8; 256],
-    pub(crate) rows: Vec<u16>,
-    pub(crate) states: Vec<NfaState>,
-    pub(crate) start: u16,
-    pub(crate) visits_max: u16,
+    pub classes: [u8; 256],
+    pub first_bytes: [u8; 256],
+    pub rows: Vec<u16>,
+    pub states: Vec<NfaState>,
+    pub start: u16,
+    pub visits_max: u16,
 }
 
 /// Compiles `pattern`, or returns an error message for its author.

@@ -6,8 +6,8 @@ use regex_automata::nfa::thompson::pikevm::PikeVM;
 use runtime::{Arena, Detector, Finder, matches_nfa, scan};
 
 use super::compile;
-use crate::cel::pattern::{automaton, is_too_large};
-use crate::cel::re2::as_rust;
+use crate::pattern::re2::as_rust;
+use crate::pattern::{automaton, is_too_large};
 
 type Match = (usize, usize, usize);
 
