@@ -4,7 +4,7 @@ use kgents_tests::http::message;
 use serde_json::json;
 
 use super::secret::is_leaked;
-use super::{SHOP, World, call_tool, file, rule, send_tool_message};
+use super::{SHOP, World, file, rule, send_tool_message};
 use crate::governance::assert_has;
 
 #[test]
@@ -80,12 +80,30 @@ fn a_response_rule_knows_the_tool_of_an_mcp_task() {
         "then": [{ "deny": { "reason": "lookups are private" } }],
     });
     let world = World::start(&[rule("private", &spec)]);
+    let send = |method: &str, key: &str, name: &str| {
+        let capabilities = json!({ "extensions": { "io.modelcontextprotocol/tasks": {} } });
+        let params = json!({ key: name, "_meta": {
+            "io.modelcontextprotocol/protocolVersion": "2026-07-28",
+            "io.modelcontextprotocol/clientCapabilities": capabilities,
+        } });
+        let request = world.ada.mcp(SHOP, method, &json!({}));
+        let body = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
+        request
+            .header("mcp-name", name)
+            .body(body.to_string())
+            .send()
+    };
     for (tool, is_withheld) in [("lookup", true), ("query", false)] {
         let started = json!({ "resultType": "task", "taskId": tool, "status": "working" });
         world.upstream.answer_with(&json!({ "result": started }));
-        world.passed(|| call_tool(&world.ada, tool, &json!({})));
-        let read = world.ada.mcp(SHOP, "tasks/get", &json!({ "taskId": tool }));
-        let read = read.header("mcp-name", tool).send().text();
+        let begun = world.passed(|| send("tools/call", "name", tool));
+        assert_eq!(
+            begun.json()["result"]["resultType"],
+            "task",
+            "{}",
+            begun.text()
+        );
+        let read = send("tasks/get", "taskId", tool).text();
         assert_eq!(read.contains("lookups are private"), is_withheld, "{read}");
     }
 }

@@ -316,6 +316,7 @@ fn render(value: &Value, call: &Value) -> String {
         }
         if let Some(result) = value.get_mut("result")
             && meta["io.modelcontextprotocol/protocolVersion"].is_string()
+            && result.get("resultType").is_none()
         {
             result["resultType"] = json!("complete");
         }
