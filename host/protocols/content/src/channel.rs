@@ -68,7 +68,7 @@ impl Frame {
     }
 }
 
-/// What an event does to the channels.
+/// An event's effect on the channels.
 pub(crate) enum Step {
     /// Adds the fields that start at these offsets.
     Append(Channel, Vec<usize>),

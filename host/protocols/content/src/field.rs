@@ -157,7 +157,7 @@ impl Fields {
         });
     }
 
-    /// Adds base64 or a `data:` URL, unless it is binary. What is not base64 is scanned as it is.
+    /// Adds base64 or a `data:` URL, unless it is binary. Invalid base64 is scanned as text.
     fn add_base64(&mut self, node: Node<'_>, media_type: &str, role: Role) {
         let text = node.text();
         let (header, digits) = match text.split_once(";base64,") {

@@ -5,7 +5,7 @@ use kgents_audit::ReflexMatch;
 use kgents_engine::reflexes::{Manifest, Mode, ReflexAction};
 use std::collections::BTreeSet;
 
-/// What a rule matched in one call.
+/// A rule's actions and redaction categories in one call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Matched {
     actions: BTreeSet<&'static str>,

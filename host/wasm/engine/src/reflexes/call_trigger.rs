@@ -105,7 +105,7 @@ impl CallTrigger {
     }
 }
 
-/// What a rate limit applies to. The `agent` of a WIT `limit` holds its text form.
+/// The target of a rate limit. The `agent` of a WIT `limit` holds its text form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LimitTarget<'a> {
     /// `AGENT`

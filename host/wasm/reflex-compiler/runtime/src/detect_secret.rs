@@ -13,7 +13,7 @@ const PASSWORD: Class = VALUE.and(b"!@#$^*");
 /// The characters of a user name in a URL (RFC 3986), and some that people fail to escape.
 const USER: Class = ALPHANUMERIC.and(b"-._~%!$&*+=^#;()@");
 
-/// What follows a prefix. The numbers are minimum lengths.
+/// The format of a token after its prefix. The numbers are minimum lengths.
 #[derive(Clone, Copy)]
 enum Body {
     /// Letters and digits.
@@ -251,7 +251,7 @@ fn jwt(text: &Reader, start: usize) -> Option<usize> {
 /// `END` line ends after its last line of Base64.
 fn private_key(text: &Reader, label: usize) -> Option<usize> {
     const LABEL: Class = Class::UPPER_OR_DIGIT.and(b" ");
-    /// What can separate the lines of a key in source code, a quotation or a comment.
+    /// Line separators of a key in source code, a quotation or a comment.
     const GAP: Class = Class::NONE.and(b" \t\r\n\"',>#");
     const HEADER: Class = ALPHANUMERIC.and(b" ,-.:/()@");
     /// Shorter words belong to the key only if a longer one, or the `END` line, follows soon.
