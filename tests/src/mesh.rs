@@ -408,7 +408,8 @@ impl Mesh {
         self.folder.path().join("log")
     }
 
-    fn command(&self) -> Command {
+    /// The `kgents` command for this mesh, without a subcommand.
+    pub fn command(&self) -> Command {
         let mut command = Command::new(binary());
         if let Some((launcher, arguments)) = self.setup.launcher.split_first() {
             command = Command::new(launcher);

@@ -84,6 +84,7 @@ impl Mesh {
             fallback: None,
             strict: false,
             approval_ttl: second,
+            approval_wait: second,
             probe_every: second * 60,
             policies: vec![Source {
                 name: "all.cedar".into(),

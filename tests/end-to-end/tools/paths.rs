@@ -1,11 +1,11 @@
 //! One check on every path to a tool.
 
 use kgents_tests::http::message;
-use kgents_tests::{App, Client, Mesh, Runtime, Sidecar, root, until};
+use kgents_tests::{Client, Mesh, Sidecar, until};
 use serde_json::{Value, json};
 
 use super::server::{LOOKUP, PURGE, Server};
-use super::{SHOP, Shop, call, data_message, until_listed};
+use super::{SHOP, Shop, call, data_message, session, until_listed};
 use crate::federation;
 use crate::sidecars::identity::{authorities, now_ms, post_bytes, svid};
 
@@ -55,18 +55,6 @@ fn path<'a>(name: &str, send: impl Fn(&ToolCall) -> String + 'a) -> Path<'a> {
         send: Box::new(send),
         refusal: Some("may not call the tool"),
     }
-}
-
-/// Begins a session of an older revision.
-fn session(client: &Client, url_path: &str, version: &str) -> Client {
-    let client = client
-        .clone()
-        .with("accept", "application/json, text/event-stream");
-    let params = json!({ "protocolVersion": version, "capabilities": {},
-        "clientInfo": { "name": "test", "version": "1" } });
-    let request = json!({ "jsonrpc": "2.0", "id": 0, "method": "initialize", "params": params });
-    let answer = client.post(url_path, &request);
-    client.with("mcp-session-id", answer.header("mcp-session-id").unwrap())
 }
 
 /// The paths from one client to one server that name the tool.
@@ -224,16 +212,7 @@ fn a_forbidden_tool_or_argument_arrives_by_no_path() {
     federation::join(&us, eu);
     federation::until_health(&us, "shop--eu", "healthy");
     federation::until_health(eu, "depot--us", "healthy");
-    let token = eu.token(&["--gateway", "edge"]);
-    let gateway = App::with(
-        &Runtime::Ours,
-        &root().join("spin.toml"),
-        &[
-            ("nucleus_url", eu.nucleus_url()),
-            ("gateway_token", token.as_str()),
-        ],
-        &["--component-id", "gateway"],
-    );
+    let gateway = shop.gateway();
     let at_gateway = gateway.client(Some(&eu.token(&["--user", "ada"])));
     let (at_sidecar, at_us) = (planner.client(), us.client());
 

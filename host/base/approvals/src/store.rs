@@ -131,6 +131,7 @@ impl Record {
 pub struct Approvals {
     files: Files,
     ttl_ms: u64,
+    wait: Duration,
     records: RwLock<HashMap<String, Record>>,
     /// Held for a whole change, so that readers do not wait for the disk.
     writing: Mutex<()>,
@@ -150,9 +151,21 @@ impl Approvals {
             ),
             files,
             ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
+            wait: ttl,
             writing: Mutex::default(),
             changes: watch::Sender::default(),
         })
+    }
+
+    /// Sets [`Self::wait`], which is `ttl` by default.
+    #[must_use]
+    pub fn with_wait(self, wait: Duration) -> Self {
+        Self { wait, ..self }
+    }
+
+    /// How long an MCP request waits for a decision. Its approval stays pending after that.
+    pub const fn wait(&self) -> Duration {
+        self.wait
     }
 
     /// Is notified of every change.

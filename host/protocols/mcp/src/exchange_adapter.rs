@@ -16,6 +16,9 @@ const OPENED: &str = "opened";
 pub const REFUSED_TOOL: &str = "refusedTool";
 /// The same for a prompt or resource.
 pub const REFUSED_ITEM: &str = "refusedItem";
+/// The hint for a call whose request ends while its approval is pending.
+pub const REPEAT_HELD_CALL: &str = "the call has not run, and its approval stays pending; tell the \
+    user, and repeat the call with the same arguments to wait again or once it is approved";
 /// The metadata key of a failure that concerns one user's token, and says nothing about the agent.
 pub const USER_TOKEN: &str = "userToken";
 

@@ -38,6 +38,6 @@ pub use push::{PushNotification, PushTarget};
 pub use result_metadata::ResultMetadata;
 pub use slug::{is_label, slug};
 pub use task::{
-    APPROVAL_TASK_PREFIX, PushCall, PushVerb, TASKS_MAX, TaskCall, TaskList, TaskState,
-    approval_of_task,
+    APPROVAL_TASK_PREFIX, APPROVAL_WAIT_MS, PushCall, PushVerb, TASKS_MAX, TaskCall, TaskList,
+    TaskState, approval_of_task,
 };

@@ -21,6 +21,10 @@ pub struct TaskCall {
 /// The id prefix of a task that waits for approval. The approval's id follows it.
 pub const APPROVAL_TASK_PREFIX: &str = "kgents-";
 
+/// In the metadata of such a task's status message, while the approval is pending: how long an MCP
+/// request should wait for the decision, in milliseconds.
+pub const APPROVAL_WAIT_MS: &str = "kgents.io/approvalWaitMs";
+
 /// The approval that a task id may stand for.
 #[must_use]
 pub fn approval_of_task(task_id: &str) -> Option<&str> {

@@ -60,6 +60,7 @@ pub(crate) fn nucleus(
             .map(|name| name.get().to_owned()),
         strict: config.mesh.audit.strict,
         approval_ttl: config.mesh.approvals.ttl.get(),
+        approval_wait: config.mesh.approvals.wait.get(),
         probe_every: config.mesh.health.every.get(),
         cards: cards::settings(config, addresses.public)?,
         policies: deciders::sources(&config.policies),

@@ -4,15 +4,18 @@
 //! into the result. Source: A2A 1.0.1 §3.1.2, §4.2.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use futures_util::stream::{BoxStream, StreamExt};
 use kgents_types::{
-    Failure, FailureKind, Operation, Payload, ResultMetadata, Target, TaskCall, TaskState,
-    approval_of_task,
+    APPROVAL_WAIT_MS, Failure, FailureKind, Operation, Payload, ResultMetadata, Target, TaskCall,
+    TaskState, approval_of_task,
 };
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::{Answered, CallResponse, Mesh, agent_part, call};
+use crate::exchange_adapter::REPEAT_HELD_CALL;
 use crate::object::{Object, Raw};
 
 /// The total size limit of artifact events, because the merged result is held in memory.
@@ -39,6 +42,12 @@ impl Mesh {
             };
             body = Answered::Once(merge_events(events, &mut waiting.task).await);
             waiting.task = None;
+        } else if let Answered::Once(Ok(answer)) = &body {
+            let mut summary = TaskSummary::default();
+            summary.add(&serde_json::from_slice(answer.as_bytes()).unwrap_or_default());
+            if let Some((_, failure)) = summary.hold() {
+                body = Answered::Once(Err(failure));
+            }
         }
         CallResponse { head, body }
     }
@@ -80,6 +89,7 @@ async fn merge_events(
     task: &mut Option<String>,
 ) -> Result<Payload, Failure> {
     let (mut summary, mut bytes) = (TaskSummary::default(), 0);
+    let started = Instant::now();
     while let Some(event) = events.next().await.transpose()? {
         let metadata = ResultMetadata::of(&event);
         let fields: Object = serde_json::from_slice(event.as_bytes()).unwrap_or_default();
@@ -101,6 +111,13 @@ async fn merge_events(
             return Err(failure.hint("request a stream from it over A2A"));
         }
         summary.add(&fields);
+        // A held task reports its status every few seconds.
+        if let Some((_, failure)) = summary
+            .hold()
+            .filter(|(wait, _)| started.elapsed() >= *wait)
+        {
+            return Err(failure);
+        }
         if metadata.state.is_some_and(TaskState::is_interrupted) {
             break;
         }
@@ -139,6 +156,19 @@ impl TaskSummary {
                 self.put(&artifact, false);
             }
         }
+    }
+
+    /// If the task waits for approval: how long to wait for that, and what to tell the client then.
+    fn hold(&self) -> Option<(Duration, Failure)> {
+        let message = self.status.object("message");
+        let wait_ms = message.object("metadata").read(APPROVAL_WAIT_MS)?;
+        approval_of_task(&message.text("taskId")?)?;
+        let text = message
+            .read::<Vec<Object>>("parts")?
+            .first()?
+            .text("text")?;
+        let failure = Failure::new(FailureKind::TimedOut, text).hint(REPEAT_HELD_CALL);
+        Some((Duration::from_millis(wait_ms), failure))
     }
 
     fn put(&mut self, artifact: &Object, appends: bool) {

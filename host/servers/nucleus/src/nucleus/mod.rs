@@ -91,6 +91,8 @@ pub struct Settings {
     pub strict: bool,
     /// How long a call may wait for approval, and how long its approval is valid.
     pub approval_ttl: Duration,
+    /// How long an MCP request waits for its approval.
+    pub approval_wait: Duration,
     /// How often agents are probed.
     pub probe_every: Duration,
     /// The trusted card signers, and the base URLs for which the mesh signs cards.
@@ -305,7 +307,7 @@ impl Nucleus {
             reflexes: Arc::clone(&reflexes),
             push: Arc::new(push),
             subjects: Subjects::of(documents),
-            approvals: Arc::new(approvals),
+            approvals: Arc::new(approvals.with_wait(settings.approval_wait)),
             extensions: Extensions::default(),
         };
         let delegation = Delegation::of_nucleus(settings.delegation).map_err(Error::Random)?;

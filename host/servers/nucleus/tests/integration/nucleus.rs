@@ -56,6 +56,7 @@ fn start(dir: &Path) -> Nucleus {
         fallback: None,
         strict: false,
         approval_ttl: Duration::from_secs(60),
+        approval_wait: Duration::from_secs(60),
         probe_every: Duration::from_millis(100),
         policies: vec![Source {
             name: "operator.cedar".into(),

@@ -1,6 +1,6 @@
 //! Waits for the decision about a held call, and then runs it.
 
-use super::{refusal, waiting};
+use super::{refusal, undecided, waiting};
 use crate::exchange::arrival::declared::with_data_class;
 use crate::exchange::response::Events;
 use crate::exchange::{Exchange, Interaction, Reply, ReplyBody};
@@ -16,6 +16,7 @@ use kgents_types::{Call, Failure, FailureKind, Operation, Payload};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How often a waiting caller gets an event, at most. It keeps every hop from timing out.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -87,9 +88,10 @@ impl Held {
         })
     }
 
-    /// Waits for the decision, and then runs the call.
+    /// Waits for the decision, and then runs the call. Gives up before the client does: most do not
+    /// extend their timeout for progress.
     async fn resume(self, call: Call, requests: u64) -> Events {
-        let mut changes = self.approvals.changes();
+        let (mut changes, started) = (self.approvals.changes(), Instant::now());
         let failure = loop {
             match self.ticket() {
                 Err(failure) => break failure,
@@ -102,7 +104,12 @@ impl Held {
                 }
                 Ok(Ticket { approval, .. }) => match approval.status {
                     Status::Pending => {
-                        drop(tokio::time::timeout(self.interval(), changes.changed()).await)
+                        let Some(left) = self.approvals.wait().checked_sub(started.elapsed())
+                        else {
+                            break undecided(&approval);
+                        };
+                        let pause = left.min(self.interval());
+                        drop(tokio::time::timeout(pause, changes.changed()).await);
                     }
                     Status::Approved => match self.run(call).await.body {
                         ReplyBody::Once(result) => return stream::iter([result]).boxed(),

@@ -3,7 +3,7 @@
 //! The wait is an interaction of its own, of the type `HOLD_CALL`. An approved call then runs as a
 //! new interaction, so policies, reflexes and the budget apply as they are by then. It finds its
 //! approval by the digest of `binding`, as does a repeated call.
-//! An MCP client waits in `held`, with progress notifications; an A2A client in `task`.
+//! An MCP client waits in `held`, for a limited time; an A2A client in `task`.
 
 mod binding;
 mod held;
@@ -16,7 +16,7 @@ use crate::tools::arguments::canonical;
 use held::Held;
 use kgents_approvals::{Approval, Approvals, Kind, NewApproval, REQUEST_BYTES_MAX, Status};
 use kgents_directory::Agent;
-use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL};
+use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL, REPEAT_HELD_CALL};
 use kgents_ports::ownership::caller;
 use kgents_ports::principal::Principal;
 use kgents_ports::{blocking, bug};
@@ -234,13 +234,25 @@ fn refusal(approval: &Approval) -> Failure {
         (Status::Cancelled, _) => format!("approval `{id}` was withdrawn"),
         _ => format!("approval `{id}` went to a later, identical call"),
     };
+    about(approval, Failure::new(FailureKind::Denied, message))
+}
+
+/// The failure of an MCP request that has waited for as long as it may. The call is undelivered, so a
+/// cluster that sent it here keeps its own approval for the repeated call.
+fn undecided(approval: &Approval) -> Failure {
+    let failure = Failure::new(FailureKind::TimedOut, waiting(approval));
+    about(approval, failure.hint(REPEAT_HELD_CALL).undelivered())
+}
+
+/// Names the approval in a failure, and makes it a tool's error if it is about a tool.
+fn about(approval: &Approval, failure: Failure) -> Failure {
     let fact = if approval.tool.is_some() {
         REFUSED_TOOL
     } else {
         REFUSED_ITEM
     };
-    Failure::new(FailureKind::Denied, message)
-        .fact("approval", id)
+    failure
+        .fact("approval", &approval.id)
         .fact(fact, approval.tool.clone().unwrap_or_default())
 }
 

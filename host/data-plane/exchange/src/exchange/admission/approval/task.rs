@@ -15,8 +15,8 @@ use kgents_ports::ownership::{caller, on_behalf_of};
 use kgents_ports::principal::Principal;
 use kgents_ports::{blocking, bug};
 use kgents_types::{
-    APPROVAL_TASK_PREFIX, Call, Failure, FailureKind, Operation, Payload, ResultMetadata, Target,
-    TaskCall,
+    APPROVAL_TASK_PREFIX, APPROVAL_WAIT_MS, Call, Failure, FailureKind, Operation, Payload,
+    ResultMetadata, Target, TaskCall,
 };
 use serde_json::json;
 
@@ -106,7 +106,7 @@ impl Held {
             },
             (Some(Err(failure)), _) => task("FAILED", &failure.message),
             (None, _) if message.is_running => task("WORKING", "approved and sent"),
-            (None, Status::Pending) => task("WORKING", &waiting(&approval)),
+            (None, Status::Pending) => self.with_wait(&task("WORKING", &waiting(&approval))),
             (None, Status::Approved) if message.call.is_some() => task("WORKING", "approved"),
             (None, Status::Approved) => task(
                 "FAILED",
@@ -201,6 +201,16 @@ impl Held {
             "status": { "state": format!("TASK_STATE_{state}"), "message": message },
             "metadata": { "kgents.io/approval": self.id },
         }))
+    }
+
+    /// Tells `/mcp`, which may run in another process, how long its client should wait for a task.
+    fn with_wait(&self, task: &Payload) -> Payload {
+        let wait_ms = u64::try_from(self.approvals.wait().as_millis()).unwrap_or(u64::MAX);
+        let metadata = Payload::of(&json!({ APPROVAL_WAIT_MS: wait_ms }));
+        let status = task.member("status").unwrap_or(Payload::EMPTY);
+        let message = status.member("message");
+        let message = message.map(|message| message.amended(&[("metadata", Some(metadata))]));
+        task.amended(&[("status", Some(status.amended(&[("message", message)])))])
     }
 
     /// A finished task whose artifact is the agent's message.
