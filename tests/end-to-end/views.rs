@@ -266,6 +266,7 @@ fn console_terminal_and_prometheus_agree_and_both_views_can_be_operated() {
         "1,234",
         "Daily budget 1,000,000",
         "Review queue 1",
+        "Waiting approvals 0",
         "Fallback rate 0.0%",
     ] {
         assert_has(&panels, text);

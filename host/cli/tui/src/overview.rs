@@ -22,9 +22,9 @@ pub(crate) fn frame_with(title: &str) -> Block<'static> {
 pub(crate) fn panels(frame: &mut Frame<'_>, area: Rect, status: &Status) -> Rect {
     let columns = if area.width >= 120 { 3 } else { 2 };
     let heights = if columns == 3 {
-        vec![6, 6]
+        vec![6, 7]
     } else {
-        vec![6, 6, 5]
+        vec![6, 7, 5]
     };
     let rows = Layout::vertical(heights.into_iter().map(Length).chain([Fill(1)])).split(area);
     let cells = rows.iter().flat_map(|row| {
@@ -43,7 +43,7 @@ pub(crate) fn panels(frame: &mut Frame<'_>, area: Rect, status: &Status) -> Rect
                 _ if value == "no data" => Color::DarkGray,
                 _ if is_alarm => Color::Yellow,
                 "Failed" if value != "0" => Color::Red,
-                "Degraded" | "Review queue" if value != "0" => Color::Yellow,
+                "Degraded" | "Review queue" | "Waiting approvals" if value != "0" => Color::Yellow,
                 _ => Color::Reset,
             };
             Line::from(vec![format!("{label:<17} ").dim(), value.fg(colour)])

@@ -1,12 +1,13 @@
 //! The status of a mesh. It is computed once, so the CLI, the console, the terminal UI and
 //! Prometheus all show the same values.
 //!
-//! `model` has the types, `activity` counts recent audit events, `burn` measures budgets,
+//! `model` and `approvals` have the types, `activity` counts recent audit events, `burn` measures budgets,
 //! `metering` finds agents that report no usage, and `metrics` exports a status.
 //!
 //! Invariant: a figure without data is absent, and never zero or healthy.
 
 mod activity;
+mod approvals;
 mod burn;
 mod metering;
 mod metrics;
@@ -14,6 +15,7 @@ mod model;
 mod panels;
 
 pub use activity::{Activity, WINDOW_MS};
+pub use approvals::WaitingApprovals;
 pub use burn::Burn;
 pub use metering::Metering;
 pub use metrics::StatusCollector;

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::approvals::WaitingApprovals;
+
 /// Latency buckets for each doubling, so that a percentile is at most 19 % too high.
 pub(crate) const BUCKETS_PER_OCTAVE: f64 = 4.0;
 
@@ -48,6 +50,9 @@ pub struct Status {
     pub other_budgets: Vec<OtherBudget>,
     /// Proposal activity.
     pub proposals: Proposals,
+    /// The approvals that wait for a reviewer. Absent if a cluster does not report them.
+    #[serde(default)]
+    pub approvals: Option<WaitingApprovals>,
     /// Calls between clusters in the last five minutes.
     pub traffic: Vec<Traffic>,
     /// The alerts that fire.
@@ -361,6 +366,7 @@ impl Status {
         sum.human_queue += more.human_queue;
         sum.auto_merged_today += more.auto_merged_today;
         sum.rejected_today += more.rejected_today;
+        self.approvals = WaitingApprovals::sum(self.approvals, other.approvals);
         // Both clusters report a call between them, so keep each flow only once.
         for flow in other.traffic {
             if !self

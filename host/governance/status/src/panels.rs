@@ -166,6 +166,7 @@ impl Status {
                     count("Auto-merged today", proposals.auto_merged_today),
                     count("Rejected today", proposals.rejected_today),
                     count("Review queue", proposals.human_queue),
+                    row("Waiting approvals", self.approvals.map(|it| it.text())),
                 ],
             ),
             ("Cross-cluster traffic", traffic),

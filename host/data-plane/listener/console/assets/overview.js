@@ -36,7 +36,7 @@ function panels(status, ownCluster) {
     ${status.missing.map((/** @type {Json} */ one) => notice(`No status from ${one.cluster}: ${one.reason}`, "warn"))}
     <div class="grid">
       ${health(status.agents)}${routing(status.routing)}${tokens(status.tokens, status.other_budgets ?? [])}
-      ${proposals(status.proposals)}${traffic(status)}${alerts(status, ownCluster)}
+      ${proposals(status.proposals, status.approvals)}${traffic(status)}${alerts(status, ownCluster)}
     </div>
     <div class="grid two">
       ${card("Calls per second", rate(status))}
@@ -83,11 +83,14 @@ function tokens(it, others) {
     others.length > 3 && html`<a href="#/budgets">${others.length - 3} more budgets</a>`);
 }
 
-/** @param {Json} it */
-function proposals(it) {
+/** @param {Json} it @param {Json | null} approvals */
+function proposals(it, approvals) {
+  const kinds = [[approvals?.calls, "call"], [approvals?.tools, "tool"]].filter(([count]) => count > 0);
+  const waiting = kinds.map(([count, kind]) => `${count} ${kind}${count === 1 ? "" : "s"}`).join(", ") || "0";
   return card("Proposal activity",
     headline(number(it.pending), "pending"),
-    facts([["Review queue", html`<a href="#/proposals">${number(it.human_queue)}</a>`], ["Auto-merged today", number(it.auto_merged_today)], ["Rejected today", number(it.rejected_today)]]));
+    facts([["Review queue", html`<a href="#/proposals">${number(it.human_queue)}</a>`], ["Auto-merged today", number(it.auto_merged_today)], ["Rejected today", number(it.rejected_today)],
+      ["Waiting approvals", approvals ? html`<a href="#/approvals">${waiting}</a>` : NO_DATA]]));
 }
 
 /** @param {Json} status */

@@ -16,6 +16,7 @@ mod tool_changes;
 use std::sync::Arc;
 
 use crate::context::AdminContext;
+use kgents_approvals::{Approvals, Kind};
 use kgents_audit::Log;
 use kgents_audit::subjects::Subjects;
 use kgents_authorization::PolicyStore;
@@ -29,7 +30,7 @@ use kgents_records::journal::Journal;
 use kgents_records::store::Store;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::registry::Registry;
-use kgents_status::{Status, StatusCollector};
+use kgents_status::{Status, StatusCollector, WaitingApprovals};
 use kgents_types::Failure;
 use kgents_types::admin::queries::{EventQuery, ReportQuery};
 
@@ -58,6 +59,8 @@ pub struct Handles {
     pub store: Arc<Store>,
     /// The agents and their health.
     pub registry: Arc<Registry>,
+    /// The pending ones are counted in the status.
+    pub approvals: Arc<Approvals>,
     /// Read for the `PoliciesInvalid` alert.
     pub policies: Arc<PolicyStore>,
     /// Read for the `ReflexesNotInForce` alert.
@@ -70,6 +73,18 @@ pub struct Handles {
     pub components: ListComponents,
     /// Whether an anomaly emits a `WARNING` pheromone.
     pub warn_of_anomalies: bool,
+}
+
+impl Handles {
+    fn waiting_approvals(&self, now_ms: u64) -> WaitingApprovals {
+        let mut all = self.approvals.list(now_ms);
+        all.retain(|approval| approval.status == kgents_approvals::Status::Pending);
+        let count = |kind| all.iter().filter(|approval| approval.kind == kind).count() as u64;
+        WaitingApprovals {
+            calls: count(Kind::Call),
+            tools: count(Kind::Tool),
+        }
+    }
 }
 
 /// Serves the status, the budget balances and the audit trail.

@@ -155,6 +155,7 @@ impl Statuses {
             tokens: self.tokens(&budgets),
             other_budgets: other_budgets(&budgets),
             proposals: self.proposal_counts(now_ms),
+            approvals: Some(handles.waiting_approvals(now_ms)),
             peers: handles.context.peers(),
             database: self.database.lock().database(Instant::now()),
             components: (handles.components)(),
