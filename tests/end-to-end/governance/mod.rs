@@ -7,6 +7,7 @@ mod erasure;
 pub mod inference;
 mod ledger;
 mod policies;
+mod policy_changes;
 mod policy_tools;
 mod proposal_effects;
 mod proposals;

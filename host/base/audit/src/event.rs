@@ -289,7 +289,8 @@ pub struct Action {
     /// The id of the approval that the call waited for or used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approval: Option<String>,
-    /// For `TOOL_CHANGE`: a unified diff of the tool's definition.
+    /// For `TOOL_CHANGE`: a unified diff of the tool's definition or the server's instructions. For
+    /// `POLICY_CHANGE`: the names and digests of the policy files and resources that differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diff: Option<String>,
     /// Keyed hash of the input: `hmac-sha256:` and 64 hex digits.

@@ -18,7 +18,7 @@ use crate::error::Error;
 pub(crate) use scan::Scanner;
 
 /// The methods of events that the mesh records about itself.
-const NOTICES: [&str; 8] = [
+const NOTICES: [&str; 9] = [
     "GatewayKey",
     "Sidecar",
     "Federation",
@@ -26,6 +26,7 @@ const NOTICES: [&str; 8] = [
     "Proposal",
     "Recovery",
     "ToolChange",
+    "PolicyChange",
     "ExpireApproval",
 ];
 /// Refusal reasons that are not authorization denials.

@@ -25,6 +25,7 @@ mod kubernetes;
 mod layers;
 mod listener;
 mod options;
+mod policy_changes;
 mod poll;
 mod problems;
 pub mod reflexes;

@@ -7,7 +7,7 @@ use crate::problems::Inspector;
 use crate::standby::{self, Standby};
 use crate::{
     EncoderStatus, Error, Failure, GatewayKey, GatewayKeySource, Options, backups, handler,
-    standby_calls, watch,
+    policy_changes, standby_calls, watch,
 };
 use anyhow::Context as _;
 use futures_util::future::{FusedFuture as _, FutureExt as _};
@@ -139,6 +139,7 @@ impl Mesh {
         }
         let (stop, stopping) = tokio::sync::watch::channel(false);
         let mut background = JoinSet::new();
+        background.spawn(policy_changes::start(&layers.nucleus).await?);
         if let Some(dir) = &config.mesh_dir {
             watch::start(dir, &layers, &mut background)?;
         }

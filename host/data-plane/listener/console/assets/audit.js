@@ -54,7 +54,7 @@ function list(events, withDetails) {
   return card(`Latest events: ${events.length}`,
     table(["UTC", "Caller", "Action", "Target", "Tool", "Routed by", "Outcome", "Policy", "Reflexes", "Trace", "Request"], rows, "No event matches."),
     [...events].reverse().filter(({ spec }) => spec.action.diff).map(({ spec: { timestamp, action } }) => html`<details>
-      <summary>${utc(timestamp)} ${escapeInvisible(`${action.target}/${action.tool}: ${action.operation}`)}</summary>${diffView(action.diff)}
+      <summary>${utc(timestamp)} ${escapeInvisible(`${[action.target, action.tool].filter(Boolean).join("/")}: ${action.operation}`)}</summary>${diffView(action.diff)}
     </details>`),
     withDetails && html`<details><summary>JSON</summary><pre>${JSON.stringify(events, null, 2)}</pre></details>`);
 }

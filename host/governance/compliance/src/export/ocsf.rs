@@ -17,7 +17,7 @@ pub(super) fn api_activity(row: &Row<'_>) -> Value {
         "INVOKE" | "REGISTER" | "EMIT" => 1,
         "GET_TASK" | "LIST_TASKS" | "SUBSCRIBE" | "CARD" | "ROUTE" | "LIST" | "DESCRIBE"
         | "SENSE" | "OBSERVE" => 2,
-        "CANCEL_TASK" | "NOTIFY" | "TOOL_CHANGE" => 3,
+        "CANCEL_TASK" | "NOTIFY" | "TOOL_CHANGE" | "POLICY_CHANGE" => 3,
         "REMOVE" => 4,
         _ => 99,
     };

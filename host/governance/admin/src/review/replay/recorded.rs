@@ -16,12 +16,14 @@ const DISTINCT_MAX: usize = 50_000;
 /// Maximum sidecar events waiting for the other end's event. Beyond that, a call may count twice.
 const UNPAIRED_MAX: usize = 1 << 18;
 /// The methods of events that the mesh records about itself, without evaluating a policy.
-const NOTICES: [&str; 5] = [
+const NOTICES: [&str; 7] = [
     "Sidecar",
     "Federation",
     "Retention",
     "Proposal",
     "GatewayKey",
+    "ToolChange",
+    "PolicyChange",
 ];
 /// The rules of delegation that an event names in place of a policy.
 const RULES: [&str; 4] = [
