@@ -9,23 +9,32 @@ use serde_json::{Value, json};
 pub const LOOKUP: &str = "Finds library books by title and author";
 /// The description of the tool `purge`.
 pub const PURGE: &str = "Shreds obsolete payroll archives permanently";
+/// The server's first instructions.
+pub const INSTRUCTIONS: &str = "Amounts are in cents.";
 /// The text of every result.
 pub const DONE: &str = "done by the server";
 
 pub struct Server {
     http: Scripted,
     tools: Arc<Mutex<Vec<Value>>>,
+    instructions: Arc<Mutex<&'static str>>,
 }
 
 impl Server {
     pub fn start() -> Self {
         let tools = Arc::new(Mutex::new(tools()));
-        let shared = Arc::clone(&tools);
+        let instructions = Arc::new(Mutex::new(INSTRUCTIONS));
+        let (shared, text) = (Arc::clone(&tools), Arc::clone(&instructions));
         let http = Scripted::start(move |request, reply| {
             let tools = shared.lock().unwrap().clone();
-            serve(&tools, request, reply);
+            let text = *text.lock().unwrap();
+            serve(&tools, text, request, reply);
         });
-        Self { http, tools }
+        Self {
+            http,
+            tools,
+            instructions,
+        }
     }
 
     pub fn url(&self) -> String {
@@ -36,6 +45,23 @@ impl Server {
         let mut tools = self.tools.lock().unwrap();
         let tool = tools.iter_mut().find(|tool| tool["name"] == name);
         tool.unwrap()["description"] = json!(description);
+    }
+
+    pub fn set_instructions(&self, text: &'static str) {
+        *self.instructions.lock().unwrap() = text;
+    }
+
+    /// Lists the same tools as another SDK might write them.
+    pub fn respell(&self) {
+        let mut tools = self.tools.lock().unwrap();
+        tools.reverse();
+        for tool in tools.iter_mut() {
+            tool["_meta"] = json!({ "build": 2 });
+            tool["annotations"]["openWorldHint"] = json!(true);
+            let schema = &mut tool["inputSchema"];
+            schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
+            schema["required"].as_array_mut().unwrap().reverse();
+        }
     }
 
     /// The `params` of each request with this method, in order.
@@ -80,7 +106,7 @@ fn tools() -> Vec<Value> {
     ]
 }
 
-fn serve(tools: &[Value], request: &Received, reply: &mut Reply) {
+fn serve(tools: &[Value], instructions: &str, request: &Received, reply: &mut Reply) {
     if request.method != "POST" {
         return reply.head(if request.path == "/mcp" { 405 } else { 404 }, &[]);
     }
@@ -89,7 +115,7 @@ fn serve(tools: &[Value], request: &Received, reply: &mut Reply) {
     let result = match body["method"].as_str().unwrap_or_default() {
         _ if body.get("id").is_none() => return reply.head(202, &[]),
         "server/discover" => return reply.head(400, &[]),
-        "initialize" => json!({ "protocolVersion": "2025-06-18",
+        "initialize" => json!({ "protocolVersion": "2025-06-18", "instructions": instructions,
             "capabilities": { "tools": {}, "prompts": {}, "resources": {} },
             "serverInfo": { "name": "shop", "version": "1" } }),
         "tools/list" => json!({ "tools": tools }),

@@ -14,7 +14,7 @@ pub(crate) const REPEATED: &str = "REPEATED CALL";
 pub enum Kind {
     /// A call that a policy with `@approval` matches.
     Call,
-    /// A new or changed tool of a pinned server.
+    /// A new or changed tool of a pinned server, or its changed instructions.
     Tool,
 }
 

@@ -6,9 +6,10 @@
 //! - Arguments are encrypted on disk, and dropped at the decision.
 //! - Methods that change something block on the disk. The time is passed in.
 //!
-//! Reading order: `approval`, `store`, `files`, `pins`.
+//! Reading order: `approval`, `store`, `files`, `pins`, `equivalence`.
 
 mod approval;
+mod equivalence;
 mod files;
 mod pins;
 mod store;

@@ -1,6 +1,7 @@
-//! Remembers the definitions of MCP tools, to report changes and to hide unapproved ones.
+//! Remembers the tools and instructions of MCP servers, to report changes and to hide unapproved ones.
 //!
-//! A server's first list is trusted. Without `pin`, so is every later one.
+//! A server's first list is trusted. Without `pin`, so is every later one. Definitions are stored as
+//! the server wrote them, and compared by `equivalence`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -10,10 +11,11 @@ use kgents_storage_api::Documents;
 use kgents_types::{Failure, Payload};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::approval::{Kind, Status};
+use crate::equivalence::{is_equivalent, normalized};
 use crate::store::{Approvals, NewApproval};
 
 /// The fields of a tool that a model reads or a policy relies on.
@@ -26,7 +28,13 @@ const FIELDS: [&str; 6] = [
     "annotations",
 ];
 
-/// Definitions by tool name.
+/// The field of a server's description that clients give to their model.
+const INSTRUCTIONS: &str = "instructions";
+/// The key of the instructions among the tools. No tool has an empty name.
+const SERVER: &str = "";
+
+/// Definitions by tool name, and the instructions under [`SERVER`]. A file of an earlier release
+/// lacks the instructions.
 type Tools = BTreeMap<String, Value>;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -36,11 +44,11 @@ struct Known {
     approved: Tools,
 }
 
-/// A tool that was added, changed or removed.
+/// A tool that was added, changed or removed, or a change of the server's instructions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ToolChange {
-    /// Its name.
-    pub tool: String,
+    /// Its name; `None` for the instructions.
+    pub tool: Option<String>,
     /// `added`, `removed`, or `changed` with the fields.
     pub summary: String,
     /// A unified diff of its definition.
@@ -89,15 +97,38 @@ fn named(tool: &Payload) -> Option<(String, Value)> {
     Some((definition.get("name")?.as_str()?.to_owned(), definition))
 }
 
+/// The tools and instructions of an offer. An entry of `old` stays while it is equivalent, and so
+/// does the key of its approval.
+fn definitions(offer: &Payload, old: Option<&Tools>) -> Tools {
+    let instructions = offer
+        .member("about")
+        .and_then(|about| about.member(INSTRUCTIONS))
+        .and_then(|text| serde_json::from_slice::<String>(text.as_bytes()).ok());
+    let instructions = json!({ INSTRUCTIONS: instructions.unwrap_or_default() });
+    let mut all: Tools = listed(offer).iter().filter_map(named).collect();
+    all.insert(SERVER.to_owned(), instructions);
+    for (name, new) in &mut all {
+        let old = old.and_then(|old| old.get(name));
+        if let Some(old) = old.filter(|old| is_equivalent(old, new)) {
+            new.clone_from(old);
+        }
+    }
+    all
+}
+
 impl ToolChange {
     fn of(tool: &str, old: Option<&Value>, new: Option<&Value>) -> Option<Self> {
         let summary = match (old, new) {
-            _ if old == new => return None,
+            // The first instructions are trusted, like the first list.
+            (None, _) if tool == SERVER => return None,
             (None, _) => "added".to_owned(),
             (_, None) => "removed".to_owned(),
+            (Some(old), Some(new)) if is_equivalent(old, new) => return None,
             (Some(old), Some(new)) => {
+                let (old, new) = (normalized(old), normalized(new));
                 let fields = FIELDS
                     .into_iter()
+                    .chain([INSTRUCTIONS])
                     .filter(|name| old.get(name) != new.get(name));
                 format!("changed {}", fields.collect::<Vec<_>>().join(", "))
             }
@@ -108,7 +139,7 @@ impl ToolChange {
             .timeout(std::time::Duration::from_secs(1))
             .diff_lines(&old, &new);
         Some(Self {
-            tool: tool.to_owned(),
+            tool: (tool != SERVER).then(|| tool.to_owned()),
             summary,
             diff: diff.unified_diff().to_string(),
         })
@@ -147,8 +178,8 @@ impl Pins {
         self.revision.load(Ordering::Relaxed)
     }
 
-    /// Returns a pinned server's offer without the tools that are not approved. `None` until its
-    /// first list is recorded.
+    /// Returns a pinned server's offer without the tools that are not approved, and with the
+    /// approved instructions. `None` until its first list is recorded.
     pub fn filter(&self, server: &str, offer: &Payload) -> Option<Payload> {
         let mut filtered = self.filtered.lock();
         if let Some((_, result)) = filtered.get(server).filter(|(raw, _)| raw.is_same(offer)) {
@@ -158,11 +189,20 @@ impl Pins {
         let approved = &known.get(server)?.approved;
         let mut tools = listed(offer);
         tools.retain(|tool| {
-            named(tool).is_some_and(|(name, definition)| approved.get(&name) == Some(&definition))
+            named(tool).is_some_and(|(name, new)| {
+                approved
+                    .get(&name)
+                    .is_some_and(|old| is_equivalent(old, &new))
+            })
         });
+        let instructions = approved.get(SERVER).and_then(|it| it.get(INSTRUCTIONS));
+        let instructions = instructions.filter(|text| **text != "").map(Payload::of);
+        let about = offer.member("about");
+        let about = about.map(|about| about.amended(&[(INSTRUCTIONS, instructions)]));
         // `needsSession` must stay the first field.
         let changes = [
             ("needsSession", offer.member("needsSession")),
+            ("about", about),
             ("tools", Some(Payload::of(&tools))),
         ];
         let result = offer.amended(&changes);
@@ -180,7 +220,7 @@ impl Pins {
         else {
             return Vec::new();
         };
-        let new: Tools = listed(offer).iter().filter_map(named).collect();
+        let new = definitions(offer, None);
         let names = new
             .keys()
             .chain(old.keys().filter(|name| !new.contains_key(*name)));
@@ -198,15 +238,16 @@ impl Pins {
         review: Option<(&Approvals, &str)>,
         now_ms: u64,
     ) -> Result<(), Failure> {
-        let seen: Tools = listed(offer).iter().filter_map(named).collect();
         let before = self.known.lock().get(server).cloned();
+        let seen = definitions(offer, before.as_ref().map(|before| &before.seen));
         let mut known = Known {
             approved: seen.clone(),
             seen,
         };
         let mut accepted = Vec::new();
         if let Some((before, (approvals, agent))) = before.as_ref().zip(review) {
-            known.approved.clone_from(&before.approved);
+            known.approved.retain(|name, _| name == SERVER);
+            known.approved.extend(before.approved.clone());
             accepted = known.review(server, agent, approvals, now_ms)?;
         }
         if before.as_ref() != Some(&known) {
@@ -259,7 +300,7 @@ impl Known {
                 caller: String::new(),
                 chain: None,
                 agent: agent.to_owned(),
-                tool: Some(change.tool),
+                tool: change.tool,
                 policy: String::new(),
                 reason: change.summary,
                 arguments: None,
@@ -300,6 +341,54 @@ mod tests {
             { "name": "find", "description": description, "annotations": { "readOnlyHint": is_read_only } },
             { "name": "other", "_meta": { "at": description } },
         ] }))
+    }
+
+    #[test]
+    fn pins_and_approvals_of_an_earlier_release_stay_valid() {
+        let data = tempfile::tempdir().unwrap();
+        let approvals = Approvals::open(data.path(), std::time::Duration::from_secs(1)).unwrap();
+        let tool = |name: &str, text: &str, required: [&str; 2]| json!({ "description": text, "inputSchema": { "required": required }, "name": name });
+        let (kept, changed) = (
+            tool("kept", "", ["b", "a"]),
+            tool("find", "new", ["b", "a"]),
+        );
+        let file = json!({
+            "seen": { "kept": kept, "find": changed },
+            "approved": { "kept": kept, "find": tool("find", "old", ["b", "a"]) },
+        });
+        let folder = Documents::from(data.path()).folder("tools");
+        folder
+            .write("files.json", file.to_string().as_bytes())
+            .unwrap();
+        let waiting = NewApproval {
+            kind: Kind::Tool,
+            key: format!("files/{}", hex::encode(Sha256::digest(changed.to_string()))),
+            group: "tools/files".to_owned(),
+            caller: String::new(),
+            chain: None,
+            agent: "files".to_owned(),
+            tool: Some("find".to_owned()),
+            policy: String::new(),
+            reason: String::new(),
+            arguments: None,
+            diff: None,
+            message: None,
+        };
+        let waiting = approvals.request(waiting, 0).unwrap().approval;
+
+        let tools = [
+            tool("find", "new", ["a", "b"]),
+            tool("kept", "", ["a", "b"]),
+        ];
+        let offer = Payload::of(&json!({ "about": { "instructions": "Cents." }, "tools": tools }));
+        let pins = Pins::open(data.path()).unwrap();
+        assert_eq!(pins.changes("files", &offer), []);
+        pins.record("files", &offer, Some((&approvals, "files")), 0)
+            .unwrap();
+        assert_eq!(approvals.list(0), [waiting]);
+        let shown = pins.filter("files", &offer).unwrap();
+        assert_eq!(listed(&shown), [Payload::of(&tools[1])]);
+        assert_eq!(shown.member("about"), offer.member("about"));
     }
 
     #[test]

@@ -11,9 +11,10 @@ pub(crate) fn anomaly_of(event: &AgentAuditEvent) -> Option<Anomaly> {
         return None;
     }
     let server = &action.target;
+    let tool = action.tool.as_ref().map(|tool| format!("/{tool}"));
     let text = format!(
-        "`{server}/{}` {}; the diff is in its TOOL_CHANGE event: kgents audit search --target {server} --output json",
-        action.tool.as_deref().unwrap_or_default(),
+        "`{server}{}` {}; the diff is in its TOOL_CHANGE event: kgents audit search --target {server} --output json",
+        tool.unwrap_or_default(),
         action.operation.as_deref().unwrap_or_default()
     );
     Some(Anomaly {

@@ -4,10 +4,11 @@
 //!
 //! Reading order: this file, `rights`, `tools`, `skills`, `a2a_content`, `blocking_call`,
 //! `tasks`, `resources`, `prompts`, `servers` (all upstream servers at one endpoint),
-//! `passthrough` (a single one), `listen`, `resource_watch`, `tool_search`.
+//! `passthrough` (a single one), `instructions`, `listen`, `resource_watch`, `tool_search`.
 
 mod a2a_content;
 mod blocking_call;
+mod instructions;
 mod listen;
 mod passthrough;
 mod prompts;
@@ -224,7 +225,7 @@ impl Exchange for Traced {
 impl Service for Mesh {
     fn answer(&self, ask: Ask) -> Events {
         match ask.method.as_str() {
-            "server/discover" => ask::once(Ok(discovered(INSTRUCTIONS))),
+            "server/discover" => ask::later(self.clone().discover(ask, INSTRUCTIONS)),
             LISTEN => listen::events(Arc::clone(&self.exchange), &ask),
             method
                 if method.starts_with("tasks/") && !tasks::client_supports_tasks(&ask.client) =>
@@ -271,8 +272,8 @@ fn discovered(instructions: &str) -> Object {
             "extensions": { TASKS: {} },
         },
         "instructions": instructions,
-        "ttlMs": 3_600_000,
-        "cacheScope": "public",
+        "ttlMs": LIST_TTL_MS,
+        "cacheScope": "private",
     }));
     result.set(
         META,

@@ -15,7 +15,7 @@ use super::a2a_content::tool_error;
 use super::rights::Rights;
 use super::tool_words::{named_in, parameter_words};
 use super::tools::{arguments, schema};
-use super::{Mesh, all_tools, discovered, failure_text, listed, servers, skills};
+use super::{Mesh, all_tools, failure_text, listed, servers, skills};
 use crate::ask::{self, Ask, Event, Events, Service};
 use crate::catalog::Offer;
 use crate::fault::{self, Fault};
@@ -202,7 +202,7 @@ impl Service for ToolSearch {
     fn answer(&self, ask: Ask) -> Events {
         let (method, name) = (ask.method.clone(), ask.name());
         match (method.as_str(), name.as_deref()) {
-            ("server/discover", _) => ask::once(Ok(discovered(INSTRUCTIONS))),
+            ("server/discover", _) => ask::later(self.mesh.clone().discover(ask, INSTRUCTIONS)),
             ("tools/list", _) => ask::later(self.clone().list(ask)),
             ("tools/call", Some(FIND)) => ask::later(self.clone().find(ask)),
             ("tools/call", Some(CALL)) => self.call(ask),

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::stream::{self, StreamExt};
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::notification_stream::{self, Messages};
 use super::pending_request::{
@@ -352,8 +353,17 @@ async fn resume_with_input(server: &Server, ask: &Ask, request_state: &str) -> R
 
 /// Converts the server's `initialize` result to a `server/discover` result.
 async fn discover(server: &Server, client: &Client) -> Result<Object, Fault> {
-    let session = session(server, client).await?;
+    let started = Instant::now();
+    let mut session = session(server, client).await?;
     let needs_session = session.has_id() || server.wire.is_shared();
+    // A server without sessions cannot end one when it changes, so the mesh asks it again.
+    if !needs_session
+        && client.session.is_empty()
+        && !client.is_legacy
+        && session.opened_at < started
+    {
+        session = open_session(server, client).await?;
+    }
     if !client.is_legacy {
         server
             .needs_session

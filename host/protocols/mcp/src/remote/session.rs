@@ -47,7 +47,7 @@ pub(super) struct Session {
     pub level: tokio::sync::Mutex<Option<String>>,
     /// The standalone notification stream.
     pub standalone: NotificationStream,
-    opened_at: Instant,
+    pub opened_at: Instant,
     has_ended: AtomicBool,
     file: Mutex<Option<SessionFile>>,
 }

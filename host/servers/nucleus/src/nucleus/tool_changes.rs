@@ -1,4 +1,4 @@
-//! Audits changes to the tools of MCP servers, and keeps the skills on their cards current.
+//! Audits changes to the tools and instructions of MCP servers, and keeps the skills on their cards current.
 
 use super::Nucleus;
 use kgents_approvals::ToolChange;
@@ -134,7 +134,7 @@ impl Nucleus {
             let action = &mut event.spec.action;
             "ToolChange".clone_into(&mut action.method);
             (action.tool, action.diff) = (
-                Some(clip(&change.tool, 256)),
+                change.tool.as_deref().map(|tool| clip(tool, 256)),
                 Some(diff).filter(|diff| !diff.is_empty()),
             );
             last = Some(self.exchange.audit.conclude(event, Effects::default())?);

@@ -29,6 +29,8 @@ pub(crate) struct McpResponse {
     server: Arc<Agent>,
     /// The field of the result that lists items, if some may be hidden from the caller.
     list: Option<&'static str>,
+    /// Whether the result has the instructions of a pinned server.
+    is_pinned_description: bool,
 }
 
 impl Interaction {
@@ -38,13 +40,26 @@ impl Interaction {
     /// The failure that ends the call in place of the payload.
     pub fn run_response_steps(&self, mut payload: Payload) -> Result<Payload, Failure> {
         let exchange = &self.exchange;
-        if let Some(McpResponse { server, list }) = &self.mcp_response {
+        if let Some(McpResponse {
+            server,
+            list,
+            is_pinned_description,
+        }) = &self.mcp_response
+        {
             let principal = self.context.who.as_ref().ok_or_else(bug)?;
             payload = exchange.seal_request_state(principal, server, self.replica, payload);
             if let Some(field) = list
                 && let Some(result) = payload.member("result")
             {
                 let result = exchange.filter_list(principal, server, field, &result)?;
+                payload = payload.amended(&[("result", Some(result))]);
+            }
+            // The server could show callers other instructions than it showed the mesh.
+            if *is_pinned_description && let Some(result) = payload.member("result") {
+                let offer = exchange.upstream.offer(server);
+                let approved =
+                    offer.and_then(|offer| offer.member("about")?.member("instructions"));
+                let result = result.amended(&[("instructions", approved)]);
                 payload = payload.amended(&[("result", Some(result))]);
             }
         }
@@ -99,12 +114,14 @@ impl Interaction {
         done: Done,
     ) -> Done {
         let list = list_field(&request.method).filter(|_| is_governed(self, server));
+        let is_pinned_description = request.method == "server/discover" && server.card.is_pinned();
         self.mcp_response = Some(McpResponse {
             server: Arc::clone(server),
             list,
+            is_pinned_description,
         });
         let Some(grant) = grant.cloned() else {
-            return if list.is_some() {
+            return if list.is_some() || is_pinned_description {
                 Done::Events(events(done))
             } else {
                 done
