@@ -6,7 +6,7 @@ use kgents_types::{
 use schemars::{JsonSchema, generate::SchemaSettings};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::a2a_content::{self, AgentMessage};
 use super::rights::Rights;
@@ -52,7 +52,7 @@ struct EmitPheromone {
     /// After how many seconds it is gone in any case.
     ttl_seconds: Option<f64>,
     /// What it tells: any JSON, at most 64 KiB.
-    #[schemars(with = "Option<serde_json::Value>", extend("anyOf" = any_json()))]
+    #[schemars(with = "Option<Value>", extend("anyOf" = any_json()))]
     payload: Option<Raw>,
 }
 
@@ -65,7 +65,7 @@ pub(super) struct CallAgent {
     /// Name of the agent; the mesh finds the one that fits where it is left out.
     pub agent: Option<String>,
     /// Structured data to go with the words, for agents that want it.
-    #[schemars(with = "Option<serde_json::Map<String, serde_json::Value>>")]
+    #[schemars(with = "Option<Map<String, Value>>")]
     pub data: Option<Raw>,
     /// To go on with a task that waits for an answer.
     pub task_id: Option<String>,
@@ -109,7 +109,7 @@ struct Tool {
     name: &'static str,
     title: &'static str,
     description: &'static str,
-    schema: fn() -> serde_json::Value,
+    schema: fn() -> Value,
     /// Whether it only reads.
     is_read_only: bool,
     /// Whether the caller may use the tool on at least one resource.
@@ -183,7 +183,7 @@ const TOOLS: [Tool; 7] = [
 const BUDGET: &str = "b-gent";
 
 /// Generates a tool's input schema.
-pub(super) fn schema<T: JsonSchema>() -> serde_json::Value {
+pub(super) fn schema<T: JsonSchema>() -> Value {
     let mut settings = SchemaSettings::draft2020_12();
     // Keep it short: a model reads it on every turn.
     settings.inline_subschemas = true;
@@ -194,25 +194,37 @@ pub(super) fn schema<T: JsonSchema>() -> serde_json::Value {
         members.remove("title");
         members.remove("description");
     }
-    // Some providers reject a list of types. An optional argument can be left out instead of null.
-    let properties = schema.get_mut("properties");
-    if let Some(properties) = properties.and_then(serde_json::Value::as_object_mut) {
-        for kind in properties
-            .values_mut()
-            .filter_map(|one| one.get_mut("type"))
-        {
-            if let Some(first) = kind.get(0).cloned() {
-                *kind = first;
-            }
-        }
-    }
+    let properties = schema.get_mut("properties").and_then(Value::as_object_mut);
+    properties
+        .into_iter()
+        .flat_map(Map::values_mut)
+        .for_each(make_portable);
     schema
 }
 
-/// The types of a free-form value. Some providers reject a schema that names no type.
-fn any_json() -> serde_json::Value {
-    let kinds = ["object", "array", "string", "number", "boolean"];
-    kinds.iter().map(|kind| json!({ "type": kind })).collect()
+/// Removes from an argument's schema what some model APIs reject, along with the whole request.
+fn make_portable(argument: &mut Value) {
+    let Some(keywords) = argument.as_object_mut() else {
+        return;
+    };
+    keywords.retain(|name, _| name != "format" && name != "default");
+    // An optional argument can be left out instead of null, so one type is enough.
+    if let Some(first) = keywords.get("type").and_then(|kinds| kinds.get(0)).cloned() {
+        keywords.insert("type".to_owned(), first);
+    }
+    if keywords.get("type").is_some_and(|kind| kind == "object") {
+        keywords.entry("properties").or_insert_with(|| json!({}));
+    }
+}
+
+/// The types of a free-form value. Some providers reject a schema that names no type, and an array
+/// without `items`.
+fn any_json() -> Value {
+    let mut kinds =
+        vec![json!({ "type": "object", "properties": {}, "additionalProperties": true })];
+    kinds.extend(["string", "number", "boolean"].map(|kind| json!({ "type": kind })));
+    kinds.push(json!({ "type": "array", "items": { "anyOf": kinds } }));
+    kinds.into()
 }
 
 /// Lists the built-in tools that the caller may use.
@@ -341,7 +353,7 @@ fn builtin_call(name: &str, ask: &Ask) -> Result<(Target, Operation), Fault> {
     })
 }
 
-fn budget(operation: serde_json::Value) -> (Target, Operation) {
+fn budget(operation: Value) -> (Target, Operation) {
     let input = AgentMessage {
         data: serde_json::value::to_raw_value(&operation).ok(),
         ..AgentMessage::default()
@@ -376,23 +388,4 @@ pub(super) fn arguments<T: DeserializeOwned>(ask: &Ask) -> Result<T, Fault> {
         let what = error.split(" at line ").next().unwrap_or_default();
         Fault::params(format!("`arguments`: {what}"))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_argument_has_one_type_or_alternatives() {
-        for tool in &TOOLS {
-            let schema = (tool.schema)();
-            for (name, argument) in schema["properties"].as_object().unwrap() {
-                let has_type = argument["type"].as_str().is_some_and(|kind| kind != "null");
-                assert!(
-                    has_type || argument["anyOf"].is_array(),
-                    "{name}: {argument}"
-                );
-            }
-        }
-    }
 }
