@@ -24,6 +24,50 @@ fn add_tools(mesh: &Mesh, name: &str, tools: &Value) -> CommandOutput {
 }
 
 #[test]
+fn adding_leaves_no_failure_in_the_trail_and_warns_of_a_program_that_is_given_the_mesh_folder() {
+    if !has("python3") {
+        return;
+    }
+    let (mesh, agent) = (Mesh::start(), kgents_tests::Agent::start());
+    let add = |arguments: &[&str]| mesh.cli(&[&["agents", "add"], arguments].concat()).ended(0);
+    let (script, tools) = (script(), json!([tool("write", "path", false)]).to_string());
+    add(&[&agent.card_url(), "--allow", "everyone"]);
+    let settings =
+        json!({ "mcpServers": { "imported": { "command": "python3", "args": [script, tools] } } });
+    std::fs::write(mesh.scratch().join("client.json"), settings.to_string()).unwrap();
+    assert!(!add(&["client.json"]).stderr.contains("folder"));
+    assert!(
+        !add_tools(&mesh, "plain", &json!([]))
+            .stderr
+            .contains("folder")
+    );
+    let checks = || {
+        [vec!["check"], vec!["policy", "check"]].map(|command| {
+            let output = mesh.cli(&command);
+            output.stdout + &output.stderr
+        })
+    };
+    assert!(!checks().concat().contains("gives the program"));
+
+    let added = add(&[
+        "--mcp", "--name", "files", "--env", "ROOT=.", "--", "python3", &script, &tools,
+    ]);
+    let folder = format!("the mesh folder `{}`", mesh.dir().display());
+    for text in checks().into_iter().chain([added.stderr]) {
+        for part in [
+            "`files`: the variable `ROOT` gives the program",
+            &folder,
+            "give the program only",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+    }
+    for event in mesh.trail() {
+        assert_eq!(event["spec"]["decision"]["outcome"], "ALLOWED", "{event}");
+    }
+}
+
+#[test]
 fn a_routed_question_runs_only_a_read_only_tool_that_takes_free_text() {
     if !has("python3") {
         return;

@@ -16,6 +16,7 @@ pub mod delegation;
 mod documented;
 pub mod encoder;
 pub mod examples;
+pub mod exposure;
 pub mod federation;
 pub mod files;
 pub mod folder;

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use kgents_types::NucleusOperation::DescribeAgent;
+use kgents_types::NucleusOperation::ListAgents;
 use kgents_types::Payload;
 use kgents_types::resources::AgentCard;
 use serde_json::Value;
@@ -14,6 +14,7 @@ use crate::allow::{POLL_INTERVAL, RELOAD_TIMEOUT_MS};
 use kgents_cli_base::Context;
 use kgents_cli_base::client::{Error, chain};
 use kgents_cli_base::exit::{Exit, Failure};
+use kgents_config::exposure::{FIX, Folders};
 use kgents_config::folder::AGENTS;
 use kgents_config::templates;
 
@@ -82,6 +83,17 @@ pub async fn add(
         Err(error) => failure.message += &format!("\ncannot remove `{}`: {error}", path.display()),
     }
     Err(failure)
+}
+
+/// Warns of a program that is given the mesh folder or the data folder.
+pub fn exposure(card: &AgentCard, is_cwd_chosen: bool, context: &Context) -> Option<String> {
+    let folders = Folders {
+        mesh: &context.mesh().ok()?.run().mesh_dir.clone()?,
+        data: &context.data_dir,
+        environment: &context.environment,
+    };
+    let warning = folders.warning(card.spec.program.as_ref()?, is_cwd_chosen)?;
+    Some(format!("{warning}; {FIX}"))
 }
 
 /// Waits until the agent exists, or no longer exists. Returns its last description.
@@ -158,16 +170,15 @@ async fn problems_of(name: &str, context: &Context) -> Result<Vec<String>, Failu
     Ok(problems.iter().filter_map(about).collect())
 }
 
+/// Looks in the list of agents, since asking for a missing one is a failure in the audit trail.
 async fn get_agent(name: &str, context: &Context) -> Result<Option<Value>, Failure> {
-    match context
+    let listing: Value = context
         .mesh()?
-        .call_route(DescribeAgent.route(), name, &())
-        .await
-    {
-        Ok(agent) => Ok(Some(agent)),
-        Err(Error::Refused(_)) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+        .call_route(ListAgents.route(), "", &())
+        .await?;
+    let agents = listing.get("agents").and_then(Value::as_array);
+    let is_named = |agent: &&Value| agent.get("name").is_some_and(|own| own == name);
+    Ok(agents.into_iter().flatten().find(is_named).cloned())
 }
 
 fn not_added(message: String) -> Failure {

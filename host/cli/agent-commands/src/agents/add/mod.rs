@@ -117,7 +117,13 @@ async fn add(
                 .call_route(RegisterAgent.route(), "", &registration)
                 .await?
         }
-        Item::File(card) => card_file::add(&card, args.timeout, context).await?,
+        Item::File(card) => {
+            let mut registered = card_file::add(&card, args.timeout, context).await?;
+            registered
+                .warnings
+                .extend(card_file::exposure(&card, args.cwd.is_some(), context));
+            registered
+        }
     };
     let mut added = Added::from(registered);
     let Some(policies) = policies else {

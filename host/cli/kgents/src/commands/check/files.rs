@@ -9,7 +9,7 @@ use super::Finding;
 use crate::client::chain;
 use crate::commands::{Context, model};
 use crate::config::paths::{PRIVATE_DIRS, STATE_FILE};
-use crate::config::{Config, PolicyFile, Problems, Start, folder, run};
+use crate::config::{Config, PolicyFile, Problems, Start, exposure, folder, run};
 
 /// A parsed mesh folder.
 pub struct Folder {
@@ -241,9 +241,30 @@ pub fn mesh_folder(context: &Context, mesh_dir: Option<PathBuf>) -> (Vec<Finding
     findings.extend(
         warnings.map(|message| Finding::warn("mesh folder", message, "correct, move or delete it")),
     );
+    findings.extend(
+        config
+            .mesh_dir
+            .iter()
+            .flat_map(|dir| exposed_folders(context, dir)),
+    );
     findings.extend(super::settings::findings(&config));
     findings.push(finding);
     (findings, Some(Folder { config, policies }))
+}
+
+/// Warns of each program that is given the mesh folder or the data folder. Files that do not parse
+/// are reported by [`mesh_folder`].
+pub fn exposed_folders(context: &Context, dir: &Path) -> Vec<Finding> {
+    let folders = exposure::Folders {
+        mesh: dir,
+        data: &context.data_dir,
+        environment: &context.environment,
+    };
+    let cards = folder::read_cards(dir, &folder::read_mesh(dir).unwrap_or_default());
+    let warnings = folders.warnings(&cards.unwrap_or_default()).into_iter();
+    warnings
+        .map(|message| Finding::warn("agents", message, exposure::FIX))
+        .collect()
 }
 
 /// `1 card`, `2 cards`.
