@@ -1,6 +1,6 @@
 //! The requests and responses of the key API, and the rules for a new key.
 
-use kgents_ports::principal::Principal;
+use kgents_ports::principal::{Principal, local_user};
 use kgents_types::Failure;
 use kgents_types::json::{clip, escape_invisible};
 use kgents_types::validate::invalid;
@@ -128,7 +128,7 @@ impl NewKey {
                         format!("names that start with `{prefix}` belong to an identity provider");
                     return Err(invalid(message).hint("choose a local user name"));
                 }
-                format!("users/{user}")
+                format!("users/{}", local_user(user))
             }
             (None, Some(agent), None) if agent.contains('.') => {
                 return Err(invalid("agent names with a `.` belong to pods")

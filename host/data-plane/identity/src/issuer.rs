@@ -14,7 +14,7 @@ use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
 use kgents_a2a::passthrough;
 use kgents_ports::Upstream;
 use kgents_ports::clock::Clock;
-use kgents_ports::principal::Principal;
+use kgents_ports::principal::{Principal, escape_name};
 use kgents_types::{Failure, FailureKind};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -298,7 +298,7 @@ impl Issuer {
                 "the token's `{claim}` claim is missing or not a string"
             )));
         }
-        let name = format!("{prefix}{}", segment(subject));
+        let name = format!("{prefix}{}", escape_name(subject));
         let svid = format!("spiffe://{}/users/{name}", self.trust_domain);
         Principal::parse(&svid, &self.trust_domain).map_err(|_| {
             refuse(&format!(
@@ -379,16 +379,6 @@ fn claimed_issuer(token: &str) -> Option<String> {
         return None;
     }
     insecure_decode_claims::<Claims>(token).ok()?.iss
-}
-
-/// Escapes a subject as a SPIFFE path segment. Every byte except letters, digits, `.` and `-`
-/// becomes `_` and two hexadecimal digits, so distinct subjects never collide.
-pub(crate) fn segment(subject: &str) -> String {
-    let written = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' => char::from(byte).to_string(),
-        _ => format!("_{byte:02x}"),
-    };
-    subject.bytes().map(written).collect()
 }
 
 fn reason(kind: &ErrorKind) -> &'static str {
@@ -600,8 +590,8 @@ mod tests {
     proptest! {
         #[test]
         fn escaped_subjects_never_collide(one in "[a_@.0-9]{1,4}", other in "[a_@.0-9]{1,4}") {
-            prop_assert_eq!(segment(&one) == segment(&other), one == other);
-            let name = format!("x{}", segment(&one));
+            prop_assert_eq!(escape_name(&one) == escape_name(&other), one == other);
+            let name = format!("x{}", escape_name(&one));
             prop_assert!(kgents_ports::principal::is_segment(&name));
         }
     }

@@ -6,9 +6,9 @@
 //! | ServiceAccount `NAME` in `NAMESPACE` | `Agent::"NAME.NAMESPACE"` | `namespace.NAMESPACE` |
 //! | Kubernetes user | `User::"k8s.NAME"` | `k8s.GROUP` |
 
-use crate::issuer::{Issuer, IssuerKeys, IssuerSettings, key_set, segment};
+use crate::issuer::{Issuer, IssuerKeys, IssuerSettings, key_set};
 use arc_swap::{ArcSwap, ArcSwapOption};
-use kgents_ports::principal::Principal;
+use kgents_ports::principal::{Principal, escape_name};
 use kgents_types::{Failure, FailureKind};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -94,7 +94,7 @@ pub fn issued_ms(token: &str) -> u64 {
 
 /// The SPIFFE path of a Kubernetes user.
 pub fn user_path(username: &str) -> String {
-    format!("/users/{PREFIX}{}", segment(username))
+    format!("/users/{PREFIX}{}", escape_name(username))
 }
 
 fn service_account(claims: &Map<String, Value>, trust_domain: &str) -> Result<Principal, Failure> {

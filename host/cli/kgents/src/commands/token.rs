@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use kgents_identity::{Grant, TTL_MAX};
+use kgents_ports::principal::local_user;
 use serde::Serialize;
 
 use super::Context;
@@ -39,7 +40,7 @@ pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
     let path = match (&args.user, &args.agent, &args.gateway) {
         (_, Some(agent), _) => format!("/agents/{agent}"),
         (_, _, Some(gateway)) => format!("/gateways/{gateway}"),
-        (Some(user), _, _) => format!("/users/{user}"),
+        (Some(user), _, _) => format!("/users/{}", local_user(user)),
         (None, None, None) => format!("/users/{}", context.environment.operator()),
     };
     let audience = args

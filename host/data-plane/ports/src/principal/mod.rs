@@ -336,6 +336,24 @@ impl Principal {
     }
 }
 
+/// Escapes a subject as a SPIFFE path segment. Every byte except letters, digits, `.` and `-`
+/// becomes `_` and two hexadecimal digits, so distinct subjects never collide.
+pub fn escape_name(subject: &str) -> String {
+    let written = |byte: u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' => char::from(byte).to_string(),
+        _ => format!("_{byte:02x}"),
+    };
+    subject.bytes().map(written).collect()
+}
+
+/// The name in policies of a user with a key or token from the mesh. An email address is escaped.
+pub fn local_user(name: &str) -> String {
+    match name.contains('@') {
+        true => escape_name(name),
+        false => name.to_owned(),
+    }
+}
+
 /// Whether `name` may stand as one segment of a SPIFFE path: 1 to 128 of
 /// `[a-zA-Z0-9._-]`, not `.` or `..`. Source: SPIFFE-ID, section 2.2.
 pub fn is_segment(name: &str) -> bool {
