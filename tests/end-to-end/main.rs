@@ -34,6 +34,7 @@ mod folder;
 mod framework_guides;
 mod frameworks;
 mod governance;
+mod grants;
 mod in_process;
 mod keys;
 mod lifecycle;

@@ -3,7 +3,7 @@
 mod budgets;
 mod chains;
 mod clusters;
-mod credentials;
+pub mod credentials;
 mod frameworks;
 mod loops;
 mod reports;

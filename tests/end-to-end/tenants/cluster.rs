@@ -205,6 +205,12 @@ fn serve_object(objects: &mut BTreeMap<String, Value>, request: &Received, reply
             reply.json(&json!({ "metadata": {}, "items": [] }));
         }
         ("GET", Some(object)) => reply.json(object),
+        ("DELETE", Some(object)) => {
+            reply.json(object);
+            if !request.body.contains("dryRun") {
+                objects.remove(path);
+            }
+        }
         ("POST" | "PUT", _) => {
             let path = match &*request.method {
                 "POST" => format!("{path}/{}", object["metadata"]["name"].as_str().unwrap()),

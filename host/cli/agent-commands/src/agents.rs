@@ -96,8 +96,7 @@ pub fn added_text(added: &Added, style: &Style) -> String {
         }
         (Some(path), _) => text.push_str(&format!("; wrote {path}")),
         (None, _) => text.push_str(&style.dim(
-            "\ncallers need a policy that permits them to use it (--allow everyone writes \
-                 one)",
+            "\ncallers need a policy that permits them to use it (kgents access grant writes one)",
         )),
     }
     text

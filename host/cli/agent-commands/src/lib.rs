@@ -1,10 +1,11 @@
-//! The commands that register agents, route to them and call them, including the one that
-//! installs the router's sentence encoder. Each takes parsed arguments, prints a result and
-//! returns an exit code. They are a library because the demo builds on them.
+//! The commands that register agents, grant access to them, route to them and call them, including
+//! the one that installs the router's sentence encoder. Each takes parsed arguments, prints a result
+//! and returns an exit code. They are a library because the demo builds on them.
 
 // `println!` panics on a closed pipe, as with `| head`. `output` does not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+pub mod access;
 pub mod agents;
 pub mod allow;
 pub mod ask;

@@ -22,6 +22,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         &[
             "token",
             "keys",
+            "access",
             "policy",
             "budget",
             "approvals",

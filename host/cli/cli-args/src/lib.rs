@@ -1,6 +1,7 @@
 //! The clap definitions of every command, its arguments and its help. Other crates
 //! implement the commands.
 
+mod access;
 mod add;
 mod approvals;
 mod args;
@@ -25,6 +26,7 @@ use std::path::{Path, PathBuf};
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 
+pub use access::*;
 pub use add::*;
 pub use approvals::*;
 pub use args::*;
@@ -296,6 +298,12 @@ pub enum Command {
     /// Show budget usage
     #[command(subcommand, after_help = "Examples:\n  kgents budget list")]
     Budget(BudgetCommand),
+    /// Grant, show and revoke access to agents, tools and models
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents access grant --group support --agent shop --tools lookup,search"
+    )]
+    Access(AccessCommand),
     /// Check, format, test, explain and replay policies
     #[command(
         subcommand,

@@ -42,6 +42,28 @@ impl Gateway {
         });
         Ok(Self { catalog, services })
     }
+
+    /// The names of all models and aliases, and of the providers that did not send their lists.
+    pub async fn models(&self) -> (Vec<String>, Vec<String>) {
+        let listing = Listing {
+            catalog: &self.catalog,
+            client: &self.services.client,
+        };
+        let mut missing = Vec::new();
+        let models = listing.models(false, &mut missing).await;
+        (models.into_keys().collect(), missing)
+    }
+
+    /// The aliases, and the providers' `models`, which can be patterns.
+    pub fn model_patterns(&self) -> Vec<String> {
+        let served = self.catalog.providers.iter().flat_map(|it| &it.models);
+        self.catalog.aliases.keys().chain(served).cloned().collect()
+    }
+
+    /// Whether a call can have this model or alias as its `context.model`.
+    pub fn serves(&self, name: &str) -> bool {
+        self.catalog.canonical(name) == name && !self.catalog.targets(name).is_empty()
+    }
 }
 
 impl Inference for Gateway {

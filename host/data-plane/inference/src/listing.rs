@@ -72,7 +72,7 @@ impl Listing<'_> {
 
     /// All models and aliases. Providers are asked only to expand patterns; those that do not
     /// answer are added to `missing`.
-    async fn models(
+    pub async fn models(
         &self,
         is_anthropic: bool,
         missing: &mut Vec<String>,

@@ -19,7 +19,9 @@ use crate::monitor::{
     BudgetList, CallRecords, Found as EventList, StoppedRequest, TrailChunk, TrailFileList,
 };
 use crate::retention::{ErasureRequest, ErasureResponse, HoldList, NewHold};
+use crate::review::access::{AccessQuestion, AccessReport, GrantChange, NewGrant};
 use crate::review::policies::Explanation as PolicyExplanation;
+use crate::review::warnings::{PolicyCheck, PolicyWarnings};
 use crate::review::{PolicyList, ProposalComment, ReplayRequest, Replayed};
 
 /// An empty object.

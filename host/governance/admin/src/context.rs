@@ -10,12 +10,15 @@ use kgents_exchange::{Exchange, Interaction, Notice};
 use kgents_ports::affinity::Affinity;
 use kgents_ports::bug;
 use kgents_ports::clock::Clock;
-use kgents_ports::principal::Principal;
-use kgents_ports::{Action, Answer, CallContext, Effects, PolicyRequest, Resource};
+use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::{Action, Answer, CallContext, Effects, PolicyDecision, PolicyRequest, Resource};
 use kgents_storage_backend::State;
 use kgents_types::{AdminCall, Failure, FailureKind, Operation, Payload};
 
 pub use kgents_status::Peer;
+
+/// The hint for a caller that [`AdminContext::administrator_decision`] denies.
+pub(crate) const ADMINISTRATOR: &str = "it takes a user with the actions `audit`, `erase` and `overrule`, and `approve` for `Policy/*`";
 
 /// The other clusters of a federation.
 pub trait Peers: Send + Sync {
@@ -116,6 +119,25 @@ impl AdminContext {
             .any(|decision| decision.allowed))
     }
 
+    /// Decides whether the caller administers the mesh. The creator of a key can act as anyone, so
+    /// no single action is enough: each of these is also given to narrower roles.
+    pub fn administrator_decision(&self, principal: &Principal) -> Result<PolicyDecision, Failure> {
+        if !is_local(principal) || principal.kind() != PrincipalKind::User {
+            return Ok(mesh_decision(false));
+        }
+        let requests = [
+            PolicyRequest::new(Action::Audit, Resource::Mesh),
+            PolicyRequest::new(Action::Erase, Resource::Mesh),
+            PolicyRequest::new(Action::Overrule, Resource::Mesh),
+            PolicyRequest::for_target(Action::Approve, "Policy/*"),
+        ];
+        let decisions = self.exchange.evaluate_all(principal, &requests)?;
+        let denial = decisions.iter().find(|decision| !decision.allowed);
+        // A missing decision denies.
+        let deciding = denial.or_else(|| decisions.get(requests.len() - 1));
+        Ok(deciding.cloned().unwrap_or_else(PolicyDecision::none))
+    }
+
     /// Records an event durably, and returns its name.
     pub async fn record(&self, admin_event: AdminEvent<'_>) -> Result<String, Failure> {
         let exchange = &self.exchange;
@@ -182,6 +204,20 @@ impl AdminContext {
             Answer::Events(_) => Err(bug()),
         }
     }
+}
+
+/// The decision of a rule of the mesh itself, as opposed to a policy.
+pub(crate) fn mesh_decision(allowed: bool) -> PolicyDecision {
+    PolicyDecision {
+        allowed,
+        policy: "mesh".into(),
+        ..PolicyDecision::none()
+    }
+}
+
+/// Whether this cluster authenticated the caller.
+pub(crate) fn is_local(principal: &Principal) -> bool {
+    principal.is_identified() && principal.home_cluster().is_none()
 }
 
 /// Converts an I/O or storage error to an `Unavailable` failure.

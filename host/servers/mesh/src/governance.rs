@@ -107,45 +107,32 @@ impl kgents_nucleus::admin::Governance for GovernancePort {
     }
 }
 
-/// Fails for an invalid setting, or a stored proposal that cannot be read.
+/// The mesh folder as governance changes it, if there is one.
+pub fn mesh_folder(
+    config: &Config,
+    reloader: &Arc<Reloader>,
+    reflex_loader: &Arc<ReflexLoader>,
+) -> Option<Arc<dyn MeshFolder>> {
+    let dir = config.mesh_dir.clone()?;
+    Some(Arc::new(Folder {
+        mesh: folder::read_mesh(&dir).unwrap_or_default(),
+        dir,
+        reloader: Arc::clone(reloader),
+        reflex_loader: Arc::clone(reflex_loader),
+    }))
+}
+
+/// Opens the governance services, passing each the subsystems that it uses. Fails for an invalid
+/// setting, or a stored proposal that cannot be read.
 pub async fn start(
     config: &Config,
     nucleus: &Nucleus,
     risk_decider: Agents,
-    reloader: &Arc<Reloader>,
-    reflex_loader: &Arc<ReflexLoader>,
+    folder: Option<Arc<dyn MeshFolder>>,
+    models: Arc<kgents_inference::Gateway>,
     federation: Option<Arc<Federation>>,
     components: ListComponents,
 ) -> anyhow::Result<Governance> {
-    let folder = config.mesh_dir.clone().map(|dir| {
-        Arc::new(Folder {
-            mesh: folder::read_mesh(&dir).unwrap_or_default(),
-            dir,
-            reloader: Arc::clone(reloader),
-            reflex_loader: Arc::clone(reflex_loader),
-        }) as _
-    });
-    Ok(open(
-        config,
-        nucleus,
-        federation,
-        folder,
-        risk_decider,
-        components,
-    )
-    .await
-    .map_err(|message| Failure::new("UP", message))?)
-}
-
-/// Opens the governance services, passing each the subsystems that it uses.
-async fn open(
-    config: &Config,
-    nucleus: &Nucleus,
-    federation: Option<Arc<Federation>>,
-    folder: Option<Arc<dyn MeshFolder>>,
-    risk_decider: Agents,
-    components: ListComponents,
-) -> Result<Governance, String> {
     let context = AdminContext::new(
         nucleus.exchange.clone(),
         nucleus.state.clone(),
@@ -162,6 +149,7 @@ async fn open(
         pheromones: Arc::clone(&nucleus.pheromones),
         subjects: nucleus.subjects.clone(),
         store: Arc::clone(&nucleus.store),
+        approvals: Arc::clone(&nucleus.approvals),
         components,
         warn_of_anomalies: config.mesh.audit.warn_of_anomalies,
     };
@@ -193,20 +181,19 @@ async fn open(
         risk_decider,
         kubernetes: config.mesh.kubernetes.clone(),
         folder,
+        models,
+        api_keys: Arc::clone(&nucleus.api_keys),
+        oauth: config.mesh.oauth.clone(),
     };
-    let webhook = config
-        .mesh
-        .approvals
-        .webhook
-        .as_ref()
-        .map(|url| url.get().to_owned());
+    let webhook = config.mesh.approvals.webhook.as_ref();
     Governance::open(
         monitor,
         retention,
         review,
         Arc::clone(&nucleus.approvals),
         Arc::clone(&nucleus.api_keys),
-        webhook,
+        webhook.map(|url| url.get().to_owned()),
     )
     .await
+    .map_err(|message| Failure::new("UP", message).into())
 }

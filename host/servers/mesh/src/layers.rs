@@ -85,6 +85,7 @@ impl Layers {
             journal: Arc::clone(&nucleus.journal),
             trainer: Arc::clone(&nucleus.trainer),
             pheromones: Arc::clone(&nucleus.pheromones),
+            loading_policies: Default::default(),
         });
         if let Some(dir) = &config.mesh_dir {
             reloader.declare_pheromones(dir);
@@ -106,8 +107,8 @@ impl Layers {
             config,
             &nucleus,
             deciders.agents.clone(),
-            &reloader,
-            &reflex_loader,
+            governance::mesh_folder(config, &reloader, &reflex_loader),
+            Arc::clone(&inference),
             federation.clone(),
             Box::new(components),
         )

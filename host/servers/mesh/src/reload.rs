@@ -23,6 +23,9 @@ pub struct Reloader {
     pub journal: Arc<Journal>,
     pub trainer: Arc<Trainer>,
     pub pheromones: Arc<Pheromones>,
+    /// Held from reading the policies until they are active, so that a slow reload cannot bring
+    /// back a policy that a later one has removed.
+    pub loading_policies: parking_lot::Mutex<()>,
 }
 
 impl Reloader {
@@ -72,6 +75,7 @@ impl Reloader {
     }
 
     fn reload_policies(&self, dir: &Path) {
+        let _one_at_a_time = self.loading_policies.lock();
         match folder::read_policies(dir).map(|files| self.policies.reload(&sources(&files))) {
             Ok(Ok(())) => tracing::info!(policies = self.policies.status().in_force, "policies"),
             Ok(Err(error)) => {

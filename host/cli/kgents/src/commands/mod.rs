@@ -34,7 +34,7 @@ mod token;
 
 use std::path::Path;
 
-use kgents_agent_commands::{agents, ask, language_model, model, route, tasks};
+use kgents_agent_commands::{access, agents, ask, language_model, model, route, tasks};
 pub use kgents_cli_base::Context;
 pub use kgents_cli_base::exit::failure_of;
 
@@ -89,6 +89,7 @@ pub const fn mesh_access(command: &Command) -> MeshAccess {
         | Command::Sidecars(_)
         | Command::Token(_)
         | Command::Keys(_)
+        | Command::Access(_)
         | Command::Pheromones(_)
         | Command::Reflex(Reflex::Explain(_) | Reflex::Forget(_))
         | Command::Mcp(_) => MeshAccess::Remote,
@@ -157,6 +158,7 @@ pub async fn run(
         Command::Inject(args) => inject::run(&args, context, target).await,
         Command::Token(args) => token::run(&args, context),
         Command::Keys(command) => keys::run(command, context).await,
+        Command::Access(command) => access::run(command, context).await,
         Command::Pheromones(command) => pheromones::run(command, context).await,
         Command::Reflex(command) => reflex::run(command, context).await,
         Command::Mcp(command) => mcp::run(command, context).await,

@@ -3,32 +3,17 @@
 use std::sync::Arc;
 
 use crate::api;
-use crate::context::AdminContext;
+use crate::context::{ADMINISTRATOR, AdminContext, is_local, mesh_decision};
 use kgents_api_keys::{ApiKey, ApiKeys, CreatedKey, KeyList};
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
-use kgents_ports::principal::{Principal, PrincipalKind};
-use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
+use kgents_ports::principal::Principal;
 use kgents_types::{AdminCall, Failure, FailureKind, TypedOperation as _};
 
 #[derive(Clone)]
 pub(crate) struct KeyService {
     pub context: AdminContext,
     pub keys: Arc<ApiKeys>,
-}
-
-/// The decision of a rule of the mesh itself, as opposed to a policy.
-fn mesh_decision(allowed: bool) -> PolicyDecision {
-    PolicyDecision {
-        allowed,
-        policy: "mesh".into(),
-        ..PolicyDecision::none()
-    }
-}
-
-/// Whether this cluster authenticated the caller.
-fn is_local(principal: &Principal) -> bool {
-    principal.is_identified() && principal.home_cluster().is_none()
 }
 
 fn is_own(key: &ApiKey, principal: &Principal) -> bool {
@@ -71,7 +56,7 @@ impl KeyService {
         interaction: &mut Interaction,
         principal: &Principal,
     ) -> Result<bool, Failure> {
-        let decision = self.administrator_decision(principal)?;
+        let decision = self.context.administrator_decision(principal)?;
         let is_administrator = decision.allowed;
         interaction.set_decision(match is_administrator {
             true => decision,
@@ -80,37 +65,20 @@ impl KeyService {
         Ok(is_administrator)
     }
 
-    /// Decides whether the caller administers the mesh. The creator of a key can act as anyone, so
-    /// no single action is enough: each of these is also given to narrower roles.
-    fn administrator_decision(&self, principal: &Principal) -> Result<PolicyDecision, Failure> {
-        if !is_local(principal) || principal.kind() != PrincipalKind::User {
-            return Ok(mesh_decision(false));
-        }
-        let requests = [
-            PolicyRequest::new(Action::Audit, Resource::Mesh),
-            PolicyRequest::new(Action::Erase, Resource::Mesh),
-            PolicyRequest::new(Action::Overrule, Resource::Mesh),
-            PolicyRequest::for_target(Action::Approve, "Policy/*"),
-        ];
-        let decisions = self.context.exchange.evaluate_all(principal, &requests)?;
-        let denial = decisions.iter().find(|decision| !decision.allowed);
-        // A missing decision denies.
-        let deciding = denial.or_else(|| decisions.get(requests.len() - 1));
-        Ok(deciding.cloned().unwrap_or_else(PolicyDecision::none))
-    }
-
     pub async fn create(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
         call: &AdminCall,
     ) -> Result<CreatedKey, Failure> {
-        let decision = self.administrator_decision(principal)?;
+        let decision = self.context.administrator_decision(principal)?;
         let is_administrator = decision.allowed;
         interaction.set_decision(decision);
         if !is_administrator {
-            return Err(Failure::new(FailureKind::Denied, "only an administrator can create keys")
-                .hint("it takes a user with the actions `audit`, `erase` and `overrule`, and `approve` for `Policy/*`"));
+            return Err(
+                Failure::new(FailureKind::Denied, "only an administrator can create keys")
+                    .hint(ADMINISTRATOR),
+            );
         }
         // Otherwise a leaked key could leave successors that survive its revocation.
         if principal.api_key().is_some() {

@@ -3,6 +3,7 @@
 //! A target's text is its labels and spec as JSON, a Deployment's number of pods, or the image of its
 //! first container. Writes carry the resource version, so a concurrent change is never overwritten.
 
+mod policy;
 mod proposer;
 mod resources;
 

@@ -85,13 +85,10 @@ fn put(dir: &Path, target: &Target, text: Option<&str>) -> Result<(), String> {
     {
         let written = match text {
             Some(text) => kgents_atomic_file::update(&dir.join(&path), text.as_bytes()),
-            None => std::fs::remove_file(dir.join(&path)).or_else(|error| {
-                if error.kind() == ErrorKind::NotFound {
-                    Ok(())
-                } else {
-                    Err(error)
-                }
-            }),
+            None => match std::fs::remove_file(dir.join(&path)) {
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+                removed => removed.and_then(|()| kgents_atomic_file::sync_parent(&dir.join(&path))),
+            },
         };
         written.map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
     }

@@ -3,8 +3,9 @@
 //!
 //! Reading order: `service` (operations), `reviewer`, `checks`, `effect`, `coverage`, `origin`; the
 //! two kinds of target, `folder` and `cluster`; then [`policies`], `explanation`, `item`, `groups`,
-//! `replay`, `sources` and [`unknown_tools`].
+//! `replay`, `sources` and [`warnings`]; then [`access`].
 
+pub mod access;
 mod checks;
 mod cluster;
 mod coverage;
@@ -19,7 +20,7 @@ mod replay;
 mod reviewer;
 mod service;
 mod sources;
-pub mod unknown_tools;
+pub mod warnings;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -78,6 +79,12 @@ pub struct Handles {
     pub kubernetes: Option<Kubernetes>,
     /// The mesh folder, if there is one.
     pub folder: Option<Arc<dyn MeshFolder>>,
+    /// Knows the models that can be granted.
+    pub models: Arc<kgents_inference::Gateway>,
+    /// Know the groups of their users.
+    pub api_keys: Arc<kgents_api_keys::ApiKeys>,
+    /// `oauth` of mesh.yaml.
+    pub oauth: Option<kgents_config::oauth::OAuth>,
 }
 
 impl Handles {

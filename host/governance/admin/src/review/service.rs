@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::review::cluster::Cluster;
 use crate::review::reviewer::Reviewer;
-use crate::review::{Handles, checks, groups, policies, replay, sources};
+use crate::review::{Handles, checks, groups, policies, replay, sources, warnings};
 
 /// How long a response waits for a proposal's checks or merge. They continue after that.
 const SETTLE_WAIT: Duration = Duration::from_secs(10);
@@ -21,9 +21,11 @@ const POLL_EVERY: Duration = Duration::from_secs(2);
 
 /// Serves proposals, policy explanations and policy replays.
 pub struct ReviewService {
-    handles: Arc<Handles>,
+    pub(super) handles: Arc<Handles>,
     proposals: Arc<Proposals>,
-    cluster: Option<Arc<Cluster>>,
+    pub(super) cluster: Option<Arc<Cluster>>,
+    /// Held while a grant is written to the mesh folder, loaded and perhaps rolled back.
+    pub(super) grant_lock: Arc<parking_lot::Mutex<()>>,
 }
 
 /// The comment on a decision about a proposal.
@@ -51,6 +53,7 @@ impl ReviewService {
             handles,
             proposals,
             cluster,
+            grant_lock: Arc::default(),
         })
     }
 
@@ -81,6 +84,27 @@ impl ReviewService {
     /// Lists the policies in force, with the text of those that the caller may approve changes to.
     pub fn list_policies(&self, principal: &Principal) -> Result<sources::PolicyList, Failure> {
         sources::list(&self.handles, principal)
+    }
+
+    /// Finds the policies that do not do what they seem to say. A warning quotes its policy, so those
+    /// in force are checked only for a caller who may read their text.
+    pub async fn check_policies(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        request: warnings::PolicyCheck,
+    ) -> Result<warnings::PolicyWarnings, Failure> {
+        let (handles, target) = (Arc::clone(&self.handles), sources::ANY_POLICY);
+        if request.sources.is_empty() {
+            let reading = PolicyRequest::for_target(Action::Approve, target);
+            (handles.context.exchange).authorize(interaction, principal, reading, target)?;
+        }
+        let keys = handles.api_keys.list(handles.context.now_ms());
+        let groups = keys.into_iter().flat_map(|key| key.groups).collect();
+        let names = Some((handles.models.model_patterns(), groups));
+        let find =
+            move || warnings::find(&handles.policies, &handles.context.exchange, request, names);
+        kgents_ports::blocking(find).await
     }
 
     /// Replays recorded requests under other policies. Blocks.
@@ -235,7 +259,7 @@ impl ReviewService {
         self.settled(principal, id).await
     }
 
-    fn authorize_change(
+    pub(super) fn authorize_change(
         &self,
         interaction: &mut Interaction,
         principal: &Principal,
@@ -244,7 +268,7 @@ impl ReviewService {
         if !principal.is_identified() {
             return Err(Failure::new(
                 FailureKind::Denied,
-                "proposals need a caller with an identity",
+                "changes to the mesh need a caller with an identity",
             ));
         }
         let target = interaction.context().target.clone();

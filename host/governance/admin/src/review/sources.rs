@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use crate::review::Handles;
 
 /// The target that is authorized for text that no single target names.
-const ANY_POLICY: &str = "Policy/*";
+pub(super) const ANY_POLICY: &str = "Policy/*";
 
 /// The policies in force.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct PolicyList {
-    policies: Vec<Listed>,
+    pub(super) policies: Vec<Listed>,
     /// Why the mesh folder's latest files did not load.
     problems: Vec<String>,
 }
@@ -24,13 +24,13 @@ pub struct PolicyList {
 /// A file of the mesh folder, or a Policy resource.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "PolicyText")]
-struct Listed {
-    name: String,
-    namespace: Option<String>,
+pub(super) struct Listed {
+    pub name: String,
+    pub namespace: Option<String>,
     /// The target of a proposal that replaces it, if there is one.
     target: Option<String>,
     /// Null unless the caller may approve a change to it.
-    text: Option<String>,
+    pub text: Option<String>,
 }
 
 pub(crate) fn list(handles: &Handles, principal: &Principal) -> Result<PolicyList, Failure> {

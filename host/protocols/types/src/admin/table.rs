@@ -55,9 +55,20 @@ macro_rules! admin_operations {
         /// Evaluate the policies for a request, without making it
         ExplainPolicy: "POST" "/v1/policies/explain"
             body PolicyQuestion -> PolicyExplanation, "EXPLAIN" needs "explain";
+        /// Find the policies that do not do what they seem to say, with their corrections
+        CheckPolicies: "POST" "/v1/policies/check"
+            body PolicyCheck -> PolicyWarnings, "EXPLAIN" needs "explain";
         /// List the recorded decisions that other policies would change
         ReplayPolicies: "POST" "/v1/policies/replay"
             body ReplayRequest -> Replayed, "AUDIT" needs "audit";
+        /// List who can use which agents, tools and models, and by which policy
+        ExplainAccess: "POST" "/v1/access/explain"
+            body AccessQuestion -> AccessReport, "EXPLAIN" needs "explain";
+        /// Grant access to an agent, to some of its tools or to models
+        CreateGrant: "POST" "/v1/access/grants" body NewGrant -> GrantChange, "GRANT";
+        /// Revoke a grant
+        RevokeGrant: "DELETE" "/v1/access/grants/{id}" ("The grant's id")
+            -> GrantChange, "REVOKE_GRANT";
         /// List proposals, newest first
         ListProposals: "GET" "/v1/proposals" -> ProposalList, "OBSERVE";
         /// Propose a change

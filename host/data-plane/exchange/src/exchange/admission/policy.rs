@@ -165,9 +165,8 @@ pub fn denied(
         ));
     }
     match action {
-        Action::List | Action::Route | Action::Invoke => failure.hint(
-            "add a policy in policies/ that permits it; kgents agents add --allow writes one",
-        ),
+        Action::List | Action::Route | Action::Invoke | Action::Infer => failure
+            .hint("add a policy in policies/ that permits it; kgents access grant writes one"),
         _ => failure.hint("add a policy in policies/ that permits it"),
     }
 }

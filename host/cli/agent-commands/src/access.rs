@@ -1,0 +1,127 @@
+//! `kgents access`.
+
+use kgents_admin::api;
+use kgents_admin::review::access::{
+    AccessQuestion, AccessReport, Caller, Entry, NewGrant, Verdict,
+};
+use kgents_cli_args::{AccessCommand, GrantArgs, ShowAccessArgs};
+use kgents_cli_base::Context;
+use kgents_cli_base::exit::{Exit, Failure};
+use kgents_cli_base::output::{Style, table, yaml};
+use kgents_types::json::escape_invisible;
+
+const COLUMNS: [&str; 5] = ["CALLER", "AGENT", "WHAT", "ACCESS", "POLICY"];
+
+/// Runs `kgents access`.
+pub async fn run(command: AccessCommand, context: &Context) -> Result<Exit, Failure> {
+    match command {
+        AccessCommand::Grant(args) => grant(args, context).await?,
+        AccessCommand::Show(args) => show(args, context).await?,
+        AccessCommand::Revoke { id } => revoke(&id, context).await?,
+    }
+    Ok(Exit::Done)
+}
+
+async fn grant(args: GrantArgs, context: &Context) -> Result<(), Failure> {
+    let trimmed = |names: Vec<String>| names.iter().map(|name| name.trim().to_owned()).collect();
+    let request = NewGrant {
+        user: args.user,
+        group: args.group,
+        calling_agent: args.calling_agent,
+        agent: args.agent,
+        tools: args.tools.map(trimmed),
+        models: args.models.map(trimmed),
+        approval: args.approval,
+        dry_run: args.dry_run,
+    };
+    let mesh = context.mesh()?;
+    let change = mesh.call::<api::CreateGrant>("", &request).await?;
+    let output = &context.output;
+    if request.dry_run {
+        for note in &change.notes {
+            output.note(&format!("note: {}", escape_invisible(note)));
+        }
+        output.show(&change.resource, |_| yaml(&change.resource));
+        return Ok(());
+    }
+    let verb = match change.changed {
+        true => "granted",
+        false => "already granted",
+    };
+    let line = format!("{verb} {}: {}", change.grant.id, change.grant);
+    output.show(&change, |_| {
+        with_notes(&escape_invisible(&line), &change.notes)
+    });
+    Ok(())
+}
+
+async fn revoke(id: &str, context: &Context) -> Result<(), Failure> {
+    // In Kubernetes, a policy's id has its namespace in front.
+    let id = id.rsplit('/').next().unwrap_or(id);
+    let change = context.mesh()?.call::<api::RevokeGrant>(id, &()).await?;
+    let line = format!("revoked {} ({})", change.grant.id, change.grant);
+    let text = |_: &Style| with_notes(&escape_invisible(&line), &change.notes);
+    context.output.show(&change, text);
+    Ok(())
+}
+
+async fn show(args: ShowAccessArgs, context: &Context) -> Result<(), Failure> {
+    let names = [&args.user, &args.calling_agent, &args.agent];
+    let is_question = names.iter().any(|name| name.is_some()) || !args.groups.is_empty();
+    let question = AccessQuestion {
+        user: args.user,
+        calling_agent: args.calling_agent,
+        groups: args.groups,
+        agent: args.agent,
+        all: false,
+    };
+    let mesh = context.mesh()?;
+    let report = mesh.call::<api::ExplainAccess>("", &question).await?;
+    let text = |style: &Style| report_text(&report, is_question, style);
+    context.output.show(&report, text);
+    Ok(())
+}
+
+fn report_text(report: &AccessReport, is_question: bool, style: &Style) -> String {
+    // Nothing is cut to the terminal's width, since ids are copied from here.
+    let section = |head: &[&str], rows: Vec<Vec<String>>, when_empty: &str| match rows.is_empty() {
+        true => when_empty.to_owned(),
+        false => {
+            let text = table(style, None, head, &rows, |_, _, cell| cell.to_owned());
+            text.trim_end().to_owned()
+        }
+    };
+    let grants = report.grants.iter().map(|grant| {
+        let cells = [grant.id.clone(), grant.to_string()];
+        cells.map(|cell| escape_invisible(&cell)).to_vec()
+    });
+    let mut text = section(&["ID", "GRANT"], grants.collect(), "no grants");
+    if is_question {
+        let rows = report.access.iter().map(row).collect();
+        text = format!("{}\n\n{text}", section(&COLUMNS, rows, "no access"));
+    }
+    with_notes(&text, &report.notes)
+}
+
+fn row(entry: &Entry) -> Vec<String> {
+    let caller = match (&entry.caller, entry.groups.join(", ")) {
+        (Caller::Group(_), groups) => format!("group {groups}"),
+        (caller, groups) if groups.is_empty() => caller.to_string(),
+        (caller, groups) => format!("{caller} in {groups}"),
+    };
+    let access = match (entry.verdict, entry.depends_on_arguments) {
+        (Verdict::Denied, _) => "denied",
+        (Verdict::Allowed, false) => "allowed",
+        (Verdict::Allowed, true) => "depends on arguments",
+        (Verdict::Approval, false) => "needs approval",
+        (Verdict::Approval, true) => "depends on arguments; can need approval",
+    };
+    let agent = entry.agent.as_deref().unwrap_or("-");
+    let cells: [&str; 5] = [&caller, agent, &entry.subject(), access, &entry.policy];
+    cells.map(escape_invisible).to_vec()
+}
+
+fn with_notes(text: &str, notes: &[String]) -> String {
+    let line = |note: &String| format!("\nnote: {}", escape_invisible(note));
+    format!("{text}{}", notes.iter().map(line).collect::<String>())
+}

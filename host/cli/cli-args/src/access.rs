@@ -1,0 +1,87 @@
+//! The arguments of `kgents access`.
+
+use clap::{ArgGroup, Args, Subcommand};
+
+/// `kgents access …`
+#[derive(Debug, Subcommand)]
+pub enum AccessCommand {
+    /// Let a user, group or agent use an agent, some of its tools, or models
+    ///
+    /// Writes a Cedar policy, and returns once it is in force.
+    #[command(
+        after_help = "Examples:\n  kgents access grant --group support --agent shop --tools lookup,search\n  kgents access grant --user ada@acme.example --agent shop --tools refund --approval\n  kgents access grant --calling-agent planner --model gpt-5 --dry-run"
+    )]
+    Grant(GrantArgs),
+    /// Show who can use what, and by which policy
+    ///
+    /// Without options, lists all grants.
+    #[command(
+        after_help = "Examples:\n  kgents access show --user ada@acme.example\n  kgents access show --agent shop"
+    )]
+    Show(ShowAccessArgs),
+    /// Revoke a grant
+    #[command(after_help = "Examples:\n  kgents access revoke grant-support-shop-3f9c01d2b7e4")]
+    Revoke {
+        /// The grant's ID
+        id: String,
+    },
+}
+
+/// `kgents access grant`
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("caller").required(true).args(["user", "group", "calling_agent"])))]
+#[command(group(ArgGroup::new("target").required(true).args(["agent", "models"])))]
+pub struct GrantArgs {
+    /// The user who gets access, by name or email address
+    #[arg(long, value_name = "NAME")]
+    pub user: Option<String>,
+    /// The group that gets access
+    #[arg(long, value_name = "NAME")]
+    pub group: Option<String>,
+    /// The agent that gets access
+    #[arg(long, value_name = "NAME")]
+    pub calling_agent: Option<String>,
+    /// The agent or MCP server to open
+    #[arg(long, value_name = "NAME")]
+    pub agent: Option<String>,
+    /// Open only these tools of the server, separated by commas
+    #[arg(
+        long,
+        alias = "tool",
+        value_name = "NAMES",
+        value_delimiter = ',',
+        conflicts_with = "models"
+    )]
+    pub tools: Option<Vec<String>>,
+    /// The models or aliases to open, separated by commas
+    #[arg(
+        long = "model",
+        visible_alias = "models",
+        value_name = "NAMES",
+        value_delimiter = ','
+    )]
+    pub models: Option<Vec<String>>,
+    /// Hold each call until a person approves it
+    #[arg(long, conflicts_with = "models")]
+    pub approval: bool,
+    /// Print the Policy resource, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// `kgents access show`
+#[derive(Debug, Args)]
+pub struct ShowAccessArgs {
+    /// What this user can use
+    #[arg(long, value_name = "NAME", conflicts_with = "calling_agent")]
+    pub user: Option<String>,
+    /// What a member of this group can use, or a further group of the caller; repeatable
+    #[arg(long = "group", value_name = "NAME")]
+    pub groups: Vec<String>,
+    /// What this agent can use
+    #[arg(long, value_name = "NAME")]
+    pub calling_agent: Option<String>,
+    /// Who can use this agent or MCP server
+    #[arg(long, value_name = "NAME")]
+    pub agent: Option<String>,
+}

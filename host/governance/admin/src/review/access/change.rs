@@ -1,0 +1,205 @@
+//! Authorizes and audits grants and revocations.
+
+use std::collections::BTreeMap;
+
+use kgents_exchange::{ActionType, Interaction};
+use kgents_ports::principal::Principal;
+use kgents_ports::{Action, blocking};
+use kgents_proposals::{Kind as TargetKind, Target};
+use kgents_types::json::clip;
+use kgents_types::{AdminOperation, Failure, FailureKind};
+
+use super::report::Survey;
+use super::viewer::{Viewer, shown};
+use super::{Grant, GrantChange, Kind, NewGrant, Verdict};
+use crate::context::{ADMINISTRATOR, mesh_decision, sentence};
+use crate::review::ReviewService;
+use crate::review::sources::Listed;
+
+/// The longest description of a grant in an audit event.
+const DESCRIPTION_CHARS_MAX: usize = 2000;
+
+impl ReviewService {
+    /// Stores a grant, and returns once it is in force.
+    pub async fn grant(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        request: NewGrant,
+    ) -> Result<GrantChange, Failure> {
+        let viewer = Viewer::new(&self.handles, principal)?;
+        let grant = request.to_grant(&viewer)?;
+        let target = target(&grant.id, grant.namespace.clone());
+        let prefix = if request.dry_run { "dry run: " } else { "" };
+        describe(interaction, &target, &format!("{prefix}{grant}"));
+        if request.dry_run {
+            interaction.set_action_type(ActionType::Admin(AdminOperation::ExplainAccess));
+            (self.handles.context).authorize(interaction, principal, Action::Explain)?;
+        } else {
+            self.authorize_grant(interaction, &viewer, &target)?;
+            // Otherwise a leaked key could leave access that survives its revocation.
+            if principal.api_key().is_some() {
+                interaction.set_decision(mesh_decision(false));
+                return Err(
+                    Failure::new(FailureKind::Denied, "an API key cannot grant access")
+                        .hint("log in with a token, such as that of `kgents token`"),
+                );
+            }
+        }
+        let mut notes = request.check(&viewer, &grant).await?;
+        notes.extend(viewer.doubt(&grant.caller));
+        let mut changed = false;
+        if !request.dry_run {
+            let found = find(&viewer, &grant.id)?.map(|(_, source)| source);
+            changed = found.is_none();
+            if found
+                .as_ref()
+                .is_none_or(|it| self.is_own_source(it, &target))
+            {
+                let before = found.and_then(|source| source.text);
+                let after = before.clone().unwrap_or_else(|| grant.cedar());
+                self.store(interaction, target, before, Some(after)).await?;
+            }
+            let expected = match grant.approval {
+                true => Verdict::Approval,
+                false => Verdict::Allowed,
+            };
+            notes.extend(exceptions(viewer, &grant, expected).await);
+        }
+        Ok(change(grant, changed, notes))
+    }
+
+    /// Removes a grant, and returns once it is out of force.
+    pub async fn revoke(
+        &self,
+        interaction: &mut Interaction,
+        principal: &Principal,
+        id: &str,
+    ) -> Result<GrantChange, Failure> {
+        let viewer = Viewer::new(&self.handles, principal)?;
+        let Some((grant, source)) = find(&viewer, id)? else {
+            let mesh = self.handles.kubernetes.as_ref();
+            let namespace = viewer
+                .tenant()
+                .or(mesh.map(|it| it.namespace.get().to_owned()));
+            let target = target(&shown(id), namespace);
+            interaction.set_target(target.to_string());
+            self.authorize_grant(interaction, &viewer, &target)?;
+            let message = format!("no grant has the ID `{}`", shown(id));
+            return Err(Failure::new(FailureKind::Refused, message).hint(
+                "`kgents access show` lists the grants; to remove another policy, or a grant that \
+                 was edited, delete its file or resource",
+            ));
+        };
+        let target = target(id, grant.namespace.clone());
+        describe(interaction, &target, &grant.to_string());
+        self.authorize_grant(interaction, &viewer, &target)?;
+        if !self.is_own_source(&source, &target) {
+            let message = format!(
+                "`{id}` is defined in `{}`, which the mesh did not write",
+                source.name
+            );
+            return Err(Failure::new(FailureKind::Refused, message).hint("remove it there"));
+        }
+        self.store(interaction, target, source.text, None).await?;
+        let notes = exceptions(viewer, &grant, Verdict::Denied).await;
+        Ok(change(grant, true, notes))
+    }
+
+    /// A change needs `propose` and `approve` on its target. These alone do not let a caller change
+    /// a policy without others. So it must also be an administrator, who can act as any user, or a
+    /// pod of the tenant whose policy it is.
+    fn authorize_grant(
+        &self,
+        interaction: &mut Interaction,
+        viewer: &Viewer,
+        target: &Target,
+    ) -> Result<(), Failure> {
+        let is_owner = viewer.tenant().is_some() && viewer.tenant() == target.namespace;
+        if !viewer.is_administrator && !is_owner {
+            interaction.set_decision(mesh_decision(false));
+            let message = "only an administrator can grant and revoke this access";
+            return Err(Failure::new(FailureKind::Denied, message).hint(format!(
+                "{ADMINISTRATOR}; others can use `kgents proposals create`"
+            )));
+        }
+        self.authorize_change(interaction, &viewer.principal, Action::Propose)?;
+        self.authorize_change(interaction, &viewer.principal, Action::Approve)
+    }
+
+    /// Whether a source is the file or resource that [`Self::store`] writes for the target.
+    fn is_own_source(&self, source: &Listed, target: &Target) -> bool {
+        let extension = if self.cluster.is_some() { "" } else { ".cedar" };
+        source.namespace == target.namespace && source.name == format!("{}{extension}", target.name)
+    }
+}
+
+fn target(id: &str, namespace: Option<String>) -> Target {
+    Target {
+        kind: TargetKind::Policy,
+        namespace,
+        name: id.to_owned(),
+    }
+}
+
+/// Names the grant in the audit event.
+fn describe(interaction: &mut Interaction, target: &Target, description: &str) {
+    interaction.set_target(target.to_string());
+    interaction.set_operation(clip(description, DESCRIPTION_CHARS_MAX));
+}
+
+fn find(viewer: &Viewer, id: &str) -> Result<Option<(Grant, Listed)>, Failure> {
+    let sources = viewer.sources()?.into_iter();
+    let mut grants = sources.filter_map(|source| Some((Grant::in_source(&source)?, source)));
+    Ok(grants.find(|(grant, _)| grant.id == id))
+}
+
+fn change(grant: Grant, changed: bool, notes: Vec<String>) -> GrantChange {
+    GrantChange {
+        resource: grant.resource(),
+        grant,
+        changed,
+        notes,
+    }
+}
+
+/// Names the policies by which something in the grant does not have the `expected` verdict.
+async fn exceptions(viewer: Viewer, grant: &Grant, expected: Verdict) -> Vec<String> {
+    let grant = grant.clone();
+    let evaluating = blocking(move || {
+        let mut survey = Survey::new(viewer);
+        survey.agents = survey.viewer.agents()?;
+        survey
+            .agents
+            .retain(|agent| Some(&agent.name) == grant.agent.as_ref());
+        survey.models.clone_from(&grant.models);
+        let mut found = BTreeMap::<String, Vec<String>>::new();
+        for login in survey.viewer.logins(&grant.caller, &[])? {
+            for entry in survey.entries(&grant.caller, &login, true)? {
+                let is_tool = entry.kind == Kind::Tool && grant.tools.contains(&entry.name);
+                let effect = match entry.verdict {
+                    _ if !is_tool && !grant.tools.is_empty() => continue,
+                    verdict if verdict == expected => continue,
+                    _ if expected == Verdict::Denied => "access remains through",
+                    Verdict::Denied => "access is still denied by",
+                    Verdict::Approval => "calls can need approval by",
+                    Verdict::Allowed => "calls need no approval by",
+                };
+                let names = found
+                    .entry(format!("{effect} `{}`", entry.policy))
+                    .or_default();
+                let name = shown(&entry.subject());
+                names.extend((!names.contains(&name)).then_some(name));
+            }
+        }
+        let note = |(cause, names): (String, Vec<String>)| format!("{cause}: {}", names.join(", "));
+        Ok(found.into_iter().map(note).chain(survey.notes).collect())
+    });
+    // The change is in force, so it must not be reported as failed.
+    evaluating.await.unwrap_or_else(|failure| {
+        vec![format!(
+            "other policies were not checked: {}",
+            sentence(&failure)
+        )]
+    })
+}

@@ -1,0 +1,236 @@
+//! Converts a grant to its Cedar text, and back.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use crate::review::sources::Listed;
+
+/// With two names of this length, an id is still a Kubernetes label.
+const ID_NAME_BYTES_MAX: usize = 20;
+const ID_HASH_DIGITS: usize = 12;
+
+/// A user, group or agent, by its name in policies.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "AccessCaller")]
+pub enum Caller {
+    /// Any member of a group.
+    Group(String),
+    /// A user.
+    User(String),
+    /// An agent.
+    CallingAgent(String),
+}
+
+impl Caller {
+    /// Its type in Cedar, and its name.
+    pub(super) fn entity(&self) -> (&'static str, &str) {
+        match self {
+            Self::Group(name) => ("Group", name),
+            Self::User(name) => ("User", name),
+            Self::CallingAgent(name) => ("Agent", name),
+        }
+    }
+}
+
+impl fmt::Display for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, name) = self.entity();
+        write!(f, "{} {name}", kind.to_lowercase())
+    }
+}
+
+/// A policy that opens an agent, some of its tools, or models to one caller.
+// INVARIANT: the id is a hash of this JSON, and a stored grant must equal `Grant::cedar`. So a
+// change to either turns the grants of earlier releases into ordinary policies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AccessGrant")]
+pub struct Grant {
+    /// The name of its policy, and of its file or resource. Equal grants have the same id.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    /// Who gets access.
+    pub caller: Caller,
+    /// The agent; absent for models.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent: Option<String>,
+    /// The agent's tools; absent for the whole agent.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub tools: BTreeSet<String>,
+    /// The models.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub models: BTreeSet<String>,
+    /// Whether each call waits for a person.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub approval: bool,
+    /// In Kubernetes, the namespace of its Policy resource.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+}
+
+impl Grant {
+    /// The JSON without the id. It is one line, since JSON escapes line breaks.
+    fn definition(&self) -> String {
+        let id = String::new();
+        serde_json::to_string(&Self { id, ..self.clone() }).unwrap_or_default()
+    }
+
+    /// Derives the id from the other fields.
+    pub(super) fn with_id(self) -> Self {
+        let short = |name: &str| {
+            let slug = kgents_types::slug(name).unwrap_or_default();
+            slug.chars().take(ID_NAME_BYTES_MAX).collect::<String>()
+        };
+        let caller = short(self.caller.entity().1);
+        let target = short(self.agent.as_deref().unwrap_or("models"));
+        let hash = format!("{:x}", Sha256::digest(self.definition()));
+        let id = format!("grant-{caller}-{target}-{hash:.ID_HASH_DIGITS$}");
+        Self { id, ..self }
+    }
+
+    /// The text of its file. A comment holds the definition, from which [`Self::parse`] reads it.
+    pub(super) fn cedar(&self) -> String {
+        format!(
+            "// To undo this grant: kgents access revoke {}\n// {}\n{}",
+            self.id,
+            self.definition(),
+            self.policies()
+        )
+    }
+
+    fn policies(&self) -> String {
+        let (id, (kind, name)) = (&self.id, self.caller.entity());
+        let operator = if kind == "Group" { "in" } else { "==" };
+        let permit = |id: &str, annotation: &str, action: &str, resource: &str| {
+            format!(
+                "@id({})\n@grant\n{annotation}permit (\n  principal {operator} {kind}::{},\n  \
+                 action {action},\n  resource{resource}\n)",
+                string(id),
+                string(name)
+            )
+        };
+        let Some(agent) = &self.agent else {
+            let (scope, models) = (
+                permit(id, "", "== Action::\"infer\"", ""),
+                set(&self.models),
+            );
+            return format!("{scope}\nwhen {{ {models}.contains(context.model) }};\n");
+        };
+        let approval = match self.approval {
+            true => "@approval(\"this access was granted on condition of approval\")\n",
+            false => "",
+        };
+        let resource = format!(" == Agent::{}", string(agent));
+        let scope = permit(id, approval, "in Action::\"use\"", &resource);
+        if self.tools.is_empty() {
+            // A question is routed only to agents that its caller may use, so `ask` opens no other.
+            let ask = permit(&format!("{id}-ask"), "", "== Action::\"ask\"", "");
+            return format!("{scope};\n\n{ask};\n");
+        }
+        format!(
+            "{scope}\nwhen\n{{\n  action != Action::\"invoke\" ||\n  \
+             (context has tool && {}.contains(context.tool))\n}};\n",
+            set(&self.tools)
+        )
+    }
+
+    /// Reads the text of a file. Returns `None` if more than its layout and comments was edited,
+    /// since the definition would then misstate what the policy permits.
+    fn parse(text: &str) -> Option<Self> {
+        let mut comments = text.lines().filter_map(|line| line.strip_prefix("// "));
+        let grant: Self = comments.find_map(|line| serde_json::from_str(line).ok())?;
+        let grant = grant.with_id();
+        let code = |text: &str| -> String {
+            let lines = text.split(['\n', '\r']);
+            let lines = lines.filter(|line| !line.trim_start().starts_with("//"));
+            lines.flat_map(str::split_whitespace).collect()
+        };
+        (code(text) == code(&grant.policies())).then_some(grant)
+    }
+
+    /// The grant that a file or resource holds. A copy in another namespace is none, so a tenant
+    /// cannot take the id of the operator's grant.
+    pub(super) fn in_source(source: &Listed) -> Option<Self> {
+        let grant = Self::parse(source.text.as_deref()?)?;
+        (source.namespace.is_none() || source.namespace == grant.namespace).then_some(grant)
+    }
+
+    /// The grant as a Policy resource.
+    pub(super) fn resource(&self) -> Value {
+        let metadata = match &self.namespace {
+            Some(namespace) => json!({ "name": self.id, "namespace": namespace }),
+            None => json!({ "name": self.id }),
+        };
+        json!({
+            "apiVersion": "policy.kgents.io/v1", "kind": "Policy", "metadata": metadata,
+            "spec": { "cedar": self.cedar() },
+        })
+    }
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let list = |names: &BTreeSet<String>| Vec::from_iter(names.clone()).join(", ");
+        write!(f, "{} may use ", self.caller)?;
+        match &self.agent {
+            None => write!(f, "the models {}", list(&self.models)),
+            Some(agent) if self.tools.is_empty() => write!(f, "all of {agent}"),
+            Some(agent) => write!(f, "the tools {} of {agent}", list(&self.tools)),
+        }?;
+        f.write_str(if self.approval { ", with approval" } else { "" })
+    }
+}
+
+/// A Cedar string. Cedar's escapes are those of Rust.
+fn string(text: &str) -> String {
+    format!("\"{}\"", text.escape_debug())
+}
+
+fn set(names: &BTreeSet<String>) -> String {
+    let strings: Vec<String> = names.iter().map(|name| string(name)).collect();
+    format!("[{}]", strings.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn grant(definition: Value) -> Grant {
+        serde_json::from_value::<Grant>(definition)
+            .unwrap()
+            .with_id()
+    }
+
+    #[test]
+    fn a_stored_grant_is_recognized_unless_its_policy_was_edited() {
+        let stored = r#"// {"caller":{"group":"support"},"agent":"shop","tools":["lookup"]}
+            @id("ID") @grant
+            permit (principal in Group::"support", action in Action::"use", resource == Agent::"shop")
+            when { action != Action::"invoke" || (context has tool && ["lookup"].contains(context.tool)) };
+        "#;
+        let id = "grant-support-shop-075a456d3663";
+        let stored = stored.replace("ID", id);
+        assert_eq!(Grant::parse(&stored).unwrap().id, id);
+        for edited in [
+            stored.replace("[\"lookup\"].", "[\"lookup\", \"refund\"]."),
+            format!("{stored}permit (principal, action, resource);"),
+            format!("{stored}// note\rpermit (principal, action, resource);"),
+        ] {
+            assert_eq!(Grant::parse(&edited), None, "{edited}");
+        }
+    }
+
+    #[test]
+    fn any_name_gives_a_label_and_survives_the_text() {
+        for name in ["a\"b\\", "x\n// y", "販売", &"long-".repeat(25)] {
+            let grant = grant(json!({ "caller": { "group": name }, "agent": name }));
+            assert!(kgents_types::is_label(&grant.id), "{}", grant.id);
+            assert_eq!(Grant::parse(&grant.cedar()), Some(grant));
+        }
+    }
+}

@@ -1,0 +1,315 @@
+//! Asks the policy decider what callers can use.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kgents_directory::Agent;
+use kgents_ports::principal::{Principal, PrincipalKind};
+use kgents_ports::{Action, Annotations, DependsOn, Item, PolicyDecision, PolicyRequest, Resource};
+use kgents_ports::{blocking, bug};
+use kgents_types::Failure;
+use kgents_types::validate::invalid;
+
+use super::viewer::{EVERYONE, Viewer};
+use super::{AccessQuestion, AccessReport, Caller, Entry, Grant, Kind, Verdict};
+use crate::review::item::ServerCall;
+use crate::review::{Handles, ReviewService};
+
+/// Bounds the work of a report about an agent, which evaluates each of its items for each caller.
+const CALLERS_MAX: usize = 1000;
+
+impl ReviewService {
+    /// Reports what a caller can use, or who can use an agent.
+    pub async fn explain_access(
+        &self,
+        principal: &Principal,
+        question: AccessQuestion,
+    ) -> Result<AccessReport, Failure> {
+        let viewer = Viewer::new(&self.handles, principal)?;
+        let caller = match (&question.user, &question.calling_agent) {
+            (Some(_), Some(_)) => return Err(invalid("give `user` or `calling_agent`, not both")),
+            (Some(user), None) => Some(viewer.user(user)?),
+            (None, Some(agent)) => Some(Caller::CallingAgent(agent.clone())),
+            (None, None) => question.groups.first().cloned().map(Caller::Group),
+        };
+        let mut survey = Survey::new(viewer);
+        if caller.is_some() && question.agent.is_none() && survey.viewer.tenant().is_none() {
+            let (models, missing) = self.handles.models.models().await;
+            survey.models.extend(models);
+            let note = |name| format!("the provider `{name}` did not list its models");
+            survey.notes.extend(missing.into_iter().map(note));
+        }
+        blocking(move || survey.report(caller.as_ref(), &question)).await
+    }
+}
+
+/// The agents and models to evaluate for each caller.
+pub(super) struct Survey {
+    pub viewer: Viewer,
+    pub agents: Vec<Arc<Agent>>,
+    pub models: BTreeSet<String>,
+    pub notes: BTreeSet<String>,
+}
+
+impl Survey {
+    pub const fn new(viewer: Viewer) -> Self {
+        Self {
+            viewer,
+            agents: Vec::new(),
+            models: BTreeSet::new(),
+            notes: BTreeSet::new(),
+        }
+    }
+
+    fn report(
+        mut self,
+        caller: Option<&Caller>,
+        question: &AccessQuestion,
+    ) -> Result<AccessReport, Failure> {
+        self.agents = match &question.agent {
+            Some(name) => vec![self.viewer.agent(name)?],
+            None => self.viewer.agents()?,
+        };
+        let (mut grants, mut named) = (Vec::new(), BTreeSet::new());
+        for source in self.viewer.sources()? {
+            match Grant::in_source(&source) {
+                Some(grant) if question.agent.is_some() && grant.agent != question.agent => {}
+                Some(grant) => grants.push(grant),
+                None => named.extend(callers_in(&source.text.unwrap_or_default())),
+            }
+        }
+        let mut access = Vec::new();
+        if let Some(caller) = caller {
+            // A provider may serve a model that it does not list.
+            let granted = grants.iter().flat_map(|grant| &grant.models);
+            let served = granted.filter(|model| self.viewer.handles.models.serves(model));
+            self.models.extend(served.cloned());
+            let logins = self.viewer.logins(caller, &question.groups)?;
+            for login in &logins {
+                access.extend(self.entries(caller, login, question.all)?);
+            }
+            grants.retain(|grant| match &grant.caller {
+                Caller::Group(group) => logins.iter().any(|login| is_member(login, group)),
+                own => own == caller,
+            });
+            self.note_caller(caller);
+        } else if question.agent.is_some() {
+            named.extend(grants.iter().map(|grant| grant.caller.clone()));
+            access = self.entries_of_all(named)?;
+        }
+        if !self.viewer.is_administrator {
+            let note = "API keys, and policies that you may not approve, add no callers or grants";
+            self.notes.insert(note.to_owned());
+        }
+        if !self.viewer.handles.policies.status().problems.is_empty() {
+            let note = "the latest policy files did not load, so these are the last valid policies";
+            self.notes.insert(format!("{note}; run `kgents check`"));
+        }
+        Ok(AccessReport {
+            access,
+            grants,
+            notes: self.notes.into_iter().collect(),
+        })
+    }
+
+    /// Notes what the mesh cannot know about a caller.
+    fn note_caller(&mut self, caller: &Caller) {
+        let delegation = &self.viewer.handles.context.exchange.delegation;
+        let note = match caller {
+            Caller::Group(_) => "a member may have other access by its name or its other groups",
+            Caller::CallingAgent(_) if delegation.settings.is_enforced => {
+                "delegation is enforced, so each call also needs the original caller's access, or \
+                 `act-alone`"
+            }
+            _ => "the mesh knows only the groups of API keys; add those of a token with --group",
+        };
+        self.notes.insert(note.to_owned());
+        self.notes.extend(self.viewer.doubt(caller));
+    }
+
+    /// The entries of `everyone`, and where the `named` callers and the holders of keys differ.
+    fn entries_of_all(&mut self, mut named: BTreeSet<Caller>) -> Result<Vec<Entry>, Failure> {
+        let holders = self.viewer.key_holders.iter();
+        named.extend(holders.filter_map(|holder| match holder.kind() {
+            PrincipalKind::User => Some(Caller::User(holder.name().to_owned())),
+            PrincipalKind::Agent => Some(Caller::CallingAgent(holder.name().to_owned())),
+            PrincipalKind::Gateway | PrincipalKind::Reflex => None,
+        }));
+        let everyone = Caller::Group(EVERYONE.to_owned());
+        let common = self.entries(&everyone, &self.viewer.principal_of(&everyone, &[])?, false)?;
+        let mut access = common.clone();
+        for caller in named.iter().take(CALLERS_MAX) {
+            let Ok(logins) = self.viewer.logins(caller, &[]) else {
+                self.notes
+                    .insert(format!("the {caller} is not a caller of this cluster"));
+                continue;
+            };
+            for login in logins {
+                let common = if is_member(&login, EVERYONE) {
+                    &*common
+                } else {
+                    &[]
+                };
+                let entries = self.entries(caller, &login, !common.is_empty())?;
+                access.extend(entries.into_iter().filter(|entry| differs(entry, common)));
+            }
+        }
+        if named.len() > CALLERS_MAX {
+            let note = format!("only {CALLERS_MAX} of {} callers were checked", named.len());
+            self.notes
+                .insert(format!("{note}; ask with --user or --group"));
+        }
+        Ok(access)
+    }
+
+    /// One principal's entries. Unless `all` is set, they omit what no policy permits or forbids.
+    pub fn entries(
+        &mut self,
+        caller: &Caller,
+        principal: &Principal,
+        all: bool,
+    ) -> Result<Vec<Entry>, Failure> {
+        let (handles, mut entries) = (&*self.viewer.handles, Vec::new());
+        let exchange = &handles.context.exchange;
+        let mut add = |agent: Option<&Agent>, kind, name: &str, decision: &PolicyDecision, open| {
+            if all || decision.allowed || decision.policy != PolicyDecision::none().policy {
+                entries.push(Entry {
+                    caller: caller.clone(),
+                    groups: principal.groups().to_vec(),
+                    agent: agent.map(|agent| agent.name.clone()),
+                    kind,
+                    name: name.to_owned(),
+                    verdict: verdict(decision),
+                    depends_on_arguments: open,
+                    policy: decision.policy.to_string(),
+                });
+            }
+        };
+        for agent in self.agents.iter().map(Arc::as_ref) {
+            let requests = [Action::List, Action::Invoke]
+                .map(|action| PolicyRequest::new(action, Resource::Agent(agent)));
+            let decisions = exchange.evaluate_all(principal, &requests)?;
+            let denial = decisions.iter().find(|decision| !decision.allowed);
+            let whole = denial.or(decisions.last()).ok_or_else(bug)?;
+            let is_server = agent.card.is_server();
+            if !is_server || !whole.allowed || whole.depends_on == DependsOn::Agent {
+                add(Some(agent), Kind::Agent, &agent.name, whole, false);
+            }
+            if !is_server || !(whole.allowed || all) {
+                continue;
+            }
+            let Some(items) = items(handles, agent) else {
+                let note = format!("`{}` has not listed its tools yet", agent.name);
+                self.notes.insert(note);
+                continue;
+            };
+            let call = ServerCall {
+                policies: &handles.policies,
+                exchange: Some(exchange),
+                principal,
+                server: agent,
+            };
+            for (kind, name, item) in items {
+                if whole.allowed {
+                    let found = call.decide(&item, whole.clone())?;
+                    add(
+                        Some(agent),
+                        kind,
+                        &name,
+                        &found.decision,
+                        found.needs_arguments,
+                    );
+                } else {
+                    add(Some(agent), kind, &name, whole, false);
+                }
+            }
+        }
+        let requests: Vec<_> = (self.models.iter())
+            .map(|model| PolicyRequest::for_target(Action::Infer, model))
+            .collect();
+        let decisions = exchange.evaluate_all(principal, &requests)?;
+        for (model, decision) in self.models.iter().zip(&decisions) {
+            add(None, Kind::Model, model, decision, false);
+        }
+        Ok(entries)
+    }
+}
+
+/// Whether an entry says something that the `common` entries of all callers do not.
+fn differs(entry: &Entry, common: &[Entry]) -> bool {
+    let decision = |it: &Entry| (it.verdict, it.depends_on_arguments, it.policy.clone());
+    let is_same_item = |it: &&Entry| it.kind == entry.kind && it.name == entry.name;
+    match common.iter().find(is_same_item) {
+        Some(other) => decision(other) != decision(entry),
+        None => *entry.policy != *PolicyDecision::none().policy,
+    }
+}
+
+const fn verdict(decision: &PolicyDecision) -> Verdict {
+    match (decision.allowed, &decision.approval) {
+        (false, _) => Verdict::Denied,
+        (true, Some(_)) => Verdict::Approval,
+        (true, None) => Verdict::Allowed,
+    }
+}
+
+fn is_member(principal: &Principal, group: &str) -> bool {
+    let is_local = crate::context::is_local(principal);
+    match group {
+        EVERYONE => is_local,
+        "clusters" => principal.home_cluster().is_some(),
+        _ => principal.groups().iter().any(|own| own == group),
+    }
+}
+
+/// What a server last listed to the mesh; `None` if it has not yet.
+pub(super) fn items(handles: &Handles, server: &Agent) -> Option<Vec<(Kind, String, Item)>> {
+    let offer = handles.context.exchange.upstream.offer(server)?;
+    let mut items = Vec::new();
+    for (kind, list, key) in [
+        (Kind::Tool, "tools", "name"),
+        (Kind::Prompt, "prompts", "name"),
+        (Kind::Resource, "resources", "uri"),
+        (Kind::Template, "resourceTemplates", "uriTemplate"),
+    ] {
+        let entries = offer.member(list).map(|list| list.elements());
+        let names = (entries.into_iter().flatten())
+            .filter_map(|entry| serde_json::from_slice(entry.member(key)?.as_bytes()).ok());
+        items.extend(names.map(|name: String| {
+            let item = match kind {
+                // `ServerCall` adds the server's annotations.
+                Kind::Tool => Item::Tool {
+                    name: name.clone(),
+                    annotations: Annotations::default(),
+                    arguments: None,
+                },
+                Kind::Prompt => Item::Prompt {
+                    name: name.clone(),
+                    arguments: None,
+                },
+                Kind::Resource => Item::Resource { uri: name.clone() },
+                _ => Item::AnyResource,
+            };
+            (kind, name, item)
+        }));
+    }
+    Some(items)
+}
+
+/// The users, groups and agents that a Cedar text names. An agent may be there as a resource.
+fn callers_in(text: &str) -> Vec<Caller> {
+    let mut parts = text.split("::").map(str::trim).peekable();
+    let mut callers = Vec::new();
+    while let (Some(before), Some(after)) = (parts.next(), parts.peek()) {
+        let name = after.strip_prefix('"').and_then(|id| id.split('"').next());
+        let name = name.unwrap_or_default().to_owned();
+        callers.extend(match before.rsplit(|it: char| !it.is_alphabetic()).next() {
+            _ if name.is_empty() => None,
+            Some("User") => Some(Caller::User(name)),
+            Some("Group") => Some(Caller::Group(name)),
+            Some("Agent") => Some(Caller::CallingAgent(name)),
+            _ => None,
+        });
+    }
+    callers
+}

@@ -1,0 +1,291 @@
+//! Resolves the names of agents and callers, within what the caller of an operation may see.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kgents_api_keys::Status;
+use kgents_directory::Agent;
+use kgents_identity::kubernetes::PREFIX;
+use kgents_kubernetes_api::login::ADMINS;
+use kgents_ports::principal::{HomeCluster, Principal, escape_name, is_segment, local_user};
+use kgents_ports::{Action, PolicyRequest, Resource};
+use kgents_types::Failure;
+use kgents_types::json::{clip, escape_invisible};
+use kgents_types::validate::invalid;
+
+use super::Caller;
+use crate::review::groups::NAMESPACE_PREFIX;
+use crate::review::{Handles, sources};
+
+pub(super) const EVERYONE: &str = "everyone";
+/// Stands for any member of a group. No policy is expected to name it.
+const MEMBER: &str = "_member_";
+const NAME_CHARS_MAX: usize = 256;
+/// How many valid names an error lists.
+const LISTED_MAX: usize = 100;
+
+/// The caller of an access operation.
+#[derive(Clone)]
+pub(super) struct Viewer {
+    pub handles: Arc<Handles>,
+    pub principal: Principal,
+    pub is_administrator: bool,
+    /// The holders of active API keys. Only an administrator may know them.
+    pub key_holders: Vec<Principal>,
+}
+
+impl Viewer {
+    pub fn new(handles: &Arc<Handles>, principal: &Principal) -> Result<Self, Failure> {
+        let context = &handles.context;
+        let is_administrator = context.administrator_decision(principal)?.allowed;
+        let keys = handles.api_keys.list(context.now_ms()).into_iter();
+        let keys = keys.filter(|key| is_administrator && key.status == Status::Active);
+        let holders = keys.filter_map(|key| {
+            let holder = Principal::parse(&key.subject, context.trust_domain()).ok()?;
+            Some(holder.in_groups(key.groups))
+        });
+        Ok(Self {
+            key_holders: holders.collect(),
+            handles: Arc::clone(handles),
+            principal: principal.clone(),
+            is_administrator,
+        })
+    }
+
+    /// The viewer's namespace, if it is a tenant's pod.
+    pub fn tenant(&self) -> Option<String> {
+        self.handles.tenant(self.principal.namespace()?)
+    }
+
+    fn is_foreign(&self, namespace: Option<&str>) -> bool {
+        self.tenant()
+            .is_some_and(|tenant| Some(tenant.as_str()) != namespace)
+    }
+
+    /// The agents that the viewer may list. A tenant sees only its own.
+    pub fn agents(&self) -> Result<Vec<Arc<Agent>>, Failure> {
+        let exchange = &self.handles.context.exchange;
+        let directory = exchange.catalog.directory();
+        let mut agents: Vec<_> = directory.agents().collect();
+        agents.retain(|agent| !self.is_foreign(agent.origin.namespace()));
+        let requests: Vec<_> = (agents.iter())
+            .map(|agent| PolicyRequest::new(Action::List, Resource::Agent(agent)))
+            .collect();
+        let decisions = exchange.evaluate_all(&self.principal, &requests)?;
+        let listed = agents.into_iter().zip(decisions);
+        let listed = listed.filter(|(_, decision)| decision.allowed);
+        Ok(listed.map(|(agent, _)| Arc::clone(agent)).collect())
+    }
+
+    pub fn agent(&self, name: &str) -> Result<Arc<Agent>, Failure> {
+        let agents = self.agents()?;
+        let found = agents.iter().find(|agent| agent.name == name);
+        found.cloned().ok_or_else(|| {
+            let names = agents.iter().map(|agent| &agent.name);
+            kgents_directory::unknown(&shown(name)).hint(choices("agents", names))
+        })
+    }
+
+    /// The policies whose text the viewer may read.
+    pub fn sources(&self) -> Result<Vec<sources::Listed>, Failure> {
+        let mut sources = sources::list(&self.handles, &self.principal)?.policies;
+        sources.retain(|it| it.text.is_some() && !self.is_foreign(it.namespace.as_deref()));
+        Ok(sources)
+    }
+
+    /// The prefixes of the names that OAuth and Kubernetes give to users and groups.
+    fn prefixes(&self) -> impl Iterator<Item = &str> {
+        let oauth = self.handles.oauth.iter().map(|oauth| oauth.prefix.as_str());
+        oauth.chain(self.handles.kubernetes.iter().map(|_| PREFIX))
+    }
+
+    /// Resolves a user's name to the one in policies. A name that is valid as it stands is never
+    /// given a prefix, or whoever may choose that name at the OAuth server would get its access.
+    pub fn user(&self, name: &str) -> Result<Caller, Failure> {
+        require_plain(name)?;
+        let mut prefixes = self.prefixes().filter(|prefix| !prefix.is_empty());
+        let prefixed = prefixes.find_map(|prefix| Some((prefix, name.strip_prefix(prefix)?)));
+        match prefixed {
+            Some((prefix, rest)) if !is_escaped(rest) => {
+                return Ok(Caller::User(format!("{prefix}{}", escape_name(rest))));
+            }
+            _ if is_segment(name) => return Ok(Caller::User(name.to_owned())),
+            _ => {}
+        }
+        let escaped = |prefix| format!("{prefix}{}", escape_name(name));
+        let mut names: BTreeSet<String> = self.prefixes().map(escaped).collect();
+        let local = local_user(name);
+        if names.is_empty() || self.has_key(&Caller::User(local.clone())) {
+            names.insert(local);
+        }
+        match names.first() {
+            Some(only) if names.len() == 1 => Ok(Caller::User(only.clone())),
+            _ => Err(invalid(format!("`{name}` can be more than one user"))
+                .hint(choices("users", &names))),
+        }
+    }
+
+    /// A principal that policies take for the caller, in these groups.
+    pub fn principal_of(&self, caller: &Caller, groups: &[String]) -> Result<Principal, Failure> {
+        let home = self.handles.context.trust_domain();
+        let name = caller.entity().1;
+        require_plain(name)?;
+        let (path, namespace) = match caller {
+            Caller::User(_) if name == "anonymous" => return Ok(Principal::anonymous(home)),
+            Caller::User(_) => (format!("users/{name}"), None),
+            Caller::CallingAgent(_) => {
+                let pod = name.rsplit_once('.');
+                let pod = pod.filter(|_| self.handles.kubernetes.is_some());
+                (format!("agents/{name}"), pod.map(|(_, it)| it))
+            }
+            Caller::Group(_) => match name.strip_prefix(NAMESPACE_PREFIX) {
+                Some(namespace) => (format!("agents/{MEMBER}"), Some(namespace)),
+                None => (format!("users/{MEMBER}"), None),
+            },
+        };
+        let mut principal =
+            Principal::parse(&format!("spiffe://{home}/{path}"), home).map_err(|_| {
+                invalid(format!("no caller can have the name `{name}`")).hint(
+                    "use up to 128 letters, digits, `.`, `_` and `-`, or a user's email address",
+                )
+            })?;
+        let mut groups = groups.to_vec();
+        if let Some(namespace) = namespace {
+            groups.push(format!("{NAMESPACE_PREFIX}{namespace}"));
+            principal = principal.in_namespace(namespace);
+        }
+        if let Caller::Group(group) = caller {
+            groups.push(group.clone());
+            let cluster = group.strip_prefix("cluster.");
+            if let Some(name) = cluster.or((group == "clusters").then_some(MEMBER)) {
+                let (name, region) = (name.to_owned(), None);
+                let visitor = principal.in_groups(groups);
+                return Ok(visitor.with_home_cluster(HomeCluster { name, region }));
+            }
+        }
+        Ok(principal.in_groups(groups))
+    }
+
+    /// The caller's principals: one for each set of groups on its API keys, with `groups` added.
+    pub fn logins(&self, caller: &Caller, groups: &[String]) -> Result<Vec<Principal>, Failure> {
+        let bare = self.principal_of(caller, groups)?;
+        let keys = self.key_holders.iter();
+        let keys = keys.filter(|holder| holder.svid() == bare.svid());
+        let with_groups =
+            |holder: &Principal| holder.groups().iter().chain(groups).cloned().collect();
+        let sets: BTreeSet<BTreeSet<String>> = keys.map(with_groups).collect();
+        let login = |set: BTreeSet<String>| self.principal_of(caller, &Vec::from_iter(set));
+        match sets.is_empty() {
+            true => Ok(vec![bare]),
+            false => sets.into_iter().map(login).collect(),
+        }
+    }
+
+    fn has_key(&self, caller: &Caller) -> bool {
+        let mut holders = self.key_holders.iter();
+        match caller {
+            Caller::Group(group) => holders.any(|holder| holder.groups().contains(group)),
+            _ => (self.principal_of(caller, &[]))
+                .is_ok_and(|own| holders.any(|holder| holder.svid() == own.svid())),
+        }
+    }
+
+    /// Says who would match a caller, unless the mesh knows that somebody does.
+    pub fn doubt(&self, caller: &Caller) -> Option<String> {
+        let ((kind, name), kubernetes) = (caller.entity(), self.handles.kubernetes.is_some());
+        if self.has_key(caller) || (kind == "Group" && name == EVERYONE) {
+            return None;
+        }
+        let oauth = self.handles.oauth.as_ref();
+        if let Some(oauth) = oauth.filter(|it| kind != "Agent" && name.starts_with(&it.prefix)) {
+            let claim = match caller {
+                Caller::User(_) => format!("`{}` claim is", oauth.subject),
+                _ => "groups include".to_owned(),
+            };
+            return Some(format!(
+                "the {caller} matches OAuth tokens whose {claim} exactly this name; the mesh \
+                 cannot check that there are any"
+            ));
+        }
+        let is_assigned = match caller {
+            Caller::CallingAgent(_) => name.contains('.'),
+            _ if name.starts_with(PREFIX) || name == ADMINS => kubernetes,
+            Caller::Group(_) => kgents_api_keys::check_groups(&[name.to_owned()]).is_err(),
+            Caller::User(_) => name == "anonymous",
+        };
+        if is_assigned || !self.is_administrator {
+            return Some(format!("the mesh has not checked that the {caller} exists"));
+        }
+        let flags = match caller {
+            Caller::Group(_) => "--user NAME --group",
+            Caller::User(_) => "--user",
+            Caller::CallingAgent(_) => "--agent",
+        };
+        let others = self.prefixes().filter(|_| kind != "Agent");
+        let others = others.map(|prefix| format!(". For a single sign-on, write `{prefix}{name}`"));
+        Some(format!(
+            "no API key has the {caller} yet; create one with `kgents keys create {flags} {name}`{}",
+            others.collect::<String>()
+        ))
+    }
+}
+
+/// Refuses a name that nobody can have, or that would not read as what it is.
+pub(super) fn require_plain(name: &str) -> Result<(), Failure> {
+    if name.starts_with("spiffe://") {
+        return Err(invalid("a grant cannot name a SPIFFE ID")
+            .hint("give a name of this mesh, or for another cluster the group `cluster.NAME`"));
+    }
+    if name.is_empty() || name.trim() != name || shown(name) != name {
+        return Err(
+            invalid(format!("`{}` is not a valid name", shown(name))).hint(format!(
+                "a name has 1 to {NAME_CHARS_MAX} visible characters, and no space at either end"
+            )),
+        );
+    }
+    Ok(())
+}
+
+/// A caller's or a server's text, for a message.
+pub(super) fn shown(text: &str) -> String {
+    escape_invisible(&clip(text, NAME_CHARS_MAX))
+}
+
+/// A hint that lists the valid names.
+pub(super) fn choices<'a>(what: &str, names: impl IntoIterator<Item = &'a String>) -> String {
+    let names: BTreeSet<String> = names.into_iter().map(|name| shown(name)).collect();
+    let listed = Vec::from_iter(names.iter().take(LISTED_MAX).cloned()).join(", ");
+    match names.len() {
+        0 => format!("there are no {what}"),
+        1..=LISTED_MAX => format!("the {what} are: {listed}"),
+        count => format!("the {count} {what} start with: {listed}"),
+    }
+}
+
+/// Whether a name is a result of [`escape_name`].
+fn is_escaped(name: &str) -> bool {
+    let decode = || {
+        let mut parts = name.split('_');
+        let mut bytes = parts.next()?.as_bytes().to_vec();
+        for part in parts {
+            let (digits, rest) = part.split_at_checked(2)?;
+            bytes.push(u8::from_str_radix(digits, 16).ok()?);
+            bytes.extend(rest.bytes());
+        }
+        String::from_utf8(bytes).ok()
+    };
+    decode().is_some_and(|raw| escape_name(&raw) == name)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_name_with_an_underscore_is_escaped_once() {
+        for name in ["ada", "ada_40acme.example", "ren_c3_a9", "a_5fb"] {
+            assert!(super::is_escaped(name), "{name}");
+        }
+        for name in ["ada@acme.example", "ada_bell", "ada_lovelace", "a_41", "a_"] {
+            assert!(!super::is_escaped(name), "{name}");
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Grants with OAuth, in Kubernetes and on PostgreSQL.
+
+use kgents_tests::postgres::keep_state_in_folder;
+use kgents_tests::{Agent, Answer, Client, Mesh, Postgres, until};
+use serde_json::{Value, json};
+
+use super::{GRANTS, revoke, succeeded, text, words};
+use crate::delegation::credentials::servers::Login;
+use crate::governance::{assert_has, setup};
+use crate::tenants::cluster::{Cluster, Key, MESH};
+
+#[test]
+fn an_oauth_user_is_named_as_at_the_issuer() {
+    let login = Login::start();
+    let (mut setup, _folder) = (login.setup(Vec::new()), keep_state_in_folder());
+    setup
+        .files
+        .retain(|(path, _)| !path.starts_with("policies/"));
+    let mesh = Mesh::with(setup);
+    let grant = |caller: Value| {
+        let mut request = caller;
+        request["agent"] = json!("echo");
+        mesh.client().post(GRANTS, &request)
+    };
+    let status = |subject: &str| {
+        login
+            .user(&mesh, subject)
+            .0
+            .say("/agents/echo", "hi")
+            .status
+    };
+    for (written, subject) in [
+        ("ada@acme.example", "ada@acme.example"),
+        ("auth0|17", "auth0|17"),
+        ("oauth.ada_bell", "ada_bell"),
+        ("oauth.bo_40acme.example", "bo@acme.example"),
+    ] {
+        assert_eq!(status(subject), 404, "{written}");
+        succeeded(&grant(json!({ "user": written })));
+        assert_eq!(status(subject), 200, "{written}");
+    }
+    // A local name is not opened to whoever takes it at the issuer.
+    assert_has(grant(json!({ "user": "kim" })).text(), "`oauth.kim`");
+    assert_eq!(status("kim"), 404);
+    assert_has(grant(json!({ "group": "staff" })).text(), "`oauth.staff`");
+    mesh.json(&words("keys create --user cy@acme.example"));
+    let ambiguous = grant(json!({ "user": "cy@acme.example" }));
+    assert_has(
+        ambiguous.text(),
+        "cy_40acme.example, oauth.cy_40acme.example",
+    );
+}
+
+#[test]
+fn on_postgresql_a_grant_is_refused_and_can_be_printed() {
+    let Some(server) = Postgres::start() else {
+        return;
+    };
+    let mut setup = setup("", &[]);
+    setup.args = server.arguments(&server.url());
+    let mesh = Mesh::with(setup);
+    let line = "access grant --group support --agent echo";
+    assert_has(mesh.cli(&words(line)).ended(1).stderr, "PostgreSQL");
+    let yaml = mesh.cli(&words(&format!("{line} --dry-run"))).ended(0);
+    mesh.write("policies/support.yaml", &yaml.stdout);
+    until("the printed grant", || {
+        let shown = mesh.json(&words("access show --group support"));
+        (shown["access"][0]["verdict"] == "allowed").then_some(())
+    });
+}
+
+const TENANT_ADMINS: &str = r#"
+permit (principal, action in [Action::"list", Action::"explain", Action::"propose", Action::"approve"], resource)
+when { principal == Agent::"admin.team" };
+"#;
+
+/// Sends a request, and plays the controller once that has created or deleted a grant's resource.
+fn with_controller(cluster: &Cluster, request: impl FnOnce() -> Answer + Send) -> Value {
+    let stored = || cluster.objects.lock().unwrap().clone();
+    let before = stored();
+    std::thread::scope(|scope| {
+        let answer = scope.spawn(request);
+        let after = until("a changed resource", || {
+            Some(stored()).filter(|after| *after != before || answer.is_finished())
+        });
+        let key = |path: &str| {
+            let parts: Vec<_> = path.rsplit('/').collect();
+            Key::new("Policy", parts[2], parts[0])
+        };
+        for (path, object) in after.iter().filter(|it| !before.contains_key(it.0)) {
+            cluster.apply(&key(path), &cluster.prepare(&key(path), &object["spec"]), 2);
+        }
+        for path in before.keys().filter(|path| !after.contains_key(*path)) {
+            cluster.delete(&key(path));
+        }
+        succeeded(&answer.join().unwrap())
+    })
+}
+
+#[test]
+fn a_tenant_grants_and_sees_only_within_its_namespace() {
+    let (cluster, agent) = (
+        Cluster::start("proposals: [team, rival]", ""),
+        Agent::start(),
+    );
+    let apply = |key: &Key, spec: &Value| cluster.apply(key, &cluster.prepare(key, spec), 1);
+    let address = agent.address();
+    let (_, port) = address.rsplit_once(':').unwrap();
+    for (namespace, name) in [("team", "own"), ("rival", "secret")] {
+        let url = format!("http://{name}.{namespace}.svc.localhost:{port}/rpc");
+        let card = json!({ "description": "Helps", "interfaces": [{ "url": url }], "skills": [{ "id": "help" }] });
+        apply(&Key::new("AgentCard", namespace, name), &card);
+    }
+    apply(
+        &Key::new("Policy", MESH, "tenant-admins"),
+        &json!({ "cedar": TENANT_ADMINS }),
+    );
+    let (admin, worker) = (cluster.pod("team", "admin"), cluster.pod("team", "worker"));
+    let request = |agent: &str| json!({ "group": "namespace.team", "agent": agent });
+    let grant =
+        |client: &Client, agent| with_controller(&cluster, || client.post(GRANTS, &request(agent)));
+    let status = |agent: &str| worker.say(&format!("/agents/{agent}"), "hi").status;
+
+    let own = grant(&admin, "own");
+    assert_eq!((status("own"), status("secret")), (200, 404));
+    assert_eq!(own["resource"]["metadata"]["namespace"], "team");
+    assert_eq!(
+        succeeded(&admin.post(GRANTS, &request("own")))["changed"],
+        false
+    );
+    assert_eq!(worker.post(GRANTS, &request("own")).status, 403);
+    for foreign in ["secret", "echo"] {
+        let refused = admin.post(GRANTS, &request(foreign));
+        assert_eq!(refused.status, 404);
+        assert_has(refused.text(), "the agents are: own\"");
+    }
+    let models = json!({ "group": "namespace.team", "models": ["m"] });
+    assert_eq!(admin.post(GRANTS, &models).status, 403);
+    let off = cluster.operator.post(GRANTS, &request("echo"));
+    assert_has(off.text(), "proposals.namespaces");
+
+    let foreign = grant(&cluster.operator, "secret");
+    assert_eq!(status("secret"), 200);
+    assert_has(
+        revoke(&admin, text(&foreign["id"])).text(),
+        "no grant has the ID",
+    );
+    let question = json!({ "calling_agent": "worker.team" });
+    let shown = succeeded(&admin.post("/v1/access/explain", &question)).to_string();
+    assert!(
+        shown.contains(text(&own["id"])) && !shown.contains("secret"),
+        "{shown}"
+    );
+
+    with_controller(&cluster, || revoke(&admin, text(&own["id"])));
+    assert_eq!((status("own"), status("secret")), (404, 200));
+    let user = json!({ "user": "ada@acme.example", "agent": "own", "dry_run": true });
+    let printed = succeeded(&admin.post(GRANTS, &user));
+    assert_eq!(printed["caller"]["user"], "k8s.ada_40acme.example");
+}
