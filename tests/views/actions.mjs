@@ -232,6 +232,43 @@ async function manageKeys() {
   assert(!(await page.evaluate(() => JSON.stringify([sessionStorage, localStorage, document.body.innerHTML]))).includes(key));
 }
 
+async function grantTools() {
+  // On PostgreSQL, the mesh refuses grants.
+  if (process.env.KGENTS_TEST_STATE) return;
+  const token = (await (await api(tokens.operator, "keys", { user: "sue", groups: ["support"] })).json()).key;
+  const seesLookup = async () => (await (await api(token, "agents")).text()).includes('"lookup"');
+  const granted = async () => (await (await api(tokens.operator, "access/explain", {})).json()).grants.map((grant) => grant.tools);
+  const control = (label, state) => page.waitForSelector(`[role=switch][aria-label="${label}"]:enabled${state ? ":checked" : ":not(:checked)"}`);
+  async function toggle(label, state) {
+    await (await control(label, !state)).focus();
+    await page.keyboard.press("Space");
+    await control(label, state);
+  }
+  await open("Access");
+  await page.waitForSelector("[name=agent]");
+  await page.select("[name=agent]", "shop");
+  await press("button", "Show");
+  await shows("ada-uses");
+  await fill({ name: "support" });
+  await press("button", "Show");
+  await toggle("Grant tool lookup", true);
+  assert.deepEqual([await seesLookup(), await granted()], [true, [["lookup"]]]);
+  await toggle("Require approval for tool lookup", true);
+  await shows("needs approval");
+  await inspect("access");
+  await toggle("Grant tool lookup", false);
+  assert.deepEqual([await seesLookup(), await granted()], [false, []]);
+
+  // Switching off one tool of a grant keeps its others, and switching off the last opens nothing.
+  await api(tokens.operator, "access/grants", { group: "support", agent: "shop", tools: ["lookup", "refund"] });
+  await page.reload();
+  await toggle("Grant tool refund", false);
+  assert.deepEqual([await seesLookup(), await granted()], [true, [["lookup"]]]);
+  await press("td button", "Revoke");
+  await control("Grant tool lookup", false);
+  assert.deepEqual([await seesLookup(), await granted()], [false, []]);
+}
+
 async function followAlert() {
   await open("Budgets");
   await shows("of 500");
@@ -251,7 +288,7 @@ async function followAlert() {
 try {
   await page.setViewport({ width: 1280, height: 860 });
   await page.goto(`${mesh}/ui/#token=${tokens.operator}`);
-  for (const step of [addAgents, converse, callTools, lackRights, showTree, changePolicy, manageKeys, followAlert]) await step();
+  for (const step of [addAgents, converse, callTools, lackRights, showTree, changePolicy, manageKeys, grantTools, followAlert]) await step();
   assert.deepEqual(problems, []);
 } catch (error) {
   console.error(page.url(), await text(), problems);

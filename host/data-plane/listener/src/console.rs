@@ -16,6 +16,7 @@ pub fn file(path: &str) -> Option<(&'static str, &'static [u8])> {
         "widgets.js",
         "overview.js",
         "graph.js",
+        "access.js",
         "agents.js",
         "alerts.js",
         "budgets.js",

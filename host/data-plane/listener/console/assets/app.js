@@ -2,6 +2,7 @@
 import { html, render, useEffect, useState } from "./vendor/preact.js";
 import { setToken, token } from "./api.js";
 import { card, notice, submitted } from "./widgets.js";
+import { Access } from "./access.js";
 import { Agents } from "./agents.js";
 import { Approvals } from "./approvals.js";
 import { Audit } from "./audit.js";
@@ -21,6 +22,7 @@ const PAGES = [
   { path: "call", title: "Call", Page: Call },
   { path: "playground", title: "Playground", Page: Playground },
   { path: "audit", title: "Audit trail", Page: Audit },
+  { path: "access", title: "Access", Page: Access },
   { path: "policies", title: "Policies", Page: Policies },
   { path: "proposals", title: "Proposals", Page: Proposals },
   { path: "approvals", title: "Approvals", Page: Approvals },
