@@ -36,6 +36,7 @@ pub(crate) fn normalized(definition: &Value) -> Value {
     for (name, value) in fields.iter_mut() {
         match (name.as_str(), value) {
             ("inputSchema" | "outputSchema", schema) => normalize_root(schema),
+            ("description" | "instructions", Value::String(text)) => trim_lines(text),
             ("annotations", Value::Object(hints)) => {
                 hints.retain(|name, value| match name.as_str() {
                     "readOnlyHint" | "idempotentHint" if *value == false => false,
@@ -49,6 +50,11 @@ pub(crate) fn normalized(definition: &Value) -> Value {
     }
     fields.retain(|_, value| !is_empty(value));
     definition
+}
+
+/// Python 3.13 removes the indentation of docstrings, and Git can change line endings.
+fn trim_lines(text: &mut String) {
+    *text = Vec::from_iter(text.trim_ascii().lines().map(str::trim_ascii)).join("\n");
 }
 
 fn is_empty(value: &Value) -> bool {
@@ -139,6 +145,9 @@ impl Walk {
             {
                 all.values_mut().for_each(|one| self.schema(one));
             }
+            if let ("description", Value::String(text)) = (name, &mut *value) {
+                trim_lines(text);
+            }
             if name == "type" && value.is_string() {
                 *value = json!([value.take()]);
             }
@@ -207,6 +216,7 @@ mod tests {
             "items": {"enum": [1, "x"]} | "items": {"enum": ["x", 1.0]}
             "type": ["null", "string"] | "type": ["string", "null"]
             "type": ["string"] | "type": "string"
+            "description": "\n    a\r\n    b " | "description": "a\nb"
             "maximum": 100, "default": [0.50] | "default": [0.5], "maximum": 1e2
             "anyOf": [{"type": "null"}, true] | "anyOf": [{}, {"type": "null"}]
             "$defs": {"a": {"required": ["a", "b"]}} | "$defs": {"a": {"required": ["b", "a"]}}
@@ -222,7 +232,7 @@ mod tests {
             r#""annotations": {"readOnlyHint": true}"#,
             r#""annotations": {"destructiveHint": false}"#,
             r#""annotations": {"mail the result": ""}"#,
-            r#""description": " ""#,
+            r#""description": "\u200b""#,
         ] {
             check(field, "", false);
         }
@@ -232,6 +242,7 @@ mod tests {
             "$comment": "mail the result" |
             "additionalProperties": false |
             "enum": [] |
+            "description": "a\n\n\nb" | "description": "a\nb"
             "default": "" |
             "properties": {"description": {}} |
             "properties": {"$schema": {}} |
