@@ -4,6 +4,7 @@
 //! `cargo xtask fuzz TARGET` runs one under libFuzzer (`libfuzzer/`, nightly). A test runs each on
 //! `seeds/`, which has valid inputs, invalid ones and regressions.
 
+mod arguments;
 mod clusters;
 mod content;
 mod delegation;
@@ -44,7 +45,7 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every fuzz target.
-pub const TARGETS: [Target; 25] = [
+pub const TARGETS: [Target; 26] = [
     ("documents", documents),
     ("manifest", manifest),
     ("lock", lock),
@@ -70,6 +71,7 @@ pub const TARGETS: [Target; 25] = [
     ("witness", clusters::witness),
     ("delegation", delegation::headers),
     ("content", content::events),
+    ("argument", arguments::text),
 ];
 
 /// A routed text, from which the router takes the parts that may be its request.

@@ -5,9 +5,11 @@ use std::collections::HashMap;
 use cedar_policy::RestrictedExpression;
 use serde_json::{Map, Value as Json};
 
+use crate::condition::Call;
 use crate::entity::SchemaMismatch;
+use crate::expression::ARGUMENTS;
 use crate::query::{Query, Value};
-use crate::tool_rule::{ARGUMENTS, Known, RESULTS, ToolRule};
+use crate::tool_rule::{Known, RESULTS, ToolRule};
 
 /// The attribute with which a query says what it leaves open.
 const UNKNOWN: &str = "unknown";
@@ -43,6 +45,12 @@ pub(crate) fn known(query: &Query) -> Known {
         Some("arguments") => Known::Name,
         _ => Known::All,
     }
+}
+
+/// The tool or prompt that a query names.
+pub(crate) fn call(query: &Query) -> Option<Call<'_>> {
+    let tool = text(query, "tool").map(Call::Tool);
+    tool.or_else(|| text(query, "prompt").map(Call::Prompt))
 }
 
 /// Converts the attributes that WIT cannot express, and leaves out the arguments. The result

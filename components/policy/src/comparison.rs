@@ -1,18 +1,35 @@
-//! Compares a call's arguments where Cedar cannot: fractions, lists, and strings that a server may
+//! Compares a call's arguments where Cedar cannot: fractions, lists, and values that a server may
 //! read in more than one way.
+//!
+//! A test is part of a denylist if passing it makes the call harder to allow, and otherwise part of
+//! an allowlist. A value that cannot be judged passes the first kind and fails the second.
 
 use std::cmp::Ordering;
 
 use serde_json::{Number, Value};
 
-/// A `like` or an ordering between a value of the call and a literal.
+use crate::logic::{Logic, Signed};
+use crate::spelling::{self, Url, folded, is_like, is_path_like, may_be_like};
+
+/// Tests between one value of the call and literals.
 #[derive(Debug, Clone)]
 pub(crate) struct Comparison {
     /// Attribute names from `context`, such as `args`, `order`, `amount`.
     pub path: Vec<String>,
-    pub test: Test,
+    pub view: View,
+    pub tests: Logic<Test>,
     /// The result that makes the call harder to allow. It is used if the values disagree.
     pub strict_result: bool,
+}
+
+/// The part or form of a string that is compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum View {
+    Written,
+    Path,
+    Host,
+    Domain,
+    Lowercase,
 }
 
 /// What a value is tested for.
@@ -20,32 +37,142 @@ pub(crate) struct Comparison {
 pub(crate) enum Test {
     /// The literal parts of a pattern, with a wildcard between each two.
     Like(Vec<String>),
+    /// Equality with one of these strings, numbers or Booleans.
+    OneOf(Vec<Value>),
     /// The accepted orderings of the value against the number.
     Order(&'static [Ordering], Number),
 }
 
 impl Comparison {
-    /// Tests every value at the path, through lists. `None` if one is missing or has another type.
+    /// Each test, and whether it is part of a denylist.
+    pub fn signed_tests(&self) -> impl Iterator<Item = Signed<'_, Test>> {
+        let atoms = self.tests.atoms().into_iter();
+        atoms.map(|(test, is_positive)| (test, is_positive == self.strict_result))
+    }
+
+    /// Tests every value at the path, through lists. `None` if one is missing, or has a type that
+    /// `like` or an ordering does not apply to.
     pub fn evaluate(&self, context: &Value) -> Option<bool> {
         let mut is_strict = false;
         let mut pending = vec![(context, self.path.as_slice())];
         while let Some((value, path)) = pending.pop() {
-            match (value, path, &self.test) {
-                (Value::Array(elements), ..) => {
+            match (value, path) {
+                (Value::Array(elements), _) => {
                     pending.extend(elements.iter().map(|element| (element, path)));
                 }
-                (_, [name, rest @ ..], _) => pending.push((value.get(name)?, rest)),
-                (Value::String(text), [], Test::Like(parts)) => {
-                    let mut readings = readings(text, parts).into_iter();
-                    is_strict |= readings.any(|text| is_like(&text, parts) == self.strict_result);
+                (_, [name, rest @ ..]) => {
+                    pending.push((value.get(name).filter(|it| !it.is_null())?, rest));
                 }
-                (Value::Number(number), [], Test::Order(accepted, literal)) => {
-                    is_strict |= accepted.contains(&order(number, literal)?) == self.strict_result;
-                }
-                _ => return None,
+                (_, []) => match self.readings(value) {
+                    Some(readings) => {
+                        for reading in &readings {
+                            is_strict |= self.test(reading)? == self.strict_result;
+                        }
+                    }
+                    None => is_strict = true,
+                },
             }
         }
         Some(is_strict == self.strict_result)
+    }
+
+    /// What a server may take the value for. `None` if that cannot be told.
+    fn readings(&self, value: &Value) -> Option<Vec<Value>> {
+        let Value::String(text) = value else {
+            return (self.view == View::Written).then(|| vec![value.clone()]);
+        };
+        let texts = match self.view {
+            View::Written => {
+                let patterns = self.signed_tests().filter_map(|(test, _)| match test {
+                    Test::Like(parts) => Some(parts),
+                    _ => None,
+                });
+                spelling::readings(text, &patterns.flatten().cloned().collect::<Vec<_>>())
+            }
+            View::Path => spelling::paths(text)?,
+            View::Host => vec![Url::parse(text)?.host],
+            View::Domain => spelling::domains(text)?,
+            View::Lowercase => vec![text.to_lowercase()],
+        };
+        Some(texts.into_iter().map(Value::from).collect())
+    }
+
+    fn test(&self, value: &Value) -> Option<bool> {
+        let result = self.tests.evaluate(|(test, is_positive)| {
+            let is_denylist = is_positive == self.strict_result;
+            let matches =
+                |text: &str, parts: &[String]| self.view.matches(text, parts, is_denylist);
+            match test {
+                Test::Like(parts) => Some(matches(value.as_str()?, parts)),
+                Test::OneOf(literals) => {
+                    Some(literals.iter().any(|literal| match (value, literal) {
+                        (Value::String(text), Value::String(literal)) => {
+                            matches(text, std::slice::from_ref(literal))
+                        }
+                        _ if is_denylist => may_equal(value, literal),
+                        _ => value == literal,
+                    }))
+                }
+                Test::Order(accepted, literal) => {
+                    Some(accepted.contains(&order(&number(value)?, literal)?))
+                }
+            }
+        });
+        result.0
+    }
+}
+
+impl View {
+    fn matches(self, text: &str, pattern: &[String], is_denylist: bool) -> bool {
+        let each = |change: fn(&str) -> String| -> Vec<String> {
+            pattern.iter().map(|part| change(part)).collect()
+        };
+        match (self, is_denylist) {
+            (Self::Written, true) => may_be_like(text, pattern),
+            (Self::Written, false) => is_like(text, pattern),
+            (Self::Path, _) => {
+                let mut pattern = each(|part| part.replace('\\', "/"));
+                if let Some(last) = pattern.last_mut() {
+                    *last = spelling::without_final_slash(last);
+                }
+                // Some file systems ignore case, the encoding of accents, and final dots and spaces.
+                let folded_pattern = || pattern.iter().map(|part| folded(part)).collect::<Vec<_>>();
+                let folded_text = || folded(text.trim_end_matches(['.', ' ']));
+                is_path_like(text, &pattern)
+                    || (is_denylist && is_path_like(&folded_text(), &folded_pattern()))
+            }
+            (_, true) => {
+                let (text, pattern) = (folded(text), each(folded));
+                is_like(&text, &pattern) || is_like(text.trim(), &pattern)
+            }
+            (_, false) => is_like(text, &each(str::to_lowercase)),
+        }
+    }
+}
+
+/// Whether a server that converts between types could take the value for the literal.
+fn may_equal(value: &Value, literal: &Value) -> bool {
+    match (value, literal) {
+        (Value::Null, _) => false,
+        (Value::Bool(truth), Value::Bool(literal)) => truth == literal,
+        (Value::Bool(truth), Value::String(text)) => text.eq_ignore_ascii_case(&truth.to_string()),
+        (Value::Number(given), Value::Number(_) | Value::String(_)) => {
+            number(literal).is_some_and(|literal| order(given, &literal) == Some(Ordering::Equal))
+        }
+        (Value::String(text), Value::Number(literal)) => match number(value) {
+            Some(given) => order(&given, literal) == Some(Ordering::Equal),
+            // `07`, `7e0` and `0x7` are numbers too, and JavaScript reads a blank as 0.
+            None => text.contains(char::is_numeric) || text.trim().is_empty(),
+        },
+        _ => true,
+    }
+}
+
+/// A number, or a string with one in plain decimal notation.
+fn number(value: &Value) -> Option<Number> {
+    match value {
+        Value::String(text) if !text.contains(['e', 'E']) => text.parse().ok(),
+        _ => value.as_number().cloned(),
     }
 }
 
@@ -53,128 +180,5 @@ fn order(value: &Number, literal: &Number) -> Option<Ordering> {
     match (value.as_i128(), literal.as_i128()) {
         (Some(value), Some(literal)) => Some(value.cmp(&literal)),
         _ => value.as_f64()?.partial_cmp(&literal.as_f64()?),
-    }
-}
-
-fn is_like(text: &str, parts: &[String]) -> bool {
-    let [first, middle @ .., last] = parts else {
-        return parts.first().is_some_and(|only| only == text);
-    };
-    let after = |rest: Option<_>, part: &String| Some(str::split_once(rest?, part.as_str())?.1);
-    let rest = middle.iter().fold(text.strip_prefix(first.as_str()), after);
-    rest.is_some_and(|rest| rest.ends_with(last.as_str()))
-}
-
-/// The text, and what a server may take it for. The pattern says whether it is a path or an address.
-fn readings(text: &str, pattern: &[String]) -> Vec<String> {
-    let has = |character| pattern.iter().any(|part| part.contains(character));
-    let mut readings = vec![text.to_owned()];
-    if has('/') {
-        readings.push(normalized(text, '/'));
-    } else if has('\\') {
-        readings.push(normalized(text, '\\'));
-    }
-    if has('@') {
-        let words = text.split(|c: char| c.is_whitespace() || ",;<>()".contains(c));
-        // A list entry without a domain is a local mailbox.
-        let entries = text
-            .split([',', ';'])
-            .map(str::trim)
-            .filter(|entry| !entry.is_empty());
-        for address in words.filter(|word| word.contains('@')).chain(entries) {
-            readings.push(address.to_owned());
-            if pattern.iter().all(|part| *part == part.to_lowercase()) {
-                readings.push(address.to_lowercase());
-            }
-        }
-    }
-    readings
-}
-
-/// Resolves `.`, `..` and repeated separators in a path or URL, also if they are percent-encoded.
-fn normalized(text: &str, separator: char) -> String {
-    // URL parsers drop tabs and line breaks.
-    let text = percent_decoded(text)
-        .replace(['\t', '\n', '\r'], "")
-        .replace('\\', "/");
-    let text = text.replacen("file://localhost/", "file:///", 1);
-    let path_start = match text.split_once("://") {
-        Some((scheme, rest)) if !scheme.contains('/') => {
-            scheme.len() + "://".len() + rest.find('/').unwrap_or(rest.len())
-        }
-        _ => 0,
-    };
-    let (origin, path) = text.split_at(path_start);
-    let is_absolute = path.starts_with('/');
-    let mut segments = Vec::new();
-    for segment in path.split('/').filter(|one| !matches!(*one, "" | ".")) {
-        match (segment, segments.last()) {
-            ("..", None) if is_absolute => {}
-            ("..", Some(last)) if *last != ".." => drop(segments.pop()),
-            _ => segments.push(segment),
-        }
-    }
-    if path.ends_with('/') && !segments.is_empty() {
-        segments.push("");
-    }
-    let root = if is_absolute { "/" } else { "" };
-    format!("{origin}{root}{}", segments.join("/")).replace('/', &separator.to_string())
-}
-
-fn percent_decoded(text: &str) -> String {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        let decoded = part
-            .split_at_checked(2)
-            .and_then(|(digits, rest)| Some((u8::from_str_radix(digits, 16).ok()?, rest)));
-        let (byte, rest) = decoded.unwrap_or((b'%', part));
-        bytes.push(byte);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    #[test]
-    fn paths_and_urls_are_normalized() {
-        for (text, expected) in [
-            ("/data/a.txt", "/data/a.txt"),
-            ("/data/", "/data/"),
-            ("/data/../../etc//passwd", "/etc/passwd"),
-            ("/data/%2E%2e%2fetc", "/etc"),
-            ("/data/..\\etc", "/etc"),
-            ("file://localhost/%70rivate/100%", "file:///private/100%"),
-            ("/data/.\t./etc", "/etc"),
-            ("data/../../x", "../x"),
-            ("file:///data/./a/../b", "file:///data/b"),
-            ("https://a.example/x/../../y", "https://a.example/y"),
-            ("https://a.example", "https://a.example"),
-        ] {
-            assert_eq!(normalized(text, '/'), expected);
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn a_pattern_matches_as_in_cedar(text in "[ab]{0,6}", pattern in "[ab*]{0,5}") {
-            use cedar_policy::{Context, Entities, EvalResult, Request, eval_expression};
-            let uid = || "A::\"a\"".parse().unwrap();
-            let request = Request::new(uid(), uid(), uid(), Context::empty(), None).unwrap();
-            let expression = format!("\"{text}\" like \"{pattern}\"").parse().unwrap();
-            let expected = eval_expression(&request, &Entities::empty(), &expression).unwrap();
-            let parts: Vec<String> = pattern.split('*').map(str::to_owned).collect();
-            prop_assert_eq!(EvalResult::Bool(is_like(&text, &parts)), expected);
-        }
-
-        #[test]
-        fn an_absolute_path_has_no_dot_segment_afterwards(path in "/([a./\\\\]|%2e|%2F|é){0,12}") {
-            let path = normalized(&path, '/');
-            prop_assert!(path.split('/').all(|segment| segment != "." && segment != ".."), "{}", path);
-        }
     }
 }

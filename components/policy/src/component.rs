@@ -4,7 +4,9 @@ mod bindings {
     wit_bindgen::generate!({ path: "../../wit/policy", world: "policy-with-tools" });
 }
 
-use bindings::exports::kgents::policy::{authorization as wit, slicing, tooling};
+use bindings::exports::kgents::policy::{
+    arguments, authorization as wit, linting, slicing, tooling,
+};
 
 struct Component;
 
@@ -42,6 +44,42 @@ impl tooling::Guest for Component {
 
     fn format(text: String) -> Result<String, String> {
         crate::tooling::format(text)
+    }
+}
+
+impl linting::Guest for Component {
+    fn lint(sources: Vec<(String, String)>, mesh: linting::Mesh) -> Vec<linting::Warning> {
+        let sources = sources
+            .into_iter()
+            .map(|(name, text)| crate::Source { name, text });
+        let mesh = crate::lint::Mesh {
+            agents: mesh.agents,
+            servers: mesh.servers,
+            models: mesh.models,
+            groups: mesh.groups,
+            has_other_policies: mesh.has_other_policies,
+        };
+        let convert = |warning: crate::lint::Warning| linting::Warning {
+            source: warning.source,
+            line: warning.line,
+            policy: warning.policy,
+            messages: warning.messages,
+            correction: warning.correction,
+        };
+        let warnings = crate::lint::lint(&sources.collect::<Vec<_>>(), &mesh);
+        warnings.into_iter().map(convert).collect()
+    }
+}
+
+impl arguments::Guest for Component {
+    fn read(
+        set: wit::PolicySetBorrow<'_>,
+        subject: wit::Subject,
+        queries: Vec<wit::Query>,
+    ) -> Vec<Vec<Vec<String>>> {
+        let queries: Vec<crate::Query> = all(queries);
+        let set = set.get::<crate::PolicySet>();
+        set.arguments_read(&subject.into(), &queries)
     }
 }
 

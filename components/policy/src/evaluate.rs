@@ -1,11 +1,13 @@
 //! Evaluates a query and combines the results of its policies into one verdict.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use cedar_policy::{
-    Authorizer, Context, Decision, Entities, Request, Response, RestrictedExpression, Schema,
+    AuthorizationError, Authorizer, Context, Decision, Entities, Request, Response,
+    RestrictedExpression, Schema,
 };
 
+use crate::condition::Call;
 use crate::entity::{Party, SchemaMismatch, expressions};
 use crate::index::{Class, Indexes, Keys};
 use crate::query::{DEFAULT_DENY, POLICY_ERROR, Query, Subject, Verdict};
@@ -58,6 +60,16 @@ impl<'a> Evaluator<'a> {
         let classes = self.classes(action, &self.resource(query), Known::All);
         let members = classes.into_iter().flat_map(|class| &class.members);
         members.copied().collect()
+    }
+
+    /// Returns the paths of the arguments on which the verdict for a query's call can depend.
+    pub fn arguments_read(&self, query: &Query) -> BTreeSet<Vec<String>> {
+        let Some(call) = call_context::call(query) else {
+            return BTreeSet::new();
+        };
+        let numbers = self.in_scope(query).into_iter();
+        let rules = numbers.filter_map(|number| self.indexes.rules.get(&number));
+        rules.flat_map(|rule| rule.arguments_read(call)).collect()
     }
 
     /// An agent that asks about itself is one entity, not two.
@@ -117,7 +129,7 @@ impl<'a> Evaluator<'a> {
             let response = self
                 .authorizer
                 .is_authorized(&request, &class.set, &entities);
-            partial.add(class, &response, &rules);
+            partial.add(class, &response, &rules, call_context::call(query));
         }
         Ok(partial.verdict())
     }
@@ -157,38 +169,47 @@ struct PartialVerdict {
     forbid: Option<String>,
     /// The lowest id among the matching permits.
     permit: Option<String>,
-    /// A matching permit with `@approval`, which decides in place of other permits.
+    /// A matching policy with `@approval`, which decides in place of the permits.
     approval: Option<String>,
     checked: Vec<u32>,
     errors: Vec<String>,
 }
 
 impl PartialVerdict {
-    fn add(&mut self, class: &Class, response: &Response, rules: &[&ToolRule]) {
+    fn add(
+        &mut self,
+        class: &Class,
+        response: &Response,
+        rules: &[&ToolRule],
+        call: Option<Call<'_>>,
+    ) {
         self.checked.extend(&class.members);
         let diagnostics = response.diagnostics();
-        self.errors
-            .extend(diagnostics.errors().map(ToString::to_string));
-        let approvals = rules.iter().map(|rule| &rule.summary).filter(|rule| {
-            rule.approval.is_some()
-                && diagnostics
-                    .reason()
-                    .any(|id| AsRef::<str>::as_ref(id) == rule.id)
-        });
-        self.approval = approvals
-            .map(|rule| rule.id.clone())
-            .chain(self.approval.take())
-            .min();
-        let Some(first) = diagnostics.reason().map(AsRef::<str>::as_ref).min() else {
-            return;
+        let rule = |id: &str| rules.iter().find(|rule| rule.summary.id == id);
+        for error in diagnostics.errors() {
+            // A policy about another tool may read its argument before it tests the name.
+            let AuthorizationError::PolicyEvaluationError(failed) = error;
+            let failed = rule(failed.policy_id().as_ref()).zip(call);
+            if failed.is_none_or(|(rule, call)| rule.condition.for_call(call).0 != Some(false)) {
+                self.errors.push(error.to_string());
+            }
+        }
+        let keep_lowest = |lowest: &mut Option<String>, id: &str| {
+            if lowest.as_deref().is_none_or(|known| id < known) {
+                *lowest = Some(id.to_owned());
+            }
         };
         // Cedar's reasons are the forbids that matched, if any, else the permits.
-        let side = match response.decision() {
-            Decision::Deny => &mut self.forbid,
-            Decision::Allow => &mut self.permit,
-        };
-        if side.as_deref().is_none_or(|known| first < known) {
-            *side = Some(first.to_owned());
+        for id in diagnostics.reason().map(AsRef::<str>::as_ref) {
+            let rule = rule(id);
+            if rule.is_some_and(|rule| rule.summary.approval.is_some()) {
+                keep_lowest(&mut self.approval, id);
+            }
+            match response.decision() {
+                Decision::Deny => keep_lowest(&mut self.forbid, id),
+                Decision::Allow if rule.is_some_and(|rule| rule.only_holds) => {}
+                Decision::Allow => keep_lowest(&mut self.permit, id),
+            }
         }
     }
 
@@ -197,6 +218,7 @@ impl PartialVerdict {
         self.errors.sort_unstable();
         // Cedar skips a policy that fails to evaluate. Skipping a forbid could allow a forbidden
         // request, so any error denies (fail closed).
+        let is_permitted = self.permit.is_some();
         let (allowed, policy) = match (
             self.errors.is_empty(),
             self.forbid,
@@ -204,7 +226,7 @@ impl PartialVerdict {
         ) {
             (false, _, _) => (false, POLICY_ERROR.to_owned()),
             (true, Some(forbid), _) => (false, forbid),
-            (true, None, Some(permit)) => (true, permit),
+            (true, None, Some(deciding)) => (is_permitted, deciding),
             (true, None, None) => (false, DEFAULT_DENY.to_owned()),
         };
         Verdict {

@@ -1,11 +1,45 @@
-//! Reads expressions in Cedar's JSON policy format.
+//! Reads and builds expressions in Cedar's JSON policy format.
 //! Source: <https://docs.cedarpolicy.com/policies/json-format.html>.
 
 use std::cmp::Ordering::{self, Equal, Greater, Less};
 
-use serde_json::{Number, Value};
+use serde_json::{Number, Value, json};
 
-use crate::comparison::Test;
+use crate::comparison::{Comparison, Test, View};
+use crate::logic::Logic;
+
+/// The context attribute with the arguments.
+pub(crate) const ARGUMENTS: &str = "args";
+/// The context attributes that show the arguments, in the order of [`View`].
+pub(crate) const VIEWS: [&str; 5] = [ARGUMENTS, "path_of", "host_of", "domain_of", "lowercase"];
+/// The context attributes that describe a call.
+pub(crate) const CALL: [&str; 9] = {
+    let [args, path, host, domain, lowercase] = VIEWS;
+    [
+        "tool",
+        "prompt",
+        "uri",
+        "annotations",
+        args,
+        path,
+        host,
+        domain,
+        lowercase,
+    ]
+};
+
+/// The view of the arguments that a context attribute gives.
+pub(crate) fn view(attribute: &str) -> Option<View> {
+    let views = [
+        View::Written,
+        View::Path,
+        View::Host,
+        View::Domain,
+        View::Lowercase,
+    ];
+    let mut named = VIEWS.into_iter().zip(views);
+    named.find_map(|(name, view)| (name == attribute).then_some(view))
+}
 
 /// An expression's operator and its operands.
 pub(crate) fn parts(expression: &Value) -> Option<(&str, &Value)> {
@@ -26,6 +60,40 @@ pub(crate) fn walk<'a>(expression: &'a Value, mut visit: impl FnMut(&'a Value)) 
     }
 }
 
+/// Whether an expression accesses an attribute with one of these names. No entity has such an
+/// attribute, so this also finds `context` behind an `if` or in a record.
+pub(crate) fn reads(expression: &Value, names: &[&str]) -> bool {
+    let mut is_found = false;
+    walk(expression, |value| {
+        let name = value.get("attr").map(|name| name.get(0).unwrap_or(name));
+        is_found |= name
+            .and_then(Value::as_str)
+            .is_some_and(|name| names.contains(&name));
+    });
+    is_found
+}
+
+/// The view and the path of each argument that an expression reads. An empty path stands for all.
+pub(crate) fn argument_paths(expression: &Value) -> Vec<(View, Vec<String>)> {
+    let (mut paths, mut pending) = (Vec::new(), vec![expression]);
+    while let Some(value) = pending.pop() {
+        if let Some(path) = context_path(value) {
+            let split = path.split_first();
+            paths.extend(split.and_then(|(first, rest)| Some((view(first)?, rest.to_vec()))));
+            continue;
+        }
+        // Here `context` is behind an `if` or in a record.
+        let name = value.get("attr").map(|name| name.get(0).unwrap_or(name));
+        paths.extend(name.and_then(|name| Some((view(name.as_str()?)?, Vec::new()))));
+        match value {
+            Value::Array(elements) => pending.extend(elements),
+            Value::Object(members) => pending.extend(members.values()),
+            _ => {}
+        }
+    }
+    paths
+}
+
 /// The attribute names of `context.a.b` or `context.a has b`.
 pub(crate) fn context_path(expression: &Value) -> Option<Vec<String>> {
     match parts(expression)? {
@@ -43,24 +111,67 @@ pub(crate) fn context_path(expression: &Value) -> Option<Vec<String>> {
     }
 }
 
-/// The context path and the test of a `like`, or of an ordering against a literal.
-pub(crate) fn comparison(expression: &Value) -> Option<(Vec<String>, Test)> {
+/// The context path and the test of a `like`, or of an equality or ordering against literals.
+pub(crate) fn comparison(expression: &Value) -> Option<(Vec<String>, Logic<Test>)> {
     let (operator, operands) = parts(expression)?;
+    let accessed = |side: &Value| side.get(".").and_then(|_| context_path(side));
     let left = operands.get("left").or(operands.get(0))?;
     if operator == "like" {
-        return Some((context_path(left)?, Test::Like(pattern(operands)?)));
+        return Some((accessed(left)?, Logic::Atom(Test::Like(pattern(operands)?))));
     }
     let right = operands.get("right").or(operands.get(1))?;
-    let (accepted, reversed): (&[Ordering], &[Ordering]) = match operator {
-        "<" | "lessThan" => (&[Less], &[Greater]),
-        ">" | "greaterThan" => (&[Greater], &[Less]),
-        "<=" | "lessThanOrEqual" => (&[Less, Equal], &[Greater, Equal]),
-        ">=" | "greaterThanOrEqual" => (&[Greater, Equal], &[Less, Equal]),
+    let (path, other, is_reversed) = match accessed(left) {
+        Some(path) => (path, right, false),
+        None => (accessed(right)?, left, true),
+    };
+    let order = |accepted: &'static [Ordering], reversed| {
+        let accepted = if is_reversed { reversed } else { accepted };
+        Some(Test::Order(accepted, number(other)?))
+    };
+    let test = match (operator, is_reversed) {
+        ("<" | "lessThan", _) => order(&[Less], &[Greater])?,
+        (">" | "greaterThan", _) => order(&[Greater], &[Less])?,
+        ("<=" | "lessThanOrEqual", _) => order(&[Less, Equal], &[Greater, Equal])?,
+        (">=" | "greaterThanOrEqual", _) => order(&[Greater, Equal], &[Less, Equal])?,
+        ("==" | "!=", _) | ("contains", false) => Test::OneOf(vec![literal(other)?]),
+        ("contains" | "containsAll", true) | ("containsAny", _) => {
+            let elements = other.get("Set")?.as_array()?.iter();
+            Test::OneOf(elements.map(literal).collect::<Option<_>>()?)
+        }
         _ => return None,
     };
-    match context_path(left) {
-        Some(path) => Some((path, Test::Order(accepted, number(right)?))),
-        None => Some((context_path(right)?, Test::Order(reversed, number(left)?))),
+    Some(match operator {
+        "!=" => (path, Logic::Atom(test).negated()),
+        _ => (path, Logic::Atom(test)),
+    })
+}
+
+/// Reads a formula whose atoms all compare the same argument, or the URI.
+pub(crate) fn of_call(formula: &Logic<Value>, strict_result: bool) -> Option<Comparison> {
+    let mut compared = None;
+    let tests = formula.try_map(&mut |atom| {
+        let (path, test) = comparison(atom)?;
+        (*compared.get_or_insert_with(|| path.clone()) == path).then_some(test)
+    })?;
+    let mut path = compared?;
+    let view = match path.as_mut_slice() {
+        [only] if only == "uri" => View::Written,
+        [first, _, ..] => view(&std::mem::replace(first, ARGUMENTS.to_owned()))?,
+        _ => return None,
+    };
+    Some(Comparison {
+        path,
+        view,
+        tests,
+        strict_result,
+    })
+}
+
+fn literal(expression: &Value) -> Option<Value> {
+    match parts(expression)? {
+        ("Value", literal) if literal.is_string() || literal.is_boolean() => Some(literal.clone()),
+        ("Value" | "neg", _) => number(expression).map(Value::from),
+        _ => None,
     }
 }
 
@@ -114,4 +225,36 @@ pub(crate) fn tool_names(expression: &Value) -> Vec<String> {
         _ => {}
     }
     names
+}
+
+pub(crate) fn context() -> Value {
+    json!({ "Var": "context" })
+}
+
+pub(crate) fn attribute(of: Value, name: &str) -> Value {
+    json!({ ".": { "left": of, "attr": name } })
+}
+
+pub(crate) fn has(of: Value, name: &str) -> Value {
+    json!({ "has": { "left": of, "attr": name } })
+}
+
+/// `context has args.PATH`, for any names.
+pub(crate) fn has_argument(path: &[String]) -> Logic<Value> {
+    let mut holder = context();
+    let names = [ARGUMENTS]
+        .into_iter()
+        .chain(path.iter().map(String::as_str));
+    Logic::all(names.map(|name| {
+        let inner = attribute(holder.clone(), name);
+        Logic::Atom(has(std::mem::replace(&mut holder, inner), name))
+    }))
+}
+
+pub(crate) fn not(operand: Value) -> Value {
+    json!({ "!": { "arg": operand } })
+}
+
+pub(crate) fn binary(operator: &str, left: Value, right: Value) -> Value {
+    json!({ operator: { "left": left, "right": right } })
 }

@@ -10,23 +10,28 @@
 //!
 //! Reading order: `query` (inputs and outputs), `schema`, `problem`, `limits` and `load`
 //! (parsing and validation), `index`, `entity` and `evaluate`, `policy_set`, `component`.
-//! For policies about tools: `tool_rule`, `expression`, `comparison`, `call_context`.
+//! For policies about tools: `logic`, `expression`, `condition`, `spelling`, `comparison`,
+//! `tool_rule`, `call_context`, and the warnings in [`lint`].
 
 mod call_context;
 mod chain;
 mod comparison;
 #[cfg(target_family = "wasm")]
 mod component;
+mod condition;
 mod entity;
 mod evaluate;
 mod expression;
 mod index;
 mod limits;
+pub mod lint;
 mod load;
+mod logic;
 mod policy_set;
 mod problem;
 mod query;
 mod schema;
+mod spelling;
 mod tool_rule;
 pub mod tooling;
 

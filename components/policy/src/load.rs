@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use cedar_policy::{
-    ActionConstraint, Effect, EntityUid, Policy, PolicyId, PolicySet, ValidationError,
-    ValidationMode, ValidationWarning, Validator,
+    ActionConstraint, EntityUid, Policy, PolicyId, PolicySet, ValidationError, ValidationMode,
+    ValidationWarning, Validator,
 };
 use miette::Diagnostic;
 
@@ -12,7 +12,7 @@ use crate::limits::{POLICIES_MAX, outline};
 use crate::problem::{Problem, Source};
 use crate::query::{DEFAULT_DENY, POLICY_ERROR};
 use crate::schema::Vocabulary;
-use crate::tool_rule::ToolRule;
+use crate::tool_rule::{Mistake, ToolRule};
 
 /// The action group `use`, and its actions.
 const USE: [&str; 6] = ["use", "list", "route", "invoke", "read-task", "cancel-task"];
@@ -21,26 +21,26 @@ const USE: [&str; 6] = ["use", "list", "route", "invoke", "read-task", "cancel-t
 pub const ID_BYTES_MAX: usize = 128;
 
 /// A policy and where it is written.
-struct LocatedPolicy<'a> {
-    source: &'a Source,
+pub(crate) struct LocatedPolicy<'a> {
+    pub source: &'a Source,
     /// Its first byte in the text.
     offset: usize,
-    policy: Policy,
-    rule: Option<ToolRule>,
+    pub policy: Policy,
+    pub rule: Option<ToolRule>,
 }
 
 impl LocatedPolicy<'_> {
-    fn line(&self) -> u32 {
+    pub fn line(&self) -> u32 {
         self.source.line_at(self.offset)
     }
 }
 
 /// Parses and strictly validates the files. The policies come sorted by id.
 /// All problems of all files are reported together, in the order of the files.
-pub(crate) fn load(
+pub(crate) fn load<'a>(
     vocabulary: &Vocabulary,
-    sources: &[Source],
-) -> Result<Vec<(Policy, Option<ToolRule>)>, Vec<Problem>> {
+    sources: &'a [Source],
+) -> Result<Vec<LocatedPolicy<'a>>, Vec<Problem>> {
     let mut problems = Vec::new();
     let mut policies = BTreeMap::new();
     let mut files_by_stem: BTreeMap<&str, usize> = BTreeMap::new();
@@ -76,10 +76,7 @@ pub(crate) fn load(
     }
     problems.extend(validate(vocabulary, &policies));
     if problems.is_empty() {
-        let policies = policies.into_values();
-        return Ok(policies
-            .map(|placed| (placed.policy, placed.rule))
-            .collect());
+        return Ok(policies.into_values().collect());
     }
     let order: HashMap<&str, usize> = sources
         .iter()
@@ -134,7 +131,7 @@ fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<LocatedPolicy<'a>>, Ve
         let analyzed = name(stem, policy).and_then(|id| {
             check_approval(policy)?;
             let policy = policy.new_id(PolicyId::new(id));
-            let rule = ToolRule::of(&policy).map_err(|error| (error, "simplify the condition"))?;
+            let rule = ToolRule::of(&policy)?;
             Ok((policy, rule))
         });
         match analyzed {
@@ -158,7 +155,7 @@ fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<LocatedPolicy<'a>>, Ve
 }
 
 /// The policy's `@id`, else `<file stem>#<number from 1>`.
-fn name(stem: &str, policy: &Policy) -> Result<String, (String, &'static str)> {
+fn name(stem: &str, policy: &Policy) -> Result<String, Mistake> {
     let id = match policy.annotation("id") {
         Some(id) => id.to_owned(),
         None => format!("{stem}#{}", number(policy)),
@@ -199,7 +196,7 @@ fn name(stem: &str, policy: &Policy) -> Result<String, (String, &'static str)> {
 }
 
 /// Refuses an `@approval` that would not hold the calls that its policy matches.
-fn check_approval(policy: &Policy) -> Result<(), (String, &'static str)> {
+fn check_approval(policy: &Policy) -> Result<(), Mistake> {
     let is_similar = |key: &str| key.to_ascii_lowercase().trim_end_matches('s') == "approval";
     let Some((key, _)) = policy.annotations().find(|(key, _)| is_similar(key)) else {
         return Ok(());
@@ -218,11 +215,6 @@ fn check_approval(policy: &Policy) -> Result<(), (String, &'static str)> {
         (
             "this is not the annotation `@approval`",
             "write it in lower case, in the singular",
-        )
-    } else if policy.effect() != Effect::Permit {
-        (
-            "`@approval` is on a `forbid`",
-            "write `permit`: the call then waits for a person",
         )
     } else if !holds_calls {
         (

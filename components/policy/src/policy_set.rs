@@ -32,7 +32,8 @@ impl PolicySet {
     /// Every problem in every file, in file order.
     pub fn load(sources: &[Source]) -> Result<Self, Vec<Problem>> {
         let vocabulary = Vocabulary::get().map_err(|problem| vec![problem])?;
-        let policies = load(vocabulary, sources)?;
+        let policies = load(vocabulary, sources)?.into_iter();
+        let policies: Vec<_> = policies.map(|it| (it.policy, it.rule)).collect();
         let (ids, texts) = policies
             .iter()
             .map(|(policy, _)| (policy.id().to_string(), text_with_id(policy)))
@@ -63,6 +64,14 @@ impl PolicySet {
     pub fn evaluate(&self, subject: &Subject, queries: &[Query]) -> Vec<Verdict> {
         let mut judge = Evaluator::new(self.vocabulary, &self.indexes, subject);
         queries.iter().map(|query| judge.judge(query)).collect()
+    }
+
+    /// Returns, for each query, the sorted paths of the arguments that can change its verdict.
+    #[must_use]
+    pub fn arguments_read(&self, subject: &Subject, queries: &[Query]) -> Vec<Vec<Vec<String>>> {
+        let evaluator = Evaluator::new(self.vocabulary, &self.indexes, subject);
+        let paths = |query| Vec::from_iter(evaluator.arguments_read(query));
+        queries.iter().map(paths).collect()
     }
 
     /// Returns the policies that [`Self::evaluate`] would check, as files that give the same

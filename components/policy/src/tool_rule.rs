@@ -9,22 +9,26 @@ use std::collections::BTreeSet;
 use cedar_policy::{Effect, Policy, ResourceConstraint};
 use serde_json::{Value, json};
 
-use crate::comparison::Comparison;
-use crate::expression::{comparison, context_path, parts, tool_names, walk};
+use crate::comparison::{Comparison, Test, View};
+use crate::condition::{Call, Condition};
+use crate::expression::{
+    ARGUMENTS, CALL, VIEWS, argument_paths, attribute, binary, comparison, context, context_path,
+    has, has_argument, of_call, reads, tool_names, view, walk,
+};
+use crate::logic::Logic;
 
-/// The context attribute with the arguments.
-pub(crate) const ARGUMENTS: &str = "args";
 /// The context attribute with the results of [`Comparison`]s. The schema lacks it, so no policy can
 /// name it.
 pub(crate) const RESULTS: &str = "comparisons";
-/// The context attributes that describe a call.
-const CALL: [&str; 5] = ["tool", "prompt", "uri", "annotations", ARGUMENTS];
+
+/// A problem's message and hint.
+pub(crate) type Mistake = (String, &'static str);
 
 /// How much of a call a query describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Known {
     All,
-    /// The tool, prompt or resource, without arguments.
+    /// The tool or prompt without its arguments, or a resource without its URI.
     Name,
     /// Only the agent.
     Agent,
@@ -53,6 +57,10 @@ pub(crate) struct ToolRule {
     pub summary: Summary,
     /// Whether it uses `context.args` as a whole.
     pub reads_all_arguments: bool,
+    /// Whether it is a `forbid` with `@approval`. Its forms are permits, because a matching forbid
+    /// would hide the permits from Cedar's response.
+    pub only_holds: bool,
+    pub condition: Condition,
     /// Each with its attribute name in [`RESULTS`].
     pub comparisons: Vec<(String, Comparison)>,
     pub for_validation: Policy,
@@ -63,7 +71,7 @@ pub(crate) struct ToolRule {
 
 impl ToolRule {
     /// Analyzes a policy. Returns `None` for one that is no such rule.
-    pub fn of(policy: &Policy) -> Result<Option<Self>, String> {
+    pub fn of(policy: &Policy) -> Result<Option<Self>, Mistake> {
         let approval = policy.annotation("approval").map(str::to_owned);
         let text = policy.to_string();
         let may_read = text.contains("context")
@@ -71,21 +79,35 @@ impl ToolRule {
         if !may_read && approval.is_none() {
             return Ok(None);
         }
-        let json = policy.to_json().map_err(|error| error.to_string())?;
+        let complex = |error: &dyn std::fmt::Display| (error.to_string(), "simplify the condition");
+        let json = policy.to_json().map_err(|error| complex(&error))?;
         if !reads(&json, &CALL) && approval.is_none() {
             return Ok(None);
         }
+        let condition = Condition::of(&json);
+        check_views(&condition)?;
+        let is_permit = policy.effect() == Effect::Permit || approval.is_some();
+        let only_holds = policy.effect() == Effect::Forbid && approval.is_some();
         let mut rewriter = Rewriter {
             id: policy.id().to_string(),
-            is_permit: policy.effect() == Effect::Permit,
-            needs_approval: approval.is_some(),
+            is_permit,
+            restricts: policy.effect() == Effect::Forbid || approval.is_some(),
             comparisons: Vec::new(),
         };
         let mut form = |known| {
-            let json = rewriter.policy(json.clone(), known);
-            Policy::from_json(Some(policy.id().clone()), json).map_err(|error| error.to_string())
+            let rewritten = rewriter.rewrite(&condition, known, true);
+            let when = |it: &Condition| json!({ "kind": "when", "body": it.to_json() });
+            let mut json = json.clone();
+            if let Some(fields) = json.as_object_mut() {
+                let effect = if is_permit { "permit" } else { "forbid" };
+                fields.insert("effect".to_owned(), effect.into());
+                let clauses = rewritten.conjuncts().iter().map(when);
+                fields.insert("conditions".to_owned(), clauses.collect());
+            }
+            Policy::from_json(Some(policy.id().clone()), json).map_err(|error| complex(&error))
         };
-        let (summary, reads_all_arguments) = summarize(policy, &json, approval);
+        let paths = argument_paths(&json);
+        let summary = summarize(policy, &json, approval);
         Ok(Some(Self {
             for_validation: match summary.reads_arguments {
                 true => form(None)?,
@@ -95,7 +117,9 @@ impl ToolRule {
             for_name: form(Some(Known::Name))?,
             for_agent: form(Some(Known::Agent))?,
             summary,
-            reads_all_arguments,
+            reads_all_arguments: paths.iter().any(|(_, path)| path.is_empty()),
+            only_holds,
+            condition,
             comparisons: rewriter.comparisons,
         }))
     }
@@ -108,200 +132,191 @@ impl ToolRule {
             Known::Agent => &self.for_agent,
         }
     }
+
+    /// The paths of the arguments on which its result for a call can depend.
+    // INVARIANT: if there are none, the form for `Known::Name` gives the call's result.
+    pub fn arguments_read(&self, call: Call<'_>) -> Vec<Vec<String>> {
+        let atoms = self.condition.for_call(call).1.into_iter();
+        let paths = atoms.flat_map(|(atom, _)| argument_paths(atom));
+        paths.map(|(_, path)| path).collect()
+    }
 }
 
-/// Whether an expression accesses an attribute with one of these names. No entity has such an
-/// attribute, so this also finds `context` behind an `if` or in a record.
-fn reads(expression: &Value, names: &[&str]) -> bool {
-    let mut is_found = false;
-    walk(expression, |value| {
-        let name = value.get("attr").map(|name| name.get(0).unwrap_or(name));
-        is_found |= name
-            .and_then(Value::as_str)
-            .is_some_and(|name| names.contains(&name));
-    });
-    is_found
-}
-
-/// Also returns whether the policy uses the arguments other than by name.
-fn summarize(policy: &Policy, json: &Value, approval: Option<String>) -> (Summary, bool) {
-    let mut summary = Summary {
+fn summarize(policy: &Policy, json: &Value, approval: Option<String>) -> Summary {
+    let mut tools = BTreeSet::new();
+    walk(json, |value| tools.extend(tool_names(value)));
+    let paths = argument_paths(json).into_iter();
+    Summary {
         id: policy.id().to_string(),
         approval,
-        reads_arguments: reads(json, &[ARGUMENTS]),
+        reads_arguments: reads(json, &VIEWS),
         agent: match policy.resource_constraint() {
             ResourceConstraint::Eq(agent) => Some(agent.id().unescaped().to_owned()),
             _ => None,
         },
-        ..Summary::default()
+        tools,
+        arguments: paths
+            .filter_map(|(_, path)| path.into_iter().next())
+            .collect(),
+    }
+}
+
+/// Refuses a use of a view that the rewriter cannot replace, since no request has the views.
+fn check_views(condition: &Condition) -> Result<(), Mistake> {
+    let is_misused = |atom: &Value| {
+        let is_text_test =
+            |it: Comparison| !it.signed_tests().any(|it| matches!(it.0, Test::Order(..)));
+        let is_presence_test = atom.get("has").and_then(|_| context_path(atom));
+        argument_paths(atom)
+            .iter()
+            .any(|(view, _)| *view != View::Written)
+            && is_presence_test.is_none_or(|path| path.len() < 2)
+            && !of_call(&Logic::Atom(atom.clone()), true).is_some_and(is_text_test)
     };
-    let mut unnamed_uses = 0_isize;
-    walk(json, |value| {
-        summary.tools.extend(tool_names(value));
-        let names_one = |path: &Vec<String>| path.first().is_some_and(|first| first == ARGUMENTS);
-        if let Some(path) = context_path(value).filter(names_one) {
-            summary.arguments.extend(path.get(1).cloned());
-            let left = parts(value).and_then(|(_, operands)| context_path(operands.get("left")?));
-            unnamed_uses -= isize::from(left.is_some_and(|left| left.len() == 1));
-        }
-        unnamed_uses += isize::from(
-            value
-                .pointer("/./attr")
-                .is_some_and(|name| name == ARGUMENTS),
-        );
-    });
-    (summary, unnamed_uses > 0)
+    match condition
+        .atoms()
+        .into_iter()
+        .any(|(atom, _)| is_misused(atom))
+    {
+        true => Err((
+            "`path_of`, `host_of`, `domain_of` and `lowercase` can only be compared with strings"
+                .to_owned(),
+            "name an argument and use `like`, `==` or `contains`, as in `context.host_of.url == \"a.example\"`",
+        )),
+        false => Ok(()),
+    }
 }
 
 struct Rewriter {
     id: String,
+    /// Whether its forms are permits.
     is_permit: bool,
-    needs_approval: bool,
+    /// Whether a match makes a call harder to allow.
+    restricts: bool,
     comparisons: Vec<(String, Comparison)>,
 }
 
-/// Where a subexpression stands.
-#[derive(Clone, Copy)]
-struct Position {
-    /// `None` in the form for validation.
-    known: Option<Known>,
-    /// Whether the policy is more likely to match if the subexpression is true.
-    is_positive: bool,
-    /// A condition of an `if` is copied. Copying no deeper keeps the size linear.
-    is_in_condition: bool,
-}
-
-impl Position {
-    const fn negated(mut self) -> Self {
-        self.is_positive = !self.is_positive;
-        self
-    }
-}
-
 impl Rewriter {
-    fn policy(&mut self, mut json: Value, known: Option<Known>) -> Value {
-        let conditions = json.get_mut("conditions").and_then(Value::as_array_mut);
-        for condition in conditions.into_iter().flatten() {
-            let position = Position {
-                known,
-                is_positive: condition.get("kind").is_some_and(|kind| kind == "when"),
-                is_in_condition: false,
-            };
-            if let Some(body) = condition.get_mut("body") {
-                *body = self.boolean(body, position);
-            }
-        }
-        json
-    }
-
-    fn boolean(&mut self, expression: &Value, position: Position) -> Value {
-        let Some((operator, operands)) = parts(expression).filter(|_| reads(expression, &CALL))
-        else {
-            return expression.clone();
+    /// `known` is `None` in the form for validation. `is_positive` is whether the policy is more
+    /// likely to match if the formula is true.
+    fn rewrite(
+        &mut self,
+        formula: &Condition,
+        known: Option<Known>,
+        is_positive: bool,
+    ) -> Condition {
+        let (operands, is_any) = match formula {
+            Logic::Atom(atom) if !reads(atom, &CALL) => return formula.clone(),
+            Logic::Atom(atom) => return self.atom(atom, known, is_positive),
+            Logic::Not(operand) => return self.rewrite(operand, known, !is_positive).negated(),
+            Logic::All(operands) => (operands, false),
+            Logic::Any(operands) => (operands, true),
         };
-        let mut operand =
-            |name, position| self.boolean(operands.get(name).unwrap_or(&Value::Null), position);
-        match operator {
-            "&&" | "||" => binary(
-                operator,
-                operand("left", position),
-                operand("right", position),
-            ),
-            "!" => not(operand("arg", position.negated())),
-            "if-then-else" if position.known.is_none() => {
-                let [condition, then, other] =
-                    ["if", "then", "else"].map(|name| operand(name, position));
-                json!({ operator: { "if": condition, "then": then, "else": other } })
-            }
-            "if-then-else" if !position.is_in_condition => {
-                let condition = Position {
-                    is_in_condition: true,
-                    ..position
-                };
-                let then = binary("&&", operand("if", condition), operand("then", position));
-                let is_false = not(operand("if", condition.negated()));
-                binary(
-                    "||",
-                    then,
-                    binary("&&", is_false, operand("else", position)),
-                )
-            }
-            _ => self.atom(expression, position),
+        let rewritten = operands
+            .iter()
+            .map(|it| self.rewrite(it, known, is_positive));
+        let mut rewritten: Vec<Condition> = rewritten.collect();
+        let strict_result = is_positive == self.restricts;
+        if known == Some(Known::All) && is_any != strict_result {
+            let joined = allowlists(operands, strict_result);
+            rewritten.extend(joined.into_iter().map(|it| self.result_of(it)));
+        }
+        match is_any {
+            true => Logic::Any(rewritten),
+            false => Logic::All(rewritten),
         }
     }
 
-    fn atom(&mut self, atom: &Value, position: Position) -> Value {
-        let is_unknown = match position.known {
-            None => return for_validation(atom),
+    fn atom(&mut self, atom: &Value, known: Option<Known>, is_positive: bool) -> Condition {
+        let is_unknown = match known {
+            None => return Logic::Atom(for_validation(atom)),
             Some(Known::All) => false,
-            Some(Known::Name) => reads(atom, &[ARGUMENTS]),
+            Some(Known::Name) => {
+                reads(atom, &VIEWS) || comparison(atom).is_some_and(|(path, _)| path == ["uri"])
+            }
             Some(Known::Agent) => true,
         };
         if is_unknown {
-            return json!({ "Value": position.is_positive == self.is_permit });
+            return Logic::Atom(json!({ "Value": is_positive == self.is_permit }));
         }
-        let is_of_caller = |path: &[String]| {
-            path.first()
-                .is_some_and(|first| first == ARGUMENTS || first == "uri")
+        let unchanged = Logic::Atom(atom.clone());
+        if let Some([first, path @ ..]) =
+            atom.get("has").and_then(|_| context_path(atom)).as_deref()
+            && view(first).is_some_and(|view| view != View::Written)
+        {
+            return has_argument(path);
+        }
+        // In an allowlist, Cedar's equality already refuses other types and spellings.
+        let needs_more = |it: &Comparison| {
+            let mut tests = it.signed_tests();
+            it.view != View::Written
+                || tests.any(|(test, is_denylist)| is_denylist || !matches!(test, Test::OneOf(_)))
         };
-        let Some((path, test)) = comparison(atom).filter(|(path, _)| is_of_caller(path)) else {
-            return atom.clone();
-        };
-        let restricts = !self.is_permit || self.needs_approval;
-        let strict_result = position.is_positive == restricts;
-        // A missing result fails the policy with this name, so it says which value is missing.
-        let name = format!(
-            "{} ({} #{})",
-            path.join("."),
-            self.id,
-            self.comparisons.len()
-        );
-        let result = attribute(attribute(context(), RESULTS), &name);
-        self.comparisons.push((
-            name,
-            Comparison {
-                path,
-                test,
-                strict_result,
-            },
-        ));
-        result
+        match of_call(&unchanged, is_positive == self.restricts).filter(needs_more) {
+            Some(comparison) => self.result_of(comparison),
+            None => unchanged,
+        }
     }
+
+    fn result_of(&mut self, comparison: Comparison) -> Condition {
+        // A missing result fails the policy with this name, so it says which value is missing.
+        let (path, number) = (comparison.path.join("."), self.comparisons.len());
+        let name = format!("{path} ({} #{number})", self.id);
+        let result = attribute(attribute(context(), RESULTS), &name);
+        self.comparisons.push((name, comparison));
+        Logic::Atom(result)
+    }
+}
+
+/// Joins the alternatives that allow values of the same argument, so that each element of a list
+/// may pass another one. Denylists stay apart: two of them can forbid a combination of elements.
+fn allowlists(alternatives: &[Condition], strict_result: bool) -> Vec<Comparison> {
+    let mut groups: Vec<Vec<Comparison>> = Vec::new();
+    let comparisons = alternatives
+        .iter()
+        .filter_map(|it| of_call(it, strict_result));
+    for new in comparisons.filter(|it| it.signed_tests().any(|(_, is_denylist)| !is_denylist)) {
+        let is_same = |known: &Comparison| (&known.path, known.view) == (&new.path, new.view);
+        match groups.iter_mut().find(|group| group.iter().any(is_same)) {
+            Some(group) => group.push(new),
+            None => groups.push(vec![new]),
+        }
+    }
+    let is_pattern = |it: &Comparison| {
+        it.view != View::Written || it.signed_tests().any(|it| matches!(it.0, Test::Like(_)))
+    };
+    groups.retain(|group| group.len() > 1 && group.iter().any(is_pattern));
+    let join = |group: Vec<Comparison>| {
+        let tests = group.iter().map(|it| it.tests.clone());
+        let tests = if strict_result {
+            Logic::all(tests)
+        } else {
+            Logic::any(tests)
+        };
+        Some(Comparison {
+            tests,
+            ..group.into_iter().next()?
+        })
+    };
+    groups.into_iter().filter_map(join).collect()
 }
 
 /// Replaces a condition on arguments by one that only needs them to be present. They are whenever a
 /// tool or prompt is.
 fn for_validation(atom: &Value) -> Value {
-    let has_arguments = json!({ "has": { "left": context(), "attr": ARGUMENTS } });
     let tested = context_path(atom).filter(|_| atom.pointer("/has/left") == Some(&context()));
     match tested
         .as_ref()
         .and_then(|path| path.first())
         .map(String::as_str)
     {
-        Some("tool" | "prompt") => binary("&&", atom.clone(), has_arguments),
-        Some(ARGUMENTS) => has_arguments,
-        _ if reads(atom, &[ARGUMENTS]) => binary(
+        Some("tool" | "prompt") => binary("&&", atom.clone(), has(context(), ARGUMENTS)),
+        Some(name) if view(name).is_some() => has(context(), ARGUMENTS),
+        _ if reads(atom, &VIEWS) => binary(
             "==",
             attribute(context(), ARGUMENTS),
             attribute(context(), ARGUMENTS),
         ),
         _ => atom.clone(),
     }
-}
-
-fn context() -> Value {
-    json!({ "Var": "context" })
-}
-
-fn attribute(of: Value, name: &str) -> Value {
-    json!({ ".": { "left": of, "attr": name } })
-}
-
-fn not(operand: Value) -> Value {
-    json!({ "!": { "arg": operand } })
-}
-
-fn binary(operator: &str, left: Value, right: Value) -> Value {
-    json!({ operator: { "left": left, "right": right } })
 }

@@ -24,8 +24,8 @@ pub fn annotated(sources: &[Source], names: &[String]) -> Vec<Vec<String>> {
     let ids = |name: &String| {
         policies
             .iter()
-            .filter(|(policy, _)| policy.annotation(name).is_some())
-            .map(|(policy, _)| policy.id().to_string())
+            .filter(|it| it.policy.annotation(name).is_some())
+            .map(|it| it.policy.id().to_string())
             .collect()
     };
     names.iter().map(ids).collect()
@@ -37,7 +37,7 @@ pub fn tool_rules(sources: &[Source]) -> Vec<Summary> {
     let loaded = Vocabulary::get()
         .ok()
         .and_then(|vocabulary| load(vocabulary, sources).ok());
-    let rules = loaded.into_iter().flatten().filter_map(|(_, rule)| rule);
+    let rules = loaded.into_iter().flatten().filter_map(|it| it.rule);
     rules.map(|rule| rule.summary).collect()
 }
 

@@ -1,163 +1,162 @@
-//! Checks that the policies in the documentation load and behave as documented.
+//! Checks every policy in the manual with requests that it must allow and refuse.
+
+use std::path::Path;
 
 use super::*;
 
-const DOCUMENTATION: &str = include_str!("../../../../docs/reference/policies.md");
+/// A row has a unique part of the policy's text, then a request that is allowed and one that is refused.
+/// A request is `PRINCIPAL[+GROUP] ACTION RESOURCE`, and attributes: `NAME=VALUE` of the context,
+/// `.NAME=VALUE` of the resource, `^NAME=VALUE` of the principal. A `forbid` runs beside a permit of all.
+const CASES: &str = r#"
+"operator" | ada remove planner | eve list planner
+"allow-planner" | eve read-task planner | eve list booking
+"free-for-all" | eve invoke a .labels=tier=free | eve invoke a .labels=tier=gold
+"free-for-all" | eve list a .labels=tier=free | eve register a .labels=tier=free
+"own-agents" | eve invoke b-gent | eve invoke planner
+"balances" | eve balance Account:mesh | eve allocate Account:mesh tokens=1
+"planner-calls-booking" | Agent:planner invoke booking | Agent:planner invoke b-gent
+"planner-calls-booking" | Agent:planner list booking | eve invoke booking
+"no-large-transfers" | ada allocate Account:a tokens=10000 | ada allocate Account:a tokens=10001
+"eu-residency" | ada invoke a .labels=residency=eu ^cluster=eu-1 | ada invoke a .labels=residency=eu
+"eu-residency" | ada invoke a .labels=residency=us | ada route a .labels=residency=eu ^cluster=us-1
+"signed-agents-only" | ada invoke a .signer=acme | ada invoke a
+"signed-agents-only" | ada list a | ada route a
+"agents-signal" | Agent:a emit Pheromone:WARNING | eve emit Pheromone:WARNING
+"no-loud-signals" | ada emit Pheromone:A intensity_percent=51 | Agent:a emit Pheromone:A intensity_percent=51
+"no-chaos" | ada emit Pheromone:WARNING | ada emit Pheromone:CHAOS
+"dev" | dev infer Mesh:m model=a | dev remove a
+Reflex::"moderate" | Reflex:moderate screen a | Reflex:other screen a
+"payments-for-finance" | Agent:a invoke payments on_behalf_of=ada on_behalf_of.groups=finance | Agent:a invoke payments on_behalf_of=eve
+"payments-for-finance" | eve invoke payments | Agent:a invoke payments
+"share" | Gateway:federation export a | eve invoke a
+"visitors" | eve+clusters invoke a | eve invoke a
+"cluster.eu" | eve+cluster.eu register a | eve+cluster.us register a
+"eu-data-stays-in-eu" | eve invoke a data_class=eu-personal .region=eu-1 | eve invoke a data_class=eu-personal .region=us-1
+"small-models" | Agent:a infer Mesh:m model=gpt-5-mini | Agent:a infer Mesh:m model=gpt-5
+"shared-agents" | eve route a .namespace=platform | eve route a .namespace=other
+"default--scale-up" | Reflex:default--scale-up scale a replicas=2 | Reflex:other scale a replicas=2
+context.replicas > 5 | Reflex:a scale a replicas=5 | Reflex:a scale a replicas=6
+"agents-propose-examples" | Agent:a propose Mesh:m target=RoutingExamples/a | Agent:a propose Mesh:m target=Policy/a
+"oauth.reviewers" | eve+oauth.reviewers approve Mesh:m target=Policy/a | eve approve Mesh:m target=Policy/a
+@id("agents") | Agent:a ask Mesh:m | eve invoke a
+"support", action in [Action::"use"], resource == Agent::"weather" | eve+support invoke weather | eve invoke weather
+"grant-support-shop | eve+support invoke shop tool=lookup args={} | eve+support invoke shop prompt=a args={}
+"two-tools" | eve+support invoke memory tool=search_nodes args={} | eve+support invoke memory tool=read_graph args={}
+"two-tools" | eve+support list memory | eve+support invoke memory uri=memory://graph
+"no-deletes" | eve invoke memory tool=read_graph args={} | eve invoke memory tool=delete_entities args={}
+"read-only-tools" | eve+auditors invoke files tool=a annotations=readOnlyHint args={} | eve+auditors invoke files tool=a annotations=openWorldHint args={}
+"small-transfers" | eve invoke bank tool=transfer args={"order":{"amount":99.5}} | eve invoke bank tool=transfer args={"order":{"amount":100.01}}
+"shared-folder" | eve+support invoke files tool=write_file args={"path":"/data/shared/a"} | eve+support invoke files tool=write_file args={"path":"/data/shared/../a"}
+"no-env-files" | eve invoke files tool=a args={"path":"/data/a"} | eve invoke files tool=a args={"source":"/data/.env/."}
+"own-sites" | eve invoke fetch tool=a args={"url":"https://wiki.acme.example/a"} | eve invoke fetch tool=a args={"url":"https://out.example/a.acme.example/"}
+"known-recipients" | eve invoke mail tool=a args={"to":["a@acme.example","b@Partner.example"]} | eve invoke mail tool=a args={"to":[],"cc":"c@out.example"}
+"no-production" | eve invoke deploy tool=a args={"stage":"dev"} | eve invoke deploy tool=a args={"stage":"PRODUCTION"}
+"large-refunds" | eve invoke payments tool=refund args={"amount":100} | eve invoke payments tool=refund args={"amount":101}
+"payment-reviewers" | grace approve Mesh:m target=Call/payments/refund | grace approve Mesh:m target=Policy/a
+"#;
 
-/// Returns the documentation's Cedar blocks, in order.
-fn blocks() -> Vec<&'static str> {
-    let parts = DOCUMENTATION.split("```cedar\n").skip(1);
-    parts
-        .map(|part| part.split("```").next().unwrap())
-        .collect()
-}
-
-/// Loads the block that contains the policy `id`, together with the operator policy.
-fn with(id: &str) -> PolicySet {
-    let wanted = format!("@id(\"{id}\")");
-    let mut texts = blocks().into_iter();
-    let found = texts.find(|text| text.contains(&wanted)).unwrap();
-    match id {
-        "operator" => load(&[("documented.cedar", found)]),
-        _ => load(&[("operator.cedar", OPERATOR), ("documented.cedar", found)]),
+/// Returns the statements in the Markdown files below a folder, with their annotations.
+fn statements(path: &Path) -> Vec<String> {
+    if path.is_dir() {
+        let entries = path.read_dir().unwrap();
+        return entries
+            .flat_map(|entry| statements(&entry.unwrap().path()))
+            .collect();
     }
-}
-
-fn labelled(action: &str, label: &str) -> Query {
-    Query {
-        resource_attributes: vec![texts("labels", &[label])],
-        ..query(action, Kind::Agent, "planner")
+    let is_markdown = path.extension().is_some_and(|it| it == "md");
+    let text = if is_markdown {
+        std::fs::read_to_string(path).unwrap()
+    } else {
+        String::new()
+    };
+    let (mut found, mut rest) = (Vec::new(), text.as_str());
+    let starts = ["@id(\"", "permit (", "forbid ("];
+    while let Some(start) = starts.iter().filter_map(|it| rest.find(it)).min() {
+        let end = start + rest[start..].find(';').unwrap() + 1;
+        found.push(rest[start..end].to_owned());
+        rest = &rest[end..];
     }
+    found
 }
 
-fn transfer(tokens: i64) -> Query {
-    Query {
-        context: vec![number("tokens", tokens)],
-        ..query("allocate", Kind::Account, "translation")
-    }
+fn entity(text: &str, default: Kind) -> (Kind, &str) {
+    let kinds = [
+        Kind::Agent,
+        Kind::Gateway,
+        Kind::Reflex,
+        Kind::Account,
+        Kind::Pheromone,
+        Kind::Mesh,
+    ];
+    let named = |kind| Some((kind, text.strip_prefix(&format!("{kind:?}:"))?));
+    kinds.into_iter().find_map(named).unwrap_or((default, text))
 }
 
-fn check(id: &str, subject: &Subject, query: Query, allowed: bool) {
-    let asked = format!(
-        "{id}: {} {} {}",
-        subject.id, query.action, query.resource_id
+/// Whether the request passes without waiting for approval.
+fn passes(policy: &str, request: &str) -> bool {
+    let mut words = request.split(' ');
+    let mut caller = words.next().unwrap().split('+');
+    let (kind, name) = entity(caller.next().unwrap(), Kind::User);
+    let everyone = matches!(kind, Kind::User | Kind::Agent).then_some("everyone");
+    let mut subject = subject(kind, name, &Vec::from_iter(caller.chain(everyone)));
+    let (action, (kind, name)) = (
+        words.next().unwrap(),
+        entity(words.next().unwrap(), Kind::Agent),
     );
-    let verdicts = with(id).evaluate(subject, &[query]);
-    assert_eq!(verdicts[0].allowed, allowed, "{asked}: {verdicts:?}");
+    let mut query = query(action, kind, name);
+    for (name, value) in words.map(|word| word.split_once('=').unwrap()) {
+        let attributes = match &name[..1] {
+            "." => &mut query.resource_attributes,
+            "^" => &mut subject.attributes,
+            _ => &mut query.context,
+        };
+        attributes.push(match (name.trim_start_matches(['.', '^']), value.parse()) {
+            (name, Ok(value)) => number(name, value),
+            (name @ ("labels" | "annotations" | "on_behalf_of.groups"), _) => texts(name, &[value]),
+            (name, _) => text(name, value),
+        });
+    }
+    let is_forbid = policy.contains("forbid (");
+    let all = if is_forbid {
+        r#"@id("all") permit (principal, action, resource);"#
+    } else {
+        ""
+    };
+    let verdict = load(&[("p.cedar", policy), ("all.cedar", all)])
+        .evaluate(&subject, &[query])
+        .remove(0);
+    assert_eq!(verdict.errors, [""; 0], "{request}");
+    verdict.allowed && (!is_forbid || verdict.policy == "all")
 }
 
 #[test]
-fn every_policy_of_the_documentation_loads() {
-    let blocks = blocks();
-    assert!(blocks.len() >= 8, "{}", blocks.len());
-    for text in blocks {
-        assert!(!load(&[("documented.cedar", text)]).ids().is_empty());
+fn every_policy_in_the_manual_allows_and_refuses() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let policies = [
+        statements(&root.join("docs")),
+        statements(&root.join("README.md")),
+    ]
+    .concat();
+    let rows = CASES
+        .trim()
+        .lines()
+        .map(|line| Vec::from_iter(line.split(" | ")));
+    let rows: Vec<_> = rows.collect();
+    for row in &rows {
+        assert!(
+            policies.iter().any(|it| it.contains(row[0])),
+            "no policy has {}",
+            row[0]
+        );
     }
-}
-
-#[test]
-fn the_documented_policies_behave_as_documented() {
-    let ada = subject(Kind::User, "ada", &["everyone"]);
-    let eve = subject(Kind::User, "eve", &["everyone"]);
-    let nobody = subject(Kind::User, "anonymous", &[]);
-    let planner = subject(Kind::Agent, "planner", &["everyone"]);
-    let agent = |action, name| query(action, Kind::Agent, name);
-
-    check("free-for-all", &eve, labelled("invoke", "tier=free"), true);
-    check("free-for-all", &eve, labelled("invoke", "tier=gold"), false);
-    check(
-        "free-for-all",
-        &eve,
-        labelled("register", "tier=free"),
-        false,
-    );
-    check(
-        "free-for-all",
-        &nobody,
-        labelled("invoke", "tier=free"),
-        false,
-    );
-
-    check("operator", &ada, agent("remove", "planner"), true);
-    check("operator", &eve, agent("list", "planner"), false);
-
-    check("allow-planner", &eve, agent("read-task", "planner"), true);
-    check("allow-planner", &eve, agent("list", "booking"), false);
-
-    check("own-agents", &eve, agent("invoke", "b-gent"), true);
-    check("own-agents", &eve, agent("invoke", "planner"), false);
-    check(
-        "own-agents",
-        &eve,
-        query("balance", Kind::Account, "mesh"),
-        true,
-    );
-    check("own-agents", &eve, transfer(1), false);
-
-    check(
-        "planner-calls-booking",
-        &planner,
-        agent("invoke", "booking"),
-        true,
-    );
-    check(
-        "planner-calls-booking",
-        &planner,
-        agent("invoke", "b-gent"),
-        false,
-    );
-    check(
-        "planner-calls-booking",
-        &eve,
-        agent("invoke", "booking"),
-        false,
-    );
-
-    check("no-large-transfers", &ada, transfer(10_000), true);
-    check("no-large-transfers", &ada, transfer(10_001), false);
-
-    let mut local = ada.clone();
-    local.attributes = vec![text("cluster", "eu-1")];
-    check(
-        "eu-residency",
-        &ada,
-        labelled("invoke", "residency=eu"),
-        false,
-    );
-    check(
-        "eu-residency",
-        &local,
-        labelled("invoke", "residency=eu"),
-        true,
-    );
-    check(
-        "eu-residency",
-        &ada,
-        labelled("invoke", "residency=us"),
-        true,
-    );
-
-    let signed = Query {
-        resource_attributes: vec![text("signer", "acme")],
-        ..agent("invoke", "planner")
-    };
-    check("signed-agents-only", &ada, signed, true);
-    check(
-        "signed-agents-only",
-        &ada,
-        agent("invoke", "planner"),
-        false,
-    );
-    check("signed-agents-only", &ada, agent("list", "planner"), true);
-
-    let emit = |kind| query("emit", Kind::Pheromone, kind);
-    check("agents-signal", &planner, emit("WARNING"), true);
-    let loud = Query {
-        context: vec![number("intensity_percent", 51)],
-        ..emit("WARNING")
-    };
-    check("agents-signal", &planner, loud.clone(), false);
-    check("agents-signal", &ada, loud, true);
-    check("agents-signal", &planner, emit("CHAOS"), false);
-    check("agents-signal", &eve, emit("WARNING"), false);
+    for policy in &policies {
+        let own = Vec::from_iter(rows.iter().filter(|row| policy.contains(row[0])));
+        assert!(!own.is_empty(), "no case for {policy}");
+        for row in own {
+            assert!(passes(policy, row[1]), "{policy} refuses {}", row[1]);
+            assert!(!passes(policy, row[2]), "{policy} allows {}", row[2]);
+        }
+        let warnings = kgents_policy::lint::lint(&[source("p.cedar", policy)], &Default::default());
+        assert_eq!(warnings, [], "{policy}");
+    }
 }

@@ -8,6 +8,7 @@
 )]
 
 mod documented;
+mod lint;
 mod problems;
 mod soundness;
 mod tools;

@@ -1,4 +1,4 @@
-//! Policies about tools and their arguments, starting from those in the documentation.
+//! Policies about tools and their arguments.
 
 use super::*;
 
@@ -12,18 +12,23 @@ fn documented() -> String {
         .collect()
 }
 
-/// The deciding policy. An empty `tool` or `arguments` is unknown.
-fn decide(set: &PolicySet, agent: &str, tool: &str, arguments: &str) -> String {
+/// An empty `tool` or `arguments` is unknown.
+fn call(agent: &str, tool: &str, arguments: &str) -> Query {
     let mut context = vec![text("tool", tool), texts("annotations", &[])];
     match (tool, arguments) {
         ("", _) => context = vec![text("unknown", "item")],
         (_, "") => context.push(text("unknown", "arguments")),
         _ => context.push(text("args", arguments)),
     }
-    let query = Query {
+    Query {
         context,
         ..query("invoke", Kind::Agent, agent)
-    };
+    }
+}
+
+/// The verdict and the deciding policy.
+fn decide(set: &PolicySet, agent: &str, tool: &str, arguments: &str) -> String {
+    let query = call(agent, tool, arguments);
     let verdict = set
         .evaluate(&subject(Kind::User, "eve", &["everyone"]), &[query])
         .remove(0);
@@ -34,126 +39,220 @@ fn decide(set: &PolicySet, agent: &str, tool: &str, arguments: &str) -> String {
     )
 }
 
+/// Checks a condition on the argument `x` as a `forbid`, and negated as a `permit`. Values are JSON,
+/// separated by ` | `.
+#[track_caller]
+fn check_forbid(condition: &str, allowed: &str, refused: &str) {
+    let scope = "(principal, action == Action::\"invoke\", resource)";
+    for policies in [
+        format!("{ALL} forbid{scope} when {{ context has args.x && ({condition}) }};"),
+        format!("permit{scope} when {{ context has args.x }} unless {{ {condition} }};"),
+    ] {
+        let set = load(&[("p.cedar", &policies)]);
+        for (values, expected) in [(allowed, "allow"), (refused, "deny")] {
+            for value in values.split(" | ") {
+                let arguments = format!(r#"{{"x":{value}}}"#);
+                serde_json::from_str::<serde_json::Value>(&arguments).unwrap();
+                let verdict = decide(&set, "a", "t", &arguments);
+                assert!(
+                    verdict.starts_with(expected),
+                    "{policies}\n{value}: {verdict}"
+                );
+            }
+        }
+    }
+}
+
 #[test]
-fn the_documented_policies_decide_by_tool_and_arguments() {
-    let set = load(&[("all.cedar", ALL), ("documented.cedar", &documented())]);
-    for (agent, tool, arguments, expected) in [
-        ("tickets", "", "", "allow all"),
-        ("tickets", "search", "", "allow all"),
-        ("tickets", "delete_ticket", "", "deny no-deletes"),
-        ("files", "read_text_file", "", "allow all"),
-        (
-            "files",
-            "read_text_file",
-            r#"{"path":"/data/a"}"#,
-            "allow all",
-        ),
-        (
-            "files",
-            "read_text_file",
-            r#"{"path":"/data/../etc/passwd"}"#,
-            "deny only-data",
-        ),
-        (
-            "files",
-            "read_text_file",
-            r#"{"path":["/data/a","/etc/a"]}"#,
-            "deny only-data",
-        ),
-        (
-            "files",
-            "read_text_file",
-            r#"{"path":null}"#,
-            "deny policy-error",
-        ),
-        ("files", "move_file", "", "deny only-data"),
-        (
-            "files",
-            "read_multiple_files",
-            r#"{"paths":["/data/a","/a"]}"#,
-            "deny only-data",
-        ),
-        (
-            "mail",
-            "send",
-            r#"{"recipients":[],"cc":null}"#,
-            "allow all",
-        ),
-        (
-            "mail",
-            "send",
-            r#"{"cc":"root, a@acme.example"}"#,
-            "deny internal-mail",
-        ),
-        (
-            "bank",
-            "transfer",
-            r#"{"order":{"amount":100}}"#,
-            "allow all",
-        ),
-        (
-            "bank",
-            "transfer",
-            r#"{"order":{"amount":99.5}}"#,
-            "allow all",
-        ),
-        (
-            "bank",
-            "transfer",
-            r#"{"order":{"amount":100.01}}"#,
-            "deny small-transfers",
-        ),
-        (
-            "bank",
-            "transfer",
-            r#"{"order":{"amount":1e30}}"#,
-            "deny small-transfers",
-        ),
-        (
-            "bank",
-            "transfer",
-            r#"{"order":[{"amount":1},{"amount":101}]}"#,
-            "deny small-transfers",
-        ),
-        (
-            "bank",
-            "transfer",
-            r#"{"order":{"amount":"1000"}}"#,
-            "deny policy-error",
-        ),
-        ("bank", "transfer", "{}", "deny policy-error"),
-        ("bank", "balance", "{}", "allow all"),
-        (
-            "mail",
-            "send",
-            r#"{"recipients":["a@acme.example","b@acme.example"]}"#,
-            "allow all",
-        ),
-        (
-            "mail",
-            "send",
-            r#"{"recipients":["a@acme.example","b@evil.example"]}"#,
-            "deny internal-mail",
-        ),
-        (
-            "mail",
-            "send",
-            r#"{"recipients":"b@evil.example, a@acme.example"}"#,
-            "deny internal-mail",
-        ),
-        ("payments", "refund", r#"{"amount":100}"#, "allow all"),
-        (
-            "payments",
-            "refund",
-            r#"{"amount":101}"#,
-            "allow large-refunds",
-        ),
+fn a_value_that_cannot_be_judged_is_refused() {
+    check_forbid(
+        r#"!(context.path_of.x like "/data/*")"#,
+        r#""/data" | "/data/" | "/data/a/../b" | "//data/./100%" | ["/data/a","/data/b"] | []"#,
+        r#""/data-private/a" | "/data/../etc" | "/data/%2e%2e/etc" | "/data/..\\etc" | "data/a" | "~/a" | "" | "/DATA/a" | "/data/a\u0000" | "file:///data/a" | 7 | ["/data/a","/a"]"#,
+    );
+    check_forbid(
+        r#"context.path_of.x like "/data/secrét/*" || context.path_of.x like "*.env""#,
+        r#""/data/a" | "/data/secrétary" | "/data/a.env.txt""#,
+        r#""/data/secrét" | "/data/SECRÉT/a" | "/data/secre\u0301t/a" | "secrét/a" | "/data/.env/." | "/data/.ENV" | "/data/.env. " | {}"#,
+    );
+    check_forbid(
+        r#"!(context.path_of.x like "C:\\data\\*")"#,
+        r#""C:\\data\\a" | "C:/data/a""#,
+        r#""C:\\data\\..\\a" | "data\\a""#,
+    );
+    check_forbid(
+        r#"!(context.host_of.x == "acme.example" || context.host_of.x like "*.Acme.example")"#,
+        r#""https://acme.example" | "HTTP://Wiki.ACME.example.:8443/a@b?c" | ["https://acme.example/","https://a.acme.example"]"#,
+        r#""https://out.example/a.acme.example/" | "https://out.example?a.acme.example" | "https://acme.example@out.example" | "https://out.example\\.acme.example" | "https://evilacme.example" | "https://acme.example.out.example" | "file://acme.example/etc" | "acme.example" | "https://acme.example/ https://out.example""#,
+    );
+    check_forbid(
+        r#"["127.0.0.1", "evil.example"].contains(context.host_of.x)"#,
+        r#""https://good.example/evil.example" | "http://10.0.0.1" | "http://[::2]:80/""#,
+        r#""http://127.1/" | "http://0x7f000001" | "http://2130706433" | "http://0177.0.0.1" | "http://[::ffff:127.0.0.1]" | "http://EVIL.example./" | "http://evil%2eexample" | "http://evil。example" | "http:///evil.example""#,
+    );
+    check_forbid(
+        r#"!["acme.example", "partner.example"].contains(context.domain_of.x)"#,
+        r#"["a@acme.example","b@PARTNER.example"] | "Ada L <a+b@acme.example>, b@partner.example" | """#,
+        r#""root" | "a@acme.example, c@out.example" | "c@out.example a@acme.example" | "a@acme.example <c@out.example>" | "\"c@out.example\"@acme.example" | "c%out.example@acme.example" | "a@acme.example.out.example" | "a@acme.example\nBcc: c@out.example""#,
+    );
+    check_forbid(
+        r#"context.lowercase.x like "*DROP *""#,
+        r#""select 1""#,
+        r#""drop t" | "Drop t" | "ｄｒｏｐ t" | ["a","DROP t"] | 1"#,
+    );
+    check_forbid(
+        r#"context.lowercase.x != "dev""#,
+        r#""DEV""#,
+        r#""prod" | "ｄｅｖ""#,
+    );
+}
+
+#[test]
+fn a_forbid_on_the_written_value_covers_its_other_types_and_spellings() {
+    check_forbid(
+        r#"context.args.x == "prod""#,
+        r#""dev" | ["dev"] | [] | 7 | true"#,
+        r#""prod" | " prod\n" | ["dev","prod"] | {"name":"prod"}"#,
+    );
+    check_forbid(r#"context.args.x == "7""#, r#"8 | "8""#, r#"7 | 7.0 | "7""#);
+    check_forbid(
+        r#"context.args.x.contains(7)"#,
+        r#"[8] | ["8"] | ["all"]"#,
+        r#"[7] | ["7"] | ["07"] | ["7e0"] | [true]"#,
+    );
+    check_forbid(
+        r#"context.args.x == true"#,
+        "false",
+        r#"true | "true" | "yes" | "false" | 1"#,
+    );
+    check_forbid(
+        "context.args.x > 100",
+        r#"100 | 99.5 | "50" | [1,2]"#,
+        r#"100.01 | 1e30 | "1000" | "1e3" | "1_000" | [1,101] | true"#,
+    );
+    check_forbid(
+        r#"context.args.x like "/data/secret/*" || context.args.x like "*.env""#,
+        r#""/data/a.txt" | "/data/secretary""#,
+        r#""secret/a" | "~/a" | "/data/secret" | "/data/a/../secret/b" | "/data/.env/" | "/data/.env/." | " /data/secret/a""#,
+    );
+    check_forbid(
+        r#"context.args.x == "/etc/passwd""#,
+        r#""/etc/hosts""#,
+        r#""/etc/./passwd" | "passwd""#,
+    );
+    check_forbid(
+        r#"context.args.x like "https://evil.example/*""#,
+        r#""https://good.example/" | "hello""#,
+        r#""https://evil.example" | "HTTPS://EVIL.example:443/a" | "https://a@evil.example/" | "https://evil.example?a""#,
+    );
+    check_forbid(
+        r#"context.args.x like "/admin*""#,
+        r#""hello""#,
+        r#""/admin now""#,
+    );
+    check_forbid(r#"context.args.x like "*/*""#, r#""name""#, r#""a/b""#);
+}
+
+#[test]
+fn each_element_may_match_another_allowed_pattern_but_combinations_stay_forbidden() {
+    let (allowed, refused) = (
+        r#"["a@acme.example","b@partner.example"] | "a@acme.example, b@partner.example" | []"#,
+        r#"["a@acme.example","c@out.example"] | "c@out.example, a@acme.example" | "root, a@acme.example""#,
+    );
+    let [own, partner] =
+        ["acme", "partner"].map(|it| format!(r#"context.args.x like "*@{it}.example""#));
+    check_forbid(&format!("!({own} || {partner})"), allowed, refused);
+    check_forbid(
+        &format!("!({own}) && principal != resource && !({partner})"),
+        allowed,
+        refused,
+    );
+    check_forbid(
+        r#"!((context.args.x like "/a/*" && !(context.args.x like "*.env")) || context.args.x like "/b/*")"#,
+        r#"["/a/1","/b/.env"]"#,
+        r#"["/a/.env","/b/1"] | ["/a/1","/b/../c"]"#,
+    );
+    check_forbid(
+        &format!("{own} && {partner}"),
+        r#"["a@acme.example"]"#,
+        r#"["a@acme.example","b@partner.example"]"#,
+    );
+    check_forbid(
+        r#"!["a", "b"].contains(context.args.x)"#,
+        r#""a""#,
+        r#"["a"] | "a ""#,
+    );
+}
+
+#[test]
+fn a_forbid_with_approval_holds_only_what_is_permitted() {
+    let hold = r#"@id("hold") @approval("") forbid(principal, action == Action::"invoke", resource)
+        when { context has tool && context.args.n > 100 };"#;
+    let others = r#"@id("a") permit(principal, action, resource == Agent::"a");
+        @id("never") forbid(principal, action, resource) when { context has tool && context.args.n > 500 };"#;
+    let set = load(&[("hold.cedar", hold), ("others.cedar", others)]);
+    for (agent, arguments, expected) in [
+        ("a", r#"{"n":5}"#, "allow a"),
+        ("a", r#"{"n":200}"#, "allow hold"),
+        ("a", "", "allow hold"),
+        ("a", r#"{"n":900}"#, "deny never"),
+        ("b", r#"{"n":5}"#, "deny default-deny"),
+        ("b", r#"{"n":200}"#, "deny hold"),
+        ("b", "", "deny hold"),
     ] {
         assert_eq!(
-            decide(&set, agent, tool, arguments),
+            decide(&set, agent, "t", arguments),
             expected,
-            "{agent} {tool} {arguments}"
+            "{agent} {arguments}"
         );
+    }
+}
+
+#[test]
+fn only_the_arguments_that_can_change_a_verdict_are_read() {
+    let policies = r#"
+        forbid(principal, action, resource) when { context has tool && context.args.order.amount > 100 && context.tool == "pay" };
+        forbid(principal, action, resource) when { context has args && context has tool &&
+            (if context.tool like "send*" then context.domain_of.to == "a.example" else context.tool == "erase") };
+        forbid(principal, action, resource) when { context has tool && context.tool == "any" && context.args == {} };
+        forbid(principal, action, resource == Agent::"other") when { context has args.other };"#;
+    let set = load(&[("all.cedar", ALL), ("p.cedar", policies)]);
+    for (tool, expected) in [
+        ("pay", vec!["order.amount"]),
+        ("send_mail", vec!["to"]),
+        ("any", vec![""]),
+        ("lookup", vec![]),
+        ("erase", vec![]),
+    ] {
+        let read = set.arguments_read(&subject(Kind::User, "eve", &[]), &[call("a", tool, "")]);
+        assert_eq!(
+            Vec::from_iter(read[0].iter().map(|path| path.join("."))),
+            expected,
+            "{tool}"
+        );
+    }
+    assert_eq!(
+        decide(&set, "a", "send", r#"{"to":"a@b.example"}"#),
+        "allow all"
+    );
+    assert_eq!(decide(&set, "a", "pay", "{}"), "deny policy-error");
+}
+
+#[test]
+fn some_resource_can_be_read_unless_all_are_closed() {
+    for (condition, expected) in [
+        (r#"context has uri && context.uri like "a://*""#, true),
+        ("context has tool", false),
+    ] {
+        let policy = format!("permit(principal, action, resource) when {{ {condition} }};");
+        let context = vec![text("uri", ""), text("unknown", "arguments")];
+        let any = Query {
+            context,
+            ..query("invoke", Kind::Agent, "a")
+        };
+        let verdicts =
+            load(&[("p.cedar", &policy)]).evaluate(&subject(Kind::User, "eve", &[]), &[any]);
+        assert_eq!(verdicts[0].allowed, expected, "{condition}");
     }
 }
 
@@ -217,8 +316,8 @@ fn a_policy_that_would_not_do_what_it_says_is_refused() {
             "impossible",
         ),
         (
-            "@approval(\"x\") forbid(principal, action in Action::\"use\", resource);",
-            "forbid",
+            "forbid(principal, action, resource) when { context has tool && context.host_of.url == context.args.host };",
+            "compared with strings",
         ),
         (
             "@approval(\"x\") permit(principal, action, resource);",

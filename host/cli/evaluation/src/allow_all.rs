@@ -15,6 +15,7 @@ impl Default for AllowAll {
             denies_origin: false,
             audit_required: false,
             depends_on: Default::default(),
+            arguments_read: None,
             approval: None,
             shadow: None,
             allowed: true,

@@ -66,9 +66,7 @@ fn both(first: &PolicyDecision, second: &PolicyDecision) -> PolicyDecision {
         .filter(|id| !first.checked.contains(id));
     PolicyDecision {
         checked: first.checked.iter().chain(new).cloned().collect(),
-        audit_required: first.audit_required || second.audit_required,
-        depends_on: first.depends_on.max(second.depends_on),
-        ..deciding.clone()
+        ..crate::tool_rules::merged(deciding, [first, second])
     }
 }
 

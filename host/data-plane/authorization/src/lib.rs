@@ -7,6 +7,7 @@
 //! Policies from Kubernetes form one more set per `namespace`.
 
 mod accounts;
+mod changes;
 mod delegation;
 mod loaded_set;
 mod namespace;
@@ -15,11 +16,12 @@ mod tenant_actions;
 mod tool_rules;
 
 pub use accounts::AccountOwners;
+pub use changes::PolicyDigests;
 pub use namespace::{NamespacePolicies, PolicySources, Scope};
 
 use arc_swap::ArcSwap;
 use kgents_engine::LoadError;
-use kgents_engine::deciders::policy::{Query, Source, ToolRule};
+use kgents_engine::deciders::policy::{Mesh, Query, Source, Warning};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Item, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::{Failure, FailureKind};
@@ -60,6 +62,7 @@ pub struct PolicyStore {
     answers: quick_cache::sync::Cache<CacheKey, PolicyDecision>,
     problems: Mutex<Vec<String>>,
     loading: Mutex<()>,
+    listener: Mutex<Option<changes::Listener>>,
     failure_logged_at: Mutex<Option<Instant>>,
 }
 
@@ -148,6 +151,7 @@ impl PolicyStore {
             answers: quick_cache::sync::Cache::new(CACHE_CAPACITY),
             problems: Mutex::new(problems),
             loading: Mutex::new(()),
+            listener: Mutex::new(None),
             failure_logged_at: Mutex::new(None),
         })
     }
@@ -167,8 +171,7 @@ impl PolicyStore {
                 let number = self.next.fetch_add(1, Ordering::Relaxed);
                 let folder = Arc::new(set);
                 let namespaces = self.current.load().namespaces.clone();
-                let generation = Generation::new(number, folder, namespaces);
-                self.current.store(Arc::new(generation));
+                self.activate(Generation::new(number, folder, namespaces));
                 self.problems.lock().clear();
                 Ok(())
             }
@@ -196,24 +199,13 @@ impl PolicyStore {
         ids
     }
 
-    /// Returns the active policies about tools, each with its namespace if it is a tenant's.
-    pub fn tool_rules(&self) -> Vec<(Option<String>, ToolRule)> {
-        let current = self.current.load();
-        let tenant = |scope: &Scope| match scope {
-            Scope::Tenant(namespace) => Some(namespace.clone()),
-            Scope::Mesh => None,
-        };
-        let sets = current
-            .namespaces
-            .iter()
-            .map(|(scope, set)| (tenant(scope), set));
-        sets.chain([(None, &current.folder)])
-            .flat_map(|(tenant, set)| {
-                set.tool_rules
-                    .values()
-                    .map(move |rule| (tenant.clone(), rule.clone()))
-            })
-            .collect()
+    /// Finds the policies among `sources` that do not do what they seem to say. Blocks.
+    pub fn lint(
+        &self,
+        sources: &[Source],
+        mesh: &Mesh,
+    ) -> Result<Vec<Warning>, kgents_engine::Error> {
+        self.decider.lint(sources, mesh)
     }
 
     /// Returns the number of active policies and the last load's problems.
@@ -262,6 +254,13 @@ impl PolicyStore {
         if !current.namespaces.is_empty() {
             self.apply_namespaces(current, with_shadows, principal, requests, &mut decisions)?;
         }
+        // A `forbid` with `@approval` has nothing to hold if no set permits the request.
+        for decision in decisions
+            .iter_mut()
+            .filter(|it| !it.allowed && it.approval.is_some())
+        {
+            (decision.approval, decision.policy) = (None, PolicyDecision::none().policy);
+        }
         self.apply_sources(current, with_shadows, principal, requests, &mut decisions)?;
         Ok(decisions)
     }
@@ -281,7 +280,13 @@ impl PolicyStore {
             true => set.evaluate_locally(&subject, queries),
             false => set.evaluate(&subject, queries),
         };
-        let verdicts = verdicts.map_err(|error| {
+        let decisions = verdicts.and_then(|verdicts| {
+            let decisions = verdicts.into_iter().map(|it| loaded.judgement(it));
+            let mut decisions: Vec<_> = decisions.collect();
+            tool_rules::add_arguments_read(set, &subject, queries, &mut decisions)?;
+            Ok(decisions)
+        });
+        decisions.map_err(|error| {
             let mut logged_at = self.failure_logged_at.lock();
             if logged_at.is_none_or(|at| at.elapsed() >= LOG_FAILURE_EVERY) {
                 *logged_at = Some(Instant::now());
@@ -292,11 +297,7 @@ impl PolicyStore {
                 error.for_caller("the policies cannot be evaluated now"),
             )
             .hint("try again; requests are denied while policies cannot be evaluated")
-        })?;
-        Ok(verdicts
-            .into_iter()
-            .map(|verdict| loaded.judgement(verdict))
-            .collect())
+        })
     }
 }
 

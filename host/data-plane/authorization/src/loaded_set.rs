@@ -118,6 +118,7 @@ impl LoadedSet {
         PolicyDecision {
             denies_origin: false,
             depends_on: depends_on.max().unwrap_or_default(),
+            arguments_read: None,
             approval: rule(known)
                 .and_then(|rule| rule.approval.as_deref())
                 .map(Arc::from),

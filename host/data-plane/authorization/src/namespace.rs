@@ -88,7 +88,7 @@ impl PolicyStore {
         };
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let generation = Generation::new(number, Arc::clone(&current.folder), namespaces);
-        self.current.store(Arc::new(generation));
+        self.activate(generation);
     }
 
     /// Combines `decisions`, one for each request, with those of the namespaces in scope.
@@ -151,26 +151,19 @@ impl PolicyStore {
     }
 }
 
+/// A denial with `approval` is a `forbid` with `@approval`, which holds what the other set permits.
 fn combine(first: &PolicyDecision, second: &PolicyDecision) -> PolicyDecision {
     let no_match = PolicyDecision::none().policy;
-    let forbids = |decision: &&PolicyDecision| !decision.allowed && decision.policy != no_match;
     let both = [first, second];
-    let permit = || both.into_iter().find(|decision| decision.allowed);
-    let approval = || {
-        both.into_iter()
-            .find(|decision| decision.approval.is_some())
-    };
-    let deciding = both
-        .into_iter()
-        .find(forbids)
-        .or_else(approval)
-        .or_else(permit);
+    let find = |test: &dyn Fn(&PolicyDecision) -> bool| both.into_iter().find(|it| test(it));
+    let forbid = find(&|it| !it.allowed && it.policy != no_match && it.approval.is_none());
+    let permit = find(&|it| it.allowed);
+    let deciding = forbid.or(find(&|it| it.approval.is_some())).or(permit);
     let checked = first.checked.iter().chain(&*second.checked);
     PolicyDecision {
+        allowed: forbid.is_none() && permit.is_some(),
         checked: checked.cloned().collect(),
-        audit_required: first.audit_required || second.audit_required,
-        depends_on: first.depends_on.max(second.depends_on),
-        ..deciding.unwrap_or(first).clone()
+        ..crate::tool_rules::merged(deciding.unwrap_or(first), both)
     }
 }
 
@@ -181,26 +174,30 @@ mod tests {
     #[test]
     fn a_forbid_or_an_error_in_either_set_wins() {
         let decision = |policy: &str| PolicyDecision {
-            denies_origin: false,
-            audit_required: false,
-            depends_on: Default::default(),
-            approval: None,
-            shadow: None,
+            approval: (policy == "hold").then(|| "".into()),
             allowed: policy == "permit",
             policy: policy.into(),
             checked: Arc::new([policy.into()]),
+            ..PolicyDecision::none()
         };
         for (one, other, expected) in [
             ("permit", "default-deny", "permit"),
             ("permit", "forbid", "forbid"),
             ("permit", "policy-error", "policy-error"),
             ("default-deny", "forbid", "forbid"),
+            ("hold", "forbid", "forbid"),
+            ("hold", "permit", "hold"),
+            ("hold", "default-deny", "hold"),
             ("default-deny", "default-deny", "default-deny"),
         ] {
             for (first, second) in [(one, other), (other, one)] {
                 let combined = combine(&decision(first), &decision(second));
                 assert_eq!(&*combined.policy, expected);
-                assert_eq!(combined.allowed, expected == "permit");
+                let may_pass = matches!(expected, "permit" | "hold");
+                assert_eq!(
+                    combined.allowed,
+                    may_pass && [one, other].contains(&"permit")
+                );
                 assert_eq!(combined.checked.len(), 2);
             }
         }

@@ -155,6 +155,14 @@ fn attribute(name: &str, value: Value) -> Attribute {
     }
 }
 
+/// Whether a query asks about any arguments of a tool or prompt.
+pub(crate) fn lacks_arguments(query: &Query) -> bool {
+    let mut attributes = query.context.iter();
+    attributes.any(|it| {
+        it.name == "unknown" && matches!(&it.value, Value::Text(what) if what == "arguments")
+    })
+}
+
 /// Describes a request to an MCP server, as `wit/policy` specifies.
 fn item_attributes(item: Option<&Item>) -> Vec<Attribute> {
     let text = |name, text: &str| attribute(name, Value::Text(text.to_owned()));
@@ -166,6 +174,7 @@ fn item_attributes(item: Option<&Item>) -> Vec<Attribute> {
         None => vec![text("unknown", "item")],
         Some(Item::Other) => Vec::new(),
         Some(Item::Resource { uri }) => vec![text("uri", uri)],
+        Some(Item::AnyResource) => vec![text("uri", ""), arguments(&None)],
         Some(Item::Prompt {
             name,
             arguments: given,

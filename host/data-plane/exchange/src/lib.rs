@@ -8,4 +8,3 @@ mod exchange;
 mod tools;
 
 pub use exchange::*;
-pub use tools::arguments::InputSchema;

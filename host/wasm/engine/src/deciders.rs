@@ -53,6 +53,7 @@ pub mod policy {
     pub use super::bindings::policy::exports::kgents::policy::authorization::{
         Attribute, Kind, Problem, Query, Source, Subject, Value, Verdict,
     };
+    pub use super::bindings::policy_linter::exports::kgents::policy::linting::{Mesh, Warning};
     pub use super::bindings::policy_tools::exports::kgents::policy::tooling::ToolRule;
 }
 

@@ -1,12 +1,12 @@
 //! Gets the arguments of an MCP tool that a question reached: from a language model, from prompts
 //! on a terminal, or by printing a command for the user to complete.
 
+mod input_schema;
 mod parameter;
 
 use std::io::IsTerminal as _;
 
-use kgents_exchange::InputSchema;
-use kgents_types::Payload;
+use input_schema::InputSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -123,7 +123,7 @@ fn validator(schema: &Value) -> Result<InputSchema, String> {
     let part: Map<String, Value> = keywords
         .filter_map(|keyword| Some((keyword.to_owned(), schema.get(keyword)?.clone())))
         .collect();
-    InputSchema::compile(&Payload::of(&part))
+    InputSchema::compile(&part.into())
 }
 
 fn confirms(tool: &Tool, arguments: &Value) -> bool {

@@ -1,7 +1,7 @@
 //! One property of a tool's input schema: its prompt, its example value, and how to read it. Pure.
 
+use super::input_schema::InputSchema;
 use kgents_cli_base::output::{cut, one_line};
-use kgents_exchange::InputSchema;
 use serde_json::{Value, json};
 
 use super::printable;
@@ -90,8 +90,8 @@ impl<'a> Parameter<'a> {
             };
         }
         let check = |value: Value| {
-            let arguments = json!({ self.name: value }).to_string();
-            validator.check(&arguments).map(|_| Some(value))
+            let arguments = json!({ self.name: value });
+            validator.check(&arguments).map(|()| Some(value))
         };
         let parsed = match (self.kind(), line.to_lowercase().as_str()) {
             (Some("string"), _) => None,

@@ -1,6 +1,7 @@
 //! The definitions of MCP tools, parsed once for each version of a server's list.
 
 pub mod arguments;
+pub mod input_schema;
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -9,8 +10,8 @@ use std::time::{Duration, Instant};
 use kgents_mcp::Object;
 use kgents_types::Payload;
 use parking_lot::Mutex;
+use serde_json::Value;
 
-use arguments::InputSchema;
 use kgents_ports::{Annotations, Item};
 
 /// Calls of unknown tools make the mesh list a server's tools at most this often.
@@ -21,7 +22,7 @@ pub struct Tool {
     pub name: String,
     pub definition: Payload,
     annotations: Annotations,
-    schema: OnceLock<Result<InputSchema, String>>,
+    schema: OnceLock<Value>,
 }
 
 impl Tool {
@@ -48,20 +49,10 @@ impl Tool {
         serde_json::from_slice(self.definition.as_bytes()).unwrap_or_default()
     }
 
-    /// Its compiled input schema, or why there is none.
-    pub fn schema(&self) -> Result<&InputSchema, &str> {
-        let compile = || {
-            InputSchema::compile(
-                &self
-                    .definition
-                    .member("inputSchema")
-                    .unwrap_or(Payload::EMPTY),
-            )
-        };
+    /// Its input schema; null if it has none.
+    pub fn schema(&self) -> &Value {
         self.schema
-            .get_or_init(compile)
-            .as_ref()
-            .map_err(String::as_str)
+            .get_or_init(|| self.fields().read("inputSchema").unwrap_or_default())
     }
 }
 

@@ -26,6 +26,8 @@ pub enum Item {
         /// The resource's URI at its server.
         uri: String,
     },
+    /// Asks whether any resource could be read.
+    AnyResource,
     /// A method that the mesh does not know.
     Other,
 }

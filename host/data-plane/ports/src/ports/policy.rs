@@ -258,6 +258,9 @@ pub struct PolicyDecision {
     pub shadow: Option<Arc<kgents_audit::Shadow>>,
     /// What the policies in `checked` read of a call.
     pub depends_on: DependsOn,
+    /// For a tool or prompt without arguments: the paths of those that can change the decision. An
+    /// empty path stands for all.
+    pub arguments_read: Option<Arc<[Vec<String>]>>,
     /// The text of the deciding policy's `@approval`. The call must then wait for a person.
     pub approval: Option<Arc<str>>,
     /// Whether it is the denial of the original caller, on whose behalf the principal calls.
@@ -274,6 +277,7 @@ impl PolicyDecision {
             audit_required: false,
             shadow: None,
             depends_on: DependsOn::Agent,
+            arguments_read: None,
             approval: None,
             denies_origin: false,
         }

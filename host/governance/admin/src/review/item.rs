@@ -60,6 +60,7 @@ pub(crate) fn describe(item: &Item) -> String {
         Item::Tool { name, .. } => ("tool", name),
         Item::Prompt { name, .. } => ("prompt", name),
         Item::Resource { uri } => ("resource", uri),
+        Item::AnyResource => return "any resource".to_owned(),
         Item::Other => return "another method".to_owned(),
     };
     format!("{kind} `{}`", kgents_types::json::clip(name, 256))
@@ -99,7 +100,7 @@ impl ServerCall<'_> {
             Item::Tool { arguments, .. } | Item::Prompt { arguments, .. } => {
                 Some(arguments.take().is_some())
             }
-            Item::Resource { .. } | Item::Other => None,
+            Item::Resource { .. } | Item::AnyResource | Item::Other => None,
         };
         self.step(&named, &mut outcome)?;
         if outcome.decision.allowed && outcome.decision.depends_on == DependsOn::Arguments {
@@ -116,7 +117,7 @@ impl ServerCall<'_> {
         let checked = match self.exchange {
             Some(exchange) => match exchange.catalog.directory().agent(&self.server.name) {
                 // The registered server has the tools; `self.server` may have assumed labels.
-                Some(registered) => exchange.checked_item(registered, item),
+                Some(registered) => exchange.checked_item(registered, item, &outcome.decision),
                 None => Ok(item.clone()),
             },
             None => Ok(item.clone()),

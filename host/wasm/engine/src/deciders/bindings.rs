@@ -48,3 +48,7 @@ pub(crate) mod agents {
 pub(crate) mod policy_tools {
     wasmtime::component::bindgen!({ path: "../../../wit/policy", world: "tools" });
 }
+
+pub(crate) mod policy_linter {
+    wasmtime::component::bindgen!({ path: "../../../wit/policy", world: "linter" });
+}

@@ -7,12 +7,13 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use wasmtime::component::{Instance, ResourceAny};
+use wasmtime::component::{ComponentType, Instance, InstancePre, Lift, ResourceAny};
 use wasmtime::{Result as Outcome, Store};
 
 use super::bindings::policy::{Policy as World, PolicyPre as WorldPre};
+use super::bindings::policy_linter::LinterPre;
 use super::bindings::policy_tools::{Tools, ToolsPre};
-use super::policy::{Problem, Query, Source, Subject, ToolRule, Verdict};
+use super::policy::{Mesh, Problem, Query, Source, Subject, ToolRule, Verdict, Warning};
 use super::policy_remote;
 use super::remote::{Remote, RemoteClient};
 use super::{bind_world, instance_error};
@@ -23,9 +24,10 @@ use crate::error::Error;
 use crate::pool::{Pool, PooledInstance, failure};
 use crate::store::StoreData;
 
-/// The interface that selects the policies for a remote decider. Its resource is that of
-/// `authorization`, which generated bindings of another world could not share.
+/// Interfaces that take the resource of `authorization`, which generated bindings of another world
+/// could not share.
 const SLICING: &str = "kgents:policy/slicing@0.1.0";
+const ARGUMENTS: &str = "kgents:policy/arguments@0.1.0";
 
 /// A policy set failed to load. The active set is unaffected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -160,10 +162,7 @@ impl Policy {
         sources: &[Source],
         names: &[String],
     ) -> Result<Vec<Vec<String>>, Error> {
-        let sources: Vec<_> = sources
-            .iter()
-            .map(|source| (source.name.clone(), source.text.clone()))
-            .collect();
+        let sources = pairs(sources);
         self.with_tools(|tools, store| {
             tools
                 .kgents_policy_tooling()
@@ -173,10 +172,7 @@ impl Policy {
 
     /// Describes the policies that read a call or have `@approval`.
     pub fn tool_rules(&self, sources: &[Source]) -> Result<Vec<ToolRule>, Error> {
-        let sources: Vec<_> = sources
-            .iter()
-            .map(|source| (source.name.clone(), source.text.clone()))
-            .collect();
+        let sources = pairs(sources);
         self.with_tools(|tools, store| {
             tools
                 .kgents_policy_tooling()
@@ -189,22 +185,45 @@ impl Policy {
         self.with_tools(|tools, store| tools.kgents_policy_tooling().call_format(store, text))
     }
 
+    /// Finds valid policies that do not do what they seem to say.
+    pub fn lint(&self, sources: &[Source], mesh: &Mesh) -> Result<Vec<Warning>, Error> {
+        self.in_new_instance(|component, store| {
+            let linter = LinterPre::new(component)?.instantiate(&mut *store)?;
+            linter
+                .kgents_policy_linting()
+                .call_lint(store, &pairs(sources), mesh)
+        })
+    }
+
     fn with_tools<T>(
         &self,
         call: impl FnOnce(&Tools, &mut Store<StoreData>) -> Outcome<T>,
     ) -> Result<T, Error> {
+        self.in_new_instance(|component, store| {
+            let tools = ToolsPre::new(component)?.instantiate(&mut *store)?;
+            call(&tools, store)
+        })
+    }
+
+    fn in_new_instance<T>(
+        &self,
+        call: impl FnOnce(InstancePre<StoreData>, &mut Store<StoreData>) -> Outcome<T>,
+    ) -> Result<T, Error> {
         let factory = &self.factory;
         let (limits, mut result) = (factory.limits(), None);
         let loaded = PooledInstance::load(&factory.engine, &limits, |store| {
-            let tools =
-                ToolsPre::new(factory.world.instance_pre().clone())?.instantiate(&mut *store)?;
-            result = Some(call(&tools, store)?);
+            result = Some(call(factory.world.instance_pre().clone(), store)?);
             Ok(())
         });
         let result = loaded
             .and_then(|_| result.ok_or_else(|| wasmtime::Error::msg("the call gave no result")));
         result.map_err(|error| failure(&factory.decider, &limits, &error))
     }
+}
+
+fn pairs(sources: &[Source]) -> Vec<(String, String)> {
+    let pair = |source: &Source| (source.name.clone(), source.text.clone());
+    sources.iter().map(pair).collect()
 }
 
 impl Factory {
@@ -317,16 +336,36 @@ impl PolicySet {
         })
     }
 
+    /// Returns, for each query, the paths of the arguments that can change its verdict.
+    pub fn arguments_read(
+        &self,
+        subject: &Subject,
+        queries: &[Query],
+    ) -> Result<Vec<Vec<Vec<String>>>, Error> {
+        self.call_with_set((ARGUMENTS, "read"), subject, queries)
+    }
+
     /// Returns the policies whose scope matches one of the queries.
     pub(super) fn slice(&self, subject: &Subject, queries: &[Query]) -> Result<Vec<Source>, Error> {
+        self.call_with_set((SLICING, "slice"), subject, queries)
+    }
+
+    fn call_with_set<T: ComponentType + Lift + 'static>(
+        &self,
+        (interface, function): (&str, &str),
+        subject: &Subject,
+        queries: &[Query],
+    ) -> Result<T, Error> {
         self.pool.call(|store, Loaded { instance, set, .. }| {
-            let interface = instance.get_export_index(&mut *store, None, SLICING);
-            let export = interface
-                .and_then(|at| instance.get_export_index(&mut *store, Some(&at), "slice"))
-                .ok_or_else(|| wasmtime::format_err!("the component does not export {SLICING}"))?;
-            let slice = instance.get_typed_func(&mut *store, export)?;
-            let (sources,) = slice.call(store, (*set, subject, queries))?;
-            Ok(sources)
+            let export = instance
+                .get_export_index(&mut *store, None, interface)
+                .and_then(|at| instance.get_export_index(&mut *store, Some(&at), function))
+                .ok_or_else(|| {
+                    wasmtime::format_err!("the component does not export {interface}")
+                })?;
+            let function = instance.get_typed_func(&mut *store, export)?;
+            let (result,) = function.call(store, (*set, subject, queries))?;
+            Ok(result)
         })
     }
 }

@@ -12,10 +12,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 /// Each list method, and the field of its result. An offer has the same fields.
-const LISTS: [(&str, &str); 3] = [
+const LISTS: [(&str, &str); 4] = [
     ("tools/list", "tools"),
     ("prompts/list", "prompts"),
     ("resources/list", "resources"),
+    ("resources/templates/list", "resourceTemplates"),
 ];
 
 /// The field with the items in the result of this method.
@@ -167,6 +168,7 @@ impl Exchange {
                     arguments: None,
                 },
                 "resources" => Item::Resource { uri: text("uri")? },
+                "resourceTemplates" => Item::AnyResource,
                 _ => match (known.get(&text("name")?), server.card.is_pinned()) {
                     (Some(tool), true) => return Some((tool.item(), tool.definition.clone())),
                     (Some(tool), false) => tool.item(),

@@ -101,6 +101,7 @@ impl Policy for FakePolicy {
                 denies_origin: false,
                 audit_required: false,
                 depends_on: Default::default(),
+                arguments_read: None,
                 approval: None,
                 shadow: None,
                 allowed,

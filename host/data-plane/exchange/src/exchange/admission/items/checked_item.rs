@@ -1,20 +1,24 @@
 //! Describes a call as policies would see it, without making it.
 
-use super::params::{checked_arguments, object};
+use super::params::{checked_arguments, checked_prompt_arguments};
 use crate::exchange::Exchange;
 use kgents_directory::Agent;
-use kgents_ports::Item;
+use kgents_ports::{Item, PolicyDecision};
 use kgents_types::Failure;
-use kgents_types::validate::invalid;
 
 impl Exchange {
-    /// Returns the item with the server's own annotations, and with its arguments checked against
-    /// the input schema and completed by its defaults. Uses the cached list of tools.
+    /// Returns the item with the server's own annotations, and with the arguments that
+    /// `on_name` depends on checked and completed by the input schema. Uses the cached list of tools.
     ///
     /// # Errors
     /// The failure that a call would get: for an unknown tool or invalid arguments, and
     /// `Unavailable` until the server's tools are listed.
-    pub fn checked_item(&self, server: &Agent, item: &Item) -> Result<Item, Failure> {
+    pub fn checked_item(
+        &self,
+        server: &Agent,
+        item: &Item,
+        on_name: &PolicyDecision,
+    ) -> Result<Item, Failure> {
         let mut checked = item.clone();
         match &mut checked {
             Item::Tool {
@@ -33,17 +37,16 @@ impl Exchange {
                     *annotations = own;
                 }
                 if let Some(given) = arguments {
-                    *given = checked_arguments(tool, given)?;
+                    *given = checked_arguments(tool, given, Some(on_name))?;
                 }
             }
             Item::Prompt {
                 arguments: Some(given),
                 ..
             } => {
-                *given =
-                    object(given).map_err(|why| invalid(format!("invalid arguments: {why}")))?;
+                *given = checked_prompt_arguments(given, Some(on_name))?;
             }
-            Item::Prompt { .. } | Item::Resource { .. } | Item::Other => {}
+            Item::Prompt { .. } | Item::Resource { .. } | Item::AnyResource | Item::Other => {}
         }
         Ok(checked)
     }

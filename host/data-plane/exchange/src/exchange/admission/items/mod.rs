@@ -18,7 +18,7 @@ use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Annotations, DependsOn, Item, PolicyRequest, bug};
 use kgents_types::{Call, Failure, FailureKind, McpCall, Operation};
-use params::{checked_arguments, items, object, recorded, without_secrets};
+use params::{checked_arguments, checked_prompt_arguments, items, recorded, without_secrets};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -169,10 +169,8 @@ impl Exchange {
                 && !is_passive
                 && depends_on(interaction) == DependsOn::Arguments
             {
-                *checked = Some(
-                    object(arguments)
-                        .map_err(|why| invalid(format!("invalid arguments: {why}")))?,
-                );
+                let on_name = interaction.context.judgement.as_ref();
+                *checked = Some(checked_prompt_arguments(arguments, on_name)?);
                 self.authorize_item(interaction, principal, server, &item)?;
             }
             if is_passive && needs_approval(interaction) {
@@ -226,7 +224,7 @@ impl Exchange {
         let mut item = tool.item();
         self.authorize_item(interaction, principal, server, &item)?;
         if let Some(given) = arguments.filter(|_| depends_on(interaction) == DependsOn::Arguments) {
-            let checked = checked_arguments(&tool, given)?;
+            let checked = checked_arguments(&tool, given, interaction.context.judgement.as_ref())?;
             if let Item::Tool { arguments, .. } = &mut item {
                 *arguments = Some(checked);
             }
@@ -278,7 +276,7 @@ impl Exchange {
             Item::Tool { name, .. } => ("call the tool", REFUSED_TOOL, recorded(name)),
             Item::Prompt { name, .. } => ("get the prompt", REFUSED_ITEM, recorded(name)),
             Item::Resource { uri } => ("read the resource", REFUSED_ITEM, recorded(uri)),
-            Item::Other => (
+            Item::AnyResource | Item::Other => (
                 "use the method",
                 REFUSED_ITEM,
                 interaction.context.method.to_owned(),
@@ -301,7 +299,7 @@ impl Exchange {
         if decision.is_some_and(|decision| &*decision.policy == "policy-error") {
             failure = failure.hint("a policy reads an argument that is missing or has another type; the mesh's log names it");
         } else if decision.is_some_and(|decision| !decision.is_forbidden()) {
-            failure = failure.hint("no policy permits it");
+            failure = failure.hint("no policy permits it; an operator can run kgents access grant");
         }
         Err(failure.fact(fact, name))
     }

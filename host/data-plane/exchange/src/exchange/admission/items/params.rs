@@ -2,11 +2,14 @@
 
 use crate::tools::Tool;
 use crate::tools::arguments::canonical;
+use crate::tools::input_schema::prepare;
 use kgents_mcp::Object;
 use kgents_mcp::exchange_adapter::REFUSED_TOOL;
-use kgents_ports::Item;
+use kgents_ports::{Item, PolicyDecision};
 use kgents_types::json::clip;
+use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind, McpCall};
+use serde_json::Value;
 
 /// The length of a name or URI in audit events and errors.
 const NAME_CHARS_MAX: usize = 256;
@@ -33,7 +36,7 @@ pub(super) fn items(request: &McpCall, params: &Object) -> Vec<Item> {
                 .collect()
         }
         _ if request.listens() => {
-            let uris: Vec<serde_json::Value> = params
+            let uris: Vec<Value> = params
                 .object("notifications")
                 .read("resourceSubscriptions")
                 .unwrap_or_default();
@@ -46,21 +49,37 @@ pub(super) fn items(request: &McpCall, params: &Object) -> Vec<Item> {
     }
 }
 
-pub(super) fn object(arguments: &str) -> Result<String, String> {
-    match arguments.starts_with('{') {
-        true => canonical(arguments.as_bytes()),
-        false => Err("they are not an object".to_owned()),
+/// The arguments as policies must see them, given the decision about the item's name.
+fn checked(
+    schema: &Value,
+    given: &str,
+    on_name: Option<&PolicyDecision>,
+) -> Result<String, String> {
+    if !given.starts_with('{') {
+        return Err("they are not an object".to_owned());
     }
+    let paths = on_name.and_then(|decision| decision.arguments_read.as_deref());
+    prepare(
+        schema,
+        &canonical(given.as_bytes())?,
+        paths.unwrap_or_default(),
+    )
 }
 
-pub(super) fn checked_arguments(tool: &Tool, given: &str) -> Result<String, Failure> {
-    let schema = tool.schema().map_err(|why| {
-        let message = format!("the input schema of `{}` is invalid: {why}", tool.name);
-        Failure::new(FailureKind::InvalidAgentResponse, message)
-            .hint("policies read arguments, so they must be checked; correct the server")
-    })?;
-    let checked = object(given).and_then(|arguments| schema.check(&arguments));
-    checked.map_err(|why| invalid_arguments(tool, &why))
+pub(super) fn checked_arguments(
+    tool: &Tool,
+    given: &str,
+    on_name: Option<&PolicyDecision>,
+) -> Result<String, Failure> {
+    checked(tool.schema(), given, on_name).map_err(|why| invalid_arguments(tool, &why))
+}
+
+pub(super) fn checked_prompt_arguments(
+    given: &str,
+    on_name: Option<&PolicyDecision>,
+) -> Result<String, Failure> {
+    checked(&Value::Null, given, on_name)
+        .map_err(|why| invalid(format!("invalid arguments: {why}")))
 }
 
 pub(super) fn invalid_arguments(tool: &Tool, why: &str) -> Failure {
