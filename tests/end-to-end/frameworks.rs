@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use kgents_tests::python::python;
-use kgents_tests::{Mesh, root, target};
+use kgents_tests::{Mesh, root};
 use serde_json::json;
 
 const ANSWER: &str = "high tide is at noon";
@@ -104,21 +104,13 @@ fn the_reference_mcp_servers_are_imported_from_a_clients_settings() {
     let Some(python) = environment("peers/requirements-tools.txt") else {
         return;
     };
-    let modules = target().join("mcp-reference-servers");
-    let packages = ["filesystem", "everything"]
-        .map(|name| format!("@modelcontextprotocol/server-{name}@2026.8.31"));
-    let mut npm = Command::new("npm");
-    npm.args(["install", "--no-audit", "--no-fund", "--silent", "--prefix"])
-        .arg(&modules)
-        .args(packages);
-    if !npm.status().is_ok_and(|status| status.success()) {
-        println!("skipped: npm: it cannot install the reference MCP servers");
+    let Some(programs) = kgents_tests::node::reference_servers() else {
         return;
-    }
+    };
     let mesh = Mesh::start();
     let files = mesh.scratch().join("files");
     std::fs::create_dir(&files).unwrap();
-    let program = |name: &str| modules.join("node_modules/.bin").join(name);
+    let program = |name: &str| programs.join(name);
     let settings = json!({"mcpServers": {
         "Time": {"command": python, "args": ["-m", "mcp_server_time", "--local-timezone", "UTC"]},
         "files": {"command": program("mcp-server-filesystem"), "args": [files]},

@@ -215,6 +215,11 @@ fn administration(tour: &mut Tour) {
     let question = json!({ "as": "user:ada", "action": "invoke", "resource": "parrot" });
     tour.post("/v1/policies/explain", question);
     let sources = json!([{ "name": "a.cedar", "text": POLICY }]);
+    let trap = r#"permit (principal, action == Action::"invoke", resource);"#;
+    tour.post(
+        "/v1/policies/check",
+        json!({ "sources": [{ "name": "a.cedar", "text": trap }] }),
+    );
     tour.post(
         "/v1/policies/replay",
         json!({ "sources": sources, "since_seconds": 600 }),

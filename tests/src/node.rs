@@ -42,3 +42,8 @@ pub fn installed(suite: &str) -> Result<PathBuf> {
 pub fn program(installed: &Path) -> PathBuf {
     installed.join("node_modules/.bin/node")
 }
+
+/// The folder with the programs of the official MCP reference servers. Without npm, prints the skip.
+pub fn reference_servers() -> Option<PathBuf> {
+    crate::process::has("npm").then(|| installed("peers").unwrap().join("node_modules/.bin"))
+}

@@ -158,3 +158,25 @@ fn a_tenant_grants_and_sees_only_within_its_namespace() {
     let printed = succeeded(&admin.post(GRANTS, &user));
     assert_eq!(printed["caller"]["user"], "k8s.ada_40acme.example");
 }
+
+#[test]
+fn warnings_about_a_tenants_policy_do_not_depend_on_other_tenants_agents() {
+    let cluster = Cluster::start("", "");
+    let apply = |key: &Key, spec: &Value| cluster.apply(key, &cluster.prepare(key, spec), 1);
+    let url = "http://secret.rival.svc.localhost:1/rpc";
+    let card = json!({ "description": "Helps", "interfaces": [{ "url": url }], "skills": [{ "id": "help" }] });
+    apply(&Key::new("AgentCard", "rival", "secret"), &card);
+    let cedar =
+        r#"@id("p") permit (principal, action in Action::"use", resource == Agent::"secret");"#;
+    for namespace in ["team", "rival"] {
+        apply(
+            &Key::new("Policy", namespace, "p"),
+            &json!({ "cedar": cedar }),
+        );
+    }
+    let found = succeeded(&cluster.operator.post("/v1/policies/check", &json!({})));
+    let expected = "policy `team/p` names the agent `secret`, which is not in the mesh";
+    let warnings = found["warnings"].as_array().unwrap();
+    let messages = Vec::from_iter(warnings.iter().map(|it| &it["messages"]));
+    assert_eq!(messages, [&json!([expected])]);
+}

@@ -4,15 +4,19 @@ mod approval_tasks;
 mod approvals;
 mod ask;
 mod clients;
+mod instructions;
 mod keys;
+mod official_servers;
+mod own_schemas;
 mod paths;
 mod pins;
 mod policies;
 mod server;
+mod waiting;
 
 use kgents_tests::http::Request;
 use kgents_tests::process::free_address;
-use kgents_tests::{Answer, Client, Mesh, Setup, until};
+use kgents_tests::{Answer, App, Client, Mesh, Runtime, Setup, root, until};
 use serde_json::{Value, json};
 
 use crate::governance::setup;
@@ -64,6 +68,10 @@ impl Shop {
     fn with(mut setup: Setup, server_keys: &str) -> Self {
         let server = Server::start();
         let url = server.url();
+        // On a busy machine a test may take longer to decide than a request waits by default.
+        if !setup.yaml.contains("approvals:") {
+            setup.yaml.push_str("\napprovals: { wait: 1h }");
+        }
         setup.yaml = format!(
             "{}\nmcp: {{ shop: {{ url: '{url}', {server_keys} }} }}\n",
             setup.yaml
@@ -84,6 +92,32 @@ impl Shop {
             mesh,
             server,
         }
+    }
+
+    /// Starts a Spin gateway in front of the mesh.
+    fn gateway(&self) -> App {
+        let token = self.mesh.token(&["--gateway", "edge"]);
+        App::with(
+            &Runtime::Ours,
+            &root().join("spin.toml"),
+            &[
+                ("nucleus_url", self.mesh.nucleus_url()),
+                ("gateway_token", token.as_str()),
+            ],
+            &["--component-id", "gateway"],
+        )
+    }
+
+    /// Sends `initialize` and these messages through `kgents mcp serve --stdio`, and returns its output.
+    fn stdio(&self, messages: &[Value]) -> String {
+        let input = self.mesh.scratch().join("stdin");
+        let all = [&[initialize("2025-11-25")], messages].concat();
+        let lines: Vec<String> = all.iter().map(Value::to_string).collect();
+        std::fs::write(&input, lines.join("\n")).unwrap();
+        let mut command = self.mesh.command();
+        command.args(["mcp", "serve", "--stdio"]);
+        let output = command.stdin(std::fs::File::open(input).unwrap()).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
     }
 
     /// Kills the mesh with SIGKILL, and starts it again.
@@ -136,6 +170,22 @@ impl Shop {
             })
         })
     }
+}
+
+/// The request that begins a session of an older revision.
+fn initialize(version: &str) -> Value {
+    let params = json!({ "protocolVersion": version, "capabilities": {},
+        "clientInfo": { "name": "test", "version": "1" } });
+    json!({ "jsonrpc": "2.0", "id": 0, "method": "initialize", "params": params })
+}
+
+/// Begins a session of an older revision.
+fn session(client: &Client, url_path: &str, version: &str) -> Client {
+    let client = client
+        .clone()
+        .with("accept", "application/json, text/event-stream");
+    let answer = client.post(url_path, &initialize(version));
+    client.with("mcp-session-id", answer.header("mcp-session-id").unwrap())
 }
 
 fn approve_as(client: &Client, id: &str) -> Answer {

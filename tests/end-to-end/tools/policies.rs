@@ -100,3 +100,51 @@ fn malformed_arguments_and_other_spellings_do_not_pass_a_forbid() {
         }
     }
 }
+
+#[test]
+fn a_policy_about_one_argument_breaks_nothing_else() {
+    let shop = Shop::start("");
+    let unread = json!({ "http_proxy": "a", "HTTP_PROXY": null });
+    for (tool, arguments) in [
+        (
+            "refund",
+            json!({ "order": 7, "amount": "12", "env": unread }),
+        ),
+        (
+            "lookup",
+            json!({ "query": "a", "amount": "many", "Amount": 1000 }),
+        ),
+    ] {
+        assert_has(call(&shop.ada, SHOP, tool, &arguments).send().text(), DONE);
+        assert_eq!(shop.server.calls().last(), Some(&arguments));
+    }
+}
+
+#[test]
+fn both_checks_warn_of_mistakes_and_print_the_correction() {
+    let mut shop = Shop::start("");
+    let policy = r#"@id("trap") forbid (principal == User::"eve", action, resource == Agent::"shop")
+        when { context has tool && (context.tool != "lookup" || context.args.qeury == 1) };"#;
+    shop.mesh.write("policies/trap.cedar", policy);
+    let open = "trap.cedar:1: policy `trap` allows only some tools";
+    for command in [&["check"][..], &["policy", "check"]] {
+        let printed = shop.mesh.cli(command).stdout;
+        for expected in [open, "names the argument `qeury`", "(context has uri) ||"] {
+            assert_has(&printed, expected);
+        }
+    }
+    let refused = shop.ada.post("/v1/policies/check", &json!({}));
+    assert_eq!(refused.status, 403, "{}", refused.text());
+    let in_force = || shop.reviewer.post("/v1/policies/check", &json!({})).text();
+    until("the warning", || {
+        in_force().contains("`qeury`").then_some(())
+    });
+
+    shop.mesh.stop();
+    let folder = shop.mesh.dir();
+    let checked = shop
+        .mesh
+        .cli(&["policy", "check", folder.to_str().unwrap()])
+        .ended(0);
+    assert_has(checked.stdout, open);
+}

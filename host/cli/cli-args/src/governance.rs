@@ -38,7 +38,7 @@ pub enum BudgetGrouping {
 /// `kgents policy …`
 #[derive(Debug, Subcommand)]
 pub enum PolicyCommand {
-    /// Validate the policies of a mesh folder
+    /// Validate the policies of a mesh folder, and warn of common mistakes
     #[command(after_help = "Examples:\n  kgents policy check my-mesh")]
     Check(FolderArgs),
     /// Format the .cedar files of a mesh folder

@@ -149,10 +149,11 @@ impl Admin {
     /// - `other_sidecar_versions`: those of sidecars that differ from the mesh's, if it has policies
     ///   about tools.
     fn routing(&self) -> Value {
-        let unknown_tools = tokio::task::block_in_place(|| {
-            kgents_admin::review::unknown_tools::warnings(&self.policies, &self.exchange)
+        let has_tool_rules = kgents_ports::Policy::has_tool_rules(&*self.policies);
+        let unknown_tools = tokio::task::block_in_place(|| match has_tool_rules {
+            true => kgents_admin::review::warnings::unknown_tools(&self.policies, &self.exchange),
+            false => Vec::new(),
         });
-        let has_tool_rules = !self.policies.tool_rules().is_empty();
         let other_versions: BTreeSet<String> = self
             .sidecars
             .list()

@@ -24,13 +24,7 @@ use crate::up;
 
 pub async fn run(command: PolicyCommand, context: &Context) -> Result<Exit, Failure> {
     match command {
-        PolicyCommand::Check(args) => {
-            let ids = validate(&read(&mesh_dir(args, context)?)?)?;
-            context.output.show(&json!({ "ids": ids }), |style| {
-                format!("{} valid policies: {}", style.green("ok"), ids.len())
-            });
-            Ok(Exit::Done)
-        }
+        PolicyCommand::Check(args) => check(&mesh_dir(args, context)?, context).await,
         PolicyCommand::Fmt { folder, check } => format(&mesh_dir(folder, context)?, check, context),
         PolicyCommand::Test(args) => test(&mesh_dir(args, context)?, context),
         PolicyCommand::Explain(args) => explain(*args, context).await,
@@ -62,6 +56,24 @@ fn read(dir: &Path) -> Result<Vec<PolicyFile>, Failure> {
 
 fn validate(files: &[PolicyFile]) -> Result<Vec<String>, Failure> {
     up::validate_policies(files).map_err(|problems| invalid(problems.join("\n  ")))
+}
+
+async fn check(dir: &Path, context: &Context) -> Result<Exit, Failure> {
+    let files = read(dir)?;
+    let ids = validate(&files)?;
+    let mut warnings = super::check::policies::in_folder(context, dir, &files).await;
+    warnings.extend(super::check::exposed_folders(context, dir));
+    let result = json!({ "ids": ids, "warnings": warnings });
+    context.output.show(&result, |style| {
+        let mut lines = super::check::lines(&warnings, style);
+        lines.push(format!(
+            "{} valid policies: {}",
+            style.green("ok"),
+            ids.len()
+        ));
+        lines.join("\n")
+    });
+    Ok(Exit::Done)
 }
 
 fn cedar_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {

@@ -35,7 +35,7 @@ pub struct ReplayRequest {
 }
 
 /// `Source` is generated from WIT, and has no schema.
-fn sources_schema(_: &mut SchemaGenerator) -> Schema {
+pub(super) fn sources_schema(_: &mut SchemaGenerator) -> Schema {
     let text = json_schema!({ "type": "string" });
     json_schema!({ "type": "array", "items": {
         "type": "object", "properties": { "name": text, "text": text }, "required": ["name", "text"],

@@ -58,6 +58,11 @@ impl<'a> KnownNames<'a> {
         }
     }
 
+    /// The names of all agents, unless more may appear.
+    pub fn agents(self) -> Option<Vec<String>> {
+        (!self.is_partial).then(|| self.agents.into_keys().collect())
+    }
+
     /// One sentence for each unknown name in the YAML files, or in the triggers of `manifests`.
     pub fn unknown(&self, files: &[RuleFile], manifests: &[Manifest]) -> BTreeSet<String> {
         let mut found = BTreeSet::new();

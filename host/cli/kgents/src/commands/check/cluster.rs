@@ -338,5 +338,6 @@ async fn mesh(target: Target) -> Vec<Finding> {
         }
         findings.extend(problems::known(&mesh).await);
     }
+    findings.extend(super::policies::in_force(&mesh).await);
     findings
 }

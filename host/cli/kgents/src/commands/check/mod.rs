@@ -7,6 +7,7 @@ mod deciders;
 mod encoder;
 mod files;
 mod learning;
+pub mod policies;
 mod problems;
 mod reflexes;
 mod route_cache;
@@ -17,6 +18,8 @@ mod secrets;
 mod settings;
 mod trail;
 mod trust;
+
+pub use files::exposed_folders;
 
 use serde::Serialize;
 
@@ -146,6 +149,9 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
     if mesh.is_none() {
         findings.extend(dir.as_deref().and_then(files::check_policies_only));
     }
+    if let Some((dir, folder)) = dir.as_ref().zip(mesh.as_ref()) {
+        findings.extend(policies::in_folder(context, dir, &folder.config.policies).await);
+    }
     let is_served =
         |folder| matches!(&found, Found::Running(run) if runtime::uses_folder(run, folder));
     let is_running = mesh.as_ref().is_some_and(is_served);
@@ -189,7 +195,8 @@ async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
     findings
 }
 
-fn text(findings: &[Finding], style: &Style) -> String {
+/// One or more lines for each finding.
+pub fn lines(findings: &[Finding], style: &Style) -> Vec<String> {
     let width = findings
         .iter()
         .map(|finding| finding.label().len())
@@ -210,10 +217,15 @@ fn text(findings: &[Finding], style: &Style) -> String {
                 "      {:width$}  {} {}",
                 "",
                 style.cyan("fix:"),
-                safe(fix)
+                safe(fix).replace('\n', &indent)
             ));
         }
     }
+    lines
+}
+
+fn text(findings: &[Finding], style: &Style) -> String {
+    let mut lines = lines(findings, style);
     let count = |level: Level| {
         findings
             .iter()

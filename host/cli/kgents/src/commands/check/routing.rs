@@ -1,5 +1,5 @@
-//! Checks the running mesh's routing: agents named in settings and examples must exist, as must the
-//! tools named in policies, and an available encoder must be in use.
+//! Checks the running mesh's routing: agents named in settings and examples must exist, and an
+//! available encoder must be in use.
 
 use std::collections::BTreeMap;
 
@@ -25,9 +25,6 @@ struct RoutingStatus {
     refused: BTreeMap<String, String>,
     /// Whether the mesh uses an encoder.
     encoder: bool,
-    /// One message for each tool or argument that a policy names and no server has.
-    #[serde(default)]
-    unknown_tools: Vec<String>,
     /// The versions of sidecars that differ from the mesh's, if it has policies about tools.
     #[serde(default)]
     other_sidecar_versions: Vec<String>,
@@ -50,7 +47,7 @@ pub async fn in_running_mesh(mesh: &Mesh, has_encoder: bool) -> Vec<Finding> {
 }
 
 fn to_findings(status: RoutingStatus, has_encoder: bool) -> Vec<Finding> {
-    let mut findings = tool_findings(&status);
+    let mut findings = sidecar_findings(&status);
     if let Some(name) = status.fallback {
         findings.push(Finding::fail(
             SUBJECT,
@@ -107,15 +104,8 @@ fn to_findings(status: RoutingStatus, has_encoder: bool) -> Vec<Finding> {
     findings
 }
 
-fn tool_findings(status: &RoutingStatus) -> Vec<Finding> {
+fn sidecar_findings(status: &RoutingStatus) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if !status.unknown_tools.is_empty() {
-        findings.push(Finding::warn(
-            "policies",
-            status.unknown_tools.join("\n"),
-            "correct the name; policies use a tool's name at its server, without the prefix of /mcp",
-        ));
-    }
     if !status.other_sidecar_versions.is_empty() {
         findings.push(Finding::warn(
             "sidecars",
@@ -144,15 +134,12 @@ mod tests {
     }
 
     #[test]
-    fn unknown_tools_and_sidecars_of_another_release_are_reported() {
+    fn sidecars_of_another_release_are_reported() {
         let page = r#"{"fallback": null, "unknown": [], "encoder": true,
-            "unknown_tools": ["no `x`"], "other_sidecar_versions": ["0.0.1"]}"#;
+            "other_sidecar_versions": ["0.0.1"]}"#;
         let (levels, messages) = check(page, true);
-        assert_eq!(levels, [Level::Warn, Level::Warn]);
-        assert!(
-            messages.contains("no `x`") && messages.contains("0.0.1"),
-            "{messages}"
-        );
+        assert_eq!(levels, [Level::Warn]);
+        assert!(messages.contains("0.0.1"), "{messages}");
     }
 
     #[test]

@@ -140,7 +140,7 @@ pub fn uses_folder(run: &Run, folder: &Folder) -> bool {
 }
 
 /// Whether two optional paths refer to the same folder.
-fn is_same(one: Option<&Path>, other: Option<&Path>) -> bool {
+pub fn is_same(one: Option<&Path>, other: Option<&Path>) -> bool {
     let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     one.map(real) == other.map(real)
 }
