@@ -93,9 +93,10 @@ impl Reporter {
         entries.map(Entry::event).collect()
     }
 
-    /// Counts the events of calls. The mesh makes its gateway's key without a call.
+    /// Counts the events of calls. The mesh makes its gateway's key, and loads policies, without one.
     pub fn calls(&self) -> usize {
-        let is_call = |entry: &&Entry| !matches!(entry, Entry::Ended(event) if event.spec.action.method == "GatewayKey");
+        let is_own = |method: &str| matches!(method, "GatewayKey" | "PolicyChange");
+        let is_call = |entry: &&Entry| !matches!(entry, Entry::Ended(event) if is_own(&event.spec.action.method));
         let entries = self.steps.iter().flat_map(|step| &step.events);
         entries.filter(is_call).count()
     }
