@@ -18,6 +18,8 @@ pub(crate) struct Comparison {
     pub path: Vec<String>,
     pub view: View,
     pub tests: Logic<Test>,
+    /// Whether the value is used as a set, as in `args.tags.contains("a")`.
+    pub needs_list: bool,
     /// The result that makes the call harder to allow. It is used if the values disagree.
     pub strict_result: bool,
 }
@@ -51,18 +53,23 @@ impl Comparison {
     }
 
     /// Tests every value at the path, through lists. `None` if one is missing, or has a type that
-    /// `like` or an ordering does not apply to.
+    /// `like`, `contains` or an ordering does not apply to.
     pub fn evaluate(&self, context: &Value) -> Option<bool> {
         let mut is_strict = false;
-        let mut pending = vec![(context, self.path.as_slice())];
-        while let Some((value, path)) = pending.pop() {
+        let mut pending = vec![(context, self.path.as_slice(), self.needs_list)];
+        while let Some((value, path, needs_list)) = pending.pop() {
             match (value, path) {
                 (Value::Array(elements), _) => {
-                    pending.extend(elements.iter().map(|element| (element, path)));
+                    pending.extend(elements.iter().map(|element| (element, path, false)));
                 }
                 (_, [name, rest @ ..]) => {
-                    pending.push((value.get(name).filter(|it| !it.is_null())?, rest));
+                    pending.push((
+                        value.get(name).filter(|it| !it.is_null())?,
+                        rest,
+                        needs_list,
+                    ));
                 }
+                (_, []) if needs_list => return None,
                 (_, []) => match self.readings(value) {
                     Some(readings) => {
                         for reading in &readings {
@@ -131,10 +138,7 @@ impl View {
             (Self::Written, true) => may_be_like(text, pattern),
             (Self::Written, false) => is_like(text, pattern),
             (Self::Path, _) => {
-                let mut pattern = each(|part| part.replace('\\', "/"));
-                if let Some(last) = pattern.last_mut() {
-                    *last = spelling::without_final_slash(last);
-                }
+                let pattern = each(|part| part.replace('\\', "/"));
                 // Some file systems ignore case, the encoding of accents, and final dots and spaces.
                 let folded_pattern = || pattern.iter().map(|part| folded(part)).collect::<Vec<_>>();
                 let folded_text = || folded(text.trim_end_matches(['.', ' ']));

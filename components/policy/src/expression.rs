@@ -148,9 +148,10 @@ pub(crate) fn comparison(expression: &Value) -> Option<(Vec<String>, Logic<Test>
 
 /// Reads a formula whose atoms all compare the same argument, or the URI.
 pub(crate) fn of_call(formula: &Logic<Value>, strict_result: bool) -> Option<Comparison> {
-    let mut compared = None;
+    let (mut compared, mut needs_list) = (None, false);
     let tests = formula.try_map(&mut |atom| {
         let (path, test) = comparison(atom)?;
+        needs_list |= is_search(atom) || atom.get("containsAll").is_some();
         (*compared.get_or_insert_with(|| path.clone()) == path).then_some(test)
     })?;
     let mut path = compared?;
@@ -163,8 +164,18 @@ pub(crate) fn of_call(formula: &Logic<Value>, strict_result: bool) -> Option<Com
         path,
         view,
         tests,
+        // One string can have several addresses.
+        needs_list: needs_list && view != View::Domain,
         strict_result,
     })
+}
+
+/// Whether a comparison asks if the compared list has some element, as `args.tags.contains("a")` does.
+pub(crate) fn is_search(comparison: &Value) -> bool {
+    comparison
+        .pointer("/contains/left/.")
+        .or(comparison.get("containsAny"))
+        .is_some()
 }
 
 fn literal(expression: &Value) -> Option<Value> {

@@ -11,7 +11,7 @@
 //! Reading order: `query` (inputs and outputs), `schema`, `problem`, `limits` and `load`
 //! (parsing and validation), `index`, `entity` and `evaluate`, `policy_set`, `component`.
 //! For policies about tools: `logic`, `expression`, `condition`, `spelling`, `comparison`,
-//! `tool_rule`, `call_context`, and the warnings in [`lint`].
+//! `views`, `tool_rule`, `call_context`, and the warnings in [`lint`].
 
 mod call_context;
 mod chain;
@@ -34,6 +34,7 @@ mod schema;
 mod spelling;
 mod tool_rule;
 pub mod tooling;
+mod views;
 
 pub use limits::{DEPTH_MAX, FILE_BYTES_MAX, LINKS_MAX, POLICIES_MAX};
 pub use load::ID_BYTES_MAX;

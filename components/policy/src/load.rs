@@ -9,10 +9,10 @@ use cedar_policy::{
 use miette::Diagnostic;
 
 use crate::limits::{POLICIES_MAX, outline};
-use crate::problem::{Problem, Source};
+use crate::problem::{Mistake, Problem, Source};
 use crate::query::{DEFAULT_DENY, POLICY_ERROR};
 use crate::schema::Vocabulary;
-use crate::tool_rule::{Mistake, ToolRule};
+use crate::tool_rule::ToolRule;
 
 /// The action group `use`, and its actions.
 const USE: [&str; 6] = ["use", "list", "route", "invoke", "read-task", "cancel-task"];

@@ -2,6 +2,9 @@
 
 use miette::Diagnostic;
 
+/// A problem's message and hint.
+pub(crate) type Mistake = (String, &'static str);
+
 /// One policy file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {

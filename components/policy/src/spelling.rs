@@ -68,11 +68,47 @@ pub(crate) fn may_be_like(text: &str, pattern: &[String]) -> bool {
         let slash = if rest.starts_with('/') { "" } else { "/" };
         spellings.push(normalized(&format!("{scheme}://{host}{slash}{rest}")));
     }
+    if Uri::parse(first).is_some() {
+        spellings.extend(uri_spellings(trimmed));
+    }
     let has_fixed_end = pattern.last().is_some_and(|last| !last.is_empty());
     if has_fixed_end && trimmed.contains(['/', '\\']) {
         spellings.push(normalized(trimmed).trim_end_matches('/').to_owned());
     }
     spellings.iter().any(|text| is_path_like(text, pattern))
+}
+
+/// A URI of any scheme, split after its scheme and its authority.
+struct Uri<'a>(&'a str, &'a str, &'a str);
+
+impl<'a> Uri<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        let (scheme, rest) = text.split_once(':')?;
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "+.-".contains(c);
+        let end = rest
+            .strip_prefix("//")
+            .map_or(0, |it| 2 + it.find('/').unwrap_or(it.len()));
+        let (authority, path) = rest.split_at(end);
+        (scheme.len() > 1 && scheme.chars().all(is_plain)).then_some(Self(scheme, authority, path))
+    }
+}
+
+/// What the URL parsers of MCP's SDKs make of a URI, also without its query and fragment.
+fn uri_spellings(text: &str) -> Vec<String> {
+    let text = text
+        .trim_matches(char::is_control)
+        .replace(['\t', '\n', '\r'], "");
+    let bare = text.split(['?', '#']).next().unwrap_or_default();
+    let mut spellings = Vec::new();
+    for Uri(scheme, authority, path) in [text.as_str(), bare].into_iter().filter_map(Uri::parse) {
+        let (scheme, host) = (scheme.to_lowercase(), authority.to_lowercase());
+        spellings.push(format!("{scheme}:{authority}{path}"));
+        spellings.push(format!("{scheme}:{host}{path}"));
+        spellings.extend((scheme == "file" && host.is_empty()).then(|| format!("file:///{path}")));
+    }
+    let resolved = spellings.iter().map(|it| normalized(it));
+    let resolved = Vec::from_iter(resolved.map(|it| without_final_slash(&it)));
+    [spellings, resolved].concat()
 }
 
 /// The form in which texts that differ only in case or in their Unicode encoding are equal.
@@ -81,7 +117,7 @@ pub(crate) fn folded(text: &str) -> String {
     upper.flat_map(char::to_lowercase).collect()
 }
 
-fn is_absolute(path: &str) -> bool {
+pub(crate) fn is_absolute(path: &str) -> bool {
     matches!(
         path.as_bytes(),
         [b'/', ..] | [b'A'..=b'Z' | b'a'..=b'z', b':', b'/' | b'\\', ..]
@@ -99,7 +135,7 @@ pub(crate) fn paths(text: &str) -> Option<Vec<String>> {
     Some(paths.map(|path| without_final_slash(&path)).collect())
 }
 
-pub(crate) fn without_final_slash(path: &str) -> String {
+fn without_final_slash(path: &str) -> String {
     let trimmed = path.strip_suffix('/').filter(|rest| !rest.is_empty());
     trimmed.unwrap_or(path).to_owned()
 }

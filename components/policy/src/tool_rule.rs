@@ -16,13 +16,12 @@ use crate::expression::{
     has, has_argument, of_call, reads, tool_names, view, walk,
 };
 use crate::logic::Logic;
+use crate::problem::Mistake;
+use crate::views;
 
 /// The context attribute with the results of [`Comparison`]s. The schema lacks it, so no policy can
 /// name it.
 pub(crate) const RESULTS: &str = "comparisons";
-
-/// A problem's message and hint.
-pub(crate) type Mistake = (String, &'static str);
 
 /// How much of a call a query describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +84,7 @@ impl ToolRule {
             return Ok(None);
         }
         let condition = Condition::of(&json);
-        check_views(&condition)?;
+        views::check(&condition)?;
         let is_permit = policy.effect() == Effect::Permit || approval.is_some();
         let only_holds = policy.effect() == Effect::Forbid && approval.is_some();
         let mut rewriter = Rewriter {
@@ -161,32 +160,6 @@ fn summarize(policy: &Policy, json: &Value, approval: Option<String>) -> Summary
     }
 }
 
-/// Refuses a use of a view that the rewriter cannot replace, since no request has the views.
-fn check_views(condition: &Condition) -> Result<(), Mistake> {
-    let is_misused = |atom: &Value| {
-        let is_text_test =
-            |it: Comparison| !it.signed_tests().any(|it| matches!(it.0, Test::Order(..)));
-        let is_presence_test = atom.get("has").and_then(|_| context_path(atom));
-        argument_paths(atom)
-            .iter()
-            .any(|(view, _)| *view != View::Written)
-            && is_presence_test.is_none_or(|path| path.len() < 2)
-            && !of_call(&Logic::Atom(atom.clone()), true).is_some_and(is_text_test)
-    };
-    match condition
-        .atoms()
-        .into_iter()
-        .any(|(atom, _)| is_misused(atom))
-    {
-        true => Err((
-            "`path_of`, `host_of`, `domain_of` and `lowercase` can only be compared with strings"
-                .to_owned(),
-            "name an argument and use `like`, `==` or `contains`, as in `context.host_of.url == \"a.example\"`",
-        )),
-        false => Ok(()),
-    }
-}
-
 struct Rewriter {
     id: String,
     /// Whether its forms are permits.
@@ -249,8 +222,11 @@ impl Rewriter {
         // In an allowlist, Cedar's equality already refuses other types and spellings.
         let needs_more = |it: &Comparison| {
             let mut tests = it.signed_tests();
+            let is_subset_test = atom.get("containsAll").is_some();
             it.view != View::Written
-                || tests.any(|(test, is_denylist)| is_denylist || !matches!(test, Test::OneOf(_)))
+                || tests.any(|(test, is_denylist)| {
+                    (is_denylist && !is_subset_test) || !matches!(test, Test::OneOf(_))
+                })
         };
         match of_call(&unchanged, is_positive == self.restricts).filter(needs_more) {
             Some(comparison) => self.result_of(comparison),
@@ -295,6 +271,7 @@ fn allowlists(alternatives: &[Condition], strict_result: bool) -> Vec<Comparison
         };
         Some(Comparison {
             tests,
+            needs_list: false,
             ..group.into_iter().next()?
         })
     };

@@ -88,7 +88,12 @@ fn the_documented_policies_guard_the_official_servers() {
         ),
         (&support, read, at("shared.txt"), refused),
         (&support, read, at("shared/../shared.txt"), refused),
-        (&support, read, json!({ "path": "shared.txt" }), refused),
+        (
+            &support,
+            read,
+            json!({ "path": "shared.txt" }),
+            "only absolute paths",
+        ),
         (&support, read, at("shared/.env/."), refused),
         (&support, "files__write_file", at("c.txt"), refused),
         (
@@ -124,6 +129,12 @@ fn the_documented_policies_guard_the_official_servers() {
         );
     }
     assert!(!data.path().join("c.txt").exists() && !data.path().join("shared/moved").exists());
+
+    let checked = mesh.json(&["policy", "check"]).to_string();
+    assert!(
+        !checked.contains("no policy tests") && !checked.contains("no tool that"),
+        "{checked}"
+    );
 
     // The memory server also has its graph as a resource.
     let own = "/agents/memory/mcp";

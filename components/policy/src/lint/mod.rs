@@ -1,8 +1,9 @@
 //! Finds valid policies that do not do what they seem to say, and corrects them.
 //!
-//! Reading order: `scope` (what a policy opens), `patterns` (how it compares strings), `names`
-//! (whether the mesh has what it names).
+//! Reading order: `scope` (what a policy opens), `patterns` (how it compares strings), `names` and
+//! `arguments` (whether the mesh and its servers have what it names).
 
+mod arguments;
 mod names;
 mod patterns;
 mod scope;
@@ -70,10 +71,10 @@ pub fn lint(sources: &[Source], mesh: &Mesh) -> Vec<Warning> {
         .flatten()
         .filter_map(Parsed::new)
         .collect();
-    let servers = names::Servers::parse(mesh);
+    let servers = arguments::Servers::parse(mesh);
     let review = |policy| {
         let mut review = Review::new(policy);
-        let declarations = servers.check(&mut review);
+        let declarations = servers.check(&mut review, &policies);
         names::check(&mut review, mesh);
         patterns::check(&mut review, &declarations);
         scope::check(&mut review, &policies, mesh);
@@ -142,7 +143,13 @@ impl<'a> Review<'a> {
         let corrected = Some(self.corrected).filter(|it| *it != self.policy.json);
         let correction = corrected.and_then(|json| {
             let policy = cedar_policy::Policy::from_json(None, json).ok()?;
-            crate::tooling::format(policy.to_string()).ok()
+            let text = crate::tooling::format(policy.to_string()).ok()?;
+            let source = [Source {
+                name: String::new(),
+                text,
+            }];
+            load(Vocabulary::get().ok()?, &source).ok()?;
+            source.into_iter().next().map(|it| it.text)
         });
         (!self.messages.is_empty()).then(|| Warning {
             source: located.source.name.clone(),

@@ -2,10 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::names::Declarations;
+use super::arguments::Declarations;
 use super::{Review, argument_name};
 use crate::comparison::{Comparison, Test, View};
-use crate::expression::{ARGUMENTS, attribute, binary, context};
+use crate::expression::{
+    ARGUMENTS, VIEWS, argument_paths, attribute, binary, context, is_search, not, view,
+};
 
 /// Parts of the names of arguments that usually hold URLs, addresses and paths.
 const URL_WORDS: [&str; 6] = ["url", "uri", "link", "href", "endpoint", "webhook"];
@@ -16,6 +18,7 @@ const PATH_WORDS: [&str; 6] = ["path", "file", "dir", "folder", "source", "desti
 struct Use<'a> {
     atom: &'a Value,
     comparison: &'a Comparison,
+    policy: &'a Value,
     /// The pattern, or the first string.
     text: String,
     is_pattern: bool,
@@ -31,9 +34,14 @@ pub(super) fn check(review: &mut Review<'_>, declarations: &Declarations<'_>) {
         let Some(comparison) = policy.comparison(atom, is_positive) else {
             continue;
         };
-        let found = Use::new(atom, &comparison).filter(|_| !declarations.is_enum(atom));
-        let Some((found, (why, safe))) = found.as_ref().zip(found.as_ref().and_then(Use::finding))
-        else {
+        let Some(found) = Use::new(atom, &comparison, &policy.json) else {
+            continue;
+        };
+        let finding = match declarations.searches_text(atom) && comparison.needs_list {
+            true => found.substring(),
+            false => found.finding().filter(|_| !declarations.is_enum(atom)),
+        };
+        let Some((why, safe)) = finding else {
             continue;
         };
         let name = argument_name(&comparison);
@@ -43,7 +51,7 @@ pub(super) fn check(review: &mut Review<'_>, declarations: &Declarations<'_>) {
 }
 
 impl<'a> Use<'a> {
-    fn new(atom: &'a Value, comparison: &'a Comparison) -> Option<Self> {
+    fn new(atom: &'a Value, comparison: &'a Comparison, policy: &'a Value) -> Option<Self> {
         let (test, is_denylist) = comparison.signed_tests().next()?;
         let (text, is_pattern) = match test {
             Test::Like(parts) => (parts.join("*"), true),
@@ -53,6 +61,7 @@ impl<'a> Use<'a> {
         let found = Self {
             atom,
             comparison,
+            policy,
             text,
             is_pattern,
             is_denylist,
@@ -67,6 +76,11 @@ impl<'a> Use<'a> {
             View::Domain => self.open_domain("domain_of"),
             View::Path => self.open_folder(),
             View::Lowercase => None,
+            View::Written if is_search(self.atom) && !self.is_denylist => {
+                self.open_list(is_mail_field)
+            }
+            View::Written if self.atom.get("containsAll").is_some() => None,
+            View::Written if !self.is_pattern && self.text.contains('*') => self.wildcard(),
             View::Written if self.text.starts_with("http") && self.text.contains("://") => {
                 self.url()
             }
@@ -108,11 +122,61 @@ impl<'a> Use<'a> {
         }
         let why =
             "whose `*` also matches `/`, `?` and `@`, so any host passes; `host_of` reads the host";
-        let path = if path == "/*" { "" } else { path };
-        let rest = self.like(ARGUMENTS, &format!("{scheme}://*{path}"));
-        authority
-            .contains('*')
-            .then(|| (why, binary("&&", in_domain, rest)))
+        let rest = match path {
+            "" | "/*" if authority == host => self.like(ARGUMENTS, &format!("{scheme}://*")),
+            _ => self.atom.clone(),
+        };
+        let is_host = |(view, path): &(View, Vec<String>)| {
+            *view == View::Host && self.comparison.path.get(1..) == Some(path)
+        };
+        let is_open = authority.contains('*') && !argument_paths(self.policy).iter().any(is_host);
+        is_open.then(|| (why, binary("&&", in_domain, rest)))
+    }
+
+    /// `contains` on a string, which Cedar defines only for sets.
+    fn substring(&self) -> Option<Finding> {
+        let own = VIEWS
+            .into_iter()
+            .find(|it| view(it) == Some(self.comparison.view))?;
+        let text = match self.text.strip_prefix('@') {
+            Some(domain) => self.like("domain_of", domain),
+            None if own == ARGUMENTS && self.is_denylist => {
+                self.like("lowercase", &format!("*{}*", self.text))
+            }
+            None => self.like(own, &format!("*{}*", self.text)),
+        };
+        let safe = if self.atom.get("contains").is_some() {
+            text
+        } else {
+            self.atom.clone()
+        };
+        Some((
+            "but `contains` is for lists, so every such call is refused; text needs `like`",
+            safe,
+        ))
+    }
+
+    /// An allowlist such as `to.contains("a@acme.example")`, which any further recipient passes.
+    fn open_list(&self, is_mail_field: bool) -> Option<Finding> {
+        let Some((Test::OneOf(literals), _)) = self.comparison.signed_tests().next() else {
+            return None;
+        };
+        let allowed = Vec::from_iter(literals.iter().map(|it| json!({ "Value": it })));
+        let safe = binary(
+            "containsAll",
+            json!({ "Set": allowed }),
+            self.access(ARGUMENTS),
+        );
+        // A list of labels may well be meant to have one among others.
+        (is_mail_field || self.text.contains(['@', '/']))
+            .then_some(("but allows any other element beside it", safe))
+    }
+
+    fn wildcard(&self) -> Option<Finding> {
+        let like = self.like(ARGUMENTS, &self.text);
+        let safe = self.atom.get("!=").map(|_| not(like.clone()));
+        let safe = safe.or(self.atom.get("==").map(|_| like))?;
+        Some(("but `*` is a wildcard only with `like`", safe))
     }
 
     fn address(&self) -> Option<Finding> {
@@ -154,8 +218,8 @@ impl<'a> Use<'a> {
             false if self.is_pattern => self.like("path_of", &format!("*/{}", self.text)),
             false => return None,
         };
-        let why = "but a file has many names, such as in another case; `path_of` covers them, \
-                   and an allowlist also covers the folders above";
+        let why = "but a file has many names, such as in another case; `path_of` covers them \
+                   and refuses relative paths; only an allowlist covers the folders above";
         is_path.then_some((why, safe))
     }
 

@@ -41,6 +41,15 @@ pub(super) fn check(review: &mut Review<'_>, policies: &[Parsed<'_>], mesh: &Mes
     if policy.is_permit() && !is_listed_elsewhere && !policies.iter().any(may_list) {
         permit_list(review);
     }
+    let hides =
+        policy.is_forbid() && policy.covers("list") && policy.result(Call::List) == Some(true);
+    if hides && reads(&policy.json, &CALL) {
+        review.warn("also forbids the action `list`, which has no tool, so the server is hidden and no call works".to_owned());
+        review.set(
+            "action",
+            json!({ "op": "==", "entity": { "type": "Action", "id": "invoke" } }),
+        );
+    }
     let is_closed = |call| {
         let closes = |it: &Parsed<'_>| it.is_forbid() && it.result(call) == Some(true);
         others().any(|other| other.covers("invoke") && closes(other))

@@ -29,10 +29,21 @@ fn mesh() -> Mesh {
     ];
     let lists = json!({ "tools": tools, "prompts": [{ "name": "advice", "arguments": [{ "name": "topic" }] }] });
     Mesh {
-        agents: Some(vec!["shop".to_owned(), "down".to_owned()]),
+        agents: Some(vec![
+            "shop".to_owned(),
+            "down".to_owned(),
+            "mail".to_owned(),
+        ]),
         servers: Some(vec![
             ("shop".to_owned(), Some(lists.to_string())),
             ("down".to_owned(), None),
+            (
+                "mail".to_owned(),
+                Some(
+                    json!({ "tools": [tool("send", json!({ "to": text, "cc": text }))] })
+                        .to_string(),
+                ),
+            ),
         ]),
         models: Some(vec!["gpt-*".to_owned(), "small".to_owned()]),
         groups: vec!["support".to_owned()],
@@ -89,6 +100,13 @@ forbid: context has args.stages && context.args.stages == "prod" | another case 
 forbid: context has args.stages && context.args.stages != "dev" | never matches | ["dev"].containsAll(context.args.stages)
 forbid: context has tool && context.args.amount > 100 | every call of `lookup` | context has args.amount
 forbid: context has tool && context.tool == "shop__refund" | without the prefix | context.tool == "refund"
+forbid: !(context has tool && context.tool == "lookup") | server is hidden | action == Action::"invoke"
+forbid: context has args.sql && context.args.sql.contains("DROP") | is for lists | context.lowercase.sql like "*DROP*"
+forbid: context has args.sql && context.args.sql != "select *" | wildcard only | !(context.args.sql like "select *")
+forbid: context has args.stages && !context.args.stages.containsAny(["a@b", "c@d"]) | any other element | ["a@b", "c@d"].containsAll(context.args.stages)
+forbid: context has args.url && !(context.args.url like "https://*.a.example/public/*") | any host passes | context.args.url like "https://*.a.example/public/*"
+@aproval("a") forbid (principal, action == Action::"invoke", resource); | has no effect | @approval("a")
+forbid (principal, action, resource == Agent::"mail") when { context has args.to && context.domain_of.to == "a.example" }; | no policy tests `cc` of the tool `send` | -
 forbid: context has args.id && context.args.id like "1*" | not its type | -
 forbid: context has args.mode && context.args.mode == "quick" | not among its values | -
 forbid: context has tool && context.tool like "erase*" | tool `erase*` | -

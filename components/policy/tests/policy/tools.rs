@@ -154,6 +154,70 @@ fn a_forbid_on_the_written_value_covers_its_other_types_and_spellings() {
 }
 
 #[test]
+fn a_test_of_a_set_keeps_its_meaning() {
+    for view in ["args", "lowercase"] {
+        check_forbid(
+            &format!(r#"context.{view}.x.contains("drop")"#),
+            r#"["a"]"#,
+            r#""drop t" | "a" | ["drop"]"#,
+        );
+    }
+    check_forbid(
+        r#"["a"].containsAll(context.args.x)"#,
+        r#"["a","b"]"#,
+        r#"["a"] | []"#,
+    );
+}
+
+#[test]
+fn a_forbidden_resource_is_refused_in_the_spellings_that_sdks_accept() {
+    let policy = r#"forbid(principal, action, resource) when { context has uri &&
+        (context.uri like "doc://secret/*" || context.uri == "note:a" || context.uri == "file:///a/b") };"#;
+    let set = load(&[("all.cedar", ALL), ("p.cedar", policy)]);
+    let refused = [
+        "DOC://secret/1",
+        "doc://SECRET/1",
+        " D\toc://secret/1",
+        "Note:a?b",
+        "note:a#b",
+        "FILE:/a/b",
+        "file:a/./b/",
+    ];
+    for uri in refused
+        .into_iter()
+        .chain(["doc://public/1", "note:A", "file:///a/B"])
+    {
+        let read = Query {
+            context: vec![text("uri", uri)],
+            ..query("invoke", Kind::Agent, "a")
+        };
+        let verdicts = set.evaluate(&subject(Kind::User, "eve", &[]), &[read]);
+        assert_eq!(verdicts[0].allowed, !refused.contains(&uri), "{uri}");
+    }
+}
+
+#[test]
+fn a_comparison_that_no_value_can_pass_is_refused() {
+    for (comparison, hint) in [
+        (r#"domain_of.to like "*@evil.example""#, "without `@`"),
+        (r#"host_of.url == "https://evil.example""#, "a scheme"),
+        (r#"host_of.url != "evil.example:8080""#, "a port"),
+        (r#"host_of.url == "*.evil.example""#, "only with `like`"),
+        (r#"path_of.path like "secret/*""#, "absolute"),
+        (r#"path_of.path like "/data/secret/""#, "end with `/*`"),
+    ] {
+        let policy = format!(
+            "forbid(principal, action, resource) when {{ context has tool && context.{comparison} }};"
+        );
+        let problems = refused(&[("p.cedar", &policy)]);
+        assert!(
+            problems[0].hint.as_ref().unwrap().contains(hint),
+            "{problems:?}"
+        );
+    }
+}
+
+#[test]
 fn each_element_may_match_another_allowed_pattern_but_combinations_stay_forbidden() {
     let (allowed, refused) = (
         r#"["a@acme.example","b@partner.example"] | "a@acme.example, b@partner.example" | []"#,

@@ -180,6 +180,9 @@ async fn exceptions(viewer: Viewer, grant: &Grant, expected: Verdict) -> Vec<Str
                 let effect = match entry.verdict {
                     _ if !is_tool && !grant.tools.is_empty() => continue,
                     verdict if verdict == expected => continue,
+                    Verdict::Allowed if expected == Verdict::Denied && grant.approval => {
+                        "access remains, now without approval, through"
+                    }
                     _ if expected == Verdict::Denied => "access remains through",
                     Verdict::Denied => "access is still denied by",
                     Verdict::Approval => "calls can need approval by",

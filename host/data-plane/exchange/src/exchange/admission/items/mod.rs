@@ -18,7 +18,10 @@ use kgents_mcp::exchange_adapter::{REFUSED_ITEM, REFUSED_TOOL};
 use kgents_ports::principal::Principal;
 use kgents_ports::{Action, Annotations, DependsOn, Item, PolicyRequest, bug};
 use kgents_types::{Call, Failure, FailureKind, McpCall, Operation};
-use params::{checked_arguments, checked_prompt_arguments, items, recorded, without_secrets};
+use params::{
+    checked_arguments, checked_prompt_arguments, has_relative_path, items, recorded,
+    without_secrets,
+};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -298,6 +301,10 @@ impl Exchange {
         );
         if decision.is_some_and(|decision| &*decision.policy == "policy-error") {
             failure = failure.hint("a policy reads an argument that is missing or has another type; the mesh's log names it");
+        } else if has_relative_path(item) {
+            failure = failure.hint(
+                "policies can judge only absolute paths; if a path is relative, give it in full",
+            );
         } else if decision.is_some_and(|decision| !decision.is_forbidden()) {
             failure = failure.hint("no policy permits it; an operator can run kgents access grant");
         }

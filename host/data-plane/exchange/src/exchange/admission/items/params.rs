@@ -91,6 +91,21 @@ pub(super) fn invalid_arguments(tool: &Tool, why: &str) -> Failure {
     .fact(REFUSED_TOOL, recorded(&tool.name))
 }
 
+/// Whether a tool call seems to have a relative path, which its model could correct.
+pub(super) fn has_relative_path(item: &Item) -> bool {
+    let Item::Tool {
+        arguments: Some(arguments),
+        ..
+    } = item
+    else {
+        return false;
+    };
+    let arguments: Object = serde_json::from_str(arguments).unwrap_or_default();
+    arguments
+        .text("path")
+        .is_some_and(|path| !path.starts_with('/') && !path.contains(':'))
+}
+
 /// A name from the caller, on one line and of bounded length.
 pub(super) fn recorded(name: &str) -> String {
     clip(name, NAME_CHARS_MAX)
