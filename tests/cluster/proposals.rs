@@ -1,5 +1,5 @@
 //! Proposals as resources: of a policy, of a Deployment's scale, of an image that fails, and of a
-//! forbidden group.
+//! forbidden group. Grants write their resources in the same way.
 
 use serde_json::{Value, json};
 
@@ -124,5 +124,21 @@ pub fn run(cluster: &Cluster) {
     cluster.kubectl("-n kgents delete policy reviewer");
     assert_has(until("broken", "Failed").to_string(), "rolled back");
     assert_eq!(image(), before);
+    grant_and_revoke(cluster);
     cluster.helm(&[]);
+}
+
+/// Both commands return only once the controller has delivered the change.
+fn grant_and_revoke(cluster: &Cluster) {
+    let cli = |words: &str| cluster.try_kgents(&Vec::from_iter(words.split(' ')));
+    let may_call = || cli("policy explain --as user:sam invoke abacus").is_ok();
+    assert!(!may_call());
+    let granted = cli("access grant --user sam --agent abacus --output json").unwrap();
+    let granted: Value = serde_json::from_str(&granted).unwrap();
+    let id = granted["id"].as_str().unwrap();
+    assert!(may_call());
+    assert_has(cluster.kubectl("-n changes get policies"), id);
+    cli(&format!("access revoke {id}")).unwrap();
+    assert!(!may_call());
+    assert!(!cluster.kubectl("-n changes get policies").contains(id));
 }
