@@ -83,7 +83,7 @@ impl Comparison {
         Some(is_strict == self.strict_result)
     }
 
-    /// What a server may take the value for. `None` if that cannot be told.
+    /// The possible interpretations of a value. `None` if it cannot be parsed unambiguously.
     fn readings(&self, value: &Value) -> Option<Vec<Value>> {
         let Value::String(text) = value else {
             return (self.view == View::Written).then(|| vec![value.clone()]);

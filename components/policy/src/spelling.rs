@@ -93,7 +93,7 @@ impl<'a> Uri<'a> {
     }
 }
 
-/// What the URL parsers of MCP's SDKs make of a URI, also without its query and fragment.
+/// Normalizes a URI as MCP's SDKs do, with and without its query and fragment.
 fn uri_spellings(text: &str) -> Vec<String> {
     let text = text
         .trim_matches(char::is_control)
@@ -193,7 +193,7 @@ fn percent_decoded(text: &str) -> String {
 pub(crate) struct Url<'a> {
     scheme: String,
     pub host: String,
-    /// What follows the port.
+    /// The path, query and fragment.
     rest: &'a str,
 }
 

@@ -21,7 +21,7 @@ const FAMILIES: [&[&str]; 3] = [
 /// Each server's name, and its lists if they are known.
 pub(super) struct Servers<'a>(Option<Vec<(&'a str, Option<Value>)>>);
 
-/// What tools declare for the arguments that a policy's atoms read.
+/// The schemas of the arguments that a policy reads, for each tool.
 #[derive(Default)]
 pub(super) struct Declarations<'a>(Vec<Declaration<'a>>);
 

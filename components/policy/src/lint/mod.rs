@@ -18,7 +18,7 @@ use crate::logic::Logic;
 use crate::problem::Source;
 use crate::schema::Vocabulary;
 
-/// What is known of the mesh in which the policies run. `None` is unknown.
+/// The mesh's agents, servers, models and groups. `None` is unknown.
 #[derive(Debug, Default)]
 pub struct Mesh {
     /// The names of all agents.

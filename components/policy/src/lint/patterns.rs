@@ -25,7 +25,7 @@ struct Use<'a> {
     is_denylist: bool,
 }
 
-/// What is wrong, and the expression to write instead.
+/// A warning's reason, and the corrected expression.
 type Finding = (&'static str, Value);
 
 pub(super) fn check(review: &mut Review<'_>, declarations: &Declarations<'_>) {

@@ -72,16 +72,16 @@ pub struct GrantArgs {
 /// `kgents access show`
 #[derive(Debug, Args)]
 pub struct ShowAccessArgs {
-    /// What this user can use
+    /// Show this user's access
     #[arg(long, value_name = "NAME", conflicts_with = "calling_agent")]
     pub user: Option<String>,
-    /// What a member of this group can use, or a further group of the caller; repeatable
+    /// Show this group's access, or add the group to the caller; repeatable
     #[arg(long = "group", value_name = "NAME")]
     pub groups: Vec<String>,
-    /// What this agent can use
+    /// Show this agent's access to others
     #[arg(long, value_name = "NAME")]
     pub calling_agent: Option<String>,
-    /// Who can use this agent or MCP server
+    /// Show the callers that can use this agent or MCP server
     #[arg(long, value_name = "NAME")]
     pub agent: Option<String>,
 }

@@ -79,9 +79,9 @@ pub struct Handles {
     pub kubernetes: Option<Kubernetes>,
     /// The mesh folder, if there is one.
     pub folder: Option<Arc<dyn MeshFolder>>,
-    /// Knows the models that can be granted.
+    /// Lists the models that can be granted.
     pub models: Arc<kgents_inference::Gateway>,
-    /// Know the groups of their users.
+    /// The API keys, which supply their users' groups.
     pub api_keys: Arc<kgents_api_keys::ApiKeys>,
     /// `oauth` of mesh.yaml.
     pub oauth: Option<kgents_config::oauth::OAuth>,

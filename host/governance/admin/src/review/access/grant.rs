@@ -54,7 +54,7 @@ pub struct Grant {
     /// The name of its policy, and of its file or resource. Equal grants have the same id.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub id: String,
-    /// Who gets access.
+    /// The caller that gets access.
     pub caller: Caller,
     /// The agent; absent for models.
     #[serde(default, skip_serializing_if = "Option::is_none")]

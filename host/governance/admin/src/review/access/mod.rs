@@ -70,14 +70,14 @@ pub struct AccessQuestion {
     pub all: bool,
 }
 
-/// Who can use what.
+/// Callers' access to agents, tools and models.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AccessReport {
     /// The decisions.
     pub access: Vec<Entry>,
     /// The grants for the question's caller and agent.
     pub grants: Vec<Grant>,
-    /// What the mesh cannot know, or has left out.
+    /// Caveats, such as unknown groups or omitted rows.
     pub notes: Vec<String>,
 }
 
@@ -91,7 +91,7 @@ pub struct Entry {
     pub groups: Vec<String>,
     /// The agent; null for a model.
     pub agent: Option<String>,
-    /// What `name` names.
+    /// The kind of item that `name` refers to.
     pub kind: Kind,
     /// A name, a URI or a URI template.
     pub name: String,
@@ -122,7 +122,7 @@ pub enum Kind {
     Model,
 }
 
-/// What happens to a call.
+/// The policies' verdict on a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "AccessVerdict")]

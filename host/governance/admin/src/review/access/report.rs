@@ -262,7 +262,7 @@ fn is_member(principal: &Principal, group: &str) -> bool {
     }
 }
 
-/// What a server last listed to the mesh; `None` if it has not yet.
+/// A server's cached lists; `None` until it has sent them.
 pub(super) fn items(handles: &Handles, server: &Agent) -> Option<Vec<(Kind, String, Item)>> {
     let offer = handles.context.exchange.upstream.offer(server)?;
     let mut items = Vec::new();
