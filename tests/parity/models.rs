@@ -32,4 +32,29 @@ fn a_gateway_passes_a_providers_status_body_and_headers() {
         assert_eq!(native.json(), json!({ "beta": "on" }));
         assert_eq!(Normalized::answer(&relayed), Normalized::answer(&native));
     }
+    // `{"model":"200"}`
+    let gzip = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\x03\xab\x56\xca\xcd\x4f\x49\xcd\x51\xb2\x52\x32\x32\x30\x50\xaa\x05\x00\xdb\x54\x7f\x26\x0f\x00\x00\x00";
+    for (method, path, header, status) in [
+        ("POST", "/v1/responses", ("content-encoding", "gzip"), 200),
+        ("POST", "/v1/responses", ("content-encoding", "zstd"), 400),
+        ("POST", "/v1/responses", ("content-encoding", "lzma"), 415),
+        ("GET", "/v1/responses", ("sec-websocket-version", "13"), 426),
+        (
+            "POST",
+            "/v1/files",
+            ("anthropic-version", "2023-06-01"),
+            404,
+        ),
+    ] {
+        let [native, relayed] = clients.clone().map(|client| {
+            let request = client.request(method, path).header(header.0, header.1);
+            let body = if method == "POST" { &gzip[..] } else { &[] };
+            request
+                .header("content-type", "application/json")
+                .body(body)
+                .send()
+        });
+        assert_eq!([native.status, relayed.status], [status; 2], "{header:?}");
+        assert_eq!(relayed.json(), native.json());
+    }
 }

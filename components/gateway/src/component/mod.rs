@@ -108,7 +108,7 @@ async fn serve(setup: &Setup, head: &Head, request: IncomingRequest, out: Respon
     let path = head.borrow().path;
     let token = ingress::token(&head.headers, path);
     let max = ingress::body_bytes(ingress::path_bytes(setup.body_max, path), token.is_some());
-    let decoding = ingress::read_request(head.borrow(), || incoming::body(request, max));
+    let decoding = ingress::read_request(head.borrow(), || max, |max| incoming::body(request, max));
     let (call, shape) = decoding.await;
     let call = match call {
         Ok(call) => call,

@@ -7,14 +7,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE};
 use http::uri::Authority;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use kgents_types::{Call, Failure, FailureKind, Payload, ReplyHead};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use kgents_types::{Call, Failure, FailureKind, InferenceApi, Payload, ReplyHead};
 
 use crate::decode::decode;
 use crate::exchange_wire::WireError;
 use crate::head::RequestHead;
-use crate::path::{Refusal, accepts, is_model_path};
-use crate::reply::{Encoded, ReplyShape};
+use crate::path::{Refusal, Route, accepts, is_model_path};
+use crate::reply::{Encoded, ReplyBinding, ReplyShape};
+use crate::{content_encoding, openai};
 
 /// The liveness probe; needs no authentication.
 pub const HEALTH_PATH: &str = "/healthz";
@@ -136,28 +137,60 @@ pub fn body_timed_out() -> Failure {
     Failure::new(FailureKind::Malformed, "timed out reading the body")
 }
 
-/// Decodes a request, and returns the call or failure with the shape of its response. `read` reads
-/// the body, and is called only if the endpoint has one.
+/// Decodes a request, and returns the call or failure with the shape of its response. If the
+/// endpoint has a body, `read` reads at most `max` bytes, which also limit its decompressed size.
 pub async fn read_request<F>(
     head: RequestHead<'_>,
-    read: impl FnOnce() -> F,
+    max: impl FnOnce() -> usize,
+    read: impl FnOnce(usize) -> F,
 ) -> (Result<Call, Failure>, ReplyShape)
 where
     F: Future<Output = Result<Bytes, Failure>>,
 {
-    let body = match accepts(head.method, head.path) {
+    let route = accepts(head.method, head.path);
+    let is_model = is_model_path(head.path);
+    // An upload to an API that is not served is read too. Its sender would otherwise see a reset.
+    let needs_body = route
+        .as_ref()
+        .map_or(is_model && head.method == Method::POST, Route::needs_body);
+    let (body, max) = match needs_body.then(max) {
+        Some(max) => (read(max).await, max),
+        None => (Ok(Bytes::new()), 0),
+    };
+    let body = match route {
+        _ if is_model => model_body(&head, route, body, max),
+        Ok(route) => body.map_err(|failure| Refusal::new(failure, route.reply())),
         Err(refusal) => Err(refusal),
-        Ok(route) if route.needs_body() => {
-            let body = read().await;
-            body.map_err(|failure| Refusal::new(failure, route.reply()))
-        }
-        Ok(_) => Ok(Bytes::new()),
     };
     let (call, reply) = match body.and_then(|body| decode(&head, body)) {
         Ok(decoded) => (Ok(decoded.call), decoded.reply),
         Err(refusal) => (Err(*refusal.failure), refusal.reply),
     };
     (call, reply.negotiated(head.headers))
+}
+
+/// Returns the plain body of a request to a model API, or its refusal in the client's format.
+fn model_body(
+    head: &RequestHead<'_>,
+    route: Result<Route<'_>, Refusal>,
+    body: Result<Bytes, Failure>,
+    max: usize,
+) -> Result<Bytes, Refusal> {
+    let (reply, body) = match route {
+        Ok(route) if route.needs_body() => {
+            let plain = |body| content_encoding::decode(head.headers, body, max);
+            (route.reply(), body.and_then(plain))
+        }
+        Ok(route) => (route.reply(), body),
+        // Both vendors have paths such as `/v1/files`.
+        Err(refusal) if head.headers.contains_key("anthropic-version") => {
+            let binding = ReplyBinding::OpenAi(InferenceApi::Messages);
+            (ReplyShape::new(binding), Err(*refusal.failure))
+        }
+        Err(refusal) => (refusal.reply, Err(*refusal.failure)),
+    };
+    let body = openai::refuse_websocket(head.headers).and(body);
+    body.map_err(|failure| Refusal::new(failure, reply))
 }
 
 /// An encoded unary result.

@@ -30,7 +30,9 @@
 
 mod admin;
 mod agent_error;
+pub mod baggage;
 pub mod card;
+mod content_encoding;
 pub mod decode;
 mod error_body;
 pub mod exchange_reader;

@@ -2,7 +2,8 @@
 //! of OpenAI and Anthropic.
 
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::header::{SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind, InferenceApi, InferenceCall, Operation, Payload};
 use serde_json::json;
@@ -12,6 +13,33 @@ use crate::query;
 
 /// The longest `Retry-After` in seconds that a client should sleep for.
 const RETRY_SECONDS_MAX: u64 = 60;
+
+/// The failure metadata key that turns a 405 into a 426.
+const WEBSOCKET_FACT: &str = "websocket";
+
+/// Refuses a WebSocket handshake with 426, on which clients such as Codex use HTTP at once. Proxies
+/// and Spin remove `Upgrade`, but not the handshake's own headers.
+pub(crate) fn refuse_websocket(headers: &HeaderMap) -> Result<(), Failure> {
+    let mut upgrades = headers.get_all(UPGRADE).iter();
+    let is_handshake = headers.contains_key(SEC_WEBSOCKET_VERSION)
+        || headers.contains_key(SEC_WEBSOCKET_KEY)
+        || upgrades.any(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"));
+    if !is_handshake {
+        return Ok(());
+    }
+    let message = "this mesh serves neither WebSockets nor the Realtime API";
+    Err(Failure::new(FailureKind::MethodNotAllowed, message)
+        .hint("use POST, with `stream: true` for a stream")
+        .fact(WEBSOCKET_FACT, "refused"))
+}
+
+/// Whether a failure is from [`refuse_websocket`].
+pub(crate) fn is_about_websocket(failure: &Failure) -> bool {
+    failure
+        .metadata
+        .iter()
+        .any(|(name, _)| name == WEBSOCKET_FACT)
+}
 
 /// Decodes a request. `name` is the path's model, deployment or response id.
 pub(crate) fn decode(

@@ -239,6 +239,9 @@ impl ReplyShape {
             encoded
                 .headers
                 .extend(crate::openai::failure_headers(failure, retry_after));
+            if crate::openai::is_about_websocket(failure) {
+                encoded.status = StatusCode::UPGRADE_REQUIRED;
+            }
             if let Some(own) = crate::openai::provider_error(failure) {
                 (encoded.status, encoded.content_type, encoded.body) = own;
             }

@@ -143,7 +143,13 @@ pub struct InferenceCall {
 impl InferenceCall {
     /// The headers that reach a provider. Others could identify the caller, or select a project or
     /// an earlier response of the account that all callers share.
-    pub const HEADERS: [&str; 3] = ["anthropic-beta", "anthropic-version", "openai-beta"];
+    pub const HEADERS: [&str; 5] = [
+        "anthropic-beta",
+        "anthropic-version",
+        "openai-beta",
+        "x-codex-beta-features",
+        "x-openai-internal-codex-responses-lite",
+    ];
     /// The query parameters that reach a provider.
     pub const QUERY: [&str; 7] = [
         "after",

@@ -6,6 +6,7 @@ pub mod console;
 mod gateways;
 mod grpc;
 mod mcp;
+mod mcp_context;
 mod metrics;
 pub mod peers;
 mod readiness;
@@ -185,13 +186,8 @@ impl HttpHandler {
             headers: &parts.headers,
         };
         let peer = peers::peer(&parts.extensions);
-        let read = || {
-            self.read(
-                body,
-                self.body_bytes(peer.as_ref(), token.as_deref(), head.path),
-            )
-        };
-        let (call, shape) = ingress::read_request(head, read).await;
+        let max = || self.body_bytes(peer.as_ref(), token.as_deref(), head.path);
+        let (call, shape) = ingress::read_request(head, max, |max| self.read(body, max)).await;
         let call = self
             .check_origin(token.as_deref(), &parts.headers, parts.uri.authority())
             .and(call)

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use http::Method;
 use kgents_types::json::clip;
 use kgents_types::{
-    AdminOperation, AdminRoute, Failure, FailureKind, NucleusOperation, Payload, PushVerb, Target,
-    is_label,
+    AdminOperation, AdminRoute, Failure, FailureKind, InferenceApi, NucleusOperation, Payload,
+    PushVerb, Target, is_label,
 };
 
 use crate::head::Version;
@@ -52,6 +52,15 @@ pub fn accepts<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal>
             version: Version::Current,
         });
     }
+    if let Some(name) = models::unserved(inner) {
+        let message = format!("this mesh does not serve the {name} API");
+        let failure = Failure::new(FailureKind::UnknownMethod, message).hint(
+            "it serves chat completions, responses, embeddings, messages and models; call the \
+             provider directly for the others",
+        );
+        let reply = ReplyShape::new(ReplyBinding::OpenAi(InferenceApi::Chat));
+        return Err(Refusal::new(failure, reply));
+    }
     match inner.strip_prefix("v1/") {
         Some(rest) if !is_old(rest) => return rest_api(method, path, rest),
         _ => {}
@@ -81,10 +90,11 @@ pub fn accepts<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal>
     }
 }
 
-/// Whether a path belongs to the API of language models.
+/// Whether a path belongs to an API of language models, served or not.
 #[must_use]
 pub fn is_model_path(path: &str) -> bool {
-    models::endpoint(&Method::GET, path.trim_matches('/')).is_some()
+    let path = path.trim_matches('/');
+    models::endpoint(&Method::GET, path).is_some() || models::unserved(path).is_some()
 }
 
 /// Whether a path below `/v1/` belongs to A2A 0.3 rather than to the mesh's REST API.

@@ -4,13 +4,51 @@
 use http::Method;
 use kgents_types::InferenceApi;
 
+/// The vendors' APIs that the mesh does not serve: the start of their paths, and their names.
+#[rustfmt::skip]
+const UNSERVED: [(&str, &str); 23] = [
+    ("alpha/search", "standalone Search"),
+    ("assistants", "Assistants"), ("audio", "Audio"), ("batches", "Batches"),
+    ("chat/completions", "stored Chat Completions"), ("chatkit", "ChatKit"),
+    ("complete", "legacy Text Completions"), ("completions", "legacy Completions"),
+    ("containers", "Containers"), ("conversations", "Conversations"), ("evals", "Evals"),
+    ("files", "Files"), ("fine_tuning", "Fine-tuning"), ("images", "Images"),
+    ("messages/batches", "Message Batches"), ("moderations", "Moderations"),
+    ("realtime", "Realtime"), ("rerank", "Rerank"), ("skills", "Skills"), ("threads", "Threads"),
+    ("uploads", "Uploads"), ("vector_stores", "Vector Stores"), ("videos", "Videos"),
+];
+
+fn below_base(path: &str) -> Option<&str> {
+    let bases = ["v1/", "openai/v1/", "openai/"];
+    bases.iter().find_map(|base| path.strip_prefix(base))
+}
+
+/// Returns the name of the API that a path without an [`endpoint`] belongs to, if a vendor has one.
+pub(super) fn unserved(path: &str) -> Option<&'static str> {
+    let rest = below_base(path)?;
+    let deployment = rest
+        .strip_prefix("deployments/")
+        .and_then(|it| it.split_once('/'));
+    let rest = deployment.map_or(rest, |(_, rest)| rest);
+    if rest.starts_with("responses/") && rest.ends_with("/cancel") {
+        return Some("background Responses");
+    }
+    let is_below = |start: &str| {
+        let below = rest.strip_prefix(start);
+        below.is_some_and(|below| below.is_empty() || below.starts_with('/'))
+    };
+    UNSERVED
+        .iter()
+        .find(|(start, _)| is_below(start))
+        .map(|(_, name)| *name)
+}
+
 /// Returns the endpoint, and its parameter still percent-encoded. `path` has no outer slashes.
 pub(super) fn endpoint<'a>(
     method: &Method,
     path: &'a str,
 ) -> Option<(InferenceApi, Option<&'a str>)> {
-    let bases = ["v1/", "openai/v1/", "openai/"];
-    let rest = bases.iter().find_map(|base| path.strip_prefix(base))?;
+    let rest = below_base(path)?;
     let fixed = |rest| {
         InferenceApi::FIXED
             .into_iter()
