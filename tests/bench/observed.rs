@@ -33,22 +33,39 @@ fn first_token(scale: u32) -> Result<Vec<(&'static str, f64)>> {
         reply.write("data: {\"choices\":[{}],\"usage\":{\"prompt_tokens\":1}}\n\ndata: [DONE]\n\n");
     });
     let yaml = format!(
-        "providers: {{ p: {{ url: '{}/v1', models: [m] }} }}",
+        "reservations: estimate\nproviders: {{ p: {{ url: '{}/v1', models: [m] }} }}",
         provider.url
     );
     let mesh = Mesh::with(Setup {
         yaml,
         ..Setup::default()
     });
-    let body = json!({ "model": "m", "stream": true, "messages": [{ "role": "user", "content": "hello" }] });
+    let request = |turns: usize, text: &str| {
+        let messages = vec![json!({ "role": "user", "content": text }); turns];
+        json!({ "model": "m", "stream": true, "messages": messages }).to_string()
+    };
+    let long = request(400, &"Read the file, and run its tests. ".repeat(29));
+    let [direct, metered] = first_token_ms(&provider, &mesh, &request(1, "hello"), 100 * scale)?;
+    let [long_direct, long_metered] = first_token_ms(&provider, &mesh, &long, 10 * scale)?;
+    Ok(vec![
+        ("first token, direct, p50 ms", direct),
+        ("first token, metered, p50 ms", metered),
+        ("first token of 400 KB, direct, p50 ms", long_direct),
+        ("first token of 400 KB, metered, p50 ms", long_metered),
+    ])
+}
+
+/// The median times to the first token, directly and through the mesh.
+fn first_token_ms(provider: &Scripted, mesh: &Mesh, body: &str, calls: u32) -> Result<[f64; 2]> {
     let mut sides =
         [Client::new(&provider.url, None), mesh.client()].map(|client| (client, Vec::new()));
-    for _ in 0..100 * scale {
+    for _ in 0..calls {
         for (client, times) in &mut sides {
             let began = Instant::now();
             let mut stream = client
                 .request("POST", "/v1/chat/completions")
-                .json(&body)
+                .header("content-type", "application/json")
+                .body(body)
                 .open();
             ensure!(
                 stream.status == 200 && stream.try_event()?.is_some(),
@@ -58,11 +75,7 @@ fn first_token(scale: u32) -> Result<Vec<(&'static str, f64)>> {
             while stream.try_event()?.is_some() {}
         }
     }
-    let [direct, metered] = sides.map(|(_, times)| median_ms(times));
-    Ok(vec![
-        ("first token, direct, p50 ms", direct),
-        ("first token, metered, p50 ms", metered),
-    ])
+    Ok(sides.map(|(_, times)| median_ms(times)))
 }
 
 fn tracing(scale: u32) -> Result<Vec<(&'static str, f64)>> {

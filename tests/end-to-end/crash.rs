@@ -167,7 +167,7 @@ fn assert_nothing_lost(mesh: &Mesh, acknowledged: &Acknowledged, round: usize) {
         "round {round}: {allocated} not in {bounds:?}"
     );
     let total = allocated + mesh_account["allocated"].as_u64().unwrap();
-    assert_eq!(total, 1_000_000, "round {round}: {mesh_account}");
+    assert_eq!(total, 500_000_000, "round {round}: {mesh_account}");
 }
 
 fn account(client: &Client, name: &str) -> Value {

@@ -124,7 +124,7 @@ fn a_saved_budget_applies() {
             .unwrap()
             .clone()
     };
-    assert_eq!(total(), 1_000_000);
+    assert_eq!(total(), 500_000_000);
     let budget = |tokens: u32| {
         format!(
             "apiVersion: policy.kgents.io/v1\nkind: Budget\nmetadata: {{name: mesh}}\nspec: {{account: mesh, tokens: {tokens}, window: day}}\n"

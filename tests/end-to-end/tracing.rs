@@ -55,7 +55,7 @@ fn a_stalled_collector_blocks_no_request_and_dropped_spans_are_counted() {
             client
                 .say("/agents/b-gent", "how many tokens are left?")
                 .words(),
-            "1,000,000",
+            "500,000,000",
         )
     });
     assert!(count("dropped") >= 90 && count("exported") == 0);

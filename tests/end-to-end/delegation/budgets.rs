@@ -88,7 +88,11 @@ fn model_calls_end_at_the_tokens_or_the_money_of_their_request() {
 
 #[test]
 fn a_model_call_without_a_cap_does_not_wait_for_the_calls_above_it() {
-    for (delegation, cap) in [("{}", "tokens=5000"), ("{charge: origin}", "calls=9")] {
+    // Under a request's cap, it leaves half for its siblings.
+    for (delegation, cap, expected) in [
+        ("{}", "tokens=5000", 2000..2500),
+        ("{charge: origin}", "calls=9", 4000..5000),
+    ] {
         let (mesh, provider) = with_model(delegation);
         if cap.starts_with("calls") {
             mesh.write("budgets/ada.yaml", &budget("ada", "tokens: 5000"));
@@ -105,7 +109,7 @@ fn a_model_call_without_a_cap_does_not_wait_for_the_calls_above_it() {
         assert_eq!(answer.status, 200, "{}", answer.text());
         let sent = provider.received()[0].json();
         let lowered = (sent["max_tokens"].as_u64()).or(sent["max_completion_tokens"].as_u64());
-        assert!((4000..5000).contains(&lowered.unwrap()), "{sent}");
+        assert!(expected.contains(&lowered.unwrap()), "{sent}");
         planner.release();
         holding.join().unwrap();
     }

@@ -6,7 +6,7 @@ use kgents_tests::scripted::Scripted;
 use kgents_tests::until;
 use serde_json::{Value, json};
 
-use super::{CHAT, answer, chat, entry, refuse, start};
+use super::{CHAT, MESSAGES, answer, chat, entry, refuse, start};
 
 #[test]
 fn a_cap_changes_only_for_the_budget_or_the_operator_and_a_header_says_so() {
@@ -111,4 +111,16 @@ fn a_provider_that_refuses_an_addition_of_the_mesh_is_asked_again() {
         assert_eq!(got.status, status, "{model}: {}", got.text());
         assert_eq!(server.received().pop().unwrap().json(), chat(model, &last));
     }
+}
+
+#[test]
+fn a_cap_of_zero_is_not_raised() {
+    let server = Scripted::start(answer);
+    let keys = json!({ "api": "anthropic", "max_output_tokens": 300 });
+    let settings = json!({ "providers": { "p": entry(&server, &keys) } });
+    let mesh = start(&settings, "tokens: 2000");
+    // Anthropic's clients fill the prompt cache with such a request.
+    let body = chat("m", &json!({ "max_tokens": 0 }));
+    assert_eq!(mesh.client_of("ada").post(MESSAGES, &body).status, 200);
+    assert_eq!(server.received()[0].json(), body);
 }

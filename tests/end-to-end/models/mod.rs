@@ -3,9 +3,13 @@
 mod caps;
 mod ceiling;
 mod charges;
+mod coding_session;
 pub mod differential;
+mod estimates;
 mod failover;
+mod names;
 mod requests;
+mod transport;
 
 use kgents_tests::scripted::{Received, Reply, Scripted};
 use kgents_tests::{Answer, Mesh, Setup, until};
@@ -16,7 +20,7 @@ use crate::governance::budget;
 const CHAT: &str = "/v1/chat/completions";
 const RESPONSES: &str = "/v1/responses";
 const MESSAGES: &str = "/v1/messages";
-/// The limit that `kgents init` writes.
+/// The limit of most tests.
 const DEFAULT_LIMIT: &str = "tokens: 1000000";
 const KEY: &str = "sk-provider-key";
 const POLICIES: &str = r#"

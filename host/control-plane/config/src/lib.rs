@@ -162,14 +162,18 @@ mod tests {
     }
 
     #[test]
-    fn the_init_templates_are_valid_and_equal_the_defaults() {
+    fn the_init_templates_are_valid_and_equal_the_defaults_but_for_reservations() {
         let dir = tempfile::tempdir().unwrap();
         let files = templates::write(dir.path(), "ada", false).unwrap();
         assert_eq!(files.len(), 6);
         let content = folder::read(dir.path()).unwrap();
         assert_eq!(content, folder::built_in("ada").unwrap());
-        assert_eq!(content.mesh, MeshFile::default());
-        assert_eq!(content.budgets[0].spec.tokens, 1_000_000);
+        let estimating = MeshFile {
+            reservations: providers::Reservations::Estimate,
+            ..MeshFile::default()
+        };
+        assert_eq!(content.mesh, estimating);
+        assert_eq!(content.budgets[0].spec.tokens, 500_000_000);
         assert!(
             content.policies[0]
                 .text

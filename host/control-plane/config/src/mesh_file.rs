@@ -14,7 +14,7 @@ use crate::encoder::EncoderFile;
 use crate::federation::Federation;
 use crate::kubernetes::Kubernetes;
 use crate::oauth::OAuth;
-use crate::providers::{Alias, Provider};
+use crate::providers::{Alias, Provider, Reservations};
 use crate::servers::Server;
 use crate::sidecars::{Sidecars, Tls};
 use crate::values::{
@@ -53,7 +53,7 @@ const HISTORY_DAYS: u32 = 7;
 const HISTORY_BYTES: u64 = 256 * 1024 * 1024;
 /// Enough for a long text document; images are passed by URL.
 const BODY_BYTES: u64 = 4 * 1024 * 1024;
-/// A long answer with a full context, and a tenth of the budget that `init` writes.
+/// A long answer with a full context.
 const CLAIM_TOKENS: u64 = 100_000;
 
 /// The settings of a mesh: its identity, listeners and allowed upstreams.
@@ -99,6 +99,8 @@ pub struct MeshFile {
     pub providers: BTreeMap<Label, Provider>,
     /// Stable names for ordered lists of models, across providers.
     pub aliases: BTreeMap<String, Alias>,
+    /// What a call of a language model reserves in its budget.
+    pub reservations: Reservations,
     /// Durability, retention and archive of the audit trail.
     pub audit: Audit,
     /// Calls and tool changes that wait for a person.
@@ -323,6 +325,7 @@ impl Default for MeshFile {
             mcp: BTreeMap::new(),
             providers: BTreeMap::new(),
             aliases: BTreeMap::new(),
+            reservations: Reservations::default(),
             audit: Audit::default(),
             health: Health::default(),
             limits: Limits::default(),

@@ -59,7 +59,7 @@ pub struct Provider {
     /// the whole `timeout`.
     #[serde(default)]
     pub first_token_timeout: Option<Span>,
-    /// The time limit of a whole call; `10m` by default.
+    /// The time limit of a call without a stream, and of each pause in a stream; `10m` by default.
     #[serde(default)]
     pub timeout: Option<Span>,
     /// Request features to admit under a limit although the mesh cannot bound or price them, by the
@@ -80,7 +80,8 @@ pub struct Feature {
     #[serde(default)]
     #[schemars(range(min = 0.0))]
     pub price_factor: Option<f64>,
-    /// Money for each request, in the currency of `prices`.
+    /// Money for each request, in the currency of `prices`. With `reservations: estimate`, a hosted
+    /// tool's fee is for each use.
     #[serde(default)]
     #[schemars(range(min = 0.0))]
     pub fee: f64,
@@ -117,6 +118,17 @@ pub struct Price {
     #[serde(default)]
     #[schemars(extend("additionalProperties" = {"type": "number", "minimum": 0}))]
     pub service_tiers: BTreeMap<String, f64>,
+}
+
+/// What a call of a language model reserves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reservations {
+    /// The most that it can cost. A limit is a hard ceiling, and refuses what the mesh cannot price.
+    #[default]
+    WorstCase,
+    /// An estimate of its input. Unknown fields pass, and calls in flight can overrun a limit.
+    Estimate,
 }
 
 /// The API of a provider.

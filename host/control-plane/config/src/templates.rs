@@ -6,7 +6,7 @@ use kgents_types::resources::AgentCard;
 
 use crate::layout::{MESH_FILE, mesh_file};
 
-/// mesh.yaml; every key shown is at its default.
+/// mesh.yaml; every key shown but `reservations` is at its default.
 pub const MESH_YAML: &str = include_str!("templates/mesh.yaml");
 const OPERATOR_CEDAR: &str = include_str!("templates/operator.cedar");
 const REFLEXES_CEDAR: &str = include_str!("templates/reflexes.cedar");

@@ -3,7 +3,7 @@
 //! next checkpoint, and read from the store after that.
 
 use crate::store::TaskStore;
-use kgents_ports::ownership::{Owned, TaskOwner, owned_by};
+use kgents_ports::ownership::{ANY_CALLER, Owned, TaskOwner, owned_by};
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -15,7 +15,8 @@ const CACHE_ENTRIES: usize = 16_384;
 /// Task owners: pending ones in memory, and a cache in front of the store. The pending set grows
 /// until the next checkpoint, which takes a few seconds unless the store is failing.
 ///
-/// A task id is always looked up together with its caller, so other callers' tasks are invisible.
+/// A task id is looked up together with its caller, so other callers' tasks are invisible. Only
+/// [`ANY_CALLER`] finds them.
 ///
 /// INVARIANT: `cache` changes only under the lock of `fresh`, and a value is cached only if it
 /// was read from the store after the last invalidation of its key.
@@ -80,7 +81,7 @@ impl Tasks {
             None => {
                 let owners = Arc::new(self.store.owners(caller, task)?);
                 let fresh = self.fresh.lock();
-                if !owners.is_empty() && fresh.stored == before {
+                if !owners.is_empty() && fresh.stored == before && caller != ANY_CALLER {
                     self.cache.insert(key, Arc::clone(&owners));
                 }
                 owners
@@ -90,7 +91,7 @@ impl Tasks {
         for later in latest {
             later.insert_into(&mut owners);
         }
-        owners.retain(|owner| owner.caller == caller);
+        owners.retain(|owner| owner.caller == caller || caller == ANY_CALLER);
         owners.sort_unstable_by(|a, b| a.agent.cmp(&b.agent));
         Ok(owners)
     }

@@ -1,31 +1,25 @@
 //! A model call's part of the exchange's admission sequence: its models, their policies and its
 //! reservation.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kgents_directory::Agent;
 use kgents_exchange::{Admission, Admitted, Callee, Interaction, Refusal};
-use kgents_ports::ownership::StoredState;
 use kgents_ports::principal::Principal;
-use kgents_ports::{Action, PolicyDecision, PolicyRequest, Verdict, blocking, bug};
+use kgents_ports::{Action, PolicyDecision, PolicyRequest, Verdict, bug};
 use kgents_types::{Failure, FailureKind, InferenceCall, Operation};
 
-use crate::call::Call;
+use crate::call::{Call, Services};
 use crate::candidates::{Candidate, Offer};
 use crate::catalog::{Catalog, Target};
-use crate::provider::Provider;
+use crate::owners::{Found, Owned};
 use crate::request::Request;
-use crate::reservation::Reservations;
 use crate::stored;
-
-/// The ids in a request that one provider issued to the caller.
-type Owned = BTreeMap<String, Option<Box<StoredState>>>;
 
 /// A model call that is not admitted yet.
 pub(crate) struct ModelCall<'a> {
     pub catalog: &'a Catalog,
-    pub reservations: &'a Reservations,
+    pub services: &'a Services,
     pub principal: &'a Principal,
     pub request: &'a InferenceCall,
     /// The request as it arrived, parsed. Resolving the call takes it.
@@ -67,43 +61,6 @@ impl ModelCall<'_> {
             Err(refusal) => Err(interaction.refuse(refusal)),
         }
     }
-
-    /// Looks up which ids in the request each provider issued to the caller.
-    async fn owned(
-        &self,
-        interaction: &Interaction,
-        request: &Request,
-    ) -> Result<BTreeMap<String, Owned>, Failure> {
-        if request.references.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        let ids: Vec<_> = request.references.iter().map(|it| it.id.clone()).collect();
-        let providers: Vec<Arc<Provider>> = self.catalog.providers.clone();
-        let (records, principal) = (
-            Arc::clone(&interaction.exchange().catalog),
-            self.principal.clone(),
-        );
-        blocking(move || {
-            let mut all = BTreeMap::new();
-            for provider in providers {
-                let mut owned = Owned::new();
-                for key in ids
-                    .iter()
-                    .filter_map(|id| stored::owner(&principal, &provider, id))
-                {
-                    let found = records.records(&key.caller, &key.task)?.into_iter();
-                    owned.extend(
-                        found
-                            .filter(|it| it.is_same(&key) && it.is_visible_to(&principal, None))
-                            .map(|it| (it.task, it.stored)),
-                    );
-                }
-                all.insert(provider.name.clone(), owned);
-            }
-            Ok(all)
-        })
-        .await
-    }
 }
 
 impl Callee for ModelCall<'_> {
@@ -132,10 +89,14 @@ impl Callee for ModelCall<'_> {
         let mut request = std::mem::replace(&mut self.parsed, Err(bug()))?;
         if let Some(Operation::Infer(changed)) = verdict.changed.as_ref().map(|it| &it.operation) {
             let had_cap = request.cap().is_some();
-            request = Request::parse(changed.clone())?;
+            request = Request::parse(changed.clone(), self.catalog.mode)?;
             request.is_cap_added = !had_cap && request.cap().is_some();
         }
-        let owned = self.owned(interaction, &request).await?;
+        let finding = self
+            .services
+            .owners
+            .find(interaction, self.principal, &request);
+        let Found { owned, taken } = finding.await?;
         let name = if request.call.api.is_stored_response() {
             let state = owned.values().flat_map(Owned::values).flatten().next();
             state.map(|state| state.model.clone()).ok_or_else(|| {
@@ -158,12 +119,26 @@ impl Callee for ModelCall<'_> {
                 ..Default::default()
             });
         }
+        let (caller, taken) = (stored::caller(self.principal), Arc::new(taken));
+        let named = request.named.models.iter();
+        let named: Vec<_> = named
+            .map(|it| self.catalog.canonical(it).to_owned())
+            .collect();
         let offer = |target: Target| {
+            let scope = (
+                caller.clone(),
+                target.provider.name.clone(),
+                target.model.clone(),
+            );
             let ids = owned.get(&target.provider.name).into_iter().flatten();
             let owned =
                 ids.map(|(id, state)| (id.clone(), state.as_ref().and_then(|state| state.tokens)));
             Offer {
                 owned: owned.collect(),
+                taken: Arc::clone(&taken),
+                named: named.clone(),
+                precedent: self.services.prefixes.find(&scope, &request.prompt),
+                scope,
                 target,
             }
         };
@@ -176,19 +151,26 @@ impl Callee for ModelCall<'_> {
     }
 
     /// Keeps the models that the caller may use. The permission for an alias covers its models,
-    /// except those that a policy forbids.
+    /// except those that a policy forbids. Each further model needs its own.
     fn authorize(
         &self,
         interaction: &Interaction,
         models: &mut Models,
     ) -> Result<PolicyDecision, Refusal> {
         let (exchange, api) = (interaction.exchange(), self.request.api);
-        let Models { name, offers, .. } = models;
+        let Models {
+            request,
+            name,
+            offers,
+        } = models;
         let check = |model: &str| {
             let request = PolicyRequest::for_target(Action::Infer, model);
             exchange.check_policy(interaction, self.principal, request, model)
         };
         let mut decision = check(name)?;
+        for model in &request.named.models {
+            check(self.catalog.canonical(model))?;
+        }
         let is_served = !offers.is_empty();
         offers.retain(|offer| offer.target.provider.is_anthropic == api.is_anthropic());
         let Some(first) = offers.first().map(|offer| offer.target.clone()) else {
@@ -221,7 +203,12 @@ impl Callee for ModelCall<'_> {
         interaction: &mut Interaction,
         models: &Models,
     ) -> impl Future<Output = Result<Self::Reserved, Refusal>> + Send {
-        (self.reservations).reserve(interaction, self.principal, &models.request, &models.offers)
+        (self.services.reservations).reserve(
+            interaction,
+            self.principal,
+            &models.request,
+            &models.offers,
+        )
     }
 }
 

@@ -1,13 +1,12 @@
-//! Calls one provider, and relays its response.
+//! Calls one provider, and meters its response.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use kgents_a2a::sse::{self, Decoder};
+use kgents_a2a::sse;
 use kgents_exchange::Interaction;
 use kgents_ports::ownership::{StoredState, TaskOwner};
-use kgents_types::{FailureKind, InferenceCall, Payload, ProviderError};
+use kgents_types::{FailureKind, Payload, ProviderError};
 use kgents_upstream::balancer::{InFlight, Verdict};
 use reqwest::Response;
 use serde_json::Value;
@@ -16,18 +15,15 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::body::Additions;
 use crate::caller::Caller;
 use crate::candidates::Candidate;
-use crate::client::{self, BODY_BYTES_MAX, BodyError, Client};
+use crate::client::{self, BodyError, Client};
 use crate::fault::{self, Fault};
 use crate::meter::{Event, Meter};
+use crate::owners::Owners;
 use crate::request::Request;
 use crate::stored::{self, Issued};
 
 /// How often a request is sent again because the provider refused what the mesh added.
 const ADDITION_RETRIES_MAX: usize = 8;
-/// The most events before the first token that are held back for a failover.
-const HELD_EVENTS_MAX: usize = 256;
-/// How long a stream's head is held back, so that a failover at once can replace it.
-const HEAD_DELAY: Duration = Duration::from_millis(500);
 
 /// A call of one provider.
 pub(crate) struct Attempt<'a> {
@@ -36,6 +32,7 @@ pub(crate) struct Attempt<'a> {
     pub name: &'a str,
     pub candidate: &'a Candidate,
     pub additions: Additions,
+    pub owners: &'a Owners,
     pub in_flight: InFlight,
     /// Whether another provider could take over. Events are then held back until the first token.
     pub has_successor: bool,
@@ -50,12 +47,13 @@ pub(crate) struct Progress {
     pub issued: BTreeMap<String, Issued>,
     /// Whether the caller has received an event.
     pub is_committed: bool,
-    /// Whether the response was too large to read, although the provider generated it.
-    pub is_oversized: bool,
+    /// Whether the mesh stopped reading a response that was too large, or that its caller did not read.
+    pub is_cut_short: bool,
     pub first_token: Option<Instant>,
     /// When the request was sent or the last event arrived.
     pub last_activity: Option<Instant>,
-    held: Vec<Payload>,
+    /// The events that wait for the first token.
+    pub held: Vec<Payload>,
     key: Option<String>,
 }
 
@@ -68,29 +66,48 @@ impl Attempt<'_> {
         caller: &mut Caller,
     ) -> Result<Payload, Fault> {
         let provider = &self.candidate.target.provider;
-        let first_token = provider
+        if !self.request.call.stream {
+            let running = async {
+                let response = self.send(client, interaction).await?;
+                self.read(response, interaction).await
+            };
+            return timeout(provider.timeout, running)
+                .await
+                .map_err(|_| self.late())?;
+        }
+        // Keep-alives alone do not hold up a failover for longer than `timeout`.
+        let limit = provider
             .first_token_timeout
-            .filter(|_| self.request.call.stream);
-        let first_token_deadline = Instant::now() + first_token.unwrap_or(provider.timeout * 2);
-        let late_token = || {
-            Fault::late(
-                &provider.name,
-                first_token.unwrap_or_default(),
-                "first_token_timeout",
-            )
-        };
-        let running = async {
-            let sending = timeout_at(first_token_deadline, self.send(client, interaction));
-            let response = sending.await.map_err(|_| late_token())??;
-            if !self.request.call.stream {
-                return self.read(response, interaction).await;
-            }
-            self.relay(response, first_token_deadline, interaction, caller)
-                .await?
-                .ok_or_else(late_token)
-        };
-        let result = timeout(provider.timeout, running).await;
-        result.unwrap_or_else(|_| Err(Fault::late(&provider.name, provider.timeout, "timeout")))
+            .or(self.has_successor.then_some(provider.timeout));
+        let first_token = limit.map(|limit| Instant::now() + limit);
+        let deadline = self.deadline(first_token);
+        let response = timeout_at(deadline, self.send(client, interaction)).await;
+        let response = response.map_err(|_| self.missed(deadline, first_token))??;
+        self.relay(response, first_token, interaction, caller).await
+    }
+
+    /// The time by which a stream's provider must send more. `first_token` is that token's deadline.
+    pub fn deadline(&self, first_token: Option<Instant>) -> Instant {
+        let idle = Instant::now() + self.candidate.target.provider.timeout;
+        let first_token = first_token.filter(|_| !self.progress.meter.has_output);
+        first_token.map_or(idle, |first_token| first_token.min(idle))
+    }
+
+    /// The fault of a provider that has missed that `deadline`.
+    pub fn missed(&self, deadline: Instant, first_token: Option<Instant>) -> Fault {
+        let provider = &self.candidate.target.provider;
+        match provider
+            .first_token_timeout
+            .filter(|_| first_token == Some(deadline))
+        {
+            Some(limit) => Fault::late(&provider.name, limit, "first_token_timeout"),
+            None => self.late(),
+        }
+    }
+
+    pub fn late(&self) -> Fault {
+        let provider = &self.candidate.target.provider;
+        Fault::late(&provider.name, provider.timeout, "timeout")
     }
 
     /// Sends the events that were held back for a failover, through the response steps and reflexes.
@@ -133,7 +150,8 @@ impl Attempt<'_> {
                 model: self.name.to_owned(),
                 tokens,
             }));
-            interaction.record_state_owner(TaskOwner { stored, ..owner });
+            self.owners
+                .record(interaction, TaskOwner { stored, ..owner });
         }
     }
 
@@ -232,7 +250,7 @@ impl Attempt<'_> {
     }
 
     /// Reads a response that is one JSON document.
-    async fn read(
+    pub async fn read(
         &mut self,
         response: Response,
         interaction: &mut Interaction,
@@ -240,7 +258,7 @@ impl Attempt<'_> {
         let body = client::read(response).await.map_err(|error| match error {
             BodyError::Broken => self.invalid("broke off its response"),
             BodyError::TooLarge => {
-                self.progress.is_oversized = true;
+                self.progress.is_cut_short = true;
                 Fault {
                     may_fail_over: false,
                     verdict: Verdict::Answered,
@@ -266,105 +284,8 @@ impl Attempt<'_> {
         Ok(Payload::trusted(body))
     }
 
-    /// Forwards events. Returns the last one, which must wait until the outcome is recorded; `None`
-    /// if the first token is late.
-    async fn relay(
-        &mut self,
-        mut response: Response,
-        first_token_deadline: Instant,
-        interaction: &mut Interaction,
-        caller: &mut Caller,
-    ) -> Result<Option<Payload>, Fault> {
-        let content_type = response.headers().get("content-type");
-        // A server that does not stream still generates an answer.
-        if content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/json")) {
-            let whole = self.read(response, interaction).await?;
-            caller.begin_stream(interaction);
-            return Ok(Some(InferenceCall::chunk(whole.as_bytes())));
-        }
-        caller.keep_alive();
-        if !self.has_successor {
-            caller.begin_stream(interaction);
-        }
-        let mut decoder = Decoder::new(BODY_BYTES_MAX);
-        let mut head_deadline = Instant::now() + HEAD_DELAY;
-        loop {
-            let chunk = if self.progress.meter.has_output {
-                response.chunk().await
-            } else {
-                match timeout_at(first_token_deadline.min(head_deadline), response.chunk()).await {
-                    Ok(chunk) => chunk,
-                    Err(_) if first_token_deadline <= head_deadline => return Ok(None),
-                    Err(_) => {
-                        caller.begin_stream(interaction);
-                        head_deadline = first_token_deadline;
-                        continue;
-                    }
-                }
-            };
-            // A last event may lack its empty line.
-            let (bytes, is_end) = chunk
-                .ok()
-                .flatten()
-                .map_or((Bytes::from_static(b"\n\n"), true), |bytes| (bytes, false));
-            let (mut arrived, keep_alives) = (Vec::new(), decoder.keep_alives());
-            let fed = decoder.feed(&bytes, |event| arrived.push(event));
-            fed.map_err(|_| self.invalid("sent an event of more than 64 MiB"))?;
-            arrived.retain(|event| {
-                !is_end || event.data == "[DONE]" || Payload::parse(event.data.clone()).is_ok()
-            });
-            for event in arrived {
-                if let Some(last) = self.forward(&event, interaction, caller).await? {
-                    self.commit(interaction, caller).await?;
-                    return Ok(Some(last));
-                }
-            }
-            caller.expect_usage(self.progress.meter.expects_usage);
-            if decoder.keep_alives() > keep_alives || !self.progress.held.is_empty() {
-                caller.keep_alive();
-            }
-            if is_end {
-                let last = self.progress.meter.is_finished.then(InferenceCall::end);
-                return last
-                    .map(Some)
-                    .ok_or_else(|| self.invalid("broke off its response"));
-            }
-        }
-    }
-
-    /// Forwards or holds one event, or returns it if it is the last.
-    async fn forward(
-        &mut self,
-        event: &sse::Event,
-        interaction: &mut Interaction,
-        caller: &mut Caller,
-    ) -> Result<Option<Payload>, Fault> {
-        if event.data.trim_ascii() == b"[DONE]" {
-            return Ok(Some(InferenceCall::end()));
-        }
-        let (kind, value) = self.observe(event, interaction)?;
-        // The caller does not get the usage that only the mesh asked for.
-        let chunk = match kind {
-            Event::Last => return Ok(Some(InferenceCall::chunk(&event.data))),
-            Event::OnlyUsage if self.additions.asks_usage => return Ok(None),
-            _ if self.additions.asks_usage && value.get("usage").is_some_and(Value::is_null) => {
-                let chunk = Payload::trusted(event.data.clone()).amended(&[("usage", None)]);
-                InferenceCall::chunk(chunk.as_bytes())
-            }
-            _ => InferenceCall::chunk(&event.data),
-        };
-        self.progress.held.push(chunk);
-        if self.progress.meter.has_output
-            || !self.has_successor
-            || self.progress.held.len() > HELD_EVENTS_MAX
-        {
-            self.commit(interaction, caller).await?;
-        }
-        Ok(None)
-    }
-
     /// Meters an event or a whole response, and records its ids before the caller sees them.
-    fn observe(
+    pub fn observe(
         &mut self,
         event: &sse::Event,
         interaction: &mut Interaction,
@@ -398,7 +319,7 @@ impl Attempt<'_> {
         Ok((kind, value))
     }
 
-    fn invalid(&self, why: &str) -> Fault {
+    pub fn invalid(&self, why: &str) -> Fault {
         let provider = &self.candidate.target.provider.name;
         Fault::down(FailureKind::InvalidAgentResponse, provider, why)
     }

@@ -153,6 +153,7 @@ impl Additions {
         let is_renamed = request.call.api == InferenceApi::Chat
             && (request.is_cap_added || candidate.target.provider.cap_field.is_some());
         if let Some(cap) = self.cap.or(request.cap()).filter(|_| is_renamed) {
+            let cap = cap.min(request.lowest_cap);
             let others = CAP_FIELDS
                 .into_iter()
                 .filter(|field| *field != self.cap_field);
@@ -197,13 +198,18 @@ mod tests {
     use super::*;
     use crate::candidates::tests::only;
     use crate::provider::{Provider, tests::provider};
+    use crate::request::Mode;
     use crate::request::tests::request;
     use kgents_types::InferenceCall;
     use serde_json::json;
 
     fn sent(body: &str, provider: Provider, limit: Option<u64>) -> String {
         let body = Payload::trusted(format!(r#"{{"model":"m",{body}}}"#).into());
-        let request = Request::parse(InferenceCall::new(InferenceApi::Chat, body)).unwrap();
+        let request = Request::parse(
+            InferenceCall::new(InferenceApi::Chat, body),
+            Mode::WorstCase,
+        )
+        .unwrap();
         let candidate = only(&request, provider);
         let body = Additions::of(&request, &candidate, limit).body(&request, &candidate);
         let text = String::from_utf8(body.into())
@@ -237,6 +243,29 @@ mod tests {
         ];
         for (body, provider, limit, expected) in cases {
             assert_eq!(sent(body, provider, limit), expected);
+        }
+    }
+
+    #[test]
+    fn no_cap_of_the_caller_is_raised() {
+        let provider = Provider {
+            cap_field: Some("max_tokens"),
+            default_cap: Some(700),
+            ..provider("p")
+        };
+        for (body, expected) in [
+            (
+                r#""max_tokens":5,"max_completion_tokens":9"#,
+                r#""max_tokens":5,M"#,
+            ),
+            (
+                r#""max_tokens":-1,"max_completion_tokens":9"#,
+                r#""max_tokens":9,M"#,
+            ),
+            (r#""max_tokens":"9""#, r#""max_tokens":9,M"#),
+            (r#""max_tokens":0"#, r#"M,"max_tokens":0"#),
+        ] {
+            assert_eq!(sent(body, provider.clone(), None), expected);
         }
     }
 

@@ -13,21 +13,23 @@ use crate::attempt::{Attempt, Progress};
 use crate::body::Additions;
 use crate::caller::Caller;
 use crate::candidates::Candidate;
-use crate::cap;
 use crate::client::Client;
 use crate::fault::Fault;
-use crate::meter::{Bound, Ending};
+use crate::meter::Ending;
 use crate::metrics::Metrics;
-use crate::price::Price;
+use crate::owners::Owners;
+use crate::prefixes::Prefixes;
 use crate::request::Request;
 use crate::reservation::Reservations;
-use crate::stored::Issued;
+use crate::settlement::settle;
 
 /// The state that all calls share.
 pub(crate) struct Services {
     pub client: Client,
     pub failover: Failover,
     pub reservations: Reservations,
+    pub owners: Owners,
+    pub prefixes: Prefixes,
     pub metrics: Metrics,
 }
 
@@ -47,6 +49,16 @@ enum Outcome {
     Failed(Fault),
     /// The mesh ended it with this failure; without one, the caller has left.
     Cancelled(Option<Failure>),
+}
+
+impl Outcome {
+    const fn ending(&self, progress: &Progress) -> Ending {
+        match self {
+            Self::Answered(_) => Ending::Complete,
+            Self::Failed(_) if !progress.is_cut_short => Ending::Failed,
+            Self::Failed(_) | Self::Cancelled(_) => Ending::Cancelled,
+        }
+    }
 }
 
 impl Call {
@@ -101,12 +113,14 @@ impl Call {
                 name: &self.name,
                 candidate,
                 additions: Additions::of(&self.request, candidate, self.limit),
+                owners: &services.owners,
                 in_flight,
                 has_successor: !untried.is_empty(),
                 progress: Progress::default(),
             };
             let outcome = watch(&mut attempt, &services.client, interaction, caller).await;
-            self.settle(&mut attempt, &outcome, interaction);
+            let ending = outcome.ending(&attempt.progress);
+            settle(&mut attempt, ending, &services.prefixes, interaction);
             let fault = match outcome {
                 Outcome::Answered(payload) => {
                     attempt.in_flight.judge(Verdict::Answered);
@@ -132,7 +146,8 @@ impl Call {
                 }
                 continue;
             }
-            if self.request.call.stream && (has_begun || status == Some(200)) {
+            let is_flushed = self.request.call.stream && !attempt.progress.is_cut_short;
+            if is_flushed && (has_begun || status == Some(200)) {
                 if let Err(fault) = attempt.commit(interaction, caller).await {
                     return Some(Err(fault.failure));
                 }
@@ -143,84 +158,6 @@ impl Call {
             return Some(Err(fault.failure));
         }
         None
-    }
-
-    /// Sets what the attempt is charged, and the size of the state that it stored.
-    fn settle(&self, attempt: &mut Attempt<'_>, outcome: &Outcome, interaction: &mut Interaction) {
-        let (candidate, progress) = (attempt.candidate, &mut attempt.progress);
-        let ending = match outcome {
-            Outcome::Answered(_) => Ending::Complete,
-            Outcome::Failed(_) if !progress.is_oversized => Ending::Failed,
-            Outcome::Failed(_) | Outcome::Cancelled(_) => Ending::Cancelled,
-        };
-        let bound = Bound {
-            input: candidate.input,
-            input_estimate: candidate.input.saturating_sub(self.request.input.slack()),
-            output: cap::output(&self.request, candidate, attempt.additions.cap),
-            is_stream: self.request.call.stream,
-        };
-        progress.meter.waited(
-            progress
-                .last_activity
-                .map(|last| last.elapsed())
-                .unwrap_or_default(),
-        );
-        let (usage, is_estimate) = if self.request.is_charged() {
-            progress.meter.charge(ending, bound)
-        } else {
-            Default::default()
-        };
-        let tiers = [
-            progress.meter.tier.as_deref(),
-            self.request.service_tier.as_deref(),
-        ];
-        // A call that used nothing has no fee.
-        let cost = |price: &Price| {
-            if usage.total() == 0 {
-                0
-            } else {
-                price.micros(&usage, tiers)
-            }
-        };
-        let some = |tokens: u64| (tokens > 0).then_some(tokens);
-        let first_token = progress
-            .first_token
-            .filter(|_| bound.is_stream)
-            .map(|at| at - interaction.context().started);
-        interaction.used(usage.total());
-        interaction.set_inference(kgents_audit::Inference {
-            model: candidate.target.model.clone(),
-            alias: candidate.target.is_aliased.then(|| self.name.clone()),
-            provider: Some(candidate.target.provider.name.clone()),
-            input_tokens: Some(usage.input),
-            output_tokens: Some(usage.output),
-            cost_micros: candidate.price.as_ref().map(cost),
-            cached_input_tokens: some(usage.cached),
-            cache_write_tokens: some(usage.cache_write),
-            reasoning_tokens: some(usage.reasoning),
-            estimated: is_estimate,
-            output_cap: attempt.additions.cap,
-            first_token_ms: first_token.map(|elapsed| elapsed.as_millis() as u64),
-        });
-        // An estimate is no upper bound, so a follow-up then reserves the bound itself.
-        let (input, output) = if is_estimate {
-            (bound.input, bound.output)
-        } else {
-            (usage.input, usage.output)
-        };
-        for (id, kind) in &attempt.progress.issued {
-            let tokens = match kind {
-                Issued::Response => input.saturating_add(output),
-                Issued::Item => output,
-                Issued::Growing => continue,
-            };
-            let context = candidate.target.provider.context_tokens;
-            attempt.own(
-                interaction,
-                id,
-                Some(tokens).filter(|tokens| !is_estimate || *tokens < context),
-            );
-        }
     }
 }
 

@@ -1,25 +1,37 @@
 //! Decides which providers may get a request, at what price, and with how much input. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
 
 use kgents_ports::Available;
 use kgents_types::json::clip;
 use kgents_types::{Failure, FailureKind};
 
 use crate::catalog::Target;
-use crate::features::{CACHE_WRITES, Gap};
+use crate::features::{CACHE_WRITES, Gap, is_dearer};
+use crate::prefixes::{Estimate, Precedent, Scope, Stored};
 use crate::price::{Ceiling, Price};
+use crate::prompt::UNKNOWN_TOKENS;
 use crate::provider::Provider;
-use crate::request::Request;
+use crate::request::{Mode, Request};
 
 /// The most characters of caller-supplied text to quote in an error.
 const NAME_CHARS_MAX: usize = 100;
+/// Input that no provider has counted yet is reserved with this fraction more.
+const MARGIN_DIVISOR: u64 = 8;
 
 /// A target, and those ids in the request that its provider issued to the caller.
 pub(crate) struct Offer {
     pub target: Target,
     /// Each id, with the tokens that it stands for if those are known.
     pub owned: BTreeMap<String, Option<u64>>,
+    /// The labels in the request that some provider issued to another caller.
+    pub taken: Arc<BTreeSet<String>>,
+    /// The request's further models, by the names that prices have.
+    pub named: Vec<String>,
+    pub scope: Scope,
+    pub precedent: Precedent,
 }
 
 /// The account that pays.
@@ -36,12 +48,29 @@ pub(crate) struct Candidate {
     /// The price, including the surcharges for the request's features.
     pub price: Option<Price>,
     pub ceiling: Ceiling,
-    /// The upper bound on the input tokens.
+    /// The fee of each feature that has one, in millionths.
+    pub fees: Vec<(String, u64)>,
+    pub named: Vec<String>,
+    /// The upper bound on the input tokens, or their estimate.
     pub input: u64,
-    /// The tokens that are reserved beyond that, for features of unknown effect.
+    /// The part of that bound that is there only for the results of hosted tools.
+    pub tool_input: u64,
+    /// The tokens that are reserved beyond it: for unknown features, further models, or as a margin.
     pub allowance: u64,
+    pub scope: Scope,
+    pub estimate: Estimate,
     /// Ids that the caller does not own. They label self-contained items, so they are stripped.
     pub foreign_ids: BTreeSet<String>,
+}
+
+impl Candidate {
+    /// The price of another model in this call. The request's features multiply it too.
+    pub fn price_of(&self, model: &str) -> Option<Price> {
+        let mut price = self.target.provider.price(model)?;
+        let own = self.price.as_ref();
+        price.surcharge.price_factor = own.map_or(1.0, |own| own.surcharge.price_factor);
+        Some(price)
+    }
 }
 
 /// Returns the targets that may receive the request, in order of preference. The provider that
@@ -78,85 +107,145 @@ fn candidate(request: &Request, offer: &Offer, payer: Payer<'_>) -> Result<Candi
         target: offer.target.clone(),
         price: None,
         ceiling: Ceiling::default(),
+        fees: Vec::new(),
+        named: offer.named.clone(),
         input: 0,
+        tool_input: 0,
         allowance: 0,
+        scope: offer.scope.clone(),
+        estimate: Estimate::default(),
         foreign_ids: foreign_ids(request, offer)?,
     };
     if request.is_charged() {
-        candidate.input = input(request, offer, &candidate.foreign_ids);
+        input(request, offer, &mut candidate);
         price(request, &mut candidate, payer)?;
     }
     Ok(candidate)
 }
 
-/// Bounds the input. A follow-up adds the recorded size of what it refers to.
-fn input(request: &Request, offer: &Offer, foreign_ids: &BTreeSet<String>) -> u64 {
+/// Bounds or estimates the input. A follow-up adds the recorded size of what it refers to.
+fn input(request: &Request, offer: &Offer, candidate: &mut Candidate) {
     let Target {
         provider, model, ..
     } = &offer.target;
-    let (mut tokens, mut is_open_ended) = (
-        request.input.bound(provider, model),
-        request.input.is_open_ended,
-    );
+    let (mut stored, mut has_unsized) = (Stored::default(), false);
     for reference in request.references.iter().filter(|it| !it.has_content) {
         match offer.owned.get(&reference.id).copied().flatten() {
-            Some(stored) => tokens = tokens.saturating_add(stored),
-            None if foreign_ids.contains(&reference.id) => {}
-            None => is_open_ended |= !is_own_field(request, provider, &reference.path),
+            Some(tokens) if reference.path == "previous_response_id" => stored.continued = tokens,
+            Some(tokens) => stored.other = stored.other.saturating_add(tokens),
+            None if candidate.foreign_ids.contains(&reference.id) => {}
+            None => has_unsized |= !is_own_field(request, provider, &reference.path),
         }
     }
-    tokens.saturating_add(if is_open_ended {
-        provider.context_tokens
-    } else {
-        0
-    })
+    if request.mode == Mode::Estimate {
+        stored.other = stored
+            .other
+            .saturating_add(u64::from(has_unsized) * UNKNOWN_TOKENS);
+        candidate.estimate = offer
+            .precedent
+            .estimate(&request.prompt, stored, Instant::now());
+        candidate.input = candidate.estimate.tokens;
+        candidate.allowance = candidate.estimate.fresh / MARGIN_DIVISOR;
+        return;
+    }
+    let is_open_ended = has_unsized || request.input.is_open_ended;
+    let context = |is_needed: bool| u64::from(is_needed) * provider.context_tokens;
+    candidate.tool_input = context(request.input.has_hosted_tool && !is_open_ended);
+    let parts = [
+        stored.continued,
+        stored.other,
+        candidate.tool_input,
+        context(is_open_ended),
+    ];
+    candidate.input = parts
+        .into_iter()
+        .fold(request.input.bound(provider, model), u64::saturating_add);
+    // Each further model may read all of it.
+    candidate.allowance = candidate.input.saturating_mul(request.named.count);
 }
 
-/// Prices the model and the request's features, and refuses what a limit cannot cover.
+/// Prices the request's models and features, and refuses what a limit cannot cover.
 fn price(request: &Request, candidate: &mut Candidate, payer: Payer<'_>) -> Result<(), Failure> {
     let Target {
         provider, model, ..
     } = &candidate.target;
-    let (account, has_cost_limit) = (payer.account, payer.unspent.cost_micros.is_some());
-    let mut price = provider.price(model);
-    if has_cost_limit && price.is_none() {
-        let message = format!("`{account}` has a cost limit, and `{model}` has no price");
+    let mut models = std::iter::once(model).chain(&candidate.named);
+    let unpriced = models.find(|model| provider.price(model).is_none());
+    if let Some(model) = unpriced.filter(|_| payer.unspent.cost_micros.is_some()) {
+        let model = clip(model, NAME_CHARS_MAX);
+        let message = format!(
+            "`{}` has a cost limit, and `{model}` has no price",
+            payer.account
+        );
         return Err(Failure::new(FailureKind::Refused, message)
             .hint("add it to `prices` of each of its providers in mesh.yaml"));
     }
+    candidate.price = provider.price(model);
+    price_features(request, candidate, payer)?;
+    let hour = request.features.caches_for_an_hour;
+    let reserved = candidate.input.saturating_add(candidate.allowance).max(1);
+    let cached_share = candidate.estimate.cached as f64 / reserved as f64;
+    let own = candidate
+        .price
+        .as_ref()
+        .map(|price| price.ceiling(hour, cached_share));
+    let others = candidate
+        .named
+        .iter()
+        .filter_map(|model| candidate.price_of(model));
+    let others = others.map(|price| price.ceiling(hour, 0.0));
+    candidate.ceiling = others.fold(own.unwrap_or_default(), Ceiling::max);
+    Ok(())
+}
+
+fn price_features(
+    request: &Request,
+    candidate: &mut Candidate,
+    payer: Payer<'_>,
+) -> Result<(), Failure> {
+    let (provider, price) = (&candidate.target.provider, &mut candidate.price);
+    let (account, has_cost_limit) = (payer.account, payer.unspent.cost_micros.is_some());
+    let mut allowance = 0;
     for (name, gap) in &request.features.gaps {
         if price.as_ref().is_some_and(|price| covers(price, name)) {
             continue;
         }
         if let Some(surcharge) = provider.feature(name) {
             price.iter_mut().for_each(|price| price.add(surcharge));
+            candidate.fees.push((name.clone(), surcharge.fee_micros));
             continue;
         }
-        let allowance = provider.context_tokens;
-        let (limit, verb) = match gap {
-            _ if has_cost_limit => ("cost", "price"),
+        let is_metered = *gap == Gap::Unknown || !is_dearer(name);
+        let needed = candidate.input.saturating_add(provider.context_tokens);
+        let why = match gap {
+            Gap::Unauthorized => "the mesh cannot authorize the models of".to_owned(),
+            _ if request.mode == Mode::Estimate && is_metered => continue,
+            _ if has_cost_limit => {
+                format!("`{account}` has a cost limit, and the mesh cannot price")
+            }
             Gap::Unpriced => continue,
-            Gap::Unknown if payer.unspent.tokens <= candidate.input.saturating_add(allowance) => {
-                ("token", "bound")
+            Gap::Unknown if payer.unspent.tokens <= needed => {
+                format!("`{account}` has a token limit, and the mesh cannot bound")
             }
             Gap::Unknown => {
-                candidate.allowance = allowance;
+                allowance = provider.context_tokens;
                 continue;
             }
         };
+        let or_estimate = match is_metered && *gap != Gap::Unauthorized {
+            true => ", or set `reservations: estimate`",
+            false => "",
+        };
         let name = clip(name, NAME_CHARS_MAX);
-        let message =
-            format!("`{account}` has a {limit} limit, and the mesh cannot {verb} `{name}`");
-        return Err(Failure::new(FailureKind::Refused, message).hint(format!(
-            "leave it out, or have the operator add `{name}` to `providers.{}.features` in \
-             mesh.yaml, with its `price_factor` or `fee` if it has one",
-            provider.name
-        )));
+        return Err(
+            Failure::new(FailureKind::Refused, format!("{why} `{name}`")).hint(format!(
+                "leave it out, or have the operator add `{name}` to `providers.{}.features` in \
+             mesh.yaml, with its `price_factor` or `fee` if it has one{or_estimate}",
+                provider.name
+            )),
+        );
     }
-    let ceiling = price
-        .as_ref()
-        .map(|price| price.ceiling(request.features.caches_for_an_hour));
-    (candidate.price, candidate.ceiling) = (price, ceiling.unwrap_or_default());
+    candidate.allowance = candidate.allowance.saturating_add(allowance);
     Ok(())
 }
 
@@ -171,18 +260,19 @@ fn covers(price: &Price, feature: &str) -> bool {
     }
 }
 
-/// Whether the operator allows a provider-specific field, such as `thread_id`, by listing it.
+/// Whether the operator allows a provider-specific field, such as `collection_ids`, by listing it.
 fn is_own_field(request: &Request, provider: &Provider, path: &str) -> bool {
     request.features.gaps.get(path) == Some(&Gap::Unknown) && provider.lists_feature(path)
 }
 
 /// Returns the ids to strip from the request. Any other id that the caller does not own is refused,
-/// with the same error whether it is unknown or another caller's.
+/// with the same error whether it is unknown or another caller's. A label may be unknown.
 fn foreign_ids(request: &Request, offer: &Offer) -> Result<BTreeSet<String>, Failure> {
     let provider = &offer.target.provider;
     let mut foreign = BTreeSet::new();
     for reference in &request.references {
         if offer.owned.contains_key(&reference.id)
+            || (reference.is_label && !offer.taken.contains(&reference.id))
             || provider.shares(&reference.id)
             || is_own_field(request, provider, &reference.path)
         {
@@ -209,7 +299,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::price::Surcharge;
     use crate::provider::tests::provider;
-    use crate::request::tests::request;
+    use crate::request::tests::{request, request_in};
     use kgents_types::InferenceApi;
     use serde_json::{Value, json};
 
@@ -233,6 +323,10 @@ pub(crate) mod tests {
         Offer {
             target,
             owned: BTreeMap::new(),
+            taken: Arc::default(),
+            named: Vec::new(),
+            scope: Scope::default(),
+            precedent: Precedent::default(),
         }
     }
 
@@ -268,6 +362,56 @@ pub(crate) mod tests {
             let found = limits.map(|limit| admit(body.clone(), &offers, limit).is_ok());
             assert_eq!(found, expected, "{body}");
         }
+    }
+
+    #[test]
+    fn with_estimates_a_cost_limit_refuses_only_what_makes_tokens_dearer() {
+        let offers = [offer(provider("p"))];
+        let payer = Payer {
+            account: "ada",
+            unspent: COST,
+        };
+        for (body, is_admitted) in [
+            (
+                json!({"plugins": [], "input": [{"type": "new", "content": [{"type": "new"}]}]}),
+                true,
+            ),
+            (
+                json!({"tools": [{"type": "web_search"}, {"type": "new"}], "cache_control": {}}),
+                true,
+            ),
+            (json!({"service_tier": "priority"}), false),
+            (json!({"speed": "fast"}), false),
+            (json!({"modalities": ["audio"]}), false),
+            (json!({"fallbacks": "default"}), false),
+        ] {
+            let request = request_in(Mode::Estimate, InferenceApi::Responses, body.clone());
+            let reserved =
+                candidates(&request, &offers, payer).map(|it| it[0].input + it[0].allowance);
+            assert_eq!(
+                reserved.is_ok_and(|tokens| tokens < 100),
+                is_admitted,
+                "{body}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_further_model_is_reserved_at_its_own_price() {
+        let mut pricing = provider("p");
+        let dear = Price {
+            input: 5.0,
+            output: 25.0,
+            ..Price::default()
+        };
+        pricing.prices.push(("dear".into(), dear));
+        let offers = [Offer {
+            named: vec!["dear".into()],
+            ..offer(pricing)
+        }];
+        let found = admit(json!({"fallbacks": [{"model": "dear"}]}), &offers, COST).unwrap();
+        assert_eq!(found[0].ceiling.micros(1, 1), 30);
+        assert_eq!(found[0].allowance, found[0].input);
     }
 
     #[test]
@@ -308,7 +452,7 @@ pub(crate) mod tests {
         };
         assert_eq!(ask("previous_response_id", "mine").unwrap(), "origin 2");
         assert_eq!(ask("previous_response_id", "vs_1").unwrap(), "sharing 9");
-        for field in ["previous_response_id", "thread_id", "Thread_ID"] {
+        for field in ["previous_response_id", "file_id", "File_ID"] {
             assert!(ask(field, "other").unwrap_err().contains(field));
         }
     }

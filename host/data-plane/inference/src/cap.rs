@@ -3,13 +3,15 @@
 use kgents_ports::{Available, Balance};
 
 use crate::candidates::Candidate;
-use crate::request::Request;
+use crate::request::{Mode, Request};
 
 /// A cap that the mesh adds is at least this, if the budget has it. Few answers are longer, and
 /// most hosted models accept it.
 const ADDED_CAP_MIN: u64 = 16_384;
 /// Above that, it takes this fraction of what is free, so that other calls can run meanwhile.
 const ADDED_CAP_DIVISOR: u64 = 4;
+/// Under a request's cap, a call waits for its siblings rather than take a lower cap than this.
+const SHARE_MIN: u64 = 1024;
 
 /// The balance of a call whose own callers hold reservations in it. Those cannot end before it
 /// does. So it waits for tokens only while most are reserved, and only if it `may_wait`.
@@ -31,11 +33,12 @@ pub(crate) struct Plan {
 
 /// Plans a call. `has_waited` allows a cap for a call without one, although the budget alone would
 /// not need it. If the call cannot run at all, the plan is its smallest form, which the ledger
-/// refuses with the reason.
+/// refuses with the reason. `request_cap` is the part of `balance` that a request's cap sets.
 pub(crate) fn plan(
     request: &Request,
     candidates: &[Candidate],
     balance: Balance,
+    request_cap: Option<Balance>,
     has_waited: bool,
 ) -> Plan {
     let each = candidates.iter();
@@ -64,7 +67,15 @@ pub(crate) fn plan(
     } else {
         later.unwrap_or(0)
     };
-    let needed = needed.max(request.cap_min).min(wanted);
+    // A cap that the mesh chooses leaves half of the request's cap to the call's siblings.
+    let share = request_cap
+        .filter(|_| is_uncapped || needed < wanted)
+        .map(|cap| {
+            let half = |available| fits(available).unwrap_or(0) / 2;
+            half(cap.free).max(half(cap.unspent).min(SHARE_MIN))
+        });
+    let needed = needed.min(share.unwrap_or(u64::MAX));
+    let needed = needed.max(request.cap_min()).min(wanted);
     Plan {
         limit: (needed < wanted).then_some(needed),
         must_wait: now < Some(needed) && later >= Some(needed),
@@ -81,7 +92,8 @@ pub(crate) fn output(request: &Request, candidate: &Candidate, limit: Option<u64
 pub(crate) fn imposed(request: &Request, candidate: &Candidate, limit: Option<u64>) -> Option<u64> {
     let default = candidate.target.provider.default_cap;
     let lowered = limit.filter(|limit| *limit < longest(request, candidate));
-    lowered.or(default.filter(|_| request.takes_cap() && request.cap().is_none()))
+    let cap = lowered.or(default.filter(|_| request.takes_cap() && request.cap().is_none()));
+    cap.map(|cap| cap.min(request.lowest_cap))
 }
 
 /// The longest answer if the budget allows any.
@@ -90,7 +102,11 @@ fn longest(request: &Request, candidate: &Candidate) -> u64 {
     let cap = request
         .cap()
         .or(provider.default_cap.filter(|_| request.takes_cap()))
-        .unwrap_or(provider.output_tokens);
+        .unwrap_or(match request.mode {
+            // A compaction takes no cap, and writes a summary.
+            Mode::Estimate if !request.takes_cap() => provider.output_tokens.min(ADDED_CAP_MIN),
+            _ => provider.output_tokens,
+        });
     if request.generates() { cap } else { 0 }
 }
 
@@ -146,7 +162,7 @@ mod tests {
                 free: beyond_input(free),
                 unspent: beyond_input(unspent),
             };
-            let found = plan(&request, &candidates, balance, has_waited);
+            let found = plan(&request, &candidates, balance, None, has_waited);
             assert_eq!(
                 found,
                 Plan {
@@ -154,6 +170,34 @@ mod tests {
                     must_wait
                 },
                 "{body} {free} {unspent}"
+            );
+        }
+    }
+
+    #[test]
+    fn under_a_requests_cap_a_call_leaves_half_unless_its_own_cap_fits() {
+        // The body, the free and unspent tokens of the request's cap; the plan.
+        #[rustfmt::skip]
+        let cases = [
+            (json!({}), 15_000, 15_000, Some(7500), false),
+            (json!({}), 7000, 15_000, Some(3500), false),
+            (json!({}), 900, 15_000, Some(1024), true),
+            (json!({}), 130_000, 130_000, Some(65_000), false),
+            (json!({}), 900_000, 900_000, None, false),
+            (json!({"max_tokens": 32_000}), 15_000, 15_000, Some(7500), false),
+            (json!({"max_tokens": 12_000}), 15_000, 15_000, None, false),
+        ];
+        for (body, free, unspent, expected, must_wait) in cases {
+            let request = request(InferenceApi::Chat, body.clone());
+            let candidates = [only(&request, provider("p"))];
+            let [free, unspent] =
+                [free, unspent].map(|it: u64| limit(it + candidates[0].input, None));
+            let cap = Balance { free, unspent };
+            let found = plan(&request, &candidates, cap, Some(cap), false);
+            assert_eq!(
+                (found.limit, found.must_wait),
+                (expected, must_wait),
+                "{body} {free:?}"
             );
         }
     }
@@ -169,7 +213,7 @@ mod tests {
             free,
             unspent: free,
         };
-        assert_eq!(plan(&request, &candidates, balance, true).limit, None);
+        assert_eq!(plan(&request, &candidates, balance, None, true).limit, None);
         assert_eq!(imposed(&request, &candidates[0], None), None);
         assert_eq!(output(&request, &candidates[0], None), 128_000);
     }
@@ -183,6 +227,9 @@ mod tests {
             free,
             unspent: free,
         };
-        assert_eq!(plan(&request, &candidates, balance, false).limit, Some(100));
+        assert_eq!(
+            plan(&request, &candidates, balance, None, false).limit,
+            Some(100)
+        );
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::provider::{Provider, matches};
+use crate::request::Mode;
 
 /// Gemini accepts a model's name with and without this prefix, and lists it with the prefix.
 const GEMINI_PREFIX: &str = "models/";
@@ -13,6 +14,7 @@ pub struct Catalog {
     /// In order of preference.
     pub(crate) providers: Vec<Arc<Provider>>,
     pub(crate) aliases: BTreeMap<String, Vec<String>>,
+    pub(crate) mode: Mode,
 }
 
 /// A model at one provider.
@@ -44,7 +46,17 @@ impl Catalog {
             }
         }
         let providers = providers.into_iter().map(Arc::new).collect();
-        Ok(Self { providers, aliases })
+        Ok(Self {
+            providers,
+            aliases,
+            mode: Mode::WorstCase,
+        })
+    }
+
+    /// Sets what calls reserve; their worst case by default.
+    #[must_use]
+    pub fn with_mode(self, mode: Mode) -> Self {
+        Self { mode, ..self }
     }
 
     /// The name that policies and prices see. Gemini's prefix is removed, so that a caller cannot

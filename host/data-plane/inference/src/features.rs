@@ -1,9 +1,10 @@
 //! The allowlist of request fields, values, tools and content that the mesh can bound and price.
-//! Anything else is a feature. `admission` decides what a budget limit means for it. Pure.
+//! Anything else is a feature. `candidates` decides what a budget limit means for it. Pure.
 //!
 //! Sources: the request types of OpenAI's and Anthropic's Python clients, and the sampling options
 //! of vLLM, llama.cpp and Ollama.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
@@ -18,6 +19,8 @@ pub(crate) const REFUSED: [&str; 7] = [
     "options",
     "models",
 ];
+/// The `fallbacks` that lets the provider choose. It names no model.
+pub(crate) const DEFAULT_FALLBACKS: &str = "default";
 /// Fields whose cost is bounded by the request size and the output cap, at the model's prices.
 #[rustfmt::skip]
 const FIELDS: &[&str] = &[
@@ -31,7 +34,7 @@ const FIELDS: &[&str] = &[
     "temperature", "text", "tool_choice", "top_logprobs", "top_p", "truncation", "user",
     "verbosity",
     // Anthropic
-    "container", "output_config", "output_format", "stop_sequences",
+    "container", "diagnostics", "output_config", "output_format", "safeguards", "stop_sequences",
     // Compatible servers
     "add_generation_prompt", "add_special_tokens", "cache_prompt", "chat_template_kwargs",
     "client_metadata", "continue_final_message", "echo", "enable_thinking", "grammar",
@@ -42,8 +45,8 @@ const FIELDS: &[&str] = &[
     "skip_special_tokens", "stop_token_ids", "structured_outputs", "think", "thinking", "top_a",
     "top_k", "truncate", "truncate_prompt_tokens", "typical_p", "usage",
 ];
-/// Fields that providers take as labels for their logs, although their names end in `_id`.
-pub(crate) const LABELS: [&str; 3] = ["request_id", "session_id", "user_id"];
+/// Fields that providers take as labels for their logs.
+const LABELS: [&str; 3] = ["request_id", "session_id", "user_id"];
 /// Fields that are priced separately.
 const PRICED_FIELDS: [&str; 7] = [
     "access_programs",
@@ -55,12 +58,16 @@ const PRICED_FIELDS: [&str; 7] = [
     "web_search_options",
 ];
 /// The tiers that cost at most the list price.
-const SERVICE_TIERS: [&str; 4] = ["auto", "default", "flex", "standard_only"];
+const SERVICE_TIERS: [&str; 5] = ["auto", "default", "flex", "standard", "standard_only"];
+/// The starts of the features that make a call's tokens dearer, which its usage does not show.
+#[rustfmt::skip]
+const DEARER: [&str; 6] =
+    ["audio", "content=", "inference_geo", "modalities=", "service_tier=", "speed"];
 /// Fields that the allowlist inspects more closely.
 #[rustfmt::skip]
-const INSPECTED: [&str; 8] = [
-    "input", "messages", "modalities", "prompt_cache_options", "reasoning", "service_tier",
-    "system", "tools",
+const INSPECTED: [&str; 9] = [
+    "fallbacks", "input", "messages", "modalities", "prompt_cache_options", "reasoning",
+    "service_tier", "system", "tools",
 ];
 #[rustfmt::skip]
 const REASONING: [&str; 7] =
@@ -82,19 +89,20 @@ const HOSTED_TOOL_FAMILIES: [&str; 5] =
     ["code_execution_", "mcp_toolset", "tool_search_tool_", "web_fetch_", "web_search_"];
 /// Conversation item types, other than tool calls and tool outputs.
 #[rustfmt::skip]
-const ITEMS: [&str; 9] = [
-    "additional_tools", "compaction", "item_reference", "mcp_approval_request",
-    "mcp_approval_response", "mcp_list_tools", "message", "program", "reasoning",
+const ITEMS: [&str; 12] = [
+    "additional_tools", "agent_message", "compaction", "compaction_trigger", "configuration_update",
+    "item_reference", "mcp_approval_request", "mcp_approval_response", "mcp_list_tools", "message",
+    "program", "reasoning",
 ];
 /// Content that is billed as input tokens.
 #[rustfmt::skip]
-const PARTS: [&str; 23] = [
+const PARTS: [&str; 26] = [
     "computer_screenshot", "file", "image", "image_url", "input_file", "input_image", "input_text",
     "output_text", "reasoning", "reasoning_text", "redacted_thinking", "refusal", "summary_text",
-    "text", "thinking", "tool_use",
+    "text", "thinking", "tool_use", "encrypted_content",
     // Anthropic; also any type that ends in `tool_result`
     "compaction", "container_upload", "document", "mcp_tool_use", "search_result",
-    "server_tool_use", "tool_reference",
+    "server_tool_use", "tool_reference", "browser_state", "fallback",
 ];
 /// Content whose tokens cost more than text.
 const PRICED_PARTS: [&str; 4] = ["audio_url", "input_audio", "input_video", "video_url"];
@@ -102,11 +110,14 @@ const PRICED_PARTS: [&str; 4] = ["audio_url", "input_audio", "input_video", "vid
 /// Why a feature is not on the allowlist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gap {
-    /// Its tokens are bounded, but it is priced separately. It is refused under a cost limit.
+    /// Its tokens are bounded, but it is priced separately. A cost limit refuses it; with estimates,
+    /// only if it [`is_dearer`].
     Unpriced,
-    /// Its effect is unknown. It is refused under a cost limit, and reserves a whole context under
-    /// a token limit.
+    /// Its effect is unknown. Without estimates it is refused under a cost limit, and reserves a whole
+    /// context under a token limit.
     Unknown,
+    /// It lets the provider choose a model, which no policy has seen. It is always refused.
+    Unauthorized,
 }
 
 /// What a request uses beyond plain text and images.
@@ -129,6 +140,11 @@ pub(crate) fn is_known(name: &str) -> bool {
         .any(|names| names.contains(&name))
 }
 
+/// Whether a feature with [`Gap::Unpriced`] changes the price of tokens whenever a request has it.
+pub(crate) fn is_dearer(feature: &str) -> bool {
+    DEARER.iter().any(|start| feature.starts_with(start))
+}
+
 impl Features {
     pub fn of(fields: &Map<String, Value>) -> Self {
         let mut found = Self::default();
@@ -144,6 +160,16 @@ impl Features {
             "system" => each(value).for_each(|part| self.part(part)),
             "tools" => each(value).for_each(|tool| self.tool(tool)),
             "service_tier" => self.value(name, value, &SERVICE_TIERS, Gap::Unpriced),
+            "speed" if value == "standard" => {}
+            "inference_geo" if value == "global" => {}
+            "fallbacks" if value == DEFAULT_FALLBACKS => {
+                self.value(name, value, &[], Gap::Unauthorized)
+            }
+            // A fallback may have options of its own.
+            "fallbacks" => {
+                let options = each(value).flat_map(members);
+                options.for_each(|(key, value)| self.field(&key, value));
+            }
             "modalities" => {
                 each(value).for_each(|one| self.value(name, one, &["text"], Gap::Unpriced));
             }
@@ -157,7 +183,7 @@ impl Features {
             }
             _ if FIELDS.contains(&name) || LABELS.contains(&name) => {}
             _ if REFUSED.contains(&name) && *value == false => {}
-            _ if CACHE_WRITES.contains(&name) => self.mark(name.to_owned(), value),
+            _ if CACHE_WRITES.contains(&name) => self.mark(name, value),
             _ if PRICED_FIELDS.contains(&name) || name == "prompt_cache_options" => {
                 self.add(name.to_owned(), Gap::Unpriced);
             }
@@ -166,9 +192,12 @@ impl Features {
     }
 
     fn item(&mut self, field: &str, item: &Value) {
+        let is_update = item
+            .get("type")
+            .is_some_and(|kind| kind == "configuration_update");
         let is_tool = |kind: &str| kind.ends_with("_call") || kind.ends_with("_output");
         for (key, value) in members(item) {
-            match key.as_str() {
+            match &*key {
                 "type" if value.as_str().is_some_and(is_tool) => {}
                 "type" => self.value(field, value, &ITEMS, Gap::Unknown),
                 "content" | "output" => each(value).for_each(|part| self.part(part)),
@@ -176,8 +205,9 @@ impl Features {
                 "tools" if item.get("type").is_none_or(|kind| kind != "mcp_list_tools") => {
                     each(value).for_each(|tool| self.tool(tool));
                 }
-                "audio" => self.add(key, Gap::Unpriced),
-                _ => self.mark(key, value),
+                "audio" => self.add(key.to_string(), Gap::Unpriced),
+                "reasoning" | "service_tier" if is_update => self.field(&key, value),
+                _ => self.mark(&key, value),
             }
         }
     }
@@ -194,7 +224,7 @@ impl Features {
                 None if key == "content" && value.is_array() && is_tool_result => {
                     each(value).for_each(|part| self.part(part));
                 }
-                None => self.mark(key, value),
+                None => self.mark(&key, value),
             }
         }
     }
@@ -210,7 +240,7 @@ impl Features {
             .pointer("/environment/type")
             .is_some_and(|kind| kind == "local");
         for (key, value) in members(tool) {
-            match (key.as_str(), value.as_str()) {
+            match (&*key, value.as_str()) {
                 ("type", Some("function" | "custom" | "namespace")) => {}
                 ("type", Some("shell")) if is_local => self.built_in_tools += 1,
                 ("type", Some(kind))
@@ -229,15 +259,15 @@ impl Features {
                     self.value("tools", value, &[], Gap::Unknown);
                 }
                 ("tools", _) => each(value).for_each(|tool| self.tool(tool)),
-                _ => self.mark(key, value),
+                _ => self.mark(&key, value),
             }
         }
     }
 
-    fn mark(&mut self, key: String, value: &Value) {
-        if CACHE_WRITES.contains(&key.as_str()) {
+    fn mark(&mut self, key: &str, value: &Value) {
+        if CACHE_WRITES.contains(&key) {
             self.caches_for_an_hour |= value.get("ttl").is_some_and(|ttl| ttl != "5m");
-            self.add(key, Gap::Unpriced);
+            self.add(key.to_owned(), Gap::Unpriced);
         }
     }
 
@@ -261,14 +291,20 @@ pub(crate) fn each(value: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// The non-null members of an object. Names are case-folded, because Go servers ignore case.
-pub(crate) fn members(value: &Value) -> impl Iterator<Item = (String, &Value)> {
+pub(crate) fn members(value: &Value) -> impl Iterator<Item = (Cow<'_, str>, &Value)> {
     let all = value.as_object().into_iter().flatten();
     all.filter(|(_, value)| !value.is_null())
         .map(|(key, value)| (fold(key), value))
 }
 
-pub(crate) fn fold(key: &str) -> String {
-    key.to_uppercase().to_lowercase()
+pub(crate) fn fold(key: &str) -> Cow<'_, str> {
+    match key
+        .bytes()
+        .all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase())
+    {
+        true => key.into(),
+        false => key.to_uppercase().to_lowercase().into(),
+    }
 }
 
 #[cfg(test)]
@@ -314,6 +350,15 @@ mod tests {
                 "tools": [{"name": "f", "input_schema": schema}, {"type": "bash_20250124"}],
                 "messages": [{"content": [{"type": "tool_result", "content": [{"type": "image"}]}]}],
             }),
+            json!({
+                "safeguards": [{"type": "dangerous_tool_use"}], "speed": "standard",
+                "diagnostics": {"previous_message_id": null}, "fallbacks": [{"model": "x", "max_tokens": 9}],
+                "input": [
+                    {"type": "compaction_trigger"},
+                    {"type": "configuration_update", "reasoning": {"effort": "high"}},
+                    {"type": "agent_message", "content": [{"type": "encrypted_content"}]},
+                ],
+            }),
             json!({"model": "m", "input": [[1, 2], [3]], "encoding_format": "base64"}),
         ] {
             assert_eq!(gaps(&body), [], "{body}");
@@ -329,6 +374,8 @@ mod tests {
         let cases = [
             (json!({"service_tier": "priority"}), "service_tier=priority", Unpriced),
             (json!({"modalities": ["text", "audio"]}), "modalities=audio", Unpriced),
+            (json!({"fallbacks": [{"model": "x", "speed": "fast"}]}), "speed", Unpriced),
+            (json!({"fallbacks": "default"}), "fallbacks=default", Gap::Unauthorized),
             (json!({"web_search_options": {}}), "web_search_options", Unpriced),
             (json!({"tools": [{"type": "web_search"}]}), "tools=web_search", Unpriced),
             (json!({"input": [added]}), "tools=mcp", Unpriced),

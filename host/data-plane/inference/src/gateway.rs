@@ -15,6 +15,8 @@ use crate::catalog::Catalog;
 use crate::client::Client;
 use crate::listing::Listing;
 use crate::metrics::Metrics;
+use crate::owners::Owners;
+use crate::prefixes::Prefixes;
 use crate::request::Request;
 use crate::reservation::Reservations;
 
@@ -38,6 +40,8 @@ impl Gateway {
             client: Client::new(&catalog)?,
             failover: Default::default(),
             reservations: Reservations::new(accounts),
+            owners: Owners::new(),
+            prefixes: Prefixes::new(),
             metrics: Metrics::new(registry),
         });
         Ok(Self { catalog, services })
@@ -85,10 +89,10 @@ impl Inference for Gateway {
             }
             let callee = ModelCall {
                 catalog: &self.catalog,
-                reservations: &self.services.reservations,
+                services: &self.services,
                 principal: &principal,
                 request,
-                parsed: Request::parse(request.clone()),
+                parsed: Request::parse(request.clone(), self.catalog.mode),
             };
             match callee.admit(&mut interaction, call).await {
                 Ok(call) => call.start(Arc::clone(&self.services), interaction).await,

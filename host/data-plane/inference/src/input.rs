@@ -30,7 +30,7 @@ const DATA: [&str; 10] = [
     "/input_audio/data", "/audio_url/url", "/video_url/url", "/input_video/data", "/result",
 ];
 /// Fields that pull in input that is not in the request.
-const HIDDEN_INPUT: [&str; 3] = ["mcp_servers", "prompt", "web_search_options"];
+const HIDDEN_INPUT: [&str; 2] = ["prompt", "web_search_options"];
 /// English text and code have more bytes per token than this.
 pub(crate) const BYTES_PER_TOKEN: u64 = 3;
 
@@ -42,8 +42,43 @@ pub(crate) struct Input {
     images: u64,
     original_images: u64,
     audio_tokens: u64,
-    /// Whether it has input of any size: a file, a video, or the results of a hosted tool.
+    /// Whether it has input of any size, such as a file or a video.
     pub is_open_ended: bool,
+    /// Whether it offers a hosted tool, whose results may have any size.
+    pub has_hosted_tool: bool,
+}
+
+/// A part whose tokens do not follow from its size as those of text do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Media {
+    Image,
+    /// An image that is not scaled down.
+    OriginalImage,
+    /// WAV or MP3.
+    Audio,
+    /// A file, a video, or other audio.
+    Other,
+}
+
+/// The kind of a part, and its URL or data; `None` for text.
+pub(crate) fn media(part: &Value) -> Option<(Media, &str)> {
+    let text = |pointer: &str| part.pointer(pointer).and_then(Value::as_str);
+    let data = || DATA.into_iter().find_map(text).unwrap_or_default();
+    let kind = match part.get("type")?.as_str()? {
+        "image" | "image_url" | "input_image" | "computer_screenshot" | "image_generation_call" => {
+            match text("/detail").or_else(|| text("/image_url/detail")) {
+                Some("original") => Media::OriginalImage,
+                _ => Media::Image,
+            }
+        }
+        "input_audio" if AUDIO_PREFIXES.iter().any(|it| data().starts_with(it)) => Media::Audio,
+        "document" if matches!(text("/source/type"), Some("text" | "content")) => return None,
+        "file" | "input_file" if data().starts_with("data:text/plain") => return None,
+        "audio_url" | "container_upload" | "document" | "file" | "input_audio" | "input_file"
+        | "input_video" | "video_url" => Media::Other,
+        _ => return None,
+    };
+    Some((kind, data()))
 }
 
 impl Input {
@@ -57,9 +92,8 @@ impl Input {
             template_tokens: TEMPLATE_TOKENS
                 + set("tools").map_or(0, |_| TOOL_TEMPLATE_TOKENS)
                 + features.built_in_tools * BUILT_IN_TOOL_TOKENS,
-            is_open_ended: features.has_hosted_tool
-                || compacts
-                || HIDDEN_INPUT.into_iter().any(|name| set(name).is_some()),
+            has_hosted_tool: features.has_hosted_tool || set("mcp_servers").is_some(),
+            is_open_ended: compacts || HIDDEN_INPUT.into_iter().any(|name| set(name).is_some()),
             ..Self::default()
         };
         for value in ["messages", "input", "system"].into_iter().filter_map(set) {
@@ -71,44 +105,29 @@ impl Input {
     fn visit(&mut self, parts: &Value) {
         for part in each(parts).filter(|part| part.is_object()) {
             self.part(part);
-            for below in ["/content", "/output", "/source/content"] {
-                part.pointer(below)
-                    .into_iter()
-                    .for_each(|parts| self.visit(parts));
+            let of_source = part.get("source").and_then(|source| source.get("content"));
+            for parts in [part.get("content"), part.get("output"), of_source]
+                .into_iter()
+                .flatten()
+            {
+                self.visit(parts);
             }
         }
     }
 
     fn part(&mut self, part: &Value) {
-        let text = |pointer: &str| part.pointer(pointer).and_then(Value::as_str);
-        let data = || DATA.into_iter().find_map(text).unwrap_or_default();
-        match text("/type").unwrap_or_default() {
-            "image"
-            | "image_url"
-            | "input_image"
-            | "computer_screenshot"
-            | "image_generation_call" => {
-                match text("/detail").or_else(|| text("/image_url/detail")) {
-                    Some("original") => self.original_images += 1,
-                    _ => self.images += 1,
-                }
+        let Some((kind, data)) = media(part) else {
+            return;
+        };
+        match kind {
+            Media::Image => self.images += 1,
+            Media::OriginalImage => self.original_images += 1,
+            Media::Audio => {
+                self.audio_tokens += (data.len() as u64).div_ceil(AUDIO_BYTES_PER_TOKEN)
             }
-            "input_audio"
-                if AUDIO_PREFIXES
-                    .iter()
-                    .any(|prefix| data().starts_with(prefix)) =>
-            {
-                self.audio_tokens += (data().len() as u64).div_ceil(AUDIO_BYTES_PER_TOKEN);
-            }
-            "document" if matches!(text("/source/type"), Some("text" | "content")) => return,
-            "file" | "input_file" if data().starts_with("data:text/plain") => return,
-            "audio_url" | "container_upload" | "document" | "file" | "input_audio"
-            | "input_file" | "input_video" | "video_url" => {
-                self.is_open_ended = true;
-            }
-            _ => return,
+            Media::Other => self.is_open_ended = true,
         }
-        self.text_bytes = self.text_bytes.saturating_sub(data().len() as u64);
+        self.text_bytes = self.text_bytes.saturating_sub(data.len() as u64);
     }
 
     /// The most tokens that the model can count for it, apart from open-ended input.

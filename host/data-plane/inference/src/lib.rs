@@ -2,18 +2,21 @@
 //! the call with failover, and settlement on the usage that the provider reports.
 //!
 //! Invariants:
-//! - The reservation covers an upper bound of the input and of the output, so a provider that
-//!   obeys its caps cannot exceed a budget.
+//! - In [`Mode::WorstCase`], the reservation covers an upper bound of the input and of the output, so
+//!   a provider that obeys its caps cannot exceed a budget. Under a limit, a request then uses only
+//!   features that the mesh or the operator can bound and price.
+//! - In [`Mode::Estimate`], it covers an estimate of the input, and unknown features pass.
+//! - Every model that a request names is authorized and priced. No caller's cap is raised.
 //! - Requests, responses and errors pass as they were sent, except where the budget, the operator
 //!   or an alias requires a change.
-//! - Under a limit, a request uses only features that the mesh or the operator can bound and price.
 //! - An id of provider-side state is forwarded only for the caller to whom the provider issued it.
 //! - Another provider is tried only while the caller has received no event.
 //! - Keys and prompts reach no log, span or audit event.
 //!
 //! Reading order: the settings in `provider`, `price` and `catalog`; the pure `features`, `stored`,
-//! `input`, `request`, `candidates`, `cap`, `body`, `usage`, `meter` and `fault`; then `client`,
-//! `gateway`, `admission`, `reservation`, `call`, `attempt`, `caller`, `listing` and `metrics`.
+//! `named`, `input`, `prompt`, `request`, `candidates`, `cap`, `body`, `usage`, `uses`, `meter` and
+//! `fault`; then `prefixes`, `owners`, `client`, `gateway`, `admission`, `reservation`, `call`,
+//! `attempt`, `relay`, `settlement`, `caller`, `listing` and `metrics`.
 
 mod admission;
 mod attempt;
@@ -31,14 +34,22 @@ mod input;
 mod listing;
 mod meter;
 mod metrics;
+mod named;
+mod owners;
+mod prefixes;
 mod price;
+mod prompt;
 mod provider;
+mod relay;
 mod request;
 mod reservation;
+mod settlement;
 mod stored;
 mod usage;
+mod uses;
 
 pub use catalog::Catalog;
 pub use gateway::Gateway;
 pub use price::{Price, Surcharge};
 pub use provider::Provider;
+pub use request::Mode;

@@ -6,7 +6,10 @@ use serde_json::Value;
 
 use crate::features::each;
 use crate::input::BYTES_PER_TOKEN;
+use crate::prefixes::Estimate;
+use crate::prompt::UNKNOWN_TOKENS;
 use crate::usage::Usage;
+use crate::uses::Uses;
 
 /// The tokens that a provider generates before it notices that the mesh has closed a stream.
 const IN_FLIGHT_TOKENS: u64 = 32;
@@ -14,6 +17,11 @@ const IN_FLIGHT_TOKENS: u64 = 32;
 const UNSEEN_ANSWER_TOKENS: u64 = 4096;
 /// The speed at which a model is assumed to generate while it sends nothing.
 const UNSEEN_TOKENS_PER_SECOND: u64 = 250;
+/// The usual values of those three, for a mesh that reserves estimates, and of the bytes of a token.
+const USUAL_IN_FLIGHT_TOKENS: u64 = 8;
+const USUAL_ANSWER_TOKENS: u64 = 512;
+const USUAL_TOKENS_PER_SECOND: u64 = 75;
+const USUAL_BYTES_PER_TOKEN: u64 = 4;
 /// A shorter time between two pieces of text is the time that the second one took.
 const TEXT_GAP_MAX: Duration = Duration::from_millis(100);
 /// Members of an answer whose text the model did not generate.
@@ -52,6 +60,8 @@ pub(crate) struct Bound {
     pub input_estimate: u64,
     pub output: u64,
     pub is_stream: bool,
+    /// The estimated input, if the call is charged what it probably used and not the most.
+    pub estimate: Option<Estimate>,
 }
 
 /// What one provider has sent for a call.
@@ -60,6 +70,11 @@ pub(crate) struct Meter {
     reported: Usage,
     /// The service tier that the provider reported.
     pub tier: Option<String>,
+    /// The model that the provider last said was answering.
+    pub model: Option<String>,
+    /// The reported rounds, each with its model.
+    pub rounds: Vec<(Option<String>, Usage)>,
+    pub uses: Uses,
     text_bytes: u64,
     text_events: u64,
     /// The time without text, before and since the last text.
@@ -108,18 +123,7 @@ impl Meter {
         let is_billed = usage.is_some() && kind != "message_start";
         self.reported = self.reported.merged(usage.unwrap_or_default());
         self.is_usage_final |= is_billed;
-        let tiers = [
-            "/service_tier",
-            "/response/service_tier",
-            "/usage/service_tier",
-            "/message/usage/service_tier",
-        ];
-        if let Some(tier) = tiers
-            .iter()
-            .find_map(|pointer| value.pointer(pointer)?.as_str())
-        {
-            self.tier = Some(tier.to_owned());
-        }
+        self.observe_prices(value, usage.is_some());
 
         let is_error = matches!(kind, "error" | "response.failed")
             || has(value, "/error")
@@ -151,6 +155,31 @@ impl Meter {
         }
     }
 
+    /// Notes what decides the call's prices and fees.
+    fn observe_prices(&mut self, value: &Value, has_usage: bool) {
+        let inner = ["response", "message"]
+            .iter()
+            .find_map(|name| value.get(name));
+        let response = inner.unwrap_or(value);
+        let text = |value: Option<&Value>, name: &str| Some(value?.get(name)?.as_str()?.to_owned());
+        let tier = text(Some(response), "service_tier");
+        let tier = tier.or_else(|| text(response.get("usage"), "service_tier"));
+        self.tier = tier.or(self.tier.take());
+        let fallback = value.get("content_block").and_then(|block| block.get("to"));
+        self.model = text(fallback.or(Some(response)), "model").or(self.model.take());
+        let rounds = has_usage.then(|| Usage::rounds(value));
+        if let Some(rounds) = rounds.filter(|rounds| !rounds.is_empty()) {
+            self.rounds = rounds;
+        }
+        self.uses.observe(value);
+    }
+
+    /// The reported usage, if its input is the request's prompt and nothing else.
+    pub fn prompt_usage(&self) -> Option<Usage> {
+        let is_plain = self.rounds.len() <= 1 && self.uses.total() == 0;
+        Some(self.reported).filter(|usage| is_plain && usage.input > 0)
+    }
+
     fn add_text(&mut self, bytes: u64) {
         let silence = std::mem::take(&mut self.silence);
         if self.text_events == 0 || silence > TEXT_GAP_MAX {
@@ -168,8 +197,32 @@ impl Meter {
         }
         let is_whole = ending == Ending::Complete || self.is_finished;
         let is_reported = self.is_usage_final && (is_whole || ending == Ending::Failed);
-        let silence_ms = (self.earlier_silence + self.silence).as_millis() as u64;
-        let unseen = silence_ms * UNSEEN_TOKENS_PER_SECOND / 1000;
+        let guess = match bound.estimate {
+            Some(estimate) => self.likely(ending, is_whole, bound.is_stream, estimate),
+            None => self.at_most(ending, is_whole, bound),
+        };
+        let mut usage = self.reported;
+        if usage.input == 0 {
+            (usage.input, usage.cached) = (guess.input, guess.cached);
+        }
+        // A stream's first usage cannot have the results of its tools.
+        if bound.estimate.is_some() && !is_reported {
+            let results = self.uses.total().saturating_mul(UNKNOWN_TOKENS);
+            usage.input = usage.input.saturating_add(results);
+        }
+        if !is_reported || (usage.output == 0 && self.text_bytes > 0) {
+            usage.output = usage.output.max(guess.output.min(bound.output));
+        }
+        (usage, !is_reported || usage != self.reported)
+    }
+
+    /// The tokens that a model generates at this speed while it sends no text.
+    fn unseen(&self, tokens_per_second: u64) -> u64 {
+        (self.earlier_silence + self.silence).as_millis() as u64 * tokens_per_second / 1000
+    }
+
+    fn at_most(&self, ending: Ending, is_whole: bool, bound: Bound) -> Usage {
+        let unseen = self.unseen(UNSEEN_TOKENS_PER_SECOND);
         let seen = self
             .text_bytes
             .div_ceil(BYTES_PER_TOKEN)
@@ -183,14 +236,32 @@ impl Meter {
             Ending::Cancelled => (bound.input, unseen + UNSEEN_ANSWER_TOKENS),
             Ending::Complete | Ending::Failed => (bound.input, self.text_bytes + unseen),
         };
-        let mut usage = self.reported;
-        if usage.input == 0 {
-            usage.input = input;
+        Usage {
+            input,
+            output,
+            ..Usage::default()
         }
-        if !is_reported || (usage.output == 0 && self.text_bytes > 0) {
-            usage.output = usage.output.max(output.min(bound.output));
+    }
+
+    fn likely(&self, ending: Ending, is_whole: bool, is_stream: bool, input: Estimate) -> Usage {
+        let unseen = self.unseen(USUAL_TOKENS_PER_SECOND);
+        let seen = self
+            .text_bytes
+            .div_ceil(USUAL_BYTES_PER_TOKEN)
+            .max(self.text_events);
+        let more = match ending {
+            Ending::Cancelled if is_whole => unseen,
+            Ending::Cancelled if is_stream => unseen + USUAL_IN_FLIGHT_TOKENS,
+            Ending::Cancelled => unseen + USUAL_ANSWER_TOKENS,
+            // A provider that hangs or breaks off is probably not generating.
+            Ending::Complete | Ending::Failed => 0,
+        };
+        Usage {
+            input: input.tokens,
+            cached: input.cached,
+            output: seen + more,
+            ..Usage::default()
         }
-        (usage, !is_reported || usage != self.reported)
     }
 }
 
@@ -245,6 +316,7 @@ mod tests {
             input_estimate: 30,
             output: 40,
             is_stream: true,
+            estimate: None,
         };
         for (events, ending, expected) in cases {
             let mut meter = Meter::default();
@@ -279,6 +351,7 @@ mod tests {
             input_estimate: 30,
             output: 9000,
             is_stream: true,
+            estimate: None,
         };
         for (events, gap_ms, expected) in cases {
             let mut meter = Meter::default();

@@ -12,7 +12,7 @@ const STANDARD_TIERS: [&str; 3] = ["default", "standard", "standard_only"];
 pub struct Surcharge {
     /// Multiplies the prices of tokens.
     pub price_factor: f64,
-    /// The fee per request, in millionths.
+    /// The fee per request or per use, in millionths.
     pub fee_micros: u64,
 }
 
@@ -55,6 +55,15 @@ pub(crate) struct Ceiling {
 }
 
 impl Ceiling {
+    /// Covers both.
+    pub fn max(self, other: Self) -> Self {
+        Self {
+            input: self.input.max(other.input),
+            output: self.output.max(other.output),
+            fee_micros: self.fee_micros.max(other.fee_micros),
+        }
+    }
+
     /// The cost in millionths, rounded up.
     pub fn micros(self, input: u64, output: u64) -> u64 {
         let tokens = (input as f64 * self.input + output as f64 * self.output).ceil() as u64;
@@ -72,23 +81,24 @@ impl Price {
     }
 
     /// Covers the dearest tier whatever the request asks for, since the provider's account may have
-    /// another default.
-    pub(crate) fn ceiling(&self, caches_for_an_hour: bool) -> Ceiling {
+    /// another default. `cached_share` of the input is taken to be read from the cache.
+    pub(crate) fn ceiling(&self, caches_for_an_hour: bool, cached_share: f64) -> Ceiling {
         let tier = self.service_tiers.values().copied().fold(1.0, f64::max);
         let factor = tier * self.surcharge.price_factor;
         let writes = self
             .cache_write
             .into_iter()
             .chain(caches_for_an_hour.then_some(self.cache_write_1h));
+        let uncached = writes.fold(self.input.max(self.cached_input), f64::max);
         Ceiling {
-            input: writes.fold(self.input.max(self.cached_input), f64::max) * factor,
+            input: (uncached * (1.0 - cached_share) + self.cached_input * cached_share) * factor,
             output: self.output.max(self.reasoning) * factor,
             fee_micros: self.surcharge.fee_micros,
         }
     }
 
-    /// The cost in millionths, rounded up. `tiers` are the reported and the requested service tier;
-    /// the first one that has a price counts.
+    /// The cost of the tokens in millionths, rounded up. `tiers` are the reported and the requested
+    /// service tier; the first one that has a price counts.
     pub(crate) fn micros(&self, usage: &Usage, tiers: [Option<&str>; 2]) -> u64 {
         let factor = |tier: &str| {
             let listed = self.service_tiers.get(tier).copied();
@@ -113,8 +123,7 @@ impl Price {
             .iter()
             .map(|(tokens, price)| *tokens as f64 * price)
             .sum();
-        let tokens = (sum * tier * self.surcharge.price_factor).ceil() as u64;
-        tokens.saturating_add(self.surcharge.fee_micros)
+        (sum * tier * self.surcharge.price_factor).ceil() as u64
     }
 }
 
@@ -151,7 +160,8 @@ mod tests {
         ] {
             assert_eq!(price.micros(&usage, tiers), expected, "{tiers:?}");
         }
-        assert_eq!(price.ceiling(false).micros(1, 1), 45);
-        assert_eq!(price.ceiling(true).micros(1, 1), 48);
+        assert_eq!(price.ceiling(false, 0.0).micros(1, 1), 45);
+        assert_eq!(price.ceiling(true, 0.0).micros(1, 1), 48);
+        assert_eq!(price.ceiling(false, 0.75).micros(10, 0), 20);
     }
 }

@@ -37,7 +37,7 @@ pub struct Provider {
     pub image_tokens: Option<u64>,
     /// Whether to ask for the usage of a chat stream.
     pub asks_stream_usage: bool,
-    /// The time limit of a whole call.
+    /// The time limit of a call without a stream, and of each pause in a stream.
     pub timeout: Duration,
     /// The time limit for a stream's first token.
     pub first_token_timeout: Option<Duration>,

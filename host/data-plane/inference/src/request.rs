@@ -9,6 +9,8 @@ use serde_json::{Map, Value};
 
 use crate::features::{Features, REFUSED, fold, is_known};
 use crate::input::Input;
+use crate::named::Named;
+use crate::prompt::Prompt;
 use crate::stored::{self, Reference};
 
 /// The lowest output cap that the mesh sets. It is also the Responses API's minimum.
@@ -19,7 +21,21 @@ const CHOICES_MAX: u64 = 128;
 pub(crate) const CAP_FIELDS: [&str; 3] =
     ["max_completion_tokens", "max_tokens", "max_output_tokens"];
 
+/// Bounds the lookups for one request. A context of a million tokens has fewer ids.
+const REFERENCES_MAX: usize = 16_384;
+const NAMED_MODELS_MAX: u64 = 32;
+
+/// What a call reserves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// The most that it can cost.
+    WorstCase,
+    /// An estimate of its input, and the most that its output can cost.
+    Estimate,
+}
+
 pub(crate) struct Request {
+    pub mode: Mode,
     pub call: InferenceCall,
     /// The model as the caller wrote it; empty for a stored response.
     pub model: String,
@@ -28,20 +44,26 @@ pub(crate) struct Request {
     pub service_tier: Option<String>,
     pub features: Features,
     pub references: BTreeSet<Reference>,
+    pub named: Named,
     pub input: Input,
+    /// Empty in [`Mode::WorstCase`].
+    pub prompt: Prompt,
     /// The cap fields that are set. A value such as -1 is no cap, and is `None`.
     pub caps: Vec<(&'static str, Option<u64>)>,
+    /// The lowest cap in any of those, in whatever form. The mesh sends no higher one.
+    pub lowest_cap: u64,
     /// Whether a reflex added the cap, whose field must then suit the provider.
     pub is_cap_added: bool,
-    /// The lowest cap with which the provider accepts the request. A compaction accepts none.
-    pub cap_min: u64,
+    /// The lowest cap with which the provider accepts the request.
+    cap_min: u64,
+    /// How many answers may be generated: `n`, and in the worst case one for each named model.
     pub choices: u64,
-    /// The size of a prediction. Its rejected tokens are billed as output, beyond the cap.
+    /// The output beyond the cap: a prediction's rejected tokens, and a named model's own cap.
     pub predicted: u64,
 }
 
 impl Request {
-    pub fn parse(call: InferenceCall) -> Result<Self, Failure> {
+    pub fn parse(call: InferenceCall, mode: Mode) -> Result<Self, Failure> {
         // The provider gets the same bytes, so they must not have a second meaning.
         let body = parse_value(call.body.as_bytes())
             .map_err(|error| invalid(format!("invalid JSON: {}", clip(&error.to_string(), 200))))?;
@@ -60,45 +82,76 @@ impl Request {
             .filter(|count| *count <= CHOICES_MAX);
         let thinking = below("thinking", "budget_tokens").and_then(count);
         let features = Features::of(&fields);
-        let cap = |name| Some((name, count(set(name)?)));
+        let (references, named) = (stored::references(&fields), Named::of(&fields));
+        check_names(&references, &named)?;
+        // Some servers of chat completions take 0 as no cap.
+        let is_zero_a_cap = call.api != InferenceApi::Chat || mode == Mode::Estimate;
+        let zero = |value: &Value| (is_zero_a_cap && value.as_f64() == Some(0.0)).then_some(0);
+        let cap = |name| set(name).map(|value| (name, count(value).or(zero(value))));
+        let defined = CAP_FIELDS
+            .into_iter()
+            .filter(|name| defines(call.api, name));
+        let (prompt, rounds, other_cap) = match mode {
+            Mode::WorstCase => (
+                Prompt::default(),
+                1 + named.count,
+                named.cap.min(u32::MAX.into()),
+            ),
+            Mode::Estimate => (Prompt::of(&fields), 1, 0),
+        };
+        let text = |name| set(name).and_then(Value::as_str).map(str::to_owned);
+        let choices = choices
+            .ok_or_else(|| invalid(format!("`n` must be an integer from 1 to {CHOICES_MAX}")))?;
         Ok(Self {
-            model: set("model")
-                .and_then(Value::as_str)
-                .unwrap_or_default()
-                .to_owned(),
+            mode,
+            model: text("model").unwrap_or_default(),
             wants_usage: below("stream_options", "include_usage") == Some(&Value::Bool(true)),
-            service_tier: set("service_tier")
-                .and_then(Value::as_str)
-                .map(str::to_owned),
-            references: stored::references(&fields),
+            service_tier: text("service_tier"),
             input: Input::of(&fields, call.body.as_bytes().len() as u64, &features),
             features,
+            references,
+            named,
+            prompt,
             caps: CAP_FIELDS.into_iter().filter_map(cap).collect(),
+            lowest_cap: defined
+                .filter_map(|name| number(set(name)?))
+                .min()
+                .unwrap_or(u64::MAX),
             is_cap_added: false,
-            cap_min: match call.api {
-                InferenceApi::Compact => u64::MAX,
-                _ => thinking
-                    .map_or(0, |tokens| tokens + 1)
-                    .max(OUTPUT_TOKENS_MIN),
-            },
-            choices: choices.ok_or_else(|| {
-                invalid(format!("`n` must be an integer from 1 to {CHOICES_MAX}"))
-            })?,
-            predicted: set("prediction").map_or(0, |value| value.to_string().len() as u64),
+            cap_min: thinking
+                .map_or(0, |tokens| tokens + 1)
+                .max(OUTPUT_TOKENS_MIN),
+            choices: choices * rounds,
+            predicted: other_cap + set("prediction").map_or(0, |it| it.to_string().len() as u64),
             call,
         })
     }
 
     /// Whether a model produces output for it.
     pub const fn generates(&self) -> bool {
-        self.takes_cap() || matches!(self.call.api, InferenceApi::Compact)
+        use InferenceApi::{Chat, Compact, Messages, Responses};
+        matches!(self.call.api, Chat | Responses | Messages | Compact)
     }
 
-    /// Whether its output can be capped.
-    pub const fn takes_cap(&self) -> bool {
+    /// Whether the mesh can cap its output. Any cap would raise one of 0.
+    pub fn takes_cap(&self) -> bool {
+        self.generates() && self.call.api != InferenceApi::Compact && self.lowest_cap > 0
+    }
+
+    /// The lowest cap that the mesh may set.
+    pub fn cap_min(&self) -> u64 {
+        if self.takes_cap() {
+            self.cap_min
+        } else {
+            u64::MAX
+        }
+    }
+
+    /// Whether its response has an item for each use of a hosted tool.
+    pub const fn shows_tool_uses(&self) -> bool {
         matches!(
             self.call.api,
-            InferenceApi::Chat | InferenceApi::Responses | InferenceApi::Messages
+            InferenceApi::Responses | InferenceApi::Messages
         )
     }
 
@@ -109,12 +162,7 @@ impl Request {
 
     /// Whether the request's API defines this cap field.
     pub fn defines(&self, cap_field: &str) -> bool {
-        match self.call.api {
-            InferenceApi::Responses => cap_field == "max_output_tokens",
-            InferenceApi::Messages => cap_field == "max_tokens",
-            InferenceApi::Compact => false,
-            _ => cap_field != "max_output_tokens",
-        }
+        defines(self.call.api, cap_field)
     }
 
     /// The caller's output cap. A server may obey any of several fields, so the highest counts.
@@ -127,13 +175,38 @@ impl Request {
     }
 }
 
+fn defines(api: InferenceApi, cap_field: &str) -> bool {
+    match api {
+        InferenceApi::Responses => cap_field == "max_output_tokens",
+        InferenceApi::Messages => cap_field == "max_tokens",
+        InferenceApi::Compact => false,
+        _ => cap_field != "max_output_tokens",
+    }
+}
+
+fn is_model_name(model: &str) -> bool {
+    (1..=MODEL_BYTES_MAX).contains(&model.len())
+        && model.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+/// Refuses a request whose ids or further models cannot all be checked.
+fn check_names(references: &BTreeSet<Reference>, named: &Named) -> Result<(), Failure> {
+    if references.len() > REFERENCES_MAX || named.count > NAMED_MODELS_MAX {
+        return Err(invalid(format!(
+            "a request may have {REFERENCES_MAX} ids and name {NAMED_MODELS_MAX} further models"
+        )));
+    }
+    Ok(())
+}
+
 /// Refuses a request that could reach another model, or escape its cap.
 fn check(call: &InferenceCall, fields: &Map<String, Value>) -> Result<(), Failure> {
     let set = |name: &str| fields.get(name).filter(|value| !value.is_null());
     // Go servers ignore the case of field names, and would read `Model` as `model`.
     let is_disguised = |name: &&String| {
         let folded = fold(name);
-        !name.bytes().all(|byte| byte.is_ascii_graphic()) || (folded != **name && is_known(&folded))
+        !name.bytes().all(|byte| byte.is_ascii_graphic())
+            || (folded != name.as_str() && is_known(&folded))
     };
     if let Some(name) = fields.keys().find(is_disguised) {
         return Err(invalid(format!(
@@ -149,11 +222,10 @@ fn check(call: &InferenceCall, fields: &Map<String, Value>) -> Result<(), Failur
             "`{name}` is not supported, since its usage cannot be capped"
         )));
     }
-    let is_name = |model: &str| {
-        (1..=MODEL_BYTES_MAX).contains(&model.len())
-            && model.bytes().all(|byte| byte.is_ascii_graphic())
-    };
-    if !call.api.is_stored_response() && !set("model").and_then(Value::as_str).is_some_and(is_name)
+    if !call.api.is_stored_response()
+        && !set("model")
+            .and_then(Value::as_str)
+            .is_some_and(is_model_name)
     {
         return Err(invalid("`model` must be a model's name").hint("GET /v1/models lists them"));
     }
@@ -178,15 +250,25 @@ fn count(value: &Value) -> Option<u64> {
     value.as_f64().filter(is_count).map(|number| number as u64)
 }
 
+/// A cap as a lenient server reads it, such as `"100"` or `99.5`.
+fn number(value: &Value) -> Option<u64> {
+    let number = value.as_f64().or_else(|| value.as_str()?.parse().ok())?;
+    (number >= 0.0).then_some(number.ceil() as u64)
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
     use kgents_types::Payload;
     use serde_json::json;
 
-    pub fn request(api: InferenceApi, mut body: Value) -> Request {
+    pub fn request(api: InferenceApi, body: Value) -> Request {
+        request_in(Mode::WorstCase, api, body)
+    }
+
+    pub fn request_in(mode: Mode, api: InferenceApi, mut body: Value) -> Request {
         body["model"] = "m".into();
-        Request::parse(InferenceCall::new(api, Payload::of(&body))).unwrap()
+        Request::parse(InferenceCall::new(api, Payload::of(&body)), mode).unwrap()
     }
 
     #[test]
@@ -203,7 +285,11 @@ pub(crate) mod tests {
         ] {
             let body = Payload::trusted(format!(r#"{{"model": "m", {more}}}"#).into());
             assert!(
-                Request::parse(InferenceCall::new(InferenceApi::Chat, body)).is_err(),
+                Request::parse(
+                    InferenceCall::new(InferenceApi::Chat, body),
+                    Mode::WorstCase
+                )
+                .is_err(),
                 "{more}"
             );
         }

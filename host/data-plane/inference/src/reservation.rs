@@ -58,9 +58,9 @@ impl Reservations {
             let now_ms = exchange.clock.now_ms();
             let paying = exchange.payer(principal);
             let (empty, balance) = self.accounts.balance(paying, now_ms).await?;
-            let (mut balance, waited) = (under_cap(balance, interaction), started.elapsed());
-            let hop = interaction.context().trace.hop.as_ref();
-            let has_cap = hop.is_some_and(|hop| hop.account.is_some());
+            let (request_cap, waited) = (request_cap(interaction), started.elapsed());
+            let has_cap = request_cap.is_some();
+            let mut balance = request_cap.map_or(balance, |cap| lower(balance, cap));
             let shares_account = has_cap || exchange.delegation.settings.charges_origin;
             if shares_account && principal.chain().is_some() {
                 balance = cap::below_callers(balance, waited < WAIT_MAX);
@@ -75,7 +75,13 @@ impl Reservations {
                 exchange.intend(interaction).await?;
                 return Ok((candidates, None));
             }
-            let plan = cap::plan(request, &candidates, balance, waited >= UNCAPPED_WAIT);
+            let plan = cap::plan(
+                request,
+                &candidates,
+                balance,
+                request_cap,
+                waited >= UNCAPPED_WAIT,
+            );
             if plan.must_wait {
                 if waited >= WAIT_MAX {
                     return Err(crowded(account, has_cap).into());
@@ -105,23 +111,35 @@ impl Reservations {
     }
 }
 
-/// Lowers a balance to what the request's cap leaves.
-fn under_cap(balance: Balance, interaction: &Interaction) -> Balance {
-    let hop = interaction.context().trace.hop.as_ref();
-    let Some(left) = hop.and_then(|hop| Some(hop.account.as_ref()?.left())) else {
-        return balance;
+/// What is left of the request's cap, if it has one.
+fn request_cap(interaction: &Interaction) -> Option<Balance> {
+    let left = interaction
+        .context()
+        .trace
+        .hop
+        .as_ref()?
+        .account
+        .as_ref()?
+        .left();
+    let available = |left: Amount| Available {
+        tokens: left.tokens,
+        cost_micros: left.cost_limit(),
     };
-    let lower = |available: Available, left: Amount| Available {
-        tokens: available.tokens.min(left.tokens),
-        cost_micros: available
-            .cost_micros
-            .into_iter()
-            .chain(left.cost_limit())
-            .min(),
+    Some(Balance {
+        free: available(left.free),
+        unspent: available(left.unspent),
+    })
+}
+
+/// Lowers a balance to what the request's cap leaves.
+fn lower(balance: Balance, cap: Balance) -> Balance {
+    let lower = |a: Available, b: Available| Available {
+        tokens: a.tokens.min(b.tokens),
+        cost_micros: a.cost_micros.into_iter().chain(b.cost_micros).min(),
     };
     Balance {
-        free: lower(balance.free, left.free),
-        unspent: lower(balance.unspent, left.unspent),
+        free: lower(balance.free, cap.free),
+        unspent: lower(balance.unspent, cap.unspent),
     }
 }
 

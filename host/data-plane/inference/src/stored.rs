@@ -1,17 +1,19 @@
 //! Finds the ids of state that a provider stores, in requests and responses. Pure.
 //!
 //! All callers share the provider's account, so the mesh records which caller received each id.
-//! References are detected by the pattern of the field's name, so a new field fails closed.
+//! A field that is known to give access takes only the caller's own ids. Any other field that looks
+//! like an id is a label, which takes all but another caller's.
 
 use std::collections::BTreeSet;
 
-use kgents_ports::ownership::{TaskOwner, caller};
+use kgents_ports::ownership::{self, TaskOwner};
 use kgents_ports::principal::Principal;
+use kgents_types::json::Entries;
 use kgents_types::validate::ID_BYTES_MAX;
 use kgents_types::{InferenceApi, Payload};
 use serde_json::{Map, Value};
 
-use crate::features::{LABELS, each, fold, members};
+use crate::features::{each, fold, is_known, members};
 use crate::provider::Provider;
 
 /// Fields that hold an id, or an object with an `id`.
@@ -22,6 +24,15 @@ const HOLDERS: [&str; 5] = [
     "conversation",
     "prompt",
 ];
+/// The ends of the fields that refer to stored state, before `_id` or `_ids`.
+#[rustfmt::skip]
+const STATE: [&str; 9] = [
+    "approval_request", "collection", "container", "file", "memory_store", "previous_message",
+    "response", "skill", "vector_store",
+];
+/// No provider issues a shorter id, and clients count their own from 1.
+const LABEL_BYTES_MIN: usize = 6;
+const PROVIDER_PREFIX: &str = "provider/";
 /// Ids that only link parts of one request, or that refer to no caller's state.
 #[rustfmt::skip]
 const LOCAL_IDS: [&str; 7] = [
@@ -30,7 +41,7 @@ const LOCAL_IDS: [&str; 7] = [
 ];
 /// Fields with caller-defined keys, and results that the provider does not resolve.
 #[rustfmt::skip]
-const OPAQUE: [&str; 23] = [
+pub(crate) const OPAQUE: [&str; 23] = [
     "annotations", "arguments", "chat_template_kwargs", "citations", "client_metadata", "env",
     "guided_json", "headers", "input_examples", "input_schema", "json_schema", "logit_bias",
     "metadata", "output_schema", "parameters", "parsed", "parsed_arguments", "parsed_output",
@@ -49,28 +60,39 @@ pub(crate) struct Reference {
     pub has_content: bool,
     /// Whether it labels an item that other providers may not understand, such as reasoning.
     pub prefers_issuer: bool,
+    /// Whether its field is not known to give access, so that a client may have made it up.
+    pub is_label: bool,
 }
 
 /// Builds the ownership record for an id that a provider issued to `principal`; `None` if the id is
 /// invalid. The prefixes keep these records separate from those of tasks.
 pub(crate) fn owner(principal: &Principal, provider: &Provider, id: &str) -> Option<TaskOwner> {
-    let is_valid = (1..=ID_BYTES_MAX).contains(&id.len()) && !id.contains(char::is_control);
-    let agent = format!("provider/{}", provider.name);
-    let caller = format!("inference/{}", caller(principal));
-    is_valid.then(|| TaskOwner {
-        on_behalf_of: kgents_ports::ownership::on_behalf_of(principal),
-        ..TaskOwner::new(agent, id.to_owned(), caller)
+    let agent = format!("{PROVIDER_PREFIX}{}", provider.name);
+    is_valid(id).then(|| TaskOwner {
+        on_behalf_of: ownership::on_behalf_of(principal),
+        ..TaskOwner::new(agent, id.to_owned(), caller(principal))
     })
+}
+
+/// The caller's key in those records.
+pub(crate) fn caller(principal: &Principal) -> String {
+    format!("inference/{}", ownership::caller(principal))
+}
+
+/// The name of the provider in a record, if it is one of those.
+pub(crate) fn provider_of(record: &TaskOwner) -> Option<&str> {
+    record.agent.strip_prefix(PROVIDER_PREFIX)
+}
+
+pub(crate) fn is_valid(id: &str) -> bool {
+    (1..=ID_BYTES_MAX).contains(&id.len()) && !id.contains(char::is_control)
 }
 
 /// All references of a request.
 pub(crate) fn references(fields: &Map<String, Value>) -> BTreeSet<Reference> {
     let mut found = BTreeSet::new();
     for (key, value) in fields {
-        let is_label = LABELS.contains(&key.as_str()) && (value.is_string() || value.is_number());
-        if !is_label {
-            visit(key, &fold(key), value, &mut found);
-        }
+        visit(key, &fold(key), value, &mut found);
     }
     // A caller that stores nothing sends its whole history.
     let is_stateless = fields.get("store") == Some(&Value::Bool(false));
@@ -85,33 +107,66 @@ fn visit(path: &str, key: &str, value: &Value, found: &mut BTreeSet<Reference>) 
     if value.is_null() || OPAQUE.contains(&key) || LOCAL_IDS.contains(&key) {
         return;
     }
-    let (is_id, is_holder) = (
-        key.ends_with("_id") || key.ends_with("_ids"),
-        HOLDERS.contains(&key),
-    );
+    let stem = key.strip_suffix("_id").or_else(|| key.strip_suffix("_ids"));
+    let is_state = stem.is_some_and(|stem| {
+        let before = |state| stem.strip_suffix(state);
+        STATE
+            .into_iter()
+            .filter_map(before)
+            .any(|rest| rest.is_empty() || rest.ends_with('_'))
+    });
+    let is_holder = HOLDERS.contains(&key);
     for value in each(value) {
-        if is_id || (is_holder && !value.is_object()) {
-            note(path.to_owned(), value, None, found);
-            continue;
-        }
-        if value.is_array() {
-            visit(path, key, value, found);
-        }
-        let is_reference = members(value).any(|(name, kind)| {
-            name == "type" && kind.as_str().is_some_and(|kind| kind.contains("reference"))
-        });
-        for (name, member) in members(value) {
-            let below = format!("{path}.{name}");
-            match name.as_str() {
-                // The caller chooses the names of a prompt's variables.
-                _ if path == "prompt.variables" => visit(&below, "", member, found),
-                // The arguments of a tool call.
-                "input" if path == "messages.content" => {}
-                "id" if is_holder || is_reference => note(below, member, None, found),
-                "id" if path == "input" => note(below, member, Some(value), found),
-                _ => visit(&below, &name, member, found),
+        match value {
+            _ if is_state || (is_holder && !value.is_object()) => {
+                note(path.to_owned(), value, None, found);
             }
+            Value::String(text) => label(path, key, text, found),
+            Value::Array(_) => visit(path, key, value, found),
+            _ => visit_members(path, is_holder, value, found),
         }
+    }
+}
+
+fn visit_members(path: &str, is_holder: bool, value: &Value, found: &mut BTreeSet<Reference>) {
+    let has_type = |is_it: fn(&str) -> bool| {
+        members(value).any(|(name, kind)| name == "type" && kind.as_str().is_some_and(is_it))
+    };
+    for (name, member) in members(value) {
+        let below = || [path, ".", &name].concat();
+        match &*name {
+            // The caller chooses the names of a prompt's variables.
+            _ if path == "prompt.variables" => visit(&below(), "", member, found),
+            // The arguments of a tool call.
+            "input" if path == "messages.content" => {}
+            "content" | "role" | "text" | "type" if member.is_string() => {}
+            "skill_id" if has_type(|kind| kind == "anthropic") => {}
+            "id" if is_holder || has_type(|kind| kind.contains("reference")) => {
+                note(below(), member, None, found);
+            }
+            "id" if path == "input" => note(below(), member, Some(value), found),
+            // It pairs a tool call with its result.
+            "id" if matches!(path, "messages.content" | "messages.tool_calls") => {}
+            _ => visit(&below(), &name, member, found),
+        }
+    }
+}
+
+/// Notes a text that may be an id: by its field's name, or because the mesh does not know the field.
+fn label(path: &str, key: &str, text: &str, found: &mut BTreeSet<Reference>) {
+    let is_id = || {
+        let root = path.split('.').next().unwrap_or_default();
+        key.ends_with("id") || key.ends_with("ids") || !is_known(root)
+    };
+    if text.len() >= LABEL_BYTES_MIN && is_valid(text) && !text.contains(' ') && is_id() {
+        found.insert(Reference {
+            id: text.to_owned(),
+            path: path.to_owned(),
+            is_optional: false,
+            has_content: true,
+            prefers_issuer: false,
+            is_label: true,
+        });
     }
 }
 
@@ -127,9 +182,11 @@ fn note(path: String, value: &Value, item: Option<&Value>, found: &mut BTreeSet<
     if !id.is_empty() && !value.is_null() {
         found.insert(Reference {
             id,
-            path,
             is_optional: has_content,
-            has_content,
+            // Diagnostics only compare the request with that message's.
+            has_content: has_content || path.ends_with("previous_message_id"),
+            path,
+            is_label: false,
             prefers_issuer: has("type") && !is_portable,
         });
     }
@@ -149,7 +206,12 @@ fn is_complete(item: &Value) -> bool {
         Some("function_call") => has("arguments"),
         Some("custom_tool_call") => has("input"),
         Some("mcp_approval_response") => true,
-        Some(kind) => kind.ends_with("_call_output") && has("output"),
+        Some(kind) if kind.ends_with("_call_output") => has("output"),
+        Some("compaction" | "program" | "reasoning") => false,
+        Some(kind) if kind.ends_with("_call") || kind.starts_with("mcp_") => false,
+        Some("compaction_trigger") => true,
+        // It has more than its type and id.
+        Some(_) => members(item).count() > 2,
     }
 }
 
@@ -157,21 +219,25 @@ fn is_complete(item: &Value) -> bool {
 /// else keeps its order.
 pub(crate) fn without_ids(input: &Payload, ids: &BTreeSet<String>) -> Payload {
     if input.as_bytes().starts_with(b"[") {
-        let items = input.elements();
-        let items: Vec<_> = items.iter().map(|item| without_ids(item, ids)).collect();
-        return Payload::of(&items);
+        let items: Vec<_> = input
+            .elements()
+            .iter()
+            .map(|item| without_ids(item, ids))
+            .collect();
+        let items: Vec<&[u8]> = items.iter().map(|item| &**item.as_bytes()).collect();
+        return Payload::trusted([b"[", &*items.join(&b','), b"]"].concat().into());
     }
-    let Ok(item) = serde_json::from_slice::<Map<String, Value>>(input.as_bytes()) else {
-        return input.clone();
-    };
-    let foreign = item
+    let entries = serde_json::from_slice(input.as_bytes()).map_or(Vec::new(), |Entries(all)| all);
+    let is_foreign =
+        |raw: &str| serde_json::from_str(raw).is_ok_and(|id: Value| ids.contains(&id_of(&id)));
+    let foreign = entries
         .iter()
-        .filter(|(key, value)| fold(key) == "id" && ids.contains(&id_of(value)));
-    input.amended(
-        &foreign
-            .map(|(key, _)| (key.as_str(), None))
-            .collect::<Vec<_>>(),
-    )
+        .filter(|(key, value)| fold(key) == "id" && is_foreign(value.get()));
+    let changes: Vec<_> = foreign.map(|(key, _)| (&**key, None)).collect();
+    match changes.is_empty() {
+        true => input.clone(),
+        false => input.amended(&changes),
+    }
 }
 
 /// The kind of state that an id names.
@@ -181,14 +247,14 @@ pub(crate) enum Issued {
     Response,
     /// A part of a response's output.
     Item,
-    /// State that later calls can add to, such as a container or a conversation.
-    Growing,
+    /// A message, or state that later calls can add to, such as a container or a conversation.
+    Unsized,
 }
 
 /// Returns the ids that a response or event issues. Only fields that the provider sets count, since
 /// a response also echoes the caller's input.
 pub(crate) fn issued(api: InferenceApi, value: &Value) -> Vec<(&str, Issued)> {
-    use Issued::{Growing, Item, Response};
+    use Issued::{Item, Response, Unsized};
     fn at<'a>(value: &'a Value, places: &[(&str, Issued)]) -> Vec<(&'a str, Issued)> {
         let id =
             |(pointer, kind): &(&str, Issued)| Some((value.pointer(pointer)?.as_str()?, *kind));
@@ -196,11 +262,13 @@ pub(crate) fn issued(api: InferenceApi, value: &Value) -> Vec<(&str, Issued)> {
     }
     if api == InferenceApi::Messages {
         let places = [
+            "/id",
+            "/message/id",
             "/container/id",
             "/message/container/id",
             "/delta/container/id",
         ];
-        return at(value, &places.map(|pointer| (pointer, Growing)));
+        return at(value, &places.map(|pointer| (pointer, Unsized)));
     }
     if api == InferenceApi::Compact {
         let output = value.get("output").into_iter().flat_map(each);
@@ -221,15 +289,15 @@ pub(crate) fn issued(api: InferenceApi, value: &Value) -> Vec<(&str, Issued)> {
     let output = response.get("output").into_iter().flat_map(each);
     let places = [
         ("/id", Item),
-        ("/container_id", Growing),
-        ("/environment/container_id", Growing),
+        ("/container_id", Unsized),
+        ("/environment/container_id", Unsized),
     ];
     output
         .chain(value.get("item"))
         .flat_map(|item| at(item, &places))
         .chain(at(
             response,
-            &[("/id", Response), ("/conversation/id", Growing)],
+            &[("/id", Response), ("/conversation/id", Unsized)],
         ))
         .collect()
 }
@@ -241,7 +309,8 @@ mod tests {
 
     fn found(body: &Value) -> Vec<(String, String, bool)> {
         let all = references(body.as_object().unwrap()).into_iter();
-        all.map(|found| (found.id, found.path, found.is_optional))
+        all.filter(|found| !found.is_label)
+            .map(|found| (found.id, found.path, found.is_optional))
             .collect()
     }
 
@@ -256,8 +325,8 @@ mod tests {
             (json!({"conversation": {"id": "x"}}), "conversation.id"),
             (json!({"prompt": {"id": "x"}}), "prompt.id"),
             (json!({"prompt": {"variables": {"metadata": {"file_id": "x"}}}}), "prompt.variables.metadata.file_id"),
-            (json!({"new": {"thread_id": "x"}}), "new.thread_id"),
-            (json!({"new": {"session_id": "x"}}), "new.session_id"),
+            (json!({"new": {"earlier_response_id": "x"}}), "new.earlier_response_id"),
+            (json!({"diagnostics": {"previous_message_id": "x"}}), "diagnostics.previous_message_id"),
             (json!({"input": {"id": "x"}}), "input.id"),
             (json!({"store": false, "input": [{"id": "x"}]}), "input.id"),
             (json!({"store": false, "input": [{"type": "item_reference", "id": "x"}]}), "input.id"),
@@ -277,6 +346,20 @@ mod tests {
         for (body, path) in cases {
             assert_eq!(found(&body), [("x".into(), path.into(), false)], "{body}");
         }
+    }
+
+    #[test]
+    fn other_ids_and_the_values_of_unknown_fields_are_labels() {
+        let body = json!({
+            "session_id": "label1", "new": {"thread_id": "label2", "resume": "label3", "note": "two words"},
+            "input": [{"role": "user", "content": "content", "extra": {"turnId": "label4", "tab_id": "1"}}],
+            "tools": [{"name": "function", "profile_id": "label5"}],
+            "container": {"skills": [{"type": "anthropic", "skill_id": "slides"}]},
+        });
+        let all = references(body.as_object().unwrap());
+        assert!(all.iter().all(|it| it.is_label), "{all:?}");
+        let ids: Vec<_> = all.iter().map(|it| it.id.as_str()).collect();
+        assert_eq!(ids, ["label1", "label2", "label3", "label4", "label5"]);
     }
 
     #[test]
@@ -322,7 +405,7 @@ mod tests {
                 ids,
                 [
                     ("item", Issued::Item),
-                    ("box", Issued::Growing),
+                    ("box", Issued::Unsized),
                     ("resp", Issued::Response)
                 ]
             );

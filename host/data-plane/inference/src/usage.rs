@@ -24,18 +24,23 @@ pub(crate) struct Usage {
 impl Usage {
     /// The usage in a response or an event, of any of the APIs.
     pub fn of(value: &Value) -> Option<Self> {
-        let mut places = PLACES.iter().filter_map(|place| value.pointer(place));
-        let usage = places.find(|usage| usage.is_object())?;
-        // Anthropic leaves the rounds that compact a conversation out of the totals.
-        let rounds = usage
-            .get("iterations")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten();
-        let sum = rounds.map(Self::read).fold(Self::default(), |sum, round| {
+        // Anthropic leaves the rounds of compactions and advisors out of the totals.
+        let rounds = Self::rounds(value).into_iter();
+        let sum = rounds.fold(Self::default(), |sum, (_, round)| {
             sum.combine(round, u64::saturating_add)
         });
-        Some(Self::read(usage).merged(sum))
+        Some(Self::read(place(value)?).merged(sum))
+    }
+
+    /// The rounds in that usage, each with its model if it names one.
+    pub fn rounds(value: &Value) -> Vec<(Option<String>, Self)> {
+        let rounds = place(value).and_then(|usage| usage.get("iterations")?.as_array());
+        let model = |round: &Value| Some(round.get("model")?.as_str()?.to_owned());
+        rounds
+            .into_iter()
+            .flatten()
+            .map(|it| (model(it), Self::read(it)))
+            .collect()
     }
 
     fn read(usage: &Value) -> Self {
@@ -91,6 +96,11 @@ impl Usage {
         self.combine(other, u64::max)
     }
 
+    /// What remains without a part of it.
+    pub fn without(self, part: Self) -> Self {
+        self.combine(part, u64::saturating_sub)
+    }
+
     fn combine(self, other: Self, with: fn(u64, u64) -> u64) -> Self {
         Self {
             input: with(self.input, other.input),
@@ -105,6 +115,11 @@ impl Usage {
     pub const fn total(&self) -> u64 {
         self.input.saturating_add(self.output)
     }
+}
+
+fn place(value: &Value) -> Option<&Value> {
+    let mut places = PLACES.iter().filter_map(|place| value.pointer(place));
+    places.find(|usage| usage.is_object())
 }
 
 #[cfg(test)]

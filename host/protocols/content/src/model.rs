@@ -45,7 +45,10 @@ pub fn cap_output(call: &Call, tokens: u32, is_default: bool) -> Option<Call> {
         _ => return None,
     };
     let cap = tokens.max(thinking.map_or(cap_min, |_| THINKING_TOKENS_MIN + 1));
-    let own = || CAP_FIELDS.into_iter().filter_map(|name| root.get(name));
+    // Only servers of chat completions take 0 as no cap.
+    let is_zero = |value: &Node<'_>| api != InferenceApi::Chat && value.raw() == "0";
+    let set = || CAP_FIELDS.into_iter().filter_map(|name| root.get(name));
+    let own = || set().filter(|value| !is_zero(value));
     let has_field = defined.iter().any(|name| root.get(name).is_some());
     if is_default && has_field && own().all(|value| count(value).is_some()) {
         return None;

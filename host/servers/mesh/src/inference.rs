@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kgents_config::Config;
-use kgents_config::providers::{self, Api, CapField, Feature, KeyHeader};
-use kgents_inference::{Catalog, Gateway, Price, Provider, Surcharge};
+use kgents_config::providers::{self, Api, CapField, Feature, KeyHeader, Reservations};
+use kgents_inference::{Catalog, Gateway, Mode, Price, Provider, Surcharge};
 use kgents_ports::Accounts;
 use prometheus_client::registry::Registry;
 
@@ -38,6 +38,10 @@ pub fn gateway(
         .map(|(name, alias)| (name.clone(), alias.0.clone()));
     let catalog =
         Catalog::new(providers.collect(), aliases.collect()).map_err(anyhow::Error::msg)?;
+    let catalog = catalog.with_mode(match config.mesh.reservations {
+        Reservations::WorstCase => Mode::WorstCase,
+        Reservations::Estimate => Mode::Estimate,
+    });
     Ok(Arc::new(Gateway::new(catalog, accounts, metrics)?))
 }
 

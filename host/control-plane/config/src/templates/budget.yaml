@@ -8,6 +8,7 @@ metadata:
   name: mesh
 spec:
   account: mesh
-  tokens: 1000000
+  # A day of one coding agent: 3,000 turns of 150,000 tokens. Cached tokens count too.
+  tokens: 500000000
   # day, hour, or total
   window: day

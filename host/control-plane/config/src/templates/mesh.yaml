@@ -1,8 +1,7 @@
 # `kgents schema mesh` prints the JSON Schema of this file, for editors.
 #
-# Mesh configuration. Every key below has its default value, so an empty file is
-# equivalent. `kgents schema mesh` prints the schema; `kgents check` validates this
-# file.
+# Mesh configuration. Every key below but `reservations` has its default value.
+# `kgents schema mesh` prints the schema; `kgents check` validates this file.
 
 # SPIFFE trust domain of all identities: spiffe://mesh.local/agents/<name>.
 trust_domain: mesh.local
@@ -74,6 +73,11 @@ audit:
 delegation:
   enforce: false
   charge: caller
+
+# What a call of a language model reserves in its budget. With `estimate`, calls in flight
+# can overrun a limit. The default, `worst-case`, is a hard ceiling, but refuses long
+# contexts early, and request fields that the mesh cannot price.
+reservations: estimate
 
 # Health check interval. A response slower than `timeout` marks the agent degraded.
 health:

@@ -1,7 +1,7 @@
 //! The tables of task owners, indexed by caller, and by task id to find earlier owners.
 
 use super::{CALLERS, Error, Store, TASKS, decode, encode};
-use kgents_ports::ownership::TaskOwner;
+use kgents_ports::ownership::{ANY_CALLER, TaskOwner};
 use kgents_storage_api::{Change, Table, Tables};
 use std::collections::BTreeMap;
 
@@ -68,7 +68,15 @@ fn read(
 
 impl TaskStore for Store {
     fn owners(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, Error> {
-        self.owners_from(&format!("{caller}\0{task}\0"))
+        if caller != ANY_CALLER {
+            return self.owners_from(&format!("{caller}\0{task}\0"));
+        }
+        let mut owners = Vec::new();
+        for (key, caller) in self.tables.scan(CALLERS, &format!("{task}\0"))? {
+            let caller = String::from_utf8_lossy(&caller);
+            owners.extend(self.owners_from(&format!("{caller}\0{key}"))?);
+        }
+        Ok(owners)
     }
 
     fn owned(&self, caller: &str) -> Result<Vec<TaskOwner>, Error> {

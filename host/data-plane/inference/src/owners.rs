@@ -1,0 +1,135 @@
+//! Looks up who received the ids in a request.
+//!
+//! A session repeats hundreds of ids in each turn, and on a standby each lookup is a call of the
+//! leader. So the ids that only label something are cached. An id that gives access never is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kgents_exchange::Interaction;
+use kgents_ports::blocking;
+use kgents_ports::ownership::{ANY_CALLER, StoredState, TaskOwner};
+use kgents_ports::principal::Principal;
+use kgents_types::Failure;
+use quick_cache::sync::Cache;
+
+use crate::request::Request;
+use crate::stored;
+
+/// The ids of about fifty long sessions.
+const CACHE_ENTRIES: usize = 65_536;
+/// How long another replica's record of a cached id can go unnoticed.
+const CACHED_FOR: Duration = Duration::from_secs(300);
+
+/// A caller, or [`ANY_CALLER`], and an id.
+type Key = (String, String);
+type Records = Arc<[TaskOwner]>;
+
+/// The ids in a request that one provider issued to the caller.
+pub(crate) type Owned = BTreeMap<String, Option<Box<StoredState>>>;
+
+/// Who received the ids in a request.
+#[derive(Default)]
+pub(crate) struct Found {
+    /// The caller's own, by provider.
+    pub owned: BTreeMap<String, Owned>,
+    /// The labels that a provider issued to another caller.
+    pub taken: BTreeSet<String>,
+}
+
+pub(crate) struct Owners(Cache<Key, (Instant, Records)>);
+
+impl Owners {
+    pub fn new() -> Self {
+        Self(Cache::new(CACHE_ENTRIES))
+    }
+
+    /// Records an owner.
+    pub fn record(&self, interaction: &mut Interaction, owner: TaskOwner) {
+        let keys =
+            [owner.caller.as_str(), ANY_CALLER].map(|it| (it.to_owned(), owner.task.clone()));
+        interaction.record_state_owner(owner);
+        for key in &keys {
+            self.0.remove(key);
+        }
+    }
+
+    pub async fn find(
+        &self,
+        interaction: &Interaction,
+        principal: &Principal,
+        request: &Request,
+    ) -> Result<Found, Failure> {
+        let caller = stored::caller(principal);
+        // Each lookup, and whether it may be cached.
+        let mut keys = BTreeMap::new();
+        for reference in request
+            .references
+            .iter()
+            .filter(|it| stored::is_valid(&it.id))
+        {
+            let owner = if reference.is_label {
+                ANY_CALLER
+            } else {
+                &caller
+            };
+            let may_cache = keys
+                .entry((owner.to_owned(), reference.id.clone()))
+                .or_insert(true);
+            *may_cache &= reference.has_content && (reference.is_label || reference.is_optional);
+        }
+        let (mut found, mut own) = (Found::default(), BTreeSet::new());
+        for records in self.records(interaction, keys).await? {
+            for record in records.iter() {
+                let Some(provider) = stored::provider_of(record) else {
+                    continue;
+                };
+                let id = record.task.clone();
+                if record.caller == caller && record.is_visible_to(principal, None) {
+                    let owned = found.owned.entry(provider.to_owned()).or_default();
+                    owned.insert(id.clone(), record.stored.clone());
+                    own.insert(id);
+                } else {
+                    found.taken.insert(id);
+                }
+            }
+        }
+        found.taken.retain(|id| !own.contains(id));
+        Ok(found)
+    }
+
+    async fn records(
+        &self,
+        interaction: &Interaction,
+        keys: BTreeMap<Key, bool>,
+    ) -> Result<Vec<Records>, Failure> {
+        let (mut all, mut missing, now) = (Vec::new(), Vec::new(), Instant::now());
+        for (key, may_cache) in keys {
+            match self
+                .0
+                .get(&key)
+                .filter(|(at, _)| may_cache && now - *at < CACHED_FOR)
+            {
+                Some((_, records)) => all.push(records),
+                None => missing.push(key),
+            }
+        }
+        if missing.is_empty() {
+            return Ok(all);
+        }
+        let catalog = Arc::clone(&interaction.exchange().catalog);
+        let reading = blocking(move || {
+            let read = |key: Key| Ok((Records::from(catalog.records(&key.0, &key.1)?), key));
+            missing
+                .into_iter()
+                .map(read)
+                .collect::<Result<Vec<_>, Failure>>()
+        });
+        for (records, key) in reading.await? {
+            self.0.insert(key, (now, Arc::clone(&records)));
+            all.push(records);
+        }
+        Ok(all)
+    }
+}
