@@ -3,6 +3,7 @@
 //!
 //! `SEED=N` plays another run, and `STEPS=N` a longer one. The seed fixes the faults, not the timing.
 
+mod chains;
 mod link;
 mod world;
 

@@ -8,8 +8,8 @@ use std::thread;
 
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{DecodingKey, Validation};
-use kgents_tests::relay::Relay;
-use kgents_tests::{Mesh, Setup};
+use kgents_tests::relay::{Relay, outcome};
+use kgents_tests::{Mesh, Setup, until};
 use serde_json::{Value, json};
 
 use super::sidecars::pods;
@@ -241,4 +241,47 @@ fn a_token_url_outside_the_allowlist_gets_no_users_token() {
         "cannot get a token from its authorization server",
     );
     assert!(login.http.received().is_empty() && files.messages().is_empty());
+}
+
+#[test]
+fn a_task_uses_its_owners_newest_token_and_gives_no_rights_while_it_cannot_be_checked() {
+    let (login, far, files) = (Login::start(), Relay::start("far"), Relay::start("files"));
+    let cards = [("far", &far), ("files", &files)]
+        .map(|(name, agent)| agent_card(name, agent, login.exchange(json!({"audience": name}))));
+    let mut mesh = Mesh::with(Setup {
+        listen: Some(kgents_tests::process::free_address()),
+        ..login.setup(cards.into())
+    });
+    far.connect(mesh.url(), Some(&mesh.token(&["--agent", "far"])));
+    // Exchanged tokens for `brief` are not cached.
+    let [old, new] =
+        [0, 1].map(|day| login.user_until(&mesh, "brief", 32_503_680_000 + day * 86_400));
+    let first = old.0.say("/agents/far", "task");
+    let read = |client: &kgents_tests::Client| {
+        client.rpc("/agents/far", "GetTask", &json!({"id": "task-0"}))
+    };
+    let call = || far.client(&far.baggage(0)).say("/agents/files", "hi");
+    for client in [&new.0, &old.0, &login.user(&mesh, "bob").0] {
+        read(client);
+    }
+    assert_eq!(outcome(&call()), "hi");
+    let exchanged = login.http.received().pop().unwrap().body;
+    assert!(exchanged.contains(&new.1) && exchanged.contains("audience=files"));
+
+    // No token is stored.
+    mesh.restart();
+    assert_has(call().refusal().hint, "read the task with a valid one");
+    read(&new.0);
+    assert_eq!(outcome(&call()), "hi");
+
+    mesh.restart();
+    let stop = ["requests", "stop", first.header("kgents-event").unwrap()];
+    mesh.cli(&stop).ended(0);
+    until("the failed cancellation", || {
+        mesh.log().contains("until its user sends").then_some(())
+    });
+    read(&new.0);
+    until("the cancellation", || {
+        (far.tasks() == ["CANCELED"]).then_some(())
+    });
 }

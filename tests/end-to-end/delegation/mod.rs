@@ -1,14 +1,17 @@
 //! Requests that pass through several agents.
 
 mod budgets;
+mod cancellation;
 mod chains;
 mod clusters;
 pub mod credentials;
+mod durable;
 mod frameworks;
 mod loops;
 mod reports;
 mod requests;
-mod sidecars;
+mod sessions;
+pub mod sidecars;
 mod standbys;
 mod tasks;
 
@@ -26,7 +29,7 @@ unless { principal == User::"ada" };
 "#;
 
 /// A mesh with these lines of mesh.yaml, [`POLICIES`] and further `policies`.
-fn setup(yaml: &str, policies: &str) -> Setup {
+pub fn setup(yaml: &str, policies: &str) -> Setup {
     let policies = POLICIES.to_owned() + policies;
     let budget = crate::governance::budget("mesh", "tokens: 100000000");
     Setup {

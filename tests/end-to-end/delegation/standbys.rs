@@ -90,8 +90,12 @@ fn a_chain_keeps_its_rights_limits_payer_and_end_across_replicas() {
     assert_eq!(chain["request"], started.header("kgents-event").unwrap());
     assert_eq!(pay(&planner, 2), "paid");
     let task = json!({"id": started.json()["result"]["task"]["id"]});
+    say(&agent, "helper", "task");
     user(leader, "ada", second).rpc("/agents/planner", "CancelTask", &task);
     assert_eq!(pay(&planner, 2), "DENIED");
+    until("the cancellation of the task below", || {
+        (helper.tasks() == ["CANCELED"]).then_some(())
+    });
 
     // The planner reports 50 tokens, 20 of which it has used through the mesh.
     let before = used(leader, "ada");

@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kgents_storage_api::Documents;
 use ring::digest::{SHA256, digest};
-use ring::hmac;
+use ring::rand::{SecureRandom as _, SystemRandom};
+use ring::{aead, hmac};
+use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::keys::{secret, stored_secret};
@@ -34,6 +36,15 @@ struct Cache {
 
 /// One subject's key.
 pub struct SubjectKey(hmac::Key);
+
+/// A subject's id, encrypted with the subject's key. It cannot be read after an erasure.
+#[derive(Serialize, Deserialize)]
+pub struct SealedSubject {
+    /// The name of the key's file.
+    key: String,
+    nonce: [u8; aead::NONCE_LEN],
+    ciphertext: Vec<u8>,
+}
 
 impl Subjects {
     /// Opens the subject keys among a mesh's documents.
@@ -78,6 +89,51 @@ impl Subjects {
         Ok(key.as_ref().map(SubjectKey::new))
     }
 
+    /// Encrypts a subject's id; `None` if the subject has no key. Blocks.
+    ///
+    /// # Errors
+    /// [`Error::Key`].
+    pub fn seal(&self, subject: &str) -> Result<Option<SealedSubject>, Error> {
+        let Some(key) = self.get(subject)? else {
+            return Ok(None);
+        };
+        let mut sealed = SealedSubject {
+            key: Self::file_name(subject),
+            nonce: [0; aead::NONCE_LEN],
+            ciphertext: subject.as_bytes().to_vec(),
+        };
+        let sealing = SystemRandom::new().fill(&mut sealed.nonce).and_then(|()| {
+            let nonce = aead::Nonce::assume_unique_for_key(sealed.nonce);
+            (key.cipher()?).seal_in_place_append_tag(
+                nonce,
+                aead::Aad::empty(),
+                &mut sealed.ciphertext,
+            )
+        });
+        sealing.map_err(|_| Error::Key {
+            file: self.keys.place(&sealed.key),
+            why: "cannot encrypt: the system has no randomness".to_owned(),
+        })?;
+        Ok(Some(sealed))
+    }
+
+    /// Decrypts a subject's id; `None` if the subject has been erased since. Blocks.
+    ///
+    /// # Errors
+    /// [`Error::Key`].
+    pub fn open(&self, sealed: &SealedSubject) -> Result<Option<String>, Error> {
+        let decrypt = |secret| {
+            let (cipher, mut bytes) = (
+                SubjectKey::new(&secret).cipher().ok()?,
+                sealed.ciphertext.clone(),
+            );
+            let nonce = aead::Nonce::assume_unique_for_key(sealed.nonce);
+            let subject = cipher.open_in_place(nonce, aead::Aad::empty(), &mut bytes);
+            String::from_utf8(subject.ok()?.to_vec()).ok()
+        };
+        Ok(stored_secret(&self.keys, &sealed.key)?.and_then(decrypt))
+    }
+
     /// Deletes a subject's key, durably. Returns whether there was one.
     ///
     /// # Errors
@@ -106,6 +162,14 @@ impl Subjects {
     }
 }
 
+impl SealedSubject {
+    /// Whether it is the id of this subject.
+    #[must_use]
+    pub fn is(&self, subject: &str) -> bool {
+        self.key == Subjects::file_name(subject)
+    }
+}
+
 impl std::fmt::Debug for Subjects {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Subjects").field(&self.keys).finish()
@@ -115,6 +179,11 @@ impl std::fmt::Debug for Subjects {
 impl SubjectKey {
     fn new(secret: &[u8; 32]) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, secret))
+    }
+
+    fn cipher(&self) -> Result<aead::LessSafeKey, ring::error::Unspecified> {
+        let secret = hmac::sign(&self.0, b"seal");
+        aead::UnboundKey::new(&aead::CHACHA20_POLY1305, secret.as_ref()).map(aead::LessSafeKey::new)
     }
 
     /// The subject's name in events.
@@ -142,6 +211,19 @@ impl SubjectKey {
 mod tests {
     use super::*;
     use kgents_storage_api::MemoryStore;
+
+    #[test]
+    fn a_sealed_subject_opens_only_until_its_erasure() {
+        let subjects = Subjects::of(Documents::new(Arc::new(MemoryStore::default()) as _));
+        assert!(subjects.seal("ada").unwrap().is_none());
+        subjects.get_or_create("ada").unwrap();
+        let sealed = subjects.seal("ada").unwrap().unwrap();
+        assert_eq!(subjects.open(&sealed).unwrap().as_deref(), Some("ada"));
+        subjects.destroy("ada").unwrap();
+        assert_eq!(subjects.open(&sealed).unwrap(), None);
+        subjects.get_or_create("ada").unwrap();
+        assert_eq!(subjects.open(&sealed).unwrap(), None);
+    }
 
     #[test]
     fn a_cached_key_outlasts_an_outage_but_not_its_erasure() {

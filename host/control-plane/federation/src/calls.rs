@@ -68,6 +68,11 @@ impl ToClusters {
             declare(call.headers(), caller);
         }
         let chain = federation.chain_for(member, caller, context.trace)?;
+        if chain.as_ref().is_some_and(|chain| chain.cap.is_some()) {
+            // The share must stay reserved if this process crashes.
+            let storing = federation.services.exchange.audit.chains_durable();
+            storing.await.map_err(Failure::undelivered)?;
+        }
         let message = ClusterCall::new(caller, chain, call);
         let answer = call::send(
             &federation.peers,

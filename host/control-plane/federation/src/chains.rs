@@ -77,6 +77,7 @@ impl Federation {
             ticket: trace.token,
             returned: hop.cluster_tickets.get(&member.name).copied(),
             cap: cap.transpose()?,
+            ancestors: hop.ancestors.clone(),
         }))
     }
 
@@ -99,7 +100,7 @@ impl Federation {
             match exchange.call_to_cluster(ticket, &member.name).await {
                 // The open call vouches for its callers, so the age of their proof does not matter.
                 Ok(call) => {
-                    hop = call.hop.next();
+                    hop = call.next_hop();
                     hop.proven_ms = None;
                 }
                 // As with an agent's token, the call is then refused or is the sender's own.
@@ -115,6 +116,9 @@ impl Federation {
         hop.depth = hop.depth.max(chain.depth).max(earlier);
         hop.parent = chain.parent.or(hop.parent.take());
         hop.is_enforced |= chain.is_enforced;
+        if chain.ancestors.len() > hop.ancestors.len() {
+            hop.ancestors = chain.ancestors;
+        }
         if let Some(ticket) = chain.ticket {
             hop.cluster_tickets.insert(member.name.clone(), ticket);
         }
@@ -126,7 +130,8 @@ impl Chain {
     fn is_well_formed(&self) -> bool {
         is_segment(&self.request)
             && self.parent.as_deref().is_none_or(is_segment)
-            && self.callers.len() <= CALLERS_MAX
+            && self.callers.len().max(self.ancestors.len()) <= CALLERS_MAX
+            && self.ancestors.iter().all(|name| is_segment(name))
             && (self.callers.iter()).all(|one| one.data_class.as_deref().is_none_or(is_label))
     }
 }

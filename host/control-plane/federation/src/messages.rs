@@ -183,6 +183,9 @@ pub(crate) struct Chain {
     pub returned: Option<Token>,
     /// The receiver's share of the request's cap.
     pub cap: Option<Amount>,
+    /// The names under which the calls that led to it can be cancelled.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<String>,
 }
 
 /// A caller, with the data class that it has declared itself.

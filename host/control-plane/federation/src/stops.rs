@@ -1,7 +1,7 @@
 //! Spreads stopped requests. Each cluster lists its latest stops in its head, so they are signed,
 //! stored and relayed with it.
 
-use kgents_ports::delegation::OpenCalls;
+use kgents_ports::delegation::{OpenCalls, is_cancellation};
 use kgents_ports::principal::is_segment;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +13,11 @@ const STOPS_MAX: usize = 256;
 pub(crate) struct Stops(BTreeMap<String, u64>);
 
 impl Stops {
-    /// The latest requests that were stopped in this cluster.
+    /// The latest requests that were stopped in this cluster, and then its latest cancellations.
     pub fn own(&self, calls: &OpenCalls) -> Vec<String> {
         let mut own: Vec<_> = calls.stopped().into_iter().collect();
         own.retain(|(request, at_ms)| self.0.get(request) != Some(at_ms));
-        own.sort_by_key(|(_, at_ms)| std::cmp::Reverse(*at_ms));
+        own.sort_by_key(|(name, at_ms)| (is_cancellation(name), std::cmp::Reverse(*at_ms)));
         own.truncate(STOPS_MAX);
         own.into_iter().map(|(request, _)| request).collect()
     }

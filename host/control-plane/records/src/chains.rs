@@ -1,61 +1,197 @@
-//! Stores the chains of open tasks and the stopped requests, so that both outlast a restart.
+//! Stores the chains of open tasks, their spending, and the stopped requests.
 //!
-//! Chains are written in the background, and a crash loses those of the last moment. An ended chain
-//! that comes back does no harm, since its agent is asked about the task before it is used.
+//! The rows are a checkpoint of what the audit records carry. A data subject is only in its row,
+//! encrypted with the subject's key, because nothing in the log can be erased. An ended chain that
+//! comes back does no harm, since its agent is asked about the task before it is used.
 
+use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 
-use kgents_ports::delegation::{CallRecord, OpenCalls};
+use kgents_audit::subjects::{SealedSubject, Subjects};
+use kgents_ports::delegation::{
+    AccountRecord, CallRecord, ChainEffects, OpenCalls, Restorer, is_cancellation,
+};
+use kgents_ports::principal::Principal;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::store::{Error, Store};
 
 const TASK: &str = "task/";
 const STOPPED: &str = "stopped/";
-/// A stop outlasts every chain of its request: `delegation.max_age` is at most a day.
-const STOPPED_FOR_MS: u64 = 25 * 60 * 60 * 1000;
 
-/// Loads the stored rows into `calls`. Blocks.
-pub fn load(store: &Store, calls: &Arc<OpenCalls>) -> Result<(), Error> {
-    for (key, row) in store.chains()? {
-        let loaded = match key.strip_prefix(STOPPED) {
-            Some(request) => serde_json::from_slice(&row).map(|at_ms| {
-                calls.change_stopped(|stopped| stopped.extend([(request.to_owned(), at_ms)]));
-            }),
-            None => serde_json::from_slice(&row).map(|it: CallRecord| drop(calls.restore(it))),
-        };
-        if let Err(error) = loaded {
-            tracing::warn!(%error, "cannot read a stored chain; its agent's calls lose their caller");
-        }
+/// The row of a call.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Row {
+    /// A replica of a release that would ignore the cap or the subject cannot read this form.
+    Private {
+        call: CallRecord,
+        accounts: Vec<AccountRecord>,
+        subject: Option<SealedSubject>,
+    },
+    Plain(CallRecord),
+}
+
+/// The open calls of a nucleus, and their rows.
+pub struct Chains {
+    /// The calls.
+    pub calls: Arc<OpenCalls>,
+    store: Arc<Store>,
+    subjects: Subjects,
+    /// The cancellations that have a row. Held during a write, so that rows are written in order.
+    cancellations: Mutex<BTreeSet<String>>,
+}
+
+impl Chains {
+    /// An empty table. [`Journal::open`](crate::journal::Journal::open) fills it.
+    ///
+    /// # Errors
+    /// If the system has no randomness.
+    pub fn new(store: Arc<Store>, subjects: Subjects) -> io::Result<Self> {
+        Ok(Self {
+            calls: Arc::new(OpenCalls::new()?),
+            store,
+            subjects,
+            cancellations: Mutex::default(),
+        })
     }
-    drop(calls.take_changes());
-    Ok(())
+
+    /// Loads the stored rows. Returns the restorer for the records after them. Blocks.
+    pub(crate) fn load(&self) -> Result<Restorer<'_>, Error> {
+        let mut restorer = Restorer::new(&self.calls);
+        let mut erased = Vec::new();
+        for (key, row) in self.store.chains()? {
+            let loaded = match key.strip_prefix(STOPPED) {
+                Some(name) => self.load_stop(name, &row),
+                None => self.decode(&row).map(|effects| restorer.apply(effects, 0)),
+            };
+            if let Err(error) = loaded {
+                tracing::warn!(%error, "cannot load a stored chain; its agent's calls lose their caller");
+                erased.extend((error.kind() == io::ErrorKind::NotFound).then_some((key, None)));
+            }
+        }
+        drop(self.calls.take_changes());
+        if !erased.is_empty()
+            && let Err(error) = self.store.change_chains(&erased)
+        {
+            tracing::warn!(%error, "cannot delete the stored chains of erased data subjects");
+        }
+        Ok(restorer)
+    }
+
+    fn load_stop(&self, name: &str, row: &[u8]) -> io::Result<()> {
+        let at_ms = serde_json::from_slice(row)?;
+        (self.calls).change_stopped(|stopped| stopped.extend([(name.to_owned(), at_ms)]));
+        (self.cancellations.lock()).extend(is_cancellation(name).then(|| name.to_owned()));
+        Ok(())
+    }
+
+    fn decode(&self, row: &[u8]) -> io::Result<ChainEffects> {
+        let (mut call, accounts, subject) = match serde_json::from_slice(row)? {
+            Row::Private {
+                call,
+                accounts,
+                subject,
+            } => (call, accounts, subject),
+            Row::Plain(call) => (call, Vec::new(), None),
+        };
+        if let Some((sealed, origin)) = subject.zip(call.hop.callers.first_mut()) {
+            let erased = || io::Error::new(io::ErrorKind::NotFound, "its data subject was erased");
+            let subject = self.subjects.open(&sealed).map_err(io::Error::other)?;
+            *origin = origin.clone().about(&subject.ok_or_else(erased)?);
+        }
+        Ok(ChainEffects {
+            call: Some(Box::new(call)),
+            accounts,
+            ..ChainEffects::default()
+        })
+    }
+
+    /// The row of a call; `None` once its data subject has been erased.
+    fn encode(&self, mut call: CallRecord) -> io::Result<Option<Vec<u8>>> {
+        if !call.hop.is_private() {
+            return Ok(Some(serde_json::to_vec(&Row::Plain(call))?));
+        }
+        let sealing = call
+            .hop
+            .subject()
+            .map(|subject| self.subjects.seal(subject));
+        let subject = match sealing.transpose().map_err(io::Error::other)? {
+            Some(None) => return Ok(None),
+            sealed => sealed.flatten(),
+        };
+        call.hop.callers = call
+            .hop
+            .callers
+            .iter()
+            .map(Principal::without_subject)
+            .collect();
+        let accounts = call
+            .hop
+            .account
+            .iter()
+            .flat_map(|it| it.records())
+            .collect();
+        Ok(Some(serde_json::to_vec(&Row::Private {
+            call,
+            accounts,
+            subject,
+        })?))
+    }
+
+    /// Writes what has changed, and forgets old stops. After a failure the next call retries. Blocks.
+    pub(crate) fn save(&self, now_ms: u64) -> Result<(), Error> {
+        let mut cancellations = self.cancellations.lock();
+        let (changes, expired) = (self.calls.take_changes(), self.calls.expired_stops(now_ms));
+        let tokens: Vec<_> = changes.iter().map(|(token, _)| *token).collect();
+        let mut current = self.calls.stopped();
+        current.retain(|name, _| is_cancellation(name) && !expired.contains(name));
+        let added = current
+            .iter()
+            .filter(|(name, _)| !cancellations.contains(*name));
+        let added = added.map(|(name, at_ms)| stop_row(name, Some(*at_ms)));
+        // Another cluster's cancellation ends when that cluster no longer lists it.
+        let removed = cancellations
+            .iter()
+            .filter(|name| !current.contains_key(*name));
+        let removed: BTreeSet<_> = removed.chain(&expired).collect();
+        let mut rows: Vec<_> = added
+            .chain(removed.iter().map(|it| stop_row(it, None)))
+            .collect();
+        for (token, record) in changes {
+            let row = record.map_or(Ok(None), |record| self.encode(record));
+            let row = row.inspect_err(|error| {
+                tracing::error!(%error, "cannot store a chain; its agent's calls will be refused after a restart");
+            });
+            rows.push((format!("{TASK}{}", token.text()), row.unwrap_or_default()));
+        }
+        if !rows.is_empty() {
+            let written = self.store.change_chains(&rows);
+            written.inspect_err(|_| self.calls.restore_changes(tokens.into_iter()))?;
+        }
+        (self.calls).change_stopped(|all| all.retain(|name, _| !expired.contains(name)));
+        *cancellations = current.into_keys().collect();
+        Ok(())
+    }
 }
 
 /// Stops a request, durably. It is stopped in this process even if the write fails. Blocks.
 pub fn stop(store: &Store, calls: &OpenCalls, request: &str, now_ms: u64) -> Result<(), Error> {
     calls.change_stopped(|stopped| stopped.extend([(request.to_owned(), now_ms)]));
-    let row = now_ms.to_string().into_bytes();
-    store.change_chains(&[(format!("{STOPPED}{request}"), Some(row))])
+    store.change_chains(&[stop_row(request, Some(now_ms))])
 }
 
-/// Writes what has changed, and forgets old stops. After a failure the next call retries. Blocks.
-pub fn save(store: &Store, calls: &OpenCalls, now_ms: u64) -> Result<(), Error> {
-    let changes = calls.take_changes();
-    let mut expired = calls.stopped();
-    expired.retain(|_, at_ms| now_ms.saturating_sub(*at_ms) > STOPPED_FOR_MS);
-    let tasks = changes.iter().map(|(token, record)| {
-        let row = record.as_ref().and_then(|it| serde_json::to_vec(it).ok());
-        (format!("{TASK}{}", token.text()), row)
+/// Deletes the rows of a data subject's open tasks. After a restart their calls are refused. Blocks.
+pub fn erase(store: &Store, subject: &str) -> Result<(), Error> {
+    let rows = store.chains()?.into_iter().filter(|(_, row)| {
+        matches!(serde_json::from_slice(row), Ok(Row::Private { subject: Some(sealed), .. }) if sealed.is(subject))
     });
-    let stops = expired.keys().map(|it| (format!("{STOPPED}{it}"), None));
-    let rows: Vec<_> = tasks.chain(stops).collect();
-    if rows.is_empty() {
-        return Ok(());
-    }
-    let written = store.change_chains(&rows);
-    match written {
-        Ok(()) => calls.change_stopped(|all| all.retain(|it, _| !expired.contains_key(it))),
-        Err(_) => calls.restore_changes(changes.iter().map(|(token, _)| *token)),
-    }
-    written
+    store.change_chains(&rows.map(|(key, _)| (key, None)).collect::<Vec<_>>())
+}
+
+fn stop_row(name: &str, at_ms: Option<u64>) -> (String, Option<Vec<u8>>) {
+    let row = at_ms.map(|at_ms| at_ms.to_string().into_bytes());
+    (format!("{STOPPED}{name}"), row)
 }

@@ -1,6 +1,6 @@
 //! The records that the nucleus stores. [`store`] has its typed tables, and [`chains`] the
 //! delegation chains of open tasks. [`journal`] appends audit records and applies their effects on
-//! budgets and [`tasks`]; the audit log is the source of truth for both.
+//! budgets, [`tasks`] and chains; the audit log is the source of truth for all three.
 //!
 //! This crate defines what is stored, over the traits of `kgents-storage-api`.
 //! `kgents-storage-backend` decides where: in PostgreSQL, or in the data folder, whose tables are

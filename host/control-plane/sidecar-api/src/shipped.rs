@@ -7,8 +7,9 @@
 use kgents_audit::event::read_timestamp;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Outcome, Record};
 use kgents_exchange::is_call_kind;
-use kgents_peer::messages::{StartedTasks, fingerprint};
+use kgents_peer::messages::{CancelledCalls, StartedTasks, fingerprint};
 use kgents_peer::{identity, receipt};
+use kgents_ports::delegation::ChainEffects;
 use kgents_ports::ownership::{TaskOwner, caller, conversations_with};
 use kgents_ports::principal::{Principal, is_segment};
 use kgents_records::journal::Shipped;
@@ -22,6 +23,8 @@ const NAME_BYTES_MAX: usize = 2048;
 /// The maximum number of ownership records in an event. One call needs up to three: its task, and
 /// the conversations that the caller and the agent name.
 const OWNERS_MAX: usize = 8;
+/// The most calls of one cancelled task. Their names fit in the room that a record leaves.
+const CANCELLED_MAX: usize = 256;
 /// Leaves room for what the journal adds.
 const RECORD_BYTES_MAX: usize = kgents_audit::record::RECORD_BYTES_MAX - 64 * 1024;
 /// The name of a caller without a SPIFFE ID.
@@ -73,6 +76,7 @@ impl Sender<'_> {
         let (mut admitted, mut run) = (Vec::<Shipped>::new(), None);
         for (index, mut record) in records {
             let (mut owners, fingerprint) = (Vec::new(), fingerprint(&record));
+            let chain = self.take_cancellation(&mut record).unwrap_or_default();
             match self.check(&mut record, index, evidence) {
                 Ok(carried) => (owners, run) = (carried, None),
                 Err(why) => {
@@ -91,9 +95,28 @@ impl Sender<'_> {
                 fingerprint,
                 record,
                 owners,
+                chain,
             });
         }
         admitted
+    }
+
+    /// Takes the cancelled calls out of a record. They count only as calls to the sidecar's own agent.
+    fn take_cancellation(&self, record: &mut Record) -> Option<ChainEffects> {
+        let Record::Outcome(Outcome { event, carried }) = record else {
+            return None;
+        };
+        let cancelled = serde_json::from_str::<CancelledCalls>(carried.as_ref()?.get());
+        let mut cancelled = cancelled.ok().filter(|events| !events.is_empty())?;
+        *carried = None;
+        let task = event.spec.processing.task.clone()?;
+        cancelled.retain(|name| is_segment(name));
+        cancelled.truncate(CANCELLED_MAX);
+        (self.agent == SidecarRelation::Own && task.len() <= ID_BYTES_MAX).then(|| ChainEffects {
+            ended_task: Some((self.who.agent_name().to_owned(), task)),
+            cancelled,
+            ..ChainEffects::default()
+        })
     }
 
     fn check(

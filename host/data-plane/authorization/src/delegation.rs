@@ -19,12 +19,15 @@ impl PolicyStore {
         with_shadows: bool,
     ) -> Result<Vec<PolicyDecision>, Failure> {
         let mut decisions = self.decide(current, principal, requests, with_shadows)?;
-        let Some(chain) = principal.chain() else {
+        let check = principal.chain().map(|chain| chain.check);
+        if check.is_none() && principal.data_classes().nth(1).is_none() {
             return Ok(decisions);
-        };
-        let is_checked = |request: &PolicyRequest<'_>| match (chain.check, &request.resource) {
-            (OriginCheck::Always, _) => true,
-            (OriginCheck::IfLabelled, Resource::Agent(it)) => enforces_delegation(&it.card.labels),
+        }
+        let is_checked = |request: &PolicyRequest<'_>| match (check, &request.resource) {
+            (Some(OriginCheck::Always), _) => true,
+            (Some(OriginCheck::IfLabelled), Resource::Agent(it)) => {
+                enforces_delegation(&it.card.labels)
+            }
             _ => false,
         };
         let has_checks = requests.iter().any(|request| is_checked(request));

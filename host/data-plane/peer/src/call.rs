@@ -68,6 +68,9 @@ pub struct Delivery {
     pub operation: Operation,
     /// The caller's SPIFFE ID, if there is one.
     pub caller: Option<String>,
+    /// The original caller's SPIFFE ID, if the call is delegated. It selects the MCP session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_behalf_of: Option<String>,
     /// Whether the router chose the agent.
     pub is_routed: bool,
     /// The headers to propagate.
@@ -108,6 +111,8 @@ impl Delivery {
             caller: call_context
                 .who
                 .map(|principal| principal.svid().to_owned()),
+            on_behalf_of: (call_context.who)
+                .and_then(|principal| Some(principal.chain()?.origin.svid().to_owned())),
             is_routed: call_context.is_routed,
             context: Context::of(call_context),
         }

@@ -49,6 +49,9 @@ pub struct SentHop {
     /// As in [`Hop`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub cluster_tickets: BTreeMap<String, Token>,
+    /// As in [`Hop`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<String>,
     /// The [`Link`]s, oldest first.
     proof: Vec<Payload>,
 }
@@ -66,7 +69,7 @@ struct Link {
 struct Statement {
     /// All callers so far, if the nucleus signs. Otherwise the signer is the caller.
     callers: Vec<Principal>,
-    /// The class that the signer declared.
+    /// The class that the signer declared, or else the first of its callers.
     data_class: Option<String>,
     /// The SPIFFE ID that is called.
     callee: String,
@@ -100,6 +103,7 @@ impl SentHop {
             depth: hop.depth,
             tickets: hop.tickets.clone(),
             cluster_tickets: hop.cluster_tickets.clone(),
+            ancestors: hop.ancestors.clone(),
             proof: Vec::new(),
         }
     }
@@ -109,11 +113,13 @@ impl SentHop {
     /// # Errors
     /// If a name or a list is too long.
     pub fn into_hop(self) -> Result<Hop, Invalid> {
-        let names = [&self.request, &self.event].into_iter();
+        let names = [&self.request, &self.event]
+            .into_iter()
+            .chain(&self.ancestors);
         let are_names = names.chain(&self.parent).all(|name| is_segment(name))
             && self.cluster_tickets.keys().all(|name| is_segment(name));
         let tickets = self.tickets.len().max(self.cluster_tickets.len());
-        let is_bounded = tickets.max(self.proof.len()) <= LINKS_MAX;
+        let is_bounded = tickets.max(self.proof.len()).max(self.ancestors.len()) <= LINKS_MAX;
         if !is_bounded || !are_names {
             return Err(Invalid::Unproven);
         }
@@ -124,6 +130,7 @@ impl SentHop {
             depth: self.depth,
             tickets: self.tickets,
             cluster_tickets: self.cluster_tickets,
+            ancestors: self.ancestors,
             proof: self.proof,
             ..Hop::default()
         })
@@ -162,7 +169,10 @@ impl Prover {
                     } else {
                         Vec::new()
                     },
-                    data_class: hop.callers.last()?.data_class().map(str::to_owned),
+                    // A follow-up may have inherited a class that no earlier statement has.
+                    data_class: (hop.callers.last()?.data_class())
+                        .or_else(|| hop.callers.iter().find_map(Principal::data_class))
+                        .map(str::to_owned),
                     callee: callee.to_owned(),
                     is_enforced: hop.is_enforced,
                     signed_ms: now_ms,

@@ -204,6 +204,10 @@ pub fn fingerprint(record: &Record) -> u32 {
 /// Attached to a sidecar's outcome records: the tasks and conversations that began at its agent.
 pub type StartedTasks = Vec<TaskOwner>;
 
+/// What the record of a cancellation carries instead: the events of the task's calls. The nucleus
+/// ends what the agent has begun for them.
+pub type CancelledCalls = Vec<String>;
+
 /// Renews a budget lease.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LeaseRequest {

@@ -1,7 +1,7 @@
 //! Which caller owns a task, a conversation or an MCP session.
 
 use crate::affinity::{Affinity, ReplicaId};
-use crate::principal::{OriginCheck, Principal};
+use crate::principal::{OriginCheck, Principal, escape_name};
 use kgents_a2a::card::declarations::enforces_delegation;
 use kgents_directory::Agent;
 use kgents_types::validate::ID_BYTES_MAX;
@@ -10,6 +10,10 @@ use std::collections::BTreeMap;
 
 /// A caller's tasks, by agent and id.
 pub type Owned = BTreeMap<String, BTreeMap<String, TaskOwner>>;
+
+/// Stands for the caller in a lookup, to find the records of an id whoever owns it. No real caller
+/// has this name.
+pub const ANY_CALLER: &str = "*";
 
 /// See [`conversations_with`].
 const CONVERSATIONS: &str = "context/";
@@ -26,6 +30,12 @@ pub struct TaskOwner {
     /// The original caller that `caller` acted for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_behalf_of: Option<String>,
+    /// The data class of the task's request, which also applies to later messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_class: Option<String>,
+    /// Whether the task's request has a cap or a data subject, so that a sidecar relays later messages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_nucleus: bool,
     /// The replica that last served it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaId>,
@@ -82,6 +92,8 @@ impl TaskOwner {
             task,
             caller,
             on_behalf_of: None,
+            data_class: None,
+            needs_nucleus: false,
             replica: None,
             is_ambiguous: false,
             tool: None,
@@ -113,6 +125,8 @@ impl TaskOwner {
             self.replica = self.replica.or(earlier.replica);
             self.tool = self.tool.or_else(|| earlier.tool.clone());
             self.is_ambiguous |= earlier.is_ambiguous;
+            self.data_class = self.data_class.or_else(|| earlier.data_class.clone());
+            self.needs_nucleus |= earlier.needs_nucleus;
             self.on_behalf_of = self.on_behalf_of.or_else(|| earlier.on_behalf_of.clone());
         } else if self.displaces(earlier) {
             let is_elsewhere = earlier.replica.is_some() && earlier.replica != self.replica;
@@ -206,12 +220,20 @@ pub fn on_behalf_of(principal: &Principal) -> Option<String> {
 }
 
 /// Returns the key of a client's MCP session, prefixed by the caller so that callers never share
-/// one. Anonymous callers have an empty prefix.
+/// one. Anonymous callers have an empty prefix. The key of a delegated call is `CALLER/~ORIGIN/ID`,
+/// whether or not the caller's sidecar has added a prefix already.
 pub fn session(principal: &Principal, client: &str) -> String {
-    match principal.svid() {
-        "" => format!("/{client}"),
-        _ => format!("{}/{client}", caller(principal)),
-    }
+    let own = match principal.svid() {
+        "" => "/".to_owned(),
+        _ => format!("{}/", caller(principal)),
+    };
+    let Some(chain) = principal.chain() else {
+        return own + client;
+    };
+    let origin = format!("~{}/", escape_name(chain.origin.svid()));
+    let client = client.strip_prefix(&own).unwrap_or(client);
+    let client = client.strip_prefix(&origin).unwrap_or(client);
+    format!("{own}{origin}{client}")
 }
 
 #[cfg(test)]

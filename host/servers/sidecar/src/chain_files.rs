@@ -77,7 +77,7 @@ impl ChainFiles {
 
     fn write(&self, (token, record): (Token, Option<CallRecord>)) -> io::Result<()> {
         let path = self.folder.join(token.text());
-        let Some(mut record) = record else {
+        let Some(mut record) = record.filter(|it| !it.hop.is_private()) else {
             return match fs::remove_file(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 removed => removed,

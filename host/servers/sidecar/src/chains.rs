@@ -2,11 +2,13 @@
 //! calls only the nucleus can decide.
 
 use kgents_a2a::card::declarations::enforces_delegation;
+use kgents_audit::DecisionOutcome;
 use kgents_directory::Agent;
-use kgents_exchange::{AuditContext, Exchange};
+use kgents_exchange::{AuditContext, Exchange, Notice};
 use kgents_peer::chain::SentHop;
+use kgents_ports::Effects;
 use kgents_ports::clock::{Clock as _, SystemClock};
-use kgents_ports::delegation::{CallGuard, Callee, PROOF_TTL_MS};
+use kgents_ports::delegation::{CallGuard, Callee, Flags, Hop, PROOF_TTL_MS, Token};
 use kgents_ports::principal::{OriginCheck, Principal};
 use kgents_ports::trace::TraceContext;
 use kgents_types::{Call, Target};
@@ -28,7 +30,7 @@ pub fn needs_nucleus(
     let (Some(hop), delegation) = (&context.trace.hop, &exchange.delegation) else {
         return false;
     };
-    if hop.account.is_some() {
+    if hop.account.is_some() || context.presented.needs_nucleus {
         return true;
     }
     if context.presented.parent.is_none() {
@@ -47,6 +49,31 @@ pub fn needs_nucleus(
     delegation.settings.charges_origin || is_old || is_unchecked || (is_up && is_better_there)
 }
 
+/// Ends the chains of a task that the nucleus cancels at `agent`. If another sidecar began the task,
+/// the nucleus does not know its calls, so an audit record reports them.
+pub fn cancel_delivered(exchange: &Exchange, agent: &Principal, task: &str) {
+    let (calls, name) = (&exchange.delegation.calls, agent.agent_name());
+    let latest = calls.of_task(name, task);
+    let is_unknown = latest.is_some_and(|call| !call.token.flags().is_from_nucleus);
+    let cancelled = calls.cancel_task(name, task, exchange.clock.now_ms());
+    if !is_unknown {
+        return;
+    }
+    let mut event = exchange.event(Notice {
+        kind: "CONNECT",
+        svid: agent.svid(),
+        target: name,
+        operation: "the nucleus has cancelled a task that a sidecar began",
+        outcome: DecisionOutcome::Allowed,
+        reason: None,
+    });
+    event.spec.processing.task = Some(task.to_owned());
+    let mut effects = Effects::default();
+    effects.chain.cancelled = cancelled;
+    // The log reports a failure itself.
+    let _ = exchange.audit.conclude(event, effects);
+}
+
 impl Inbound {
     /// Opens a call that the nucleus delivers, under the nucleus's own token.
     pub fn open_delivered(&self, sent: Option<SentHop>, trace: &TraceContext) -> Option<CallGuard> {
@@ -60,6 +87,19 @@ impl Inbound {
                 .calls
                 .open(token, hop, Callee::of(&own), now_ms),
         )
+    }
+
+    /// Notes a delivered call whose chain only the nucleus has, for the check of shared MCP sessions.
+    /// Nobody gets the entry's own token, so it continues no chain.
+    pub fn open_relayed(&self, caller: &Principal, ticket: Token) -> Option<CallGuard> {
+        let (calls, callee) = (
+            &self.replica.calls,
+            Callee::of(&*self.replica.agents.own()?),
+        );
+        let mut hop = Hop::default().made_by(caller.origin().clone(), "relayed");
+        hop.tickets.push(ticket);
+        let token = calls.issue(Flags::default());
+        Some(calls.open(token, Arc::new(hop), callee, SystemClock.now_ms()))
     }
 
     /// Whether this call needs the original caller's policies, and the replica lacks them.

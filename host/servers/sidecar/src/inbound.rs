@@ -15,7 +15,7 @@ use hyper::body::Incoming;
 use kgents_a2a::exchange_wire::ExchangeRequest;
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
-use kgents_exchange::{EventStream, Peer, Reply, ReplyBody};
+use kgents_exchange::{EventStream, Exchange, Peer, Reply, ReplyBody};
 use kgents_listener::http_handler::peers::{Routes, connection};
 use kgents_listener::http_handler::{Body, HttpHandler, respond_in_lines};
 use kgents_listener::tls::Connection;
@@ -23,7 +23,7 @@ use kgents_peer::call::{self, Delivery};
 use kgents_peer::server::{json, read, respond};
 use kgents_ports::activity::Activity;
 use kgents_ports::affinity::{Affinity, ReplicaId};
-use kgents_ports::principal::Principal;
+use kgents_ports::principal::{OriginCheck, Principal};
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{
     Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, LimitedCall, Reservation,
@@ -136,18 +136,26 @@ impl Inbound {
         Ok(Answer::Events(events.inspect(note).boxed()))
     }
 
-    async fn deliver(self: Arc<Self>, delivery: Delivery, activity: Activity) -> Reply {
+    async fn deliver(
+        self: Arc<Self>,
+        exchange: Exchange,
+        delivery: Delivery,
+        activity: Activity,
+    ) -> Reply {
         let Delivery {
             agent,
             operation,
             caller,
+            on_behalf_of,
             is_routed,
             context,
         } = delivery;
         let home = self.link.who.trust_domain();
-        let who = caller.map(|svid| {
+        let parse = |svid: String| {
             Principal::parse(&svid, home).unwrap_or_else(|_| Principal::anonymous(home))
-        });
+        };
+        let origin = on_behalf_of.map(parse);
+        let who = caller.map(|it| parse(it).acting_for(origin.as_slice(), OriginCheck::Elsewhere));
         let (trace, activated) = (
             TraceContext::resume(&context.traceparent, &context.propagated),
             OnceLock::new(),
@@ -167,8 +175,9 @@ impl Inbound {
             self.check_name(&agent)?;
             let local = self.wait_for_local().await?;
             let open = self.open_delivered(context.hop, &trace);
+            let open = open.or_else(|| self.open_relayed(who.as_ref()?, trace.token?));
             if let Operation::CancelTask(task) = &operation {
-                self.replica.calls.end_task(&agent, &task.task_id);
+                crate::chains::cancel_delivered(&exchange, &self.link.who, &task.task_id);
             }
             let answer = self.call(&local, &operation, &about).await?;
             let Some(open) = open else {
@@ -209,7 +218,11 @@ impl Inbound {
                 )
                 .await?;
                 let activity = Activity::default();
-                respond_in_lines(self.deliver(delivery, activity.clone()), Some(activity)).await
+                respond_in_lines(
+                    self.deliver(handler.exchange.clone(), delivery, activity.clone()),
+                    Some(activity),
+                )
+                .await
             }
             call::PROBE => respond(Ok(json(
                 &self.client.probe(&*self.wait_for_local().await?).await,

@@ -5,7 +5,7 @@ use crate::shipper::Shipper;
 use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, Intent, Log, Outcome, Record};
 use kgents_budget::lease::UNLOGGED_TOKENS_MAX;
-use kgents_peer::messages::StartedTasks;
+use kgents_peer::messages::{CancelledCalls, StartedTasks};
 use kgents_ports::{Audit, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
 use serde_json::value::to_raw_value;
@@ -67,7 +67,11 @@ impl Audit for Journal {
             .into_iter()
             .chain(effects.conversations)
             .collect();
-        let carried = to_raw_value(&owners).ok().filter(|_| !owners.is_empty());
+        let cancelled: CancelledCalls = effects.chain.cancelled;
+        let carried = match cancelled.is_empty() {
+            true => to_raw_value(&owners).ok().filter(|_| !owners.is_empty()),
+            false => to_raw_value(&cancelled).ok(),
+        };
         self.append(&Record::Outcome(Outcome { event, carried }))
     }
 

@@ -94,7 +94,7 @@ impl LeaseFile {
     }
 }
 
-/// Removes and returns the balance that a record carries. Task owners, which are a list, stay.
+/// Removes and returns the balance that a record carries. Owners and cancelled calls, which are lists, stay.
 pub fn take_balance(record: &mut Record) -> Option<Balance> {
     let carried = match record {
         Record::Intent(intent) => &mut intent.carried,

@@ -11,7 +11,7 @@ use crate::messages::ChainChange;
 pub struct Announcer {
     call: Option<Arc<OpenCall>>,
     sent: Sent,
-    ended_tasks: Vec<ChainChange>,
+    of_tasks: Vec<ChainChange>,
 }
 
 /// The last state of the call that was queued for the leader.
@@ -29,10 +29,9 @@ impl Announcer {
         (self.call, self.sent) = (Some(call), Sent::Nothing);
     }
 
-    pub fn end_task(&mut self, agent: &str, task: &str) {
-        let (agent, task) = (agent.to_owned(), task.to_owned());
-        self.ended_tasks
-            .push(ChainChange::TaskEnded { agent, task });
+    /// Queues a change of a task that the call is about.
+    pub fn change_task(&mut self, change: ChainChange) {
+        self.of_tasks.push(change);
     }
 
     /// Takes the changes since the last time.
@@ -52,7 +51,7 @@ impl Announcer {
     }
 
     fn changes(&mut self, has_returned: bool) -> Vec<ChainChange> {
-        let mut changes = std::mem::take(&mut self.ended_tasks);
+        let mut changes = std::mem::take(&mut self.of_tasks);
         let is_due = match self.sent {
             Sent::Nothing => !has_returned,
             Sent::Open(_) => true,

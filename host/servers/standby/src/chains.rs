@@ -66,7 +66,7 @@ impl Chains {
                     user_token,
                 } => {
                     if let Some(known) = standby.guards.get(&call.hop.event) {
-                        known.call.set_task(call.task);
+                        known.set_task(call.task);
                         continue;
                     }
                     // Its task may have kept it open while the standby was silent.
@@ -76,7 +76,22 @@ impl Chains {
                     standby.guards.insert(event, self.calls.restore(*call));
                 }
                 ChainChange::Returned(event) => drop(standby.guards.remove(&event)),
-                ChainChange::TaskEnded { agent, task } => self.calls.end_task(&agent, &task),
+                ChainChange::TaskEnded {
+                    agent,
+                    task,
+                    cancelled_ms,
+                } => match cancelled_ms {
+                    Some(at_ms) => drop(self.calls.cancel_task(&agent, &task, at_ms)),
+                    None => _ = self.calls.end_task(&agent, &task),
+                },
+                ChainChange::TaskRenewed {
+                    agent,
+                    task,
+                    user,
+                    token,
+                } => {
+                    (self.calls).renew_task(&agent, &task, &user, &UserToken(token.into()));
+                }
                 ChainChange::Complete => {
                     self.awaited.remove(id);
                     self.calls.set_complete(self.awaited.is_empty());
@@ -164,12 +179,16 @@ mod tests {
     fn a_task_keeps_its_chain_at_a_leader_that_missed_the_start_and_not_on_the_standby() {
         let (mut leader, standby) = (leader(&[]), standby());
         let (token, guard, mut announcer) = begin(&standby, "a");
-        guard.call.set_task(Some("t".to_owned()));
+        guard.set_task(Some("t".to_owned()));
         drop((announcer.take_changes(), guard));
         leader.apply("s", 2, announcer.finish(&standby));
         assert!(leader.calls.get(token).unwrap().has_returned());
         assert!(standby.all().is_empty());
-        announcer.end_task("planner", "t");
+        announcer.change_task(ChainChange::TaskEnded {
+            agent: "planner".to_owned(),
+            task: "t".to_owned(),
+            cancelled_ms: None,
+        });
         leader.apply("s", 3, announcer.take_changes());
         assert!(leader.calls.get(token).is_none());
     }

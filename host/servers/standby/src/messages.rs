@@ -112,6 +112,16 @@ pub enum ChainChange {
     TaskEnded {
         agent: String,
         task: String,
+        /// Set if it was cancelled.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cancelled_ms: Option<u64>,
+    },
+    /// A user has asked for their task with this token.
+    TaskRenewed {
+        agent: String,
+        task: String,
+        user: Principal,
+        token: String,
     },
     /// All calls in flight have been announced.
     Complete,

@@ -9,7 +9,7 @@ use kgents_directory::{Agent, Directory, QueryEmbedding, unknown};
 use kgents_exchange::{
     AuditContext, ChangeCounts, ControlPlane, Done, Exchange, Inference, Interaction, PushRequest,
 };
-use kgents_ports::delegation::{OpenCall, Token};
+use kgents_ports::delegation::{OpenCall, Token, UserToken};
 use kgents_ports::ownership::{Owned, TaskOwner};
 use kgents_ports::principal::Principal;
 use kgents_ports::{
@@ -19,7 +19,7 @@ use kgents_ports::{
 use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
 
 use crate::attempt::Attempt;
-use crate::messages::{Note, Question, Request, Routed};
+use crate::messages::{ChainChange, Note, Question, Request, Routed};
 use crate::queue::Stage;
 
 /// How often the token of an open stream is checked. Revocation is promised within five seconds.
@@ -261,8 +261,21 @@ impl ControlPlane for Attempt {
         self.announcer.lock().open(Arc::clone(call));
     }
 
-    fn task_ended(&self, agent: &str, task: &str) {
-        self.announcer.lock().end_task(agent, task);
+    fn task_ended(&self, agent: &str, task: &str, cancelled_ms: Option<u64>) {
+        self.announcer.lock().change_task(ChainChange::TaskEnded {
+            agent: agent.to_owned(),
+            task: task.to_owned(),
+            cancelled_ms,
+        });
+    }
+
+    fn task_renewed(&self, agent: &str, task: &str, user: &Principal, token: &UserToken) {
+        self.announcer.lock().change_task(ChainChange::TaskRenewed {
+            agent: agent.to_owned(),
+            task: task.to_owned(),
+            user: user.clone(),
+            token: token.0.to_string(),
+        });
     }
 
     fn subjects(&self) -> Option<&kgents_audit::subjects::Subjects> {

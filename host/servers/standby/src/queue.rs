@@ -121,7 +121,9 @@ impl Queue {
                     announced.insert(call.hop.event.clone(), change.clone());
                 }
                 ChainChange::Returned(event) => drop(announced.remove(event)),
-                ChainChange::TaskEnded { .. } | ChainChange::Complete => {}
+                ChainChange::TaskEnded { .. }
+                | ChainChange::TaskRenewed { .. }
+                | ChainChange::Complete => {}
             }
         }
         self.send((queued, chains))

@@ -50,9 +50,14 @@ impl Login {
 
     /// Logs a user in. Returns a client of the mesh, and the user's token.
     pub fn user(&self, mesh: &Mesh, name: &str) -> (Client, String) {
+        self.user_until(mesh, name, 32_503_680_000)
+    }
+
+    /// Like [`Self::user`], with a token that expires at this second.
+    pub fn user_until(&self, mesh: &Mesh, name: &str, expiry: u64) -> (Client, String) {
         let claims = json!({
             "iss": self.http.url, "aud": "mesh", "sub": name, "preferred_username": name,
-            "exp": 32_503_680_000_u64,
+            "exp": expiry,
         });
         let token = es512(&self.key, &claims);
         (Client::new(mesh.url(), Some(&token)), token)

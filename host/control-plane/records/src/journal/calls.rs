@@ -4,6 +4,7 @@ use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, Intent, Outcome, Record};
 use kgents_budget::Entry;
 use kgents_directory::Agent;
+use kgents_ports::delegation::Restorer;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Audit, Balance, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
@@ -23,8 +24,16 @@ impl Journal {
         let _span = tracing::debug_span!("audit.append", record = "intent").entered();
         let at_ms = self.clock.now_ms();
         let reserve = reserve.map(|reservation| (intent.event.clone(), reservation));
+        let chain = intent
+            .carried
+            .take()
+            .map(|raw| serde_json::from_str(raw.get()));
         let mut effects = RecordEffects {
             at_ms,
+            chain: chain
+                .transpose()
+                .map_err(|_| kgents_ports::bug())?
+                .unwrap_or_default(),
             standby,
             ..RecordEffects::default()
         };
@@ -63,7 +72,12 @@ impl Journal {
             used,
             task,
             conversations,
+            chain,
         } = effects;
+        // This process has changed the chains of its own calls already.
+        if standby.is_some() {
+            Restorer::new(self.calls()).apply(chain.clone(), at_ms);
+        }
         let mut state = self.state.lock();
         // Apply the effects even if the append fails: the tokens are spent and the task exists.
         // The intent record still shows that the call happened.
@@ -76,6 +90,7 @@ impl Journal {
             ledger,
             task,
             conversations,
+            chain,
             sidecar: None,
             standby,
         };
@@ -108,6 +123,7 @@ impl Audit for Journal {
             if !self.store.is_shared() {
                 return Ok(());
             }
+            self.chains_durable().await?;
             self.write_owners(None).await.map_err(|error| {
                 tracing::error!(code = error.code(), %error, "failed to store task owners");
                 Failure::new(
@@ -115,6 +131,16 @@ impl Audit for Journal {
                     "cannot store the owner of the task",
                 )
                 .hint("check the mesh's database")
+            })
+        })
+    }
+
+    fn chains_durable(&self) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async move {
+            self.write_chains().await.map_err(|error| {
+                tracing::error!(code = error.code(), %error, "failed to store the chains of open tasks");
+                Failure::new(FailureKind::Unavailable, "cannot store the chain of the task")
+                    .hint("check the mesh's data folder or database")
             })
         })
     }

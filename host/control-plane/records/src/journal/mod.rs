@@ -1,4 +1,4 @@
-//! Appends audit records and applies their effects on the ledger and task owners.
+//! Appends audit records and applies their effects on the ledger, task owners and chains.
 //!
 //! The audit log is the source of truth. The ledger and task owners change in memory when a
 //! record is appended and are checkpointed to the store in batches; later records are replayed
@@ -18,6 +18,7 @@ pub use sidecars::Shipped;
 pub use standbys::{Known, Origin};
 pub use state::{charged_tokens, owners, reserved_tokens};
 
+use crate::chains::Chains;
 use crate::store::{self, LedgerCheckpoint, Store};
 use crate::tasks::Tasks;
 use failures::unavailable;
@@ -26,6 +27,7 @@ use kgents_budget as ledger;
 use kgents_budget::{Account, Budget, Entry, Ledger, Shares};
 use kgents_ports::Reservation;
 use kgents_ports::clock::Clock;
+use kgents_ports::delegation::OpenCalls;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Audit as _, LogPosition};
 use kgents_types::{Failure, FailureKind};
@@ -76,6 +78,7 @@ pub struct Journal {
     clock: Arc<dyn Clock>,
     state: Mutex<JournalState>,
     tasks: Arc<Tasks>,
+    chains: Arc<Chains>,
     /// Number of records that the store contains.
     checkpointed: AtomicU64,
     /// Shared while a sidecar's change may still be undone, and exclusive for a snapshot. A write can
@@ -111,12 +114,13 @@ pub enum Unchanged {
 }
 
 impl Journal {
-    /// Restores the ledger and task owners from the checkpoint, then replays the log.
+    /// Restores the ledger, task owners and chains from the checkpoint, then replays the log.
     /// Reservations that a crash left open count as spent.
     pub fn open(
         log: Log,
         store: Arc<Store>,
         tasks: Arc<Tasks>,
+        chains: Chains,
         budgets: &[Budget],
         shares: Option<Shares>,
         clock: Arc<dyn Clock>,
@@ -143,19 +147,20 @@ impl Journal {
             last: None,
         };
         state.ledger.configure(budgets, now_ms);
+        let mut restorer = chains.load()?;
         for record in log.replay(LogPosition::at(position)) {
             let (log_position, record) = record?;
-            state.replay(log_position.index(), &record, &tasks)?;
+            state.replay(log_position.index(), &record, &tasks, &mut restorer)?;
             state.last = Some(log_position);
         }
+        drop(restorer);
         let is_interrupted = state.interrupt(now_ms);
         // Remove obsolete accounts that the replay recreated.
         state.ledger.configure(budgets, now_ms);
         // Checkpoint now. The charge for interrupted calls has no audit record, so the next start
         // would otherwise repeat it in a later budget window.
-        if is_interrupted
-            && let Err(error) = store.write_checkpoint(&state.snapshot(position), &tasks.fresh())
-        {
+        let write = |()| store.write_checkpoint(&state.snapshot(position), &tasks.fresh());
+        if is_interrupted && let Err(error) = chains.save(now_ms).and_then(write) {
             tracing::warn!(code = error.code(), %error, "cannot store the ledger");
         }
         Ok(Self {
@@ -164,12 +169,28 @@ impl Journal {
             clock,
             state: Mutex::new(state),
             tasks,
+            chains: Arc::new(chains),
             checkpointed: AtomicU64::new(position),
             undoable: Default::default(),
             changes: Arc::default(),
             owner_writes: AtomicU64::new(0),
             owners_written: Default::default(),
         })
+    }
+
+    /// The open calls of this nucleus.
+    pub fn calls(&self) -> &Arc<OpenCalls> {
+        &self.chains.calls
+    }
+
+    /// Stores the chains of open tasks, as they are now.
+    ///
+    /// # Errors
+    /// If the store fails. The changes stay in memory for the next attempt.
+    pub async fn write_chains(&self) -> Result<(), Error> {
+        let (chains, now_ms) = (Arc::clone(&self.chains), self.clock.now_ms());
+        let saving = tokio::task::spawn_blocking(move || chains.save(now_ms));
+        Ok(saving.await.map_err(|_| Error::Stopping)??)
     }
 
     /// Reads from the ledger.
@@ -321,6 +342,9 @@ impl Journal {
             }
         }
         let position = checkpoint.position;
+        // INVARIANT: a chain changes before its record is appended, so these rows cover the records
+        // that a restart will skip.
+        self.write_chains().await?;
         self.write_owners(Some(checkpoint)).await?;
         self.checkpointed.store(position, Ordering::Relaxed);
         Ok(position.saturating_sub(checkpointed))

@@ -6,6 +6,7 @@ use crate::store::SidecarAccount;
 use kgents_audit::{AgentAuditEvent, Outcome, Record};
 use kgents_budget::Entry;
 use kgents_budget::lease::{Answer, LeaseLimits, Renewal, Report};
+use kgents_ports::delegation::{ChainEffects, Restorer};
 use kgents_ports::ownership::TaskOwner;
 use kgents_ports::principal::Principal;
 use kgents_ports::{Audit as _, LogPosition};
@@ -21,6 +22,8 @@ pub struct Shipped {
     pub record: Record,
     /// The tasks and conversations that began with it.
     pub owners: Vec<TaskOwner>,
+    /// The task that it has cancelled, if any.
+    pub chain: ChainEffects,
 }
 
 impl Journal {
@@ -193,12 +196,21 @@ impl Journal {
             fingerprint,
             mut record,
             owners,
+            chain,
         } = shipped;
+        let at_ms = if chain.is_empty() {
+            0
+        } else {
+            self.clock.now_ms()
+        };
+        Restorer::new(self.calls()).apply(chain.clone(), at_ms);
         for owner in &owners {
             self.tasks.remember(owner);
         }
         let (tasks, conversations): (Vec<_>, _) = owners.into_iter().partition(TaskOwner::is_task);
         let effects = RecordEffects {
+            at_ms,
+            chain,
             task: tasks.into_iter().next(),
             conversations,
             sidecar: Some(SidecarChange {

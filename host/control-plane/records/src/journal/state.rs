@@ -10,6 +10,7 @@ use kgents_budget::lease::Grant;
 use kgents_budget::{Entry, Ledger, ModelUsage};
 use kgents_ports::LogPosition;
 use kgents_ports::Reservation;
+use kgents_ports::delegation::{ChainEffects, Restorer};
 use kgents_ports::ownership::TaskOwner;
 use kgents_types::Failure;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,9 @@ pub(super) struct RecordEffects {
     /// Conversations that began.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conversations: Vec<TaskOwner>,
+    /// What changed for the call's request.
+    #[serde(default, skip_serializing_if = "ChainEffects::is_empty")]
+    pub chain: ChainEffects,
     /// What changed for a sidecar.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar: Option<SidecarChange>,
@@ -171,7 +175,13 @@ impl JournalState {
             .replay(&Entry::Settle { reserved, used }, now_ms);
     }
 
-    pub fn replay(&mut self, position: u64, record: &Record, tasks: &Tasks) -> Result<(), Error> {
+    pub fn replay(
+        &mut self,
+        position: u64,
+        record: &Record,
+        tasks: &Tasks,
+        chains: &mut Restorer<'_>,
+    ) -> Result<(), Error> {
         let (event, carried, is_intent) = match record {
             Record::Intent(intent) => (&intent.event, &intent.carried, true),
             Record::Outcome(outcome) => (&outcome.event.metadata.name, &outcome.carried, false),
@@ -239,6 +249,7 @@ impl JournalState {
         for owner in carried.task.iter().chain(&carried.conversations) {
             tasks.remember(owner);
         }
+        chains.apply(carried.chain, carried.at_ms);
         Ok(())
     }
 }
@@ -320,7 +331,7 @@ impl RecordEffects {
     pub fn raw(&self) -> Option<Box<RawValue>> {
         let has_owners = self.task.is_some() || !self.conversations.is_empty();
         let has_sender = self.sidecar.is_some() || self.standby.is_some();
-        if self.ledger.is_empty() && !has_owners && !has_sender {
+        if self.ledger.is_empty() && !has_owners && !has_sender && self.chain.is_empty() {
             return None;
         }
         serde_json::value::to_raw_value(self).ok()

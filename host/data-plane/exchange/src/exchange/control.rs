@@ -7,7 +7,7 @@ use super::{AuditContext, Done, Exchange, Reply};
 use futures_util::future::BoxFuture;
 use kgents_a2a::Address;
 use kgents_directory::Agent;
-use kgents_ports::delegation::{OpenCall, Token};
+use kgents_ports::delegation::{OpenCall, Token, UserToken};
 use kgents_ports::principal::Principal;
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{Route, Upstream};
@@ -74,8 +74,11 @@ pub trait ControlPlane: Send + Sync {
     /// Notes a call whose agent will get a token. Its intent is written next.
     fn call_opened(&self, _call: &Arc<OpenCall>) {}
 
-    /// Notes that a task has finished or was cancelled, which ends its chains.
-    fn task_ended(&self, _agent: &str, _task: &str) {}
+    /// Notes that a task has finished, or when it was cancelled. Either ends its chains.
+    fn task_ended(&self, _agent: &str, _task: &str, _cancelled_ms: Option<u64>) {}
+
+    /// Notes the token with which a user has asked for their task.
+    fn task_renewed(&self, _agent: &str, _task: &str, _user: &Principal, _token: &UserToken) {}
 
     /// In a sidecar: its own agent, and the client that reaches it.
     fn served(&self) -> Option<(Arc<dyn Upstream>, Arc<Agent>)> {

@@ -35,6 +35,7 @@ pub use admission::reflexes::rule;
 pub use admission::refusal::Refusal;
 pub use admission::{Admission, Admitted, Callee};
 pub use arrival::chain::Presented;
+pub use arrival::shared_session::AgentSession;
 pub use arrival::unknown_webhook;
 pub use control::{ChangeCounts, ControlPlane, Inference, PushRequest};
 pub use dependencies::{InboundCall, Limits, Parts, Peer, Reply, ReplyBody, RevocationCheck};
@@ -66,6 +67,7 @@ pub struct Exchange(Arc<Inner>);
 struct Inner {
     parts: Parts,
     unauthenticated_limit: Arc<UnauthenticatedLimit>,
+    session_patterns: Arc<arrival::shared_session::SessionPatterns>,
     stop: Arc<Stop>,
     detached_calls: Arc<DetachedCalls>,
     stream_checks: Arc<StreamChecks>,
@@ -97,6 +99,7 @@ impl Exchange {
         Self(Arc::new(Inner {
             parts,
             unauthenticated_limit,
+            session_patterns: Arc::default(),
             stop: Arc::default(),
             detached_calls: Arc::default(),
             stream_checks: Arc::default(),

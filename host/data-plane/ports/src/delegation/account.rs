@@ -1,83 +1,14 @@
 //! The cap of one request, and what its calls have reserved and used.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kgents_types::json::clip;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-/// The request header in which a caller caps its request, such as `tokens=5000,cost=0.5,calls=20`.
-pub const CAP_HEADER: &str = "x-kgents-cap";
-/// Any cap from here on means none. Sums and halves of [`Amount::UNLIMITED`] stay above it.
-const LIMIT_MAX: u64 = 1 << 53;
-
-/// Calls, tokens and money.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Amount {
-    /// Calls of agents, tools and models.
-    pub calls: u64,
-    /// Tokens.
-    pub tokens: u64,
-    /// Money, in millionths of the currency.
-    pub cost_micros: u64,
-}
-
-impl Amount {
-    /// No cap.
-    pub const UNLIMITED: Self = Self {
-        calls: u64::MAX,
-        tokens: u64::MAX,
-        cost_micros: u64::MAX,
-    };
-
-    /// Parses the value of [`CAP_HEADER`].
-    ///
-    /// # Errors
-    /// `InvalidParams`, naming the part that is wrong.
-    pub fn parse(text: &str) -> Result<Self, Failure> {
-        text.split(',').try_fold(Self::UNLIMITED, |cap, part| {
-            let one = Self::parse_part(part).ok_or_else(|| {
-                let message = format!("`{CAP_HEADER}` has the invalid part `{}`", clip(part, 64));
-                Failure::new(FailureKind::InvalidParams, message)
-                    .hint("write one or more of `calls=20,tokens=5000,cost=0.5`")
-            })?;
-            Ok(cap.zip(one, u64::min))
-        })
-    }
-
-    fn parse_part(part: &str) -> Option<Self> {
-        let (name, value) = part.split_once('=')?;
-        let (mut cap, value) = (Self::UNLIMITED, value.trim());
-        match name.trim() {
-            "calls" => cap.calls = value.parse().ok()?,
-            "tokens" => cap.tokens = value.parse().ok()?,
-            "cost" => {
-                let cost = value.parse().ok();
-                let cost: f64 = cost.filter(|cost: &f64| cost.is_finite() && *cost >= 0.0)?;
-                cap.cost_micros = (cost * 1e6).round() as u64;
-            }
-            _ => return None,
-        }
-        Some(cap)
-    }
-
-    /// Its money, unless that is unlimited.
-    pub fn cost_limit(self) -> Option<u64> {
-        (self.cost_micros < LIMIT_MAX).then_some(self.cost_micros)
-    }
-
-    /// Combines two amounts part by part.
-    #[must_use]
-    pub fn zip(self, other: Self, combine: impl Fn(u64, u64) -> u64) -> Self {
-        Self {
-            calls: combine(self.calls, other.calls),
-            tokens: combine(self.tokens, other.tokens),
-            cost_micros: combine(self.cost_micros, other.cost_micros),
-        }
-    }
-}
+use super::amount::{Amount, LIMIT_MAX};
 
 /// What is left of a cap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +22,7 @@ pub struct Left {
 /// The account of a request, or of a part of it that an agent has capped further.
 #[derive(Debug)]
 pub struct Account {
+    id: u64,
     parent: Option<Arc<Account>>,
     state: Mutex<State>,
     /// Gets the total usage when the account is dropped.
@@ -99,15 +31,29 @@ pub struct Account {
 
 #[derive(Debug)]
 struct State {
-    unspent: Amount,
-    reserved: Amount,
+    cap: Amount,
+    /// The reservations of the calls in flight, by their depth in the chain.
+    reserved: BTreeMap<u32, Amount>,
     used: Amount,
+    /// Counts the changes.
+    version: u64,
+}
+
+/// An account as it is stored. A restart ends the calls in flight, so their reservations are spent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountRecord {
+    pub(super) id: u64,
+    cap: Amount,
+    spent: Amount,
+    /// Of two records of one account, the one with the higher version is the later.
+    pub(super) version: u64,
 }
 
 /// A reservation. Dropping it unsettled counts all of it as used.
 #[derive(Debug)]
 pub struct Reserved {
     account: Arc<Account>,
+    depth: u32,
     amount: Amount,
     used: Amount,
 }
@@ -115,27 +61,58 @@ pub struct Reserved {
 impl Account {
     /// An account with this cap. Its calls also count in `parent`.
     pub fn new(cap: Amount, parent: Option<Arc<Self>>) -> Arc<Self> {
-        Self::open(cap, parent, None)
+        Self::open(fastrand::u64(..), cap, parent, None)
     }
 
     /// An account for a share of another cluster's cap. The receiver gets the total usage once no
     /// call or task can add to it.
     pub fn reporting(cap: Amount) -> (Arc<Self>, oneshot::Receiver<Amount>) {
         let (report, used) = oneshot::channel();
-        (Self::open(cap, None, Some(report)), used)
+        (Self::open(fastrand::u64(..), cap, None, Some(report)), used)
+    }
+
+    /// The stored account, without its spending; see [`Self::catch_up`].
+    pub(super) fn restore(record: &AccountRecord, parent: Option<Arc<Self>>) -> Arc<Self> {
+        Self::open(record.id, record.cap, parent, None)
+    }
+
+    /// Takes the spending of a record of this account, unless it has a later one.
+    pub(super) fn catch_up(&self, record: &AccountRecord) {
+        let mut state = self.state.lock();
+        if record.version > state.version {
+            (state.used, state.version) = (record.spent, record.version);
+        }
+    }
+
+    /// The records of its parents and its own, the outermost first.
+    pub fn records(&self) -> Vec<AccountRecord> {
+        let mut records = self.parent.as_ref().map_or(Vec::new(), |it| it.records());
+        let state = self.state.lock();
+        records.push(AccountRecord {
+            id: self.id,
+            cap: state.cap,
+            spent: state
+                .used
+                .zip(state.reserved_above(u32::MAX), u64::saturating_add),
+            version: state.version,
+        });
+        records
     }
 
     fn open(
+        id: u64,
         cap: Amount,
         parent: Option<Arc<Self>>,
         report: Option<oneshot::Sender<Amount>>,
     ) -> Arc<Self> {
         let state = State {
-            unspent: cap,
-            reserved: Amount::default(),
+            cap,
+            reserved: BTreeMap::new(),
             used: Amount::default(),
+            version: 0,
         };
         Arc::new(Self {
+            id,
             parent,
             state: Mutex::new(state),
             report,
@@ -159,14 +136,40 @@ impl Account {
         self.state.lock().used
     }
 
-    /// Reserves `amount`.
+    /// Whether `amount` would fit once the calls at `depth` and below have ended at no charge. The
+    /// calls above may be waiting for this one, so their reservations stay.
+    pub fn may_fit(&self, amount: Amount, depth: u32) -> bool {
+        let state = self.state.lock();
+        let left = state.left();
+        let mut room = left
+            .unspent
+            .zip(state.reserved_above(depth), u64::saturating_sub);
+        // A call that ends still counts as a call.
+        room.calls = left.free.calls;
+        room.covers(amount)
+            && self
+                .parent
+                .as_ref()
+                .is_none_or(|it| it.may_fit(amount, depth))
+    }
+
+    /// Reserves `amount` for a call that nothing should wait for.
     ///
     /// # Errors
     /// `BudgetExhausted` if the cap does not cover it.
     pub fn reserve(self: &Arc<Self>, amount: Amount) -> Result<Reserved, Failure> {
-        self.take(amount)?;
+        self.reserve_at(amount, 0)
+    }
+
+    /// Reserves `amount` for a call at this depth of its chain.
+    ///
+    /// # Errors
+    /// `BudgetExhausted` if the cap does not cover it.
+    pub fn reserve_at(self: &Arc<Self>, amount: Amount, depth: u32) -> Result<Reserved, Failure> {
+        self.take(amount, depth)?;
         Ok(Reserved {
             account: Arc::clone(self),
+            depth,
             amount,
             used: amount,
         })
@@ -184,23 +187,26 @@ impl Account {
         }))
     }
 
-    fn take(&self, amount: Amount) -> Result<(), Failure> {
+    fn take(&self, amount: Amount, depth: u32) -> Result<(), Failure> {
         let mut state = self.state.lock();
         check(amount, state.left().free)?;
         if let Some(parent) = &self.parent {
-            parent.take(amount)?;
+            parent.take(amount, depth)?;
         }
-        state.reserved = state.reserved.zip(amount, u64::saturating_add);
+        let reserved = state.reserved.entry(depth).or_default();
+        *reserved = reserved.zip(amount, u64::saturating_add);
+        state.version += 1;
         Ok(())
     }
 
-    fn settle(&self, reserved: Amount, used: Amount) {
+    fn settle(&self, reservation: &Reserved) {
         let mut state = self.state.lock();
-        state.reserved = state.reserved.zip(reserved, u64::saturating_sub);
-        state.unspent = state.unspent.zip(used, u64::saturating_sub);
-        state.used = state.used.zip(used, u64::saturating_add);
+        let reserved = state.reserved.entry(reservation.depth).or_default();
+        *reserved = reserved.zip(reservation.amount, u64::saturating_sub);
+        state.used = state.used.zip(reservation.used, u64::saturating_add);
+        state.version += 1;
         if let Some(parent) = &self.parent {
-            parent.settle(reserved, used);
+            parent.settle(reservation);
         }
     }
 }
@@ -216,10 +222,19 @@ impl Drop for Account {
 
 impl State {
     fn left(&self) -> Left {
+        let unspent = self.cap.zip(self.used, u64::saturating_sub);
         Left {
-            free: self.unspent.zip(self.reserved, u64::saturating_sub),
-            unspent: self.unspent,
+            free: unspent.zip(self.reserved_above(u32::MAX), u64::saturating_sub),
+            unspent,
         }
+    }
+
+    /// The sum of the reservations of calls with a lower depth.
+    fn reserved_above(&self, depth: u32) -> Amount {
+        let reserved = self.reserved.range(..depth);
+        reserved.fold(Amount::default(), |sum, (_, one)| {
+            sum.zip(*one, u64::saturating_add)
+        })
     }
 }
 
@@ -266,7 +281,7 @@ impl Reserved {
 
 impl Drop for Reserved {
     fn drop(&mut self) {
-        self.account.settle(self.amount, self.used);
+        self.account.settle(self);
     }
 }
 
@@ -275,6 +290,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::delegation::CAP_HEADER;
 
     fn call(tokens: u64) -> Amount {
         Amount {
@@ -320,6 +336,17 @@ mod tests {
         );
         let results = [&lower, &lower, &higher, &higher].map(|one| one.reserve(call(0)).is_ok());
         assert_eq!(results, [true, false, true, false]);
+    }
+
+    #[test]
+    fn a_call_may_wait_for_its_siblings_but_not_for_its_callers() {
+        let account = account("tokens=100,calls=3", None);
+        let _caller = account.reserve_at(call(30), 0).unwrap();
+        let _sibling = account.reserve_at(call(70), 1).unwrap();
+        assert!(account.may_fit(call(70), 1));
+        assert!(!account.may_fit(call(71), 1) && !account.may_fit(call(1), 2));
+        let _last = account.reserve_at(call(0), 1).unwrap();
+        assert!(!account.may_fit(call(0), 1));
     }
 
     #[test]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use kgents_types::{Failure, FailureKind, Payload};
 use serde::{Deserialize, Serialize};
 
-use super::{Account, Token};
-use crate::principal::{Principal, PrincipalKind};
+use super::{Account, Token, UserToken};
+use crate::principal::{Declarations, Principal, PrincipalKind};
 
 /// A call and its chain. Before [`Self::made_by`], it has only the earlier callers, and no event.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -30,6 +30,9 @@ pub struct Hop {
     /// The ticket of each other cluster that has sent the request here, by the cluster's name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cluster_tickets: BTreeMap<String, Token>,
+    /// The [`cancellation_key`](super::cancellation_key) of each call that led to it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<String>,
     /// Why the earlier callers of a call from another cluster were dropped.
     #[serde(skip)]
     pub invalid: Option<Invalid>,
@@ -48,10 +51,6 @@ pub struct Hop {
     pub user_token: Option<UserToken>,
 }
 
-/// A caller's bearer token, for token exchange.
-#[derive(Clone, PartialEq, Eq)]
-pub struct UserToken(pub Arc<str>);
-
 /// Why a chain was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Invalid {
@@ -67,6 +66,9 @@ pub enum Invalid {
     /// A sidecar or cluster could not prove it.
     #[error("cannot be verified")]
     Unproven,
+    /// The mesh has no valid user's token with which to ask whether its task is still open.
+    #[error("belongs to a task whose state the mesh cannot read")]
+    Unchecked,
 }
 
 impl Hop {
@@ -114,9 +116,23 @@ impl Hop {
         first.filter(|caller| caller.kind() == PrincipalKind::Agent)
     }
 
-    /// Whether it has a cap or a data subject. Neither is stored, or passed to a sidecar.
+    /// Whether it has a cap or a data subject. Neither is passed to a sidecar.
     pub fn is_private(&self) -> bool {
-        self.account.is_some() || self.callers.iter().any(|one| one.subject().is_some())
+        self.account.is_some() || self.subject().is_some()
+    }
+
+    /// The first data subject that a caller has declared.
+    pub fn subject(&self) -> Option<&str> {
+        self.callers.iter().find_map(Principal::subject)
+    }
+
+    /// The data classes and the subject that its callers have declared.
+    pub fn declarations(&self) -> Declarations {
+        let classes = self.callers.iter().flat_map(Principal::data_classes);
+        Declarations {
+            data_classes: classes.map(str::to_owned).collect(),
+            subject: self.subject().map(str::to_owned),
+        }
     }
 }
 
@@ -128,6 +144,7 @@ impl Invalid {
             Self::Ended => "ENDED",
             Self::Foreign => "FOREIGN",
             Self::Unproven => "UNPROVEN",
+            Self::Unchecked => "UNCHECKED",
         }
     }
 
@@ -136,23 +153,22 @@ impl Invalid {
         let hint = match self {
             Self::Changed => "pass on the `baggage` header of the call being served, unchanged",
             Self::Ended => {
-                "a chain ends with its call or task, and one with a cap or a data subject also when the \
-                 nucleus restarts; have the original caller send the request again"
+                "a chain ends with its call or task, and that of a call without a task also when the \
+                 mesh restarts; have the original caller send the request again. For work after the \
+                 answer, the agent needs `act-alone`"
             }
             Self::Foreign => {
                 "call with the identity of the agent that received it, which has its card's name"
             }
             Self::Unproven => "check the clocks, and the log of the process that refused it",
+            Self::Unchecked => {
+                "the user's token has expired or was lost in a restart; have the user read the task \
+                 with a valid one"
+            }
         };
         let message = format!("the `kgents.chain` of this call {self}");
         Failure::new(FailureKind::Denied, message)
             .hint(hint)
             .fact("chain", self.code())
-    }
-}
-
-impl std::fmt::Debug for UserToken {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("UserToken")
     }
 }

@@ -5,7 +5,8 @@
 //! become the next hops. Sidecars and clusters pass hops to each other in their own protocols.
 //!
 //! Design: the token is a reference, not an encrypted chain. It must end with its call, which needs
-//! the table anyway.
+//! the table anyway. It still says enough to fail closed in a process that has lost its call: whether
+//! its request has restrictions, and a hash of the request's name, by which a stop is found.
 //!
 //! Invariants:
 //! - A token works only for the agent that got it, and only while that call or its task is open.
@@ -13,18 +14,28 @@
 //!   cluster gets a share of it.
 
 mod account;
+mod amount;
+mod durable;
+mod ended;
 mod hop;
 mod limits;
 mod open_call;
 mod open_calls;
+mod stops;
 mod token;
+mod user_token;
 
-pub use account::{Account, Amount, CAP_HEADER, Left, Reserved};
-pub use hop::{Hop, Invalid, UserToken};
+pub use account::{Account, AccountRecord, Left, Reserved};
+pub use amount::{Amount, CAP_HEADER};
+pub use durable::{ChainEffects, Restorer};
+pub use ended::{End, Ended};
+pub use hop::{Hop, Invalid};
 pub use limits::Settings;
 pub use open_call::{CallGuard, CallRecord, Callee, OpenCall};
-pub use open_calls::{Ended, OpenCalls};
+pub use open_calls::OpenCalls;
+pub use stops::{cancellation_key, is_cancellation};
 pub use token::{Flags, Token};
+pub use user_token::UserToken;
 
 use std::sync::Arc;
 

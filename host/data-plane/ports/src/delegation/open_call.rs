@@ -8,7 +8,7 @@ use kgents_types::ResultMetadata;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{Hop, OpenCalls, Token};
+use super::{Hop, OpenCalls, Token, UserToken, cancellation_key};
 use crate::principal::Principal;
 
 /// How long the answer that a task is still running is relied on.
@@ -66,6 +66,8 @@ pub struct OpenCall {
 struct State {
     /// The unfinished task that the agent has reported.
     task: Option<String>,
+    /// The earlier task that its message continues.
+    continued_task: Option<String>,
     /// Whether its task has finished.
     is_finished: bool,
     /// Whether the call itself has ended, so that only its task keeps it open.
@@ -73,9 +75,13 @@ struct State {
     /// Whether it waits for approval, and has not reached its agent.
     is_held: bool,
     checked_ms: u64,
+    /// Whether the last check of its task failed for lack of the user's token.
+    is_unchecked: bool,
+    /// The original caller's token, if there is a newer one than the hop's.
+    user_token: Option<UserToken>,
 }
 
-/// An open call as it is stored, or sent to another replica. It has no cap and no user's token.
+/// An open call as it is stored, or sent to another replica. Its JSON has no cap and no user's token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CallRecord {
     /// As in [`OpenCall`].
@@ -118,9 +124,53 @@ impl OpenCall {
         self.state.lock().task.clone()
     }
 
-    /// Sets its unfinished task.
-    pub fn set_task(&self, task: Option<String>) {
-        self.state.lock().task = task;
+    pub(super) fn replace_task(&self, task: Option<String>) -> Option<String> {
+        std::mem::replace(&mut self.state.lock().task, task)
+    }
+
+    /// Notes the earlier task that its message continues.
+    pub fn set_continued_task(&self, task: &str) {
+        self.state.lock().continued_task = Some(task.to_owned());
+    }
+
+    /// Whether it has reported this task, or is a further message to it.
+    pub(super) fn works_on(&self, task: &str) -> bool {
+        let state = self.state.lock();
+        [&state.task, &state.continued_task]
+            .map(Option::as_deref)
+            .contains(&Some(task))
+    }
+
+    /// The original caller's newest token.
+    pub fn user_token(&self) -> Option<UserToken> {
+        let renewed = self.state.lock().user_token.clone();
+        renewed.or_else(|| self.hop.user_token.clone())
+    }
+
+    /// Takes a newer token of the original caller, and has the task checked with it.
+    pub(super) fn renew(&self, token: &UserToken) {
+        if token.replaces(self.user_token().as_ref()) {
+            let mut state = self.state.lock();
+            (state.user_token, state.checked_ms) = (Some(token.clone()), 0);
+        }
+    }
+
+    /// The start of a call that its agent makes.
+    pub fn next_hop(&self) -> Hop {
+        let mut hop = self.hop.next();
+        (hop.ancestors).push(cancellation_key(&self.callee.name, &self.hop.event));
+        hop.user_token = self.user_token();
+        hop
+    }
+
+    /// Notes whether the check of its task has failed for lack of the user's token.
+    pub fn set_unchecked(&self, is_unchecked: bool) {
+        self.state.lock().is_unchecked = is_unchecked;
+    }
+
+    /// Whether the last check of its task has failed for lack of the user's token.
+    pub fn is_unchecked(&self) -> bool {
+        self.state.lock().is_unchecked
     }
 
     /// Marks it as waiting for approval.
@@ -175,27 +225,36 @@ impl CallGuard {
             return;
         };
         let mut state = self.call.state.lock();
-        if state.is_finished || state.task.as_ref().is_some_and(|own| own != task) {
+        let is_known = |own: &String| own != task || !facts.terminal;
+        if state.is_finished || state.task.as_ref().is_some_and(is_known) {
             return;
         }
         state.is_finished = facts.terminal;
-        match facts.terminal {
-            true => state.task = None,
-            false => drop(state.task.get_or_insert_with(|| task.clone())),
-        }
+        drop(state);
+        self.set_task((!facts.terminal).then(|| task.clone()));
+    }
+
+    /// Sets the call's unfinished task.
+    pub fn set_task(&self, task: Option<String>) {
+        self.calls.set_task(&self.call, task);
+    }
+
+    /// The call's record, if it is open and has an unfinished task.
+    pub fn task_record(&self) -> Option<CallRecord> {
+        self.call.task()?;
+        Some(self.calls.get(self.call.token)?.record())
     }
 }
 
 impl Drop for CallGuard {
     fn drop(&mut self) {
-        let task = {
+        let has_task = {
             let mut state = self.call.state.lock();
             state.has_returned = true;
-            state.task.clone()
+            state.task.is_some()
         };
-        match task {
-            Some(task) => self.calls.keep_for_task(&self.call, &task),
-            None => self.calls.close(self.call.token),
+        if !has_task {
+            self.calls.close(self.call.token);
         }
     }
 }

@@ -10,7 +10,12 @@ use quick_cache::sync::Cache;
 use ring::hmac;
 use tokio::sync::watch;
 
-use super::{CallGuard, CallRecord, Callee, Flags, Hop, OpenCall, Token};
+use super::stops::Stops;
+use super::{
+    CallGuard, CallRecord, Callee, End, Ended, Flags, Hop, OpenCall, Token, UserToken,
+    cancellation_key,
+};
+use crate::principal::Principal;
 
 /// The most calls that only their tasks keep open; about 1 KB each.
 const TASKS_MAX: usize = 32_768;
@@ -25,8 +30,7 @@ pub struct OpenCalls {
     table: Mutex<Table>,
     ended: Cache<Token, Ended>,
     repeats: Cache<u64, Arc<AtomicU32>>,
-    /// The time of each stop, by request.
-    stopped: RwLock<BTreeMap<String, u64>>,
+    stopped: RwLock<Stops>,
     /// False while a new leader waits for the open calls of its standbys.
     is_complete: watch::Sender<bool>,
 }
@@ -34,19 +38,12 @@ pub struct OpenCalls {
 #[derive(Default)]
 struct Table {
     calls: HashMap<Token, Arc<OpenCall>>,
-    /// The calls that only their task keeps open, by the hash of agent and task.
+    /// The calls that have an unfinished task, by the hash of agent and task.
     tasks: HashMap<u64, Vec<Token>>,
     /// Those that have begun or ended since the last [`OpenCalls::take_changes`].
     changed: HashSet<Token>,
-}
-
-/// What is remembered of an ended call, so that a loop of calls that do not wait is found too.
-#[derive(Clone, Debug)]
-pub struct Ended {
-    /// Its request.
-    pub request: String,
-    /// Its [`Hop::depth`].
-    pub depth: u32,
+    /// Those that have a cap, each with the version of its spending that was last taken.
+    capped: HashMap<Token, u64>,
 }
 
 impl OpenCalls {
@@ -74,6 +71,11 @@ impl OpenCalls {
         Token::new(hmac::sign(&self.key, &number.to_le_bytes()).as_ref(), flags)
     }
 
+    /// A new token by which any process can tell that `request` was stopped.
+    pub fn issue_for(&self, request: &str, flags: Flags) -> Token {
+        self.issue(flags).in_request(request)
+    }
+
     /// Opens a call.
     pub fn open(
         self: &Arc<Self>,
@@ -92,8 +94,17 @@ impl OpenCalls {
     pub fn restore(self: &Arc<Self>, record: CallRecord) -> CallGuard {
         let hop = Arc::new(record.hop);
         let guard = self.open(record.token, hop, record.callee, record.opened_ms);
-        guard.call.set_task(record.task);
+        guard.set_task(record.task);
         guard
+    }
+
+    /// Keeps a call open for its task, unless it is known to have ended.
+    pub fn keep(self: &Arc<Self>, record: CallRecord) {
+        match self.get(record.token) {
+            Some(call) => self.set_task(&call, record.task),
+            None if self.ended.get(&record.token).is_none() => drop(self.restore(record)),
+            None => {}
+        }
     }
 
     /// The open call of a token.
@@ -121,52 +132,115 @@ impl OpenCalls {
         self.table.lock().calls.values().cloned().collect()
     }
 
-    /// The cached request and depth of an ended call. A first call is cached only if stopped.
+    /// What is known about the token of a call that is not open here.
     pub fn ended(&self, token: Token) -> Option<Ended> {
-        self.ended.get(&token)
+        let known = self.ended.get(&token);
+        let stopped = self.stopped.read();
+        let request = match &known {
+            Some(known) => Some(&known.request).filter(|it| stopped.0.contains_key(*it)),
+            None => stopped.request_of(token),
+        };
+        match request.cloned() {
+            Some(request) => Some(Ended {
+                request,
+                end: End::Stopped,
+                ..known.unwrap_or_default()
+            }),
+            None => known,
+        }
+    }
+
+    /// Ends a call that has finished.
+    pub fn close(&self, token: Token) {
+        self.close_as(token, End::Finished);
     }
 
     /// Ends a call, whatever its task does.
-    pub fn close(&self, token: Token) {
+    pub fn close_as(&self, token: Token, end: End) {
         let mut table = self.table.lock();
         let Some(call) = table.calls.remove(&token) else {
             return;
         };
         if let Some(task) = call.task() {
-            let key = self.task_key(&call.callee.name, &task);
-            let mut tokens = table.tasks.remove(&key).unwrap_or_default();
-            tokens.retain(|other| *other != token);
-            if !tokens.is_empty() {
-                table.tasks.insert(key, tokens);
-            }
-            table.changed.insert(token);
+            table.remove_task(self.task_key(&call.callee.name, &task), token);
         }
         drop(table);
-        if call.hop.depth > 0 || self.is_stopped(&call.hop.request) {
-            let (request, depth) = (call.hop.request.clone(), call.hop.depth);
-            self.ended.insert(token, Ended { request, depth });
+        let (end, flags) = (self.end_of(&call.hop).unwrap_or(end), token.flags());
+        if call.hop.depth > 0 || end != End::Finished || flags.is_strict || flags.is_restricted {
+            self.ended.insert(token, Ended::of(&call.hop, end));
         }
     }
 
-    pub(super) fn keep_for_task(&self, call: &OpenCall, task: &str) {
-        let (key, mut table) = (self.task_key(&call.callee.name, task), self.table.lock());
-        if table.calls.contains_key(&call.token) {
-            table.tasks.entry(key).or_default().push(call.token);
+    pub(super) fn set_task(&self, call: &OpenCall, task: Option<String>) {
+        let (agent, mut table) = (&call.callee.name, self.table.lock());
+        let earlier = call.replace_task(task.clone());
+        if earlier == task || !table.calls.contains_key(&call.token) {
+            return;
+        }
+        if let Some(earlier) = earlier {
+            table.remove_task(self.task_key(agent, &earlier), call.token);
+        }
+        if let Some(task) = task {
+            let tokens = table.tasks.entry(self.task_key(agent, &task)).or_default();
+            tokens.push(call.token);
             table.changed.insert(call.token);
+            (table.capped).extend(call.hop.account.as_ref().map(|_| (call.token, 0)));
         }
     }
 
     /// The latest call that this task keeps open.
     pub fn of_task(&self, agent: &str, task: &str) -> Option<Arc<OpenCall>> {
         let (key, table) = (self.task_key(agent, task), self.table.lock());
-        table.calls.get(table.tasks.get(&key)?.last()?).cloned()
+        let calls = table
+            .tasks
+            .get(&key)?
+            .iter()
+            .filter_map(|it| table.calls.get(it));
+        calls.max_by_key(|call| call.opened_ms).cloned()
     }
 
-    /// Ends the calls that a finished or cancelled task has kept open.
-    pub fn end_task(&self, agent: &str, task: &str) {
+    /// Ends the calls that a finished task has kept open. Returns whether there were any.
+    pub fn end_task(&self, agent: &str, task: &str) -> bool {
         let key = self.task_key(agent, task);
         let tokens = self.table.lock().tasks.get(&key).cloned();
-        tokens.into_iter().flatten().for_each(|one| self.close(one));
+        tokens.iter().flatten().for_each(|one| self.close(*one));
+        tokens.is_some()
+    }
+
+    /// Ends the calls of a cancelled task, and all that they have caused. Returns their events.
+    pub fn cancel_task(&self, agent: &str, task: &str, now_ms: u64) -> Vec<String> {
+        let mut calls = self.all();
+        calls.retain(|call| call.callee.name == agent && call.works_on(task));
+        let events: Vec<_> = calls.iter().map(|call| call.hop.event.clone()).collect();
+        self.cancel_below(agent, &events, now_ms);
+        (calls.iter()).for_each(|call| self.close_as(call.token, End::Revoked));
+        events
+    }
+
+    /// Ends all that `agent` has begun while it served the calls of these events.
+    pub fn cancel_below(&self, agent: &str, events: &[String], now_ms: u64) {
+        let keys = events
+            .iter()
+            .map(|it| (cancellation_key(agent, it), now_ms));
+        self.stopped.write().0.extend(keys);
+    }
+
+    /// Has the calls of `user`'s request use this token of theirs, if it is newer.
+    pub fn renew(&self, request: &str, user: &Principal, token: &UserToken) {
+        for call in self.all() {
+            let origin = call.hop.origin().map(Principal::svid);
+            if call.hop.request == request && origin == Some(user.svid()) {
+                call.renew(token);
+            }
+        }
+    }
+
+    /// Like [`Self::renew`], for the request of this task.
+    pub fn renew_task(&self, agent: &str, task: &str, user: &Principal, token: &UserToken) {
+        let call = self.of_task(agent, task);
+        if let Some(call) = call.filter(|call| token.replaces(call.user_token().as_ref())) {
+            self.renew(&call.hop.request, user, token);
+        }
     }
 
     fn task_key(&self, agent: &str, task: &str) -> u64 {
@@ -186,27 +260,37 @@ impl OpenCalls {
 
     /// Whether the request that began with this event was stopped.
     pub fn is_stopped(&self, request: &str) -> bool {
-        self.stopped.read().contains_key(request)
+        self.stopped.read().0.contains_key(request)
     }
 
-    /// The stopped requests, each with the time of its stop.
+    /// Why this call must end: its request was stopped, or a task that led to it was cancelled.
+    pub fn end_of(&self, hop: &Hop) -> Option<End> {
+        self.stopped.read().end_of(hop)
+    }
+
+    /// The stopped requests and the [cancelled calls](cancellation_key), each with its time.
     pub fn stopped(&self) -> BTreeMap<String, u64> {
-        self.stopped.read().clone()
+        self.stopped.read().0.clone()
     }
 
-    /// The open calls of the stopped requests.
-    pub fn of_stopped_requests(&self) -> Vec<Arc<OpenCall>> {
-        if self.stopped.read().is_empty() {
+    /// The names in [`Self::stopped`] that are no longer needed.
+    pub fn expired_stops(&self, now_ms: u64) -> Vec<String> {
+        self.stopped.read().expired(now_ms)
+    }
+
+    /// The open calls that must end; see [`Self::end_of`].
+    pub fn to_end(&self) -> Vec<Arc<OpenCall>> {
+        if self.stopped.read().0.is_empty() {
             return Vec::new();
         }
         let mut calls = self.all();
-        calls.retain(|call| self.is_stopped(&call.hop.request));
+        calls.retain(|call| self.end_of(&call.hop).is_some());
         calls
     }
 
-    /// Changes the stopped requests.
+    /// Changes the table of [`Self::stopped`].
     pub fn change_stopped(&self, change: impl FnOnce(&mut BTreeMap<String, u64>)) {
-        change(&mut self.stopped.write());
+        change(&mut self.stopped.write().0);
     }
 
     /// Ends the calls that are older than `age_ms_max`. If too many tasks are open, also ends the
@@ -218,7 +302,7 @@ impl OpenCalls {
     fn expire_above(&self, now_ms: u64, age_ms_max: u64, tasks_max: usize) {
         let is_old = |call: &Arc<OpenCall>| now_ms.saturating_sub(call.opened_ms) > age_ms_max;
         let (old, mut tasks): (Vec<_>, Vec<_>) = self.all().into_iter().partition(is_old);
-        old.iter().for_each(|call| self.close(call.token));
+        (old.iter()).for_each(|call| self.close_as(call.token, End::Revoked));
         tasks.retain(|call| call.has_returned());
         if tasks.len() <= tasks_max {
             return;
@@ -234,24 +318,50 @@ impl OpenCalls {
         let mut ranked: Vec<_> = ranked.collect();
         ranked.sort_by_key(|(newer, _)| *newer);
         for (_, token) in ranked.into_iter().skip(tasks_max) {
-            self.close(token);
+            self.close_as(token, End::Revoked);
         }
     }
 
-    /// Takes the changes of the calls that only a task keeps open: each with its record, or `None`
-    /// if it has ended.
+    /// Takes the changes of the calls that have a task, also of their spending: each with its record,
+    /// or `None` if it has ended.
     pub fn take_changes(&self) -> Vec<(Token, Option<CallRecord>)> {
-        let changed = std::mem::take(&mut self.table.lock().changed);
-        let record = |token| {
-            let call = self.get(token).filter(|call| !call.hop.is_private());
-            (token, call.map(|call| call.record()))
-        };
-        changed.into_iter().map(record).collect()
+        let mut guard = self.table.lock();
+        let table = &mut *guard;
+        let mut changed = std::mem::take(&mut table.changed);
+        for (token, taken) in &mut table.capped {
+            let account = table
+                .calls
+                .get(token)
+                .and_then(|it| it.hop.account.as_ref());
+            let records = account.into_iter().flat_map(|account| account.records());
+            let version = records.map(|record| record.version).sum();
+            if std::mem::replace(taken, version) != version {
+                changed.insert(*token);
+            }
+        }
+        drop(guard);
+        let record = |token| Some(self.get(token)?.record()).filter(|it| it.task.is_some());
+        changed
+            .into_iter()
+            .map(|token| (token, record(token)))
+            .collect()
     }
 
     /// Has the next [`Self::take_changes`] return these again.
     pub fn restore_changes(&self, tokens: impl Iterator<Item = Token>) {
         self.table.lock().changed.extend(tokens);
+    }
+}
+
+impl Table {
+    fn remove_task(&mut self, key: u64, token: Token) {
+        let mut tokens = self.tasks.remove(&key).unwrap_or_default();
+        tokens.retain(|other| *other != token);
+        if !tokens.is_empty() {
+            self.tasks.insert(key, tokens);
+        }
+        self.capped.remove(&token);
+        self.changed.insert(token);
     }
 }
 
@@ -266,7 +376,6 @@ mod tests {
     use kgents_types::{ResultMetadata, TaskState};
 
     use super::*;
-    use crate::principal::Principal;
 
     fn open(calls: &Arc<OpenCalls>, user: &str, now_ms: u64) -> CallGuard {
         let user = Principal::parse(&format!("spiffe://a/users/{user}"), "a").unwrap();
@@ -319,6 +428,32 @@ mod tests {
         assert_eq!(calls.all().len(), 1);
         let changes = calls.take_changes();
         assert!(changes.len() == 2 && changes.iter().all(|(_, it)| it.is_none()));
+    }
+
+    #[test]
+    fn a_cancellation_ends_only_the_calls_below_that_agents_task_and_is_forgotten_before_a_stop() {
+        let calls = Arc::new(OpenCalls::new().unwrap());
+        let guard = open(&calls, "ada", 0);
+        guard.call.set_continued_task("a");
+        let below = guard.call.next_hop();
+        calls.cancel_below("other", &["event".to_owned()], 0);
+        assert!(calls.cancel_task("planner", "b", 0).is_empty());
+        assert_eq!(calls.end_of(&below), None);
+        assert_eq!(calls.cancel_task("planner", "a", 0), ["event"]);
+        assert_eq!(calls.end_of(&below), Some(End::Cancelled));
+        assert_eq!(calls.ended(guard.call.token).unwrap().end, End::Revoked);
+        calls.change_stopped(|stopped| stopped.extend([("event".to_owned(), 0)]));
+        assert_eq!(calls.expired_stops(60 * 60 * 1000).len(), 2);
+    }
+
+    #[test]
+    fn a_process_that_never_had_a_call_knows_by_its_token_that_it_was_stopped() {
+        let [issuer, other] = [0, 1].map(|_| OpenCalls::new().unwrap());
+        other.change_stopped(|stopped| stopped.extend([("evt-1".to_owned(), 0)]));
+        let ended = |request| other.ended(issuer.issue_for(request, Flags::default()));
+        let stopped = ended("evt-1").unwrap();
+        assert_eq!((&*stopped.request, stopped.end), ("evt-1", End::Stopped));
+        assert!(ended("evt-2").is_none());
     }
 
     #[test]

@@ -10,9 +10,11 @@ use super::Invalid;
 const MEMBER: &str = "kgents.chain";
 /// Receivers may drop a header with more members. Source: W3C Baggage §3.3.2.
 const MEMBERS_MAX: usize = 180;
+/// The bytes that the tokens of one request share. The other 80 bits are random.
+const REQUEST_BYTES: usize = 6;
 
-/// Refers to one open call: 128 random bits and [`Flags`]. Its text ends in a checksum, which tells
-/// a damaged value from one whose call has ended.
+/// Refers to one open call: a hash of its request's name, random bits and [`Flags`]. Its text ends in
+/// a checksum, which tells a damaged value from one whose call has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Token([u8; 17]);
@@ -21,16 +23,20 @@ pub struct Token([u8; 17]);
 /// more than dropping the header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
-    /// The call must be refused, and not be treated as the agent's own.
+    /// The call is the agent's own only if a policy permits it `act-alone`.
     pub is_strict: bool,
     /// The nucleus issued it, so a sidecar relays the call.
     pub is_from_nucleus: bool,
+    /// Its request has a cap, a data class or a subject, so the call must be refused.
+    pub is_restricted: bool,
 }
 
 impl Token {
     /// A token of 16 unpredictable bytes.
     pub(super) fn new(random: &[u8], flags: Flags) -> Self {
-        let last = u8::from(flags.is_strict) | u8::from(flags.is_from_nucleus) << 1;
+        let last = u8::from(flags.is_strict)
+            | u8::from(flags.is_from_nucleus) << 1
+            | u8::from(flags.is_restricted) << 2;
         let mut bytes = [last; 17];
         for (byte, random) in bytes.iter_mut().zip(random).take(16) {
             *byte = *random;
@@ -44,7 +50,29 @@ impl Token {
         Flags {
             is_strict: last & 1 != 0,
             is_from_nucleus: last & 2 != 0,
+            is_restricted: last & 4 != 0,
         }
+    }
+
+    /// The same token without [`Flags::is_restricted`], for a call that declares the restrictions.
+    #[must_use]
+    pub fn unrestricted(self) -> Self {
+        let flags = Flags {
+            is_restricted: false,
+            ..self.flags()
+        };
+        Self::new(&self.0, flags)
+    }
+
+    /// The same token, marked as one of this request.
+    pub(super) fn in_request(mut self, request: &str) -> Self {
+        let mut hash = fnv::FnvHasher::default();
+        hash.write(request.as_bytes());
+        let hash = hash.finish().to_le_bytes();
+        for (byte, hashed) in self.0.iter_mut().zip(hash).take(REQUEST_BYTES) {
+            *byte = hashed;
+        }
+        self
     }
 
     /// Its value in a header.
@@ -181,7 +209,7 @@ mod tests {
         fn any_changed_character_is_detected(
             random: [u8; 16], is_strict: bool, at in 0_usize..42, other in "[0-9a-fA-Z]",
         ) {
-            let flags = Flags { is_strict, is_from_nucleus: !is_strict };
+            let flags = Flags { is_strict, is_from_nucleus: !is_strict, is_restricted: at % 2 == 0 };
             let token = Token::new(&random, flags);
             prop_assert_eq!(token.flags(), flags);
             let mut text = token.text();

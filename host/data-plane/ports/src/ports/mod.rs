@@ -24,6 +24,7 @@ pub use upstream::{
     WebhookSender,
 };
 
+use crate::delegation::ChainEffects;
 use crate::ownership::{Holder, Owned, TaskOwner, holders_of};
 use crate::principal::Principal;
 use futures_util::future::BoxFuture;
@@ -163,7 +164,7 @@ fn is_zero(value: &u64) -> bool {
 
 /// The state changes of an interaction. They are applied with its outcome, and again when the
 /// log is replayed.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Effects {
     /// The tokens used, which settle the reservation.
     pub used: u64,
@@ -171,6 +172,9 @@ pub struct Effects {
     pub task: Option<TaskOwner>,
     /// The owners of new conversations.
     pub conversations: Vec<TaskOwner>,
+    /// The changes of its request.
+    #[serde(default, skip_serializing_if = "ChainEffects::is_empty")]
+    pub chain: ChainEffects,
 }
 
 /// The position of a record in the audit log.
@@ -178,7 +182,8 @@ pub type LogPosition = kgents_audit::Position;
 
 /// Writes the audit log, and applies the reservations and effects that its records carry.
 pub trait Audit: Send + Sync {
-    /// Appends the intent of a call and makes its reservation.
+    /// Appends the intent of a call and makes its reservation. The intent's `carried` may hold
+    /// [`ChainEffects`].
     ///
     /// # Errors
     /// `BudgetExhausted` if the budget does not cover the reservation, or `Unavailable` if the
@@ -206,6 +211,12 @@ pub trait Audit: Send + Sync {
     /// Resolves when the owners recorded so far would outlast this process. Only a mesh with
     /// replicas waits, where another one is soon asked for the task that a stream has announced.
     fn owners_durable(&self) -> BoxFuture<'_, Result<(), Failure>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Resolves when the chains of open tasks, as they are now, would outlast this process. It is for
+    /// changes that no record carries.
+    fn chains_durable(&self) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(std::future::ready(Ok(())))
     }
 

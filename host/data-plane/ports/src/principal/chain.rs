@@ -1,5 +1,6 @@
 //! An agent that calls on behalf of earlier callers, and the identity that belongs to a card.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kgents_directory::Agent;
@@ -29,7 +30,56 @@ pub enum OriginCheck {
     Elsewhere,
 }
 
+/// The data classes and the subject of a request, the first declared class first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Declarations {
+    /// The classes; some may be repeated.
+    pub data_classes: Vec<String>,
+    /// The person that the data is about.
+    pub subject: Option<String>,
+}
+
 impl Principal {
+    /// The same caller, in a call that goes on with the data of an earlier one. The earlier class and
+    /// subject come first, and a class of its own applies too.
+    #[must_use]
+    pub fn inheriting(mut self, earlier: &Declarations) -> Self {
+        if let Some(subject) = &earlier.subject {
+            self = self.about(subject);
+        }
+        let Some((first, others)) = earlier.data_classes.split_first() else {
+            return self;
+        };
+        let others = others.iter().map(String::as_str).chain(self.data_classes());
+        let others: BTreeSet<_> = others.filter(|class| class != first).collect();
+        let others: Vec<_> = others.into_iter().map(str::to_owned).collect();
+        let policy_key = Some(format!(
+            "{} with {first:?} and {others:?}",
+            self.policy_key()
+        ));
+        Self(Arc::new(Facts {
+            data_class: Some(first.clone()),
+            other_data_classes: others,
+            policy_key,
+            ..Arc::unwrap_or_clone(self.0)
+        }))
+    }
+
+    /// The same caller without its data subject, which must not be stored as text.
+    #[must_use]
+    pub fn without_subject(&self) -> Self {
+        Self(Arc::new(Facts {
+            subject: None,
+            ..Facts::clone(&self.0)
+        }))
+    }
+
+    /// [`Self::data_class`], and the other classes that this caller has declared or inherited.
+    pub fn data_classes(&self) -> impl Iterator<Item = &str> {
+        let others = self.0.other_data_classes.iter().map(String::as_str);
+        self.data_class().into_iter().chain(others)
+    }
+
     /// The same caller, on behalf of `earlier`, whose first is the original caller. It takes over the
     /// first data class and subject that any of them declared.
     #[must_use]
@@ -78,10 +128,13 @@ impl Principal {
         })
     }
 
-    /// The data classes that agents in the chain have declared besides [`Self::data_class`].
+    /// The data classes that callers in the chain have declared besides [`Self::data_class`].
     pub fn further_data_classes(&self) -> Vec<&str> {
-        let via = self.chain().into_iter().flat_map(|chain| &chain.via);
-        let mut classes: Vec<&str> = via.filter_map(Self::data_class).collect();
+        let earlier = self
+            .chain()
+            .into_iter()
+            .flat_map(|it| it.via.iter().chain([&it.origin]));
+        let mut classes: Vec<&str> = earlier.chain([self]).flat_map(Self::data_classes).collect();
         classes.retain(|class| Some(*class) != self.data_class());
         classes.sort_unstable();
         classes.dedup();
@@ -139,6 +192,25 @@ mod tests {
         assert_eq!(acting.data_class(), Some("eu"));
         assert_eq!(acting.subject(), Some("ada"));
         assert_eq!(acting.further_data_classes(), ["secret"]);
+    }
+
+    #[test]
+    fn a_follow_up_keeps_the_earlier_class_and_subject_and_adds_its_own_class() {
+        let earlier = Declarations {
+            data_classes: vec!["eu".to_owned()],
+            subject: Some("ada".to_owned()),
+        };
+        let user = principal("home/users/ada").declaring("public").about("bob");
+        let user = user.inheriting(&earlier);
+        let agent =
+            principal("home/agents/a").acting_for(std::slice::from_ref(&user), OriginCheck::Always);
+        for caller in [user, agent] {
+            assert_eq!(
+                (caller.data_class(), caller.subject()),
+                (Some("eu"), Some("ada"))
+            );
+            assert_eq!(caller.further_data_classes(), ["public"]);
+        }
     }
 
     #[test]

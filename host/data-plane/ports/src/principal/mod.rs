@@ -2,7 +2,7 @@
 
 mod chain;
 
-pub use chain::{Chain, OriginCheck};
+pub use chain::{Chain, Declarations, OriginCheck};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
@@ -66,6 +66,9 @@ struct Facts {
     namespace: Option<String>,
     visiting: Option<HomeCluster>,
     data_class: Option<String>,
+    /// The classes that apply besides `data_class`, such as that of a later message to its task.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    other_data_classes: Vec<String>,
     subject: Option<String>,
     api_key: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -160,6 +163,7 @@ impl Principal {
             namespace: None,
             visiting: None,
             data_class: None,
+            other_data_classes: Vec::new(),
             subject: None,
             api_key: None,
             has_oauth_token: false,
@@ -180,6 +184,7 @@ impl Principal {
             namespace: None,
             visiting: None,
             data_class: None,
+            other_data_classes: Vec::new(),
             subject: None,
             api_key: None,
             has_oauth_token: false,

@@ -3,7 +3,6 @@
 use super::Nucleus;
 use kgents_ports::blocking;
 use kgents_ports::clock::Interval;
-use kgents_records::chains;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,11 +100,8 @@ impl Nucleus {
         if let Err(error) = self.journal.write_checkpoint().await {
             tracing::warn!(code = error.code(), %error, "failed to checkpoint state to the store");
         }
-        let (store, exchange) = (Arc::clone(&self.store), self.exchange.clone());
-        let saving = tokio::task::spawn_blocking(move || {
-            chains::save(&store, &exchange.delegation.calls, exchange.clock.now_ms())
-        });
-        if let Ok(Err(error)) = saving.await {
+        // Chains also change without a record, and a checkpoint needs a new one.
+        if let Err(error) = self.journal.write_chains().await {
             tracing::warn!(code = error.code(), %error, "failed to store the chains of open tasks");
         }
     }

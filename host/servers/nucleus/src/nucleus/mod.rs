@@ -32,7 +32,7 @@ use kgents_mcp::SessionFiles;
 use kgents_pheromone_store::Pheromones;
 use kgents_ports as ports;
 use kgents_ports::clock::Clock;
-use kgents_ports::delegation::{self, Delegation};
+use kgents_ports::delegation::{self, Delegation, Role};
 use kgents_ports::metrics::Metrics;
 use kgents_ports::{Audit, Catalog, Policy};
 use kgents_push::metrics::PushMetrics;
@@ -310,8 +310,11 @@ impl Nucleus {
             approvals: Arc::new(approvals.with_wait(settings.approval_wait)),
             extensions: Extensions::default(),
         };
-        let delegation = Delegation::of_nucleus(settings.delegation).map_err(Error::Random)?;
-        kgents_records::chains::load(&state.store(), &delegation.calls)?;
+        let delegation = Delegation {
+            settings: settings.delegation,
+            role: Role::Nucleus,
+            calls: Arc::clone(state.journal.calls()),
+        };
         let exchange = Exchange::new(Parts {
             delegation,
             identity: Arc::clone(&services.identity),

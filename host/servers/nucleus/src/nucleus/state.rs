@@ -4,6 +4,7 @@ use super::{Error, Settings};
 use crate::builtin_agents::{self, BuiltinAgents};
 use crate::catalog::LocalCatalog;
 use kgents_api_keys::ApiKeys;
+use kgents_audit::subjects::Subjects;
 use kgents_audit::{Keys, Log};
 use kgents_authorization::PolicyStore;
 use kgents_classifier_training::Table;
@@ -14,6 +15,7 @@ use kgents_learning::learning::{Feedback, Trainer};
 use kgents_pheromone_store::Pheromones;
 use kgents_ports::clock::Clock;
 use kgents_ports::{Catalog, Policy};
+use kgents_records::chains::Chains;
 use kgents_records::journal::Journal;
 use kgents_records::store::Store;
 use kgents_records::store::TaskStore;
@@ -78,6 +80,8 @@ impl State {
             log.clone(),
             Arc::clone(&store),
             Arc::clone(&tasks),
+            Chains::new(Arc::clone(&store), Subjects::of(settings.state.documents()))
+                .map_err(Error::Random)?,
             &settings.budgets,
             settings.shares.take(),
             Arc::clone(clock),

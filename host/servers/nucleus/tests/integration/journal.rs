@@ -15,6 +15,7 @@ use kgents_records::journal::Journal;
 use kgents_records::store::Store;
 use kgents_records::store::TaskStore;
 use kgents_records::tasks::Tasks;
+use kgents_storage_api::{Documents, MemoryStore};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,7 +75,14 @@ fn open_log(disk: &SimDisk) -> Log {
 
 fn open(log: Log, store: Arc<Store>, clock: Arc<ManualClock>, tokens: u64) -> Arc<Journal> {
     let tasks = Arc::new(Tasks::new(Arc::clone(&store) as Arc<dyn TaskStore>));
-    Arc::new(Journal::open(log, store, tasks, &budgets(tokens), None, clock).unwrap())
+    let chains = chains(&store);
+    Arc::new(Journal::open(log, store, tasks, chains, &budgets(tokens), None, clock).unwrap())
+}
+
+pub fn chains(store: &Arc<Store>) -> kgents_records::chains::Chains {
+    let documents = Documents::new(Arc::new(MemoryStore::default()) as _);
+    let subjects = kgents_audit::subjects::Subjects::of(documents);
+    kgents_records::chains::Chains::new(Arc::clone(store), subjects).unwrap()
 }
 
 impl Bench {
@@ -452,9 +460,9 @@ fn owners_reach_the_store_and_are_found_after_a_restart() {
         let owner = owner("t1");
         let conversation = TaskOwner::of_conversation("x", "c1", "user/ada".into()).unwrap();
         let effects = Effects {
-            used: 0,
             task: Some(owner.clone()),
             conversations: vec![conversation.clone()],
+            ..Effects::default()
         };
         let position = bench.journal.conclude(event("evt-1"), effects).unwrap();
         bench.journal.durable(position).await.unwrap();
@@ -463,8 +471,16 @@ fn owners_reach_the_store_and_are_found_after_a_restart() {
         let tasks = Arc::new(Tasks::new(Arc::clone(&bench.store) as Arc<dyn TaskStore>));
         let (log, store) = (bench.log.clone(), Arc::clone(&bench.store));
         let clock = Arc::clone(&bench.clock);
-        let journal =
-            Journal::open(log, store, Arc::clone(&tasks), &budgets(1), None, clock).unwrap();
+        let journal = Journal::open(
+            log,
+            store,
+            Arc::clone(&tasks),
+            chains(&bench.store),
+            &budgets(1),
+            None,
+            clock,
+        )
+        .unwrap();
         assert_eq!(tasks.records("user/ada", "t1").unwrap()[0], owner);
         assert_eq!(tasks.records("context/x", "c1").unwrap()[0], conversation);
         assert_eq!(journal.write_checkpoint().await.unwrap(), 1);

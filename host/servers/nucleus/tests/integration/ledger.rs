@@ -190,7 +190,15 @@ impl Run {
         };
         let tasks = Arc::new(Tasks::new(bench.store.clone()));
         let (log, store, clock) = (bench.log.clone(), bench.store.clone(), bench.clock.clone());
-        let journal = Journal::open(log, store, tasks, &budgets, Some(shares), clock);
+        let journal = Journal::open(
+            log,
+            store,
+            tasks,
+            crate::journal::chains(&bench.store),
+            &budgets,
+            Some(shares),
+            clock,
+        );
         bench.journal = Arc::new(journal.unwrap());
         for reservation in std::mem::take(&mut self.model.open).into_values() {
             let amounts = [reservation.tokens, reservation.cost_micros];

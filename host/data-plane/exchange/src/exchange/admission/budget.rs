@@ -4,9 +4,15 @@ use crate::exchange::{Exchange, Interaction, Refusal};
 use kgents_directory::Agent;
 use kgents_ports::delegation::Amount;
 use kgents_types::{Failure, FailureKind};
+use std::time::Duration;
+use tokio::time::Instant;
 
 use super::reflexes::LEASE_ATTEMPTS;
 use kgents_ports::principal::Principal;
+
+/// How long a call waits for other calls of its request to free their part of the cap.
+const CAP_WAIT: Duration = Duration::from_secs(10);
+const CAP_POLL: Duration = Duration::from_millis(25);
 
 impl Exchange {
     /// Reserves tokens and writes the intent to the audit log, before the call is made.
@@ -17,7 +23,17 @@ impl Exchange {
         agent: &Agent,
     ) -> Result<(), Refusal> {
         let tokens = agent.reserve_tokens().min(self.limits.claim_tokens_max);
-        self.reserve_under_cap(interaction, tokens, 0)?;
+        let started = Instant::now();
+        while let Err(refusal) = self.reserve_under_cap(interaction, tokens, 0) {
+            let hop = interaction.context.trace.hop.as_ref();
+            let may_fit = hop.is_some_and(|hop| {
+                (hop.account.as_ref()).is_some_and(|it| it.may_fit(one_call(tokens, 0), hop.depth))
+            });
+            if !may_fit || started.elapsed() >= CAP_WAIT {
+                return Err(refusal);
+            }
+            tokio::time::sleep(CAP_POLL).await;
+        }
         let mut reserved = self.try_reserve(interaction, principal, agent);
         for _ in 0..LEASE_ATTEMPTS {
             let is_exhausted =
@@ -52,15 +68,11 @@ impl Exchange {
     ) -> Result<(), Refusal> {
         interaction.release_reservation();
         let hop = interaction.context.trace.hop.as_ref();
-        let Some(account) = hop.and_then(|hop| hop.account.as_ref()) else {
+        let Some((account, depth)) = hop.and_then(|hop| Some((hop.account.as_ref()?, hop.depth)))
+        else {
             return Ok(());
         };
-        let amount = Amount {
-            calls: 1,
-            tokens,
-            cost_micros,
-        };
-        let reserved = account.reserve(amount);
+        let reserved = account.reserve_at(one_call(tokens, cost_micros), depth);
         let reserved = reserved.map_err(|failure| Refusal::by_rule("request-cap", failure))?;
         interaction.under_cap = Some(reserved);
         Ok(())
@@ -100,11 +112,21 @@ impl Exchange {
             .context
             .judgement
             .as_ref()
-            .is_some_and(|decision| decision.audit_required);
+            .is_some_and(|decision| decision.audit_required)
+            // The intent has the request's spending, which a crash must not lose.
+            || interaction.under_cap.is_some();
         // If the log is failing, a call that does not wait could go unrecorded.
         if self.strict || is_required || self.audit.is_failing() || self.audit.is_lagging() {
             self.audit.durable(place).await?;
         }
         Ok(())
+    }
+}
+
+const fn one_call(tokens: u64, cost_micros: u64) -> Amount {
+    Amount {
+        calls: 1,
+        tokens,
+        cost_micros,
     }
 }

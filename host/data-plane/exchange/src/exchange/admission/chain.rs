@@ -2,18 +2,37 @@
 //! Lists and reads of tasks are exempt, so an agent can start up and clean up without a user.
 
 use super::exemptions::{Case, Step};
-use crate::exchange::{Exchange, Interaction, Refusal};
+use crate::exchange::arrival::follow_up;
+use crate::exchange::{ActionType, AuditContext, Exchange, Interaction, Presented, Refusal};
 use kgents_ports::bug;
 use std::sync::Arc;
 
 use kgents_a2a::card::declarations::enforces_delegation;
 use kgents_directory::Agent;
-use kgents_types::{Failure, FailureKind};
+use kgents_types::{Call, Failure, FailureKind};
 
-use kgents_ports::delegation::{Callee, Flags, Hop, Role};
+use kgents_ports::delegation::{Callee, End, Flags, Hop, Invalid, Role};
 use kgents_ports::{Action, PolicyDecision, PolicyRequest, Resource};
 
 impl Exchange {
+    /// Refuses a damaged chain. A sidecar also refuses work below a cancelled task, which the nucleus
+    /// could not tell from a relayed token.
+    pub(crate) fn check_arriving_chain(&self, context: &AuditContext) -> Result<(), Refusal> {
+        let presented = &context.presented;
+        if presented.invalid == Some(Invalid::Changed) {
+            return Err(invalid_chain(Invalid::Changed));
+        }
+        let is_cancelled = presented
+            .ended
+            .as_ref()
+            .is_some_and(|it| it.end == End::Cancelled);
+        let is_work = matches!(context.kind, ActionType::Invoke | ActionType::Infer);
+        match is_cancelled && is_work && self.delegation.role == Role::Outbound {
+            true => Err(ended(End::Cancelled)),
+            false => Ok(()),
+        }
+    }
+
     /// Refuses a call with an invalid chain, of a stopped request, in a loop, or by an agent that may
     /// not act alone. Without `agent`, the target is a model.
     pub(super) fn check_chain(
@@ -32,12 +51,12 @@ impl Exchange {
             || hop.is_enforced
             || agent.is_some_and(|agent| enforces_delegation(&agent.card.labels));
         let presented = &context.presented;
-        if presented.is_stopped || (hop.parent.is_some() && calls.is_stopped(&hop.request)) {
-            return Err(Refusal::by_rule("request-stopped", stopped()));
+        if let Some(end) = calls.end_of(hop).filter(|_| hop.parent.is_some()) {
+            return Err(ended(end));
         }
-        let is_strict = presented.token.is_some_and(|token| token.flags().is_strict);
-        if let Some(invalid) = presented.invalid.filter(|_| is_enforced || is_strict) {
-            return Err(Refusal::by_rule("invalid-chain", invalid.failure()));
+        if needs_act_alone(presented, is_enforced)? {
+            let checked = self.check_lone_agent(hop, agent, target);
+            checked.map_err(|_| invalid_chain(Invalid::Ended))?;
         }
         if let Some(origin) = hop.origin().filter(|_| hop.callers.len() > 1)
             && case.needs(Step::OriginKey)
@@ -85,30 +104,82 @@ impl Exchange {
     }
 
     /// Issues the token that `agent` gets with this call.
-    pub(crate) fn open_chain(&self, interaction: &mut Interaction, agent: &Agent) {
+    pub(crate) fn open_chain(&self, interaction: &mut Interaction, call: &Call, agent: &Agent) {
         let delegation = &self.delegation;
         let Some(hop) = interaction.context.trace.hop.clone() else {
             return;
         };
         let settings = &delegation.settings;
-        let token = delegation.calls.issue(Flags {
-            is_strict: settings.is_enforced
-                || settings.charges_origin
-                || hop.is_enforced
-                || hop.account.is_some(),
-            is_from_nucleus: delegation.role == Role::Nucleus,
-        });
+        let token = delegation.calls.issue_for(
+            &hop.request,
+            Flags {
+                is_strict: settings.is_enforced
+                    || settings.charges_origin
+                    || hop.is_enforced
+                    || hop.account.is_some(),
+                is_from_nucleus: delegation.role == Role::Nucleus,
+                is_restricted: hop.is_private()
+                    || hop.callers.iter().any(|it| it.data_class().is_some()),
+            },
+        );
         let guard =
             (delegation.calls).open(token, hop, Callee::of(agent), interaction.context.began_ms);
+        if let Some(task) = follow_up::task_of(call) {
+            guard.call.set_continued_task(task);
+        }
         self.control.call_opened(&guard.call);
         interaction.context.trace.token = Some(token);
         interaction.open_call = Some(Arc::new(guard));
     }
 }
 
-/// The failure of a call whose request was stopped.
-pub(crate) fn stopped() -> Failure {
-    Failure::new(FailureKind::Denied, "this request has been stopped")
-        .hint("the audit trail says who stopped it; do not retry")
-        .fact("chain", "STOPPED")
+/// Decides about a chain that was not accepted. Returns whether the call is background work, which
+/// runs as the agent's own only with `act-alone`.
+fn needs_act_alone(presented: &Presented, is_enforced: bool) -> Result<bool, Refusal> {
+    let end = presented.ended.as_ref().map(|it| it.end);
+    if let Some(end @ (End::Stopped | End::Cancelled)) = end {
+        return Err(ended(end));
+    }
+    let Some(invalid) = presented.invalid else {
+        return Ok(false);
+    };
+    let flags = presented.token.map(|token| token.flags());
+    // The call would escape restrictions that this process no longer knows.
+    if end.is_none() && flags.is_some_and(|it| it.is_restricted) {
+        return Err(invalid_chain(invalid));
+    }
+    if !is_enforced && !flags.is_some_and(|it| it.is_strict) {
+        return Ok(false);
+    }
+    match invalid == Invalid::Ended && flags.is_some() && end != Some(End::Revoked) {
+        true => Ok(true),
+        false => Err(invalid_chain(invalid)),
+    }
+}
+
+fn invalid_chain(invalid: Invalid) -> Refusal {
+    Refusal::by_rule("invalid-chain", invalid.failure())
+}
+
+fn ended(end: End) -> Refusal {
+    let rule = match end {
+        End::Cancelled => "task-cancelled",
+        _ => "request-stopped",
+    };
+    Refusal::by_rule(rule, stopped(end))
+}
+
+/// The failure of a call whose request was stopped, or that a cancelled task has caused.
+pub(crate) fn stopped(end: End) -> Failure {
+    let (message, verb, fact) = match end {
+        End::Cancelled => (
+            "the task that caused this call has been cancelled",
+            "cancelled",
+            "CANCELLED",
+        ),
+        _ => ("this request has been stopped", "stopped", "STOPPED"),
+    };
+    Failure::new(FailureKind::Denied, message)
+        .hint(format!("the audit trail says who {verb} it; do not retry"))
+        .fact("chain", fact)
 }

@@ -156,7 +156,7 @@ impl Exchange {
         }
         changed = target::without_stream(call, agent)?.map(Box::new).or(changed);
         if case.needs(Step::ChainToken) {
-            self.open_chain(interaction, the_agent()?);
+            self.open_chain(interaction, original, the_agent()?);
         }
         let mut reserved = None;
         if case.needs(Step::Budget) {

@@ -1,21 +1,25 @@
 //! Finds the chain of callers that a call continues.
 //!
 //! A chain that is not valid gives no rights. Unless it is damaged, the call goes on as the agent's
-//! own, and `admission` refuses it where that is not allowed. So agents that propagate `baggage`
-//! past the end of a call keep working in a mesh that enforces nothing.
+//! own, with the chain's data class and subject, and `admission` refuses it where that is not allowed.
+//! So agents that propagate `baggage` past the end of a call keep working.
 
 use crate::exchange::{AuditContext, Exchange};
 use std::sync::Arc;
 
 use kgents_a2a::card::declarations::enforces_delegation;
-use kgents_types::{Call, Failure, Operation, Target};
+use kgents_types::{Call, Failure, FailureKind};
 
 use super::declared;
 use crate::exchange::response::reauthorize::Credential;
 use kgents_ports::delegation::{
-    Account, Amount, CAP_HEADER, Hop, Invalid, OpenCall, PROOF_TTL_MS, Role, Token, UserToken,
+    Account, Amount, CAP_HEADER, End, Ended, Hop, Invalid, OpenCall, PROOF_TTL_MS, Role, Token,
+    UserToken,
 };
-use kgents_ports::principal::{OriginCheck, Principal, PrincipalKind};
+use kgents_ports::principal::{Declarations, OriginCheck, Principal, PrincipalKind};
+
+/// The most caps that one call counts under. Each of them is stored with its audit records.
+const CAPS_MAX: usize = 128;
 
 /// What a call's `baggage`, or the previous process, says about its chain.
 #[derive(Clone, Debug, Default)]
@@ -26,8 +30,12 @@ pub struct Presented {
     pub invalid: Option<Invalid>,
     /// The open call that the token refers to.
     pub parent: Option<Arc<OpenCall>>,
-    /// Whether the token's call has ended, and its request was stopped.
-    pub is_stopped: bool,
+    /// What is known about the call of a token that was not accepted.
+    pub ended: Option<Box<Ended>>,
+    /// The data classes and the subject of that call, and of the task that this call continues.
+    pub inherited: Declarations,
+    /// Whether a sidecar must relay the call, because it cannot pass on what the call has inherited.
+    pub needs_nucleus: bool,
     /// Whether the call is the original caller's next message to the task of an open request.
     pub is_follow_up: bool,
 }
@@ -40,10 +48,29 @@ impl Exchange {
         credential: &Credential,
         call: &Call,
     ) -> (Hop, Presented) {
-        let mut presented = Presented::default();
         if let Some(hop) = &credential.resumed {
-            return (Hop::clone(hop), presented);
+            return (Hop::clone(hop), Presented::default());
         }
+        let (mut hop, mut presented) = self.presented_chain(principal, credential, call).await;
+        if hop.callers.is_empty()
+            && self.delegation.role == Role::Nucleus
+            && principal.has_oauth_token()
+        {
+            let token = credential.token.as_deref();
+            hop.user_token = token.map(|token| UserToken(token.into()));
+        }
+        self.continue_task(principal, call, &mut hop, &mut presented);
+        (hop, presented)
+    }
+
+    /// The chain of the call's token, or else the one that the previous process has sent.
+    async fn presented_chain(
+        &self,
+        principal: &Principal,
+        credential: &Credential,
+        call: &Call,
+    ) -> (Hop, Presented) {
+        let (mut presented, mut ended) = (Presented::default(), None);
         match Token::find(&call.propagated) {
             Ok(None) => {}
             Ok(Some(token)) => {
@@ -51,13 +78,13 @@ impl Exchange {
                 // Boxed, so that it does not enlarge every call's future.
                 match Box::pin(self.open_call(token, principal)).await {
                     Ok(parent) => presented.parent = Some(parent),
-                    Err(invalid) => presented.invalid = Some(invalid),
+                    Err((invalid, known)) => (presented.invalid, ended) = (Some(invalid), known),
                 }
             }
             Err(invalid) => presented.invalid = Some(invalid),
         }
         if let Some(parent) = &presented.parent {
-            return (parent.hop.next(), presented);
+            return (parent.next_hop(), presented);
         }
         let forwarded = credential.peer.as_ref().and_then(|peer| peer.hop.clone());
         let forwarded = forwarded.map(|hop| self.recognise(Hop::clone(&*hop?)));
@@ -76,55 +103,44 @@ impl Exchange {
             }
             None => Hop::default(),
         };
-        if let (Some(token), Some(Invalid::Ended)) = (presented.token, presented.invalid) {
-            let ended = self.delegation.calls.ended(token);
-            let is_stopped = |request| self.delegation.calls.is_stopped(request);
-            presented.is_stopped = ended.as_ref().is_some_and(|it| is_stopped(&it.request));
-            hop.depth = hop.depth.max(ended.map_or(0, |it| it.depth) + 1);
-        }
-        if let Some(earlier) = self.earlier_turn(principal, call) {
-            presented.is_follow_up = true;
-            hop.request.clone_from(&earlier.hop.request);
-            hop.parent = Some(earlier.hop.request.clone());
-            hop.account = earlier.hop.account.clone().or(hop.account);
-        }
-        if self.delegation.role == Role::Nucleus && principal.has_oauth_token() {
-            let token = credential.token.as_deref();
-            hop.user_token = token.map(|token| UserToken(token.into()));
+        if let Some(token) = presented.token {
+            let ended = ended.or_else(|| self.delegation.calls.ended(token).map(Box::new));
+            if presented.invalid == Some(Invalid::Ended) {
+                hop.depth = hop.depth.max(ended.as_ref().map_or(0, |it| it.depth) + 1);
+            }
+            presented.inherited = ended
+                .as_ref()
+                .map(|it| it.declarations.clone())
+                .unwrap_or_default();
+            presented.ended = ended;
         }
         (hop, presented)
     }
 
-    /// The caller's own earlier message to the task that `call` continues. A task is one request, so
-    /// that one stop and one cap cover all its turns.
-    fn earlier_turn(&self, principal: &Principal, call: &Call) -> Option<Arc<OpenCall>> {
-        let (Operation::SendMessage(message) | Operation::StreamMessage(message)) = &call.operation
-        else {
-            return None;
-        };
-        let is_here = self.delegation.role == Role::Nucleus && principal.home_cluster().is_none();
-        let task = message.task_id.as_deref().filter(|_| is_here)?;
-        let agent = match &call.target {
-            Target::Agent(name) => self.router.by_name(name).ok()?.0,
-            Target::Mesh => self.owner_of(principal, task).ok()?,
-        };
-        let earlier = self.delegation.calls.of_task(&agent.name, task)?;
-        let is_own = matches!(&*earlier.hop.callers, [only] if only.svid() == principal.svid());
-        is_own.then_some(earlier)
-    }
-
-    /// The open call of a token, if `principal` got it.
+    /// The open call of a token, if `principal` got it. An error has the call if that is still open.
     async fn open_call(
         &self,
         token: Token,
         principal: &Principal,
-    ) -> Result<Arc<OpenCall>, Invalid> {
+    ) -> Result<Arc<OpenCall>, (Invalid, Option<Box<Ended>>)> {
         let call = self.control.find_call(self, token).await;
-        let call = call.ok_or(Invalid::Ended)?;
-        if !call.callee.is(principal) {
-            return Err(Invalid::Foreign);
+        let call = call.ok_or((Invalid::Ended, None))?;
+        let checked = match call.callee.is(principal) {
+            true => self.check_open(&call).await,
+            false => Err(Invalid::Foreign),
+        };
+        match checked {
+            Ok(()) => Ok(call),
+            Err(Invalid::Ended) => Err((Invalid::Ended, None)),
+            Err(invalid) => {
+                let end = self
+                    .delegation
+                    .calls
+                    .end_of(&call.hop)
+                    .unwrap_or(End::Revoked);
+                Err((invalid, Some(Box::new(Ended::of(&call.hop, end)))))
+            }
         }
-        self.unless_ended(call).await
     }
 
     /// The open call of a ticket, if it went to an agent of `cluster`.
@@ -137,16 +153,19 @@ impl Exchange {
         if call.callee.cluster() != Some(cluster) {
             return Err(Invalid::Foreign);
         }
-        self.unless_ended(call).await
+        self.check_open(&call).await.map(|()| call)
     }
 
-    async fn unless_ended(&self, call: Arc<OpenCall>) -> Result<Arc<OpenCall>, Invalid> {
+    async fn check_open(&self, call: &OpenCall) -> Result<(), Invalid> {
         let age_ms = self.clock.now_ms().saturating_sub(call.opened_ms);
-        if age_ms > self.delegation.settings.age_ms_max || self.has_finished(&call).await {
-            self.delegation.calls.close(call.token);
-            return Err(Invalid::Ended);
-        }
-        Ok(call)
+        let end = match age_ms > self.delegation.settings.age_ms_max {
+            true => End::Revoked,
+            false if self.has_finished(call).await => End::Finished,
+            false if call.is_unchecked() => return Err(Invalid::Unchecked),
+            false => return Ok(()),
+        };
+        self.delegation.calls.close_as(call.token, end);
+        Err(Invalid::Ended)
     }
 
     /// Adds what only this nucleus knows to a chain from a sidecar, and checks the age of its proof.
@@ -170,7 +189,7 @@ impl Exchange {
         if !is_current || age_ms > self.delegation.settings.age_ms_max {
             return Err(Invalid::Ended);
         }
-        hop.user_token = known.and_then(|call| call.hop.user_token.clone());
+        hop.user_token = known.and_then(|call| call.user_token());
         Ok(hop)
     }
 
@@ -196,6 +215,19 @@ impl Exchange {
             .into_iter()
             .chain(own.transpose()?)
         {
+            // A client that sends its cap with every message would otherwise nest an account each time.
+            if let Some(outer) = &hop.account {
+                if cap.covers(outer.left().unspent) {
+                    continue;
+                }
+                if outer.records().len() >= CAPS_MAX {
+                    let message = format!("this request has lowered its cap {CAPS_MAX} times");
+                    let failure = Failure::new(FailureKind::InvalidParams, message);
+                    return Err(
+                        failure.hint(format!("send `{CAP_HEADER}` only with its first message"))
+                    );
+                }
+            }
             hop.account = Some(Account::new(cap, hop.account.take()));
         }
         Ok(())
@@ -223,8 +255,16 @@ impl Exchange {
         let event = event.split('.').next().unwrap_or_default();
         context.trace.hop = Some(Arc::new(hop.made_by(caller, event)));
         if self.delegation.role == Role::Outbound {
-            // The nucleus needs it if the call is relayed.
-            context.trace.token = presented.token;
+            // The nucleus needs it if the call is relayed. It cannot know the restrictions of a sidecar's
+            // ended call, so the call declares them in its headers.
+            let is_declared = presented.ended.is_some() && !presented.needs_nucleus;
+            context.trace.token =
+                presented.token.map(
+                    |token| match is_declared && !token.flags().is_from_nucleus {
+                        true => token.unrestricted(),
+                        false => token,
+                    },
+                );
         }
         context.presented = presented;
     }

@@ -2,15 +2,17 @@
 
 pub(crate) mod chain;
 pub(crate) mod declared;
+pub(crate) mod follow_up;
+pub(crate) mod shared_session;
 mod unauthenticated;
 pub(crate) mod unauthenticated_limit;
 
 use crate::exchange::response::reauthorize::Credential;
 use crate::exchange::{
-    AuditContext, Exchange, InboundCall, Interaction, Peer, Reauthorization, Refusal, Reply, input,
+    AuditContext, Exchange, InboundCall, Interaction, Peer, Reauthorization, Reply, input,
 };
 use kgents_a2a::Address;
-use kgents_ports::delegation::{Hop, Invalid};
+use kgents_ports::delegation::Hop;
 use kgents_ports::lineage::Lineage;
 use kgents_ports::principal::Principal;
 use kgents_types::{Call, Failure, FailureKind, Operation};
@@ -138,7 +140,9 @@ impl Exchange {
         caller_event: Option<String>,
         base_url: &Address,
     ) -> Reply {
-        let (mut hop, presented) = self.find_chain(&principal, &credential, call).await;
+        let (mut hop, mut presented) = self.find_chain(&principal, &credential, call).await;
+        let (principal, declaring) = self.inherit(principal, call, &mut presented);
+        let call = declaring.as_deref().unwrap_or(call);
         let constrained = self.constrain(&mut hop, &principal, call);
         let (caller, principal) = (principal.clone(), self.acting(principal, &hop));
         let input_hash = self.audit.input_hash(input(&call.operation));
@@ -163,11 +167,14 @@ impl Exchange {
         let span = audit_context.log_span();
         let mut interaction = Interaction::begin(self, audit_context);
         interaction.is_resumed = credential.is_resumed;
+        let constrained = match credential.is_stale {
+            true => Err(interaction.refuse(shared_session::refusal(call))),
+            false => constrained,
+        };
         interaction.reauthorization =
             Reauthorization::of(self, &interaction.context, call, credential);
         let mut ready = constrained;
-        if interaction.context.presented.invalid == Some(Invalid::Changed) {
-            let refusal = Refusal::by_rule("invalid-chain", Invalid::Changed.failure());
+        if let Err(refusal) = self.check_arriving_chain(&interaction.context) {
             ready = Err(interaction.refuse(refusal));
         }
         if let Some(subject) = principal.subject() {

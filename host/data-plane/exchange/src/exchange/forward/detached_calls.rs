@@ -286,6 +286,7 @@ impl DetachedCall {
         interaction.set_agent(&self.agent.name);
         interaction.context.judgement.clone_from(&self.judgement);
         interaction.replica = replica;
+        interaction.open_call.clone_from(&self.open_call);
         interaction.own(task);
         if let Some(context) = context {
             interaction.own_conversation(context);

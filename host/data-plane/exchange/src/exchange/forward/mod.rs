@@ -98,6 +98,7 @@ impl Exchange {
             Answer::Once(payload) => {
                 check_task_not_finished(call, &payload)?;
                 interaction.note(&ResultMetadata::of(&payload));
+                interaction.store_chain(false).await?;
                 Ok(Done::Once(payload))
             }
             Answer::Events(mut events) => match events.next().await {
@@ -110,6 +111,7 @@ impl Exchange {
                     if interaction.has_new_owner() {
                         self.audit.owners_durable().await?;
                     }
+                    interaction.store_chain(true).await?;
                     let events = stream::iter([Ok(first)]).chain(events);
                     Ok(Done::Events(events.boxed()))
                 }

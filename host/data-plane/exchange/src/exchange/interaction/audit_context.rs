@@ -255,12 +255,12 @@ impl AuditContext {
         );
         event.metadata.caller_event.clone_from(&self.caller_event);
         event.metadata.api_key.clone_from(&self.api_key);
-        event.metadata.chain = self.chain(cluster).map(Box::new);
+        event.metadata.chain = self.chain(cluster, outcome).map(Box::new);
         event
     }
 
     /// The event's record of the chain, unless the call began a request without presenting one.
-    fn chain(&self, cluster: &str) -> Option<kgents_audit::Chain> {
+    fn chain(&self, cluster: &str, outcome: DecisionOutcome) -> Option<kgents_audit::Chain> {
         let hop = self.trace.hop.as_ref()?;
         let delegated = hop.callers.split_first().filter(|(_, via)| !via.is_empty());
         let has_parent = delegated.is_some() || self.presented.is_follow_up;
@@ -268,9 +268,16 @@ impl AuditContext {
             return None;
         }
         let via = delegated.into_iter().flat_map(|(_, via)| via);
+        // A call that is refused with an ended chain shows in the tree of that chain's request.
+        let ended = self.presented.ended.as_ref();
+        let (request, parent) = match ended.filter(|_| outcome == DecisionOutcome::Denied) {
+            Some(ended) if ended.event.is_empty() => (&ended.request, Some(&ended.request)),
+            Some(ended) => (&ended.request, Some(&ended.event)),
+            None => (&hop.request, hop.parent.as_ref().filter(|_| has_parent)),
+        };
         Some(kgents_audit::Chain {
-            request: hop.request.clone(),
-            parent: hop.parent.clone().filter(|_| has_parent),
+            request: request.clone(),
+            parent: parent.cloned(),
             on_behalf_of: delegated.map(|(origin, _)| Agent {
                 name: origin.name().to_owned(),
                 svid: origin.svid().to_owned(),

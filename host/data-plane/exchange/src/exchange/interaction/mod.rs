@@ -2,6 +2,7 @@
 //! if it is cancelled or panics.
 
 pub(crate) mod audit_context;
+mod chain;
 mod owners;
 mod results;
 
@@ -9,7 +10,7 @@ use crate::exchange::response::McpResponse;
 use crate::exchange::{ActionType, AuditContext, Exchange, Reauthorization, Refusal};
 use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_ports::affinity::ReplicaId;
-use kgents_ports::delegation::{Amount, CallGuard, Reserved};
+use kgents_ports::delegation::{Amount, CallGuard, ChainEffects, Reserved};
 use kgents_ports::metrics::Interaction as Labels;
 use kgents_ports::ownership::TaskOwner;
 use kgents_ports::spans::{Finished, sink};
@@ -41,6 +42,8 @@ pub struct Interaction {
     pub open_call: Option<Arc<CallGuard>>,
     /// Its reservation under the request's cap.
     pub(crate) under_cap: Option<Reserved>,
+    /// The changes of its request, to be stored with the outcome.
+    chain_effects: ChainEffects,
     /// Total token usage, once the agent has reported it.
     tokens: Option<u64>,
     /// Adds up the agent's reports.
@@ -81,6 +84,7 @@ impl Interaction {
             response_rules: None,
             open_call: None,
             under_cap: None,
+            chain_effects: ChainEffects::default(),
             tokens: None,
             usage: UsageMeter::default(),
             unreported_tokens: 0,
@@ -133,11 +137,11 @@ impl Interaction {
 
     /// Records the token usage, task and conversation in a response or stream event.
     pub fn note(&mut self, facts: &ResultMetadata) {
-        if let (Some(agent), Some(task)) = (&self.context.agent, &facts.task_id)
+        if let Some(task) = &facts.task_id
             && facts.terminal
             && facts.state.is_some()
         {
-            self.exchange.end_task(agent, task);
+            self.end_task(task);
         }
         if !self.context.is_message {
             return;
@@ -231,7 +235,8 @@ impl Interaction {
 
     /// Appends the intent with its reservation. Returns the log position to wait on for durability.
     pub fn reserve(&mut self, reservation: Reservation) -> Result<LogPosition, Failure> {
-        let (tokens, intent) = (reservation.tokens, self.context.intent());
+        let (tokens, mut intent) = (reservation.tokens, self.context.intent());
+        intent.carried = self.carried_spending();
         let position = self.exchange.audit.intend(intent, Some(reservation))?;
         self.context.reserved = Some(tokens);
         Ok(position)
@@ -242,36 +247,6 @@ impl Interaction {
         self.context.reserved = None;
         if let Some(reserved) = self.under_cap.take() {
             reserved.settle(Amount::default());
-        }
-    }
-
-    /// Ends the agent's token and settles the request's cap. Returns the tokens to charge.
-    fn end_chain(&mut self) -> u64 {
-        let used = self.tokens.unwrap_or(self.unreported_tokens);
-        let inference = self.context.processing.inference.as_ref();
-        let cost_micros = inference.and_then(|it| it.cost_micros).unwrap_or(0);
-        if let Some(parent) = self
-            .context
-            .presented
-            .parent
-            .as_ref()
-            .filter(|_| inference.is_some())
-        {
-            parent.add_model_tokens(used);
-        }
-        // An agent's report includes its model calls, which the request has paid for already.
-        let open_call = self.open_call.take();
-        let tokens = open_call.map_or(used, |open| open.call.beyond_model_tokens(used));
-        if let Some(reserved) = self.under_cap.take() {
-            reserved.settle(Amount {
-                calls: 1,
-                tokens,
-                cost_micros,
-            });
-        }
-        match self.exchange.delegation.settings.charges_origin {
-            true => tokens,
-            false => used,
         }
     }
 
@@ -307,6 +282,7 @@ impl Interaction {
             used,
             task: self.task.take(),
             conversations: std::mem::take(&mut self.conversations),
+            chain: std::mem::take(&mut self.chain_effects),
         };
         self.exchange.audit.conclude(event, effects)
     }

@@ -25,6 +25,11 @@ impl Interaction {
             let owner = TaskOwner {
                 replica: self.replica,
                 on_behalf_of: self.begun_for(),
+                data_class: principal.data_class().map(str::to_owned),
+                needs_nucleus: self
+                    .open_call
+                    .as_ref()
+                    .is_some_and(|it| it.call.hop.is_private()),
                 tool: self.context.action.tool.clone(),
                 ..TaskOwner::new(agent.clone(), task.to_owned(), caller)
             };

@@ -56,6 +56,8 @@ pub(crate) struct Credential {
     pub resumed: Option<Arc<Hop>>,
     /// Whether the call has waited for approval.
     pub is_resumed: bool,
+    /// Whether the call's chain may be another user's; see `shared_session`.
+    pub is_stale: bool,
 }
 
 /// The permissions that a stream needs.
@@ -179,9 +181,9 @@ impl OpenStream {
     fn check(&self) -> Result<(), Refusal> {
         let exchange = &self.exchange;
         self.authenticate()?;
-        let is_stopped = |hop: &Arc<Hop>| exchange.delegation.calls.is_stopped(&hop.request);
-        if self.stoppable.as_ref().is_some_and(is_stopped) {
-            return Err(crate::exchange::admission::chain::stopped().into());
+        let end_of = |hop: &Arc<Hop>| exchange.delegation.calls.end_of(hop);
+        if let Some(end) = self.stoppable.as_ref().and_then(end_of) {
+            return Err(crate::exchange::admission::chain::stopped(end).into());
         }
         let mut grant = self.grant.lock();
         if let Some(grant) = &mut *grant {

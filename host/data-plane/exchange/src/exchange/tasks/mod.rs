@@ -42,7 +42,7 @@ impl Exchange {
         }
         if action == Action::CancelTask {
             // The caller's wish ends the chain, even if the agent goes on.
-            self.end_task(&agent.name, task_id);
+            interaction.cancel_task(&agent.name, task_id);
         }
         self.forward(interaction, principal, call, &agent).await
     }
@@ -72,6 +72,17 @@ impl Exchange {
         interaction.set_agent(&agent.name);
         self.check_owner(principal, &agent, task)?;
         interaction.context.processing.task = Some(task.to_owned());
+        let hop = interaction
+            .context
+            .trace
+            .hop
+            .as_ref()
+            .filter(|_| principal.chain().is_none());
+        if let Some(token) = hop.and_then(|hop| hop.user_token.as_ref()) {
+            (self.delegation.calls).renew_task(&agent.name, task, principal, token);
+            self.control
+                .task_renewed(&agent.name, task, principal, token);
+        }
         Ok(agent)
     }
 }

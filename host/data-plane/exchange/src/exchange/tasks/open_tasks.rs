@@ -1,4 +1,4 @@
-//! Asks agents about the tasks that keep chains open, and cancels those of stopped requests.
+//! Asks agents about the tasks that keep chains open, and cancels those that must end.
 
 use crate::exchange::Exchange;
 use kgents_ports::{blocking, bug};
@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use kgents_approvals::Status;
+use kgents_mcp::exchange_adapter::USER_TOKEN;
 use kgents_types::{Failure, FailureKind, Operation, Payload, ResultMetadata, TaskCall};
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use kgents_ports::affinity::Affinity;
-use kgents_ports::delegation::OpenCall;
+use kgents_ports::delegation::{End, Hop, OpenCall, Token, UserToken, is_cancellation};
 use kgents_ports::trace::TraceContext;
 use kgents_ports::{Answer, CallContext};
 
@@ -27,21 +28,17 @@ const ROUND: Duration = Duration::from_millis(500);
 const EXPIRY_ROUNDS: u32 = 20;
 
 impl Exchange {
-    /// Ends the chains that a finished or cancelled task has kept open.
-    pub(crate) fn end_task(&self, agent: &str, task: &str) {
-        self.delegation.calls.end_task(agent, task);
-        self.control.task_ended(agent, task);
-    }
-
     /// Whether the agent says that the task which keeps this call open has finished.
     pub(crate) async fn has_finished(&self, call: &OpenCall) -> bool {
         let Some(task) = call.task_to_check(self.clock.now_ms()) else {
             return false;
         };
-        match self
+        let asked = self
             .ask(call, task, Operation::GetTask, CHECK_TIMEOUT)
-            .await
-        {
+            .await;
+        // An agent that is merely slow or busy keeps its chain: it could as well say "working".
+        call.set_unchecked(asked.as_ref().is_err_and(lacks_user_token));
+        match asked {
             Ok(task) => {
                 ResultMetadata::of(&Payload::EMPTY.amended(&[("task", Some(task))])).terminal
             }
@@ -49,7 +46,8 @@ impl Exchange {
         }
     }
 
-    /// Ends the tasks and approvals of stopped requests and removes old calls, until the future is dropped.
+    /// Ends the tasks and approvals of stopped requests and below cancelled tasks, and removes old
+    /// calls, until the future is dropped.
     pub async fn maintain_chains(&self) {
         let (calls, mut cancelled) = (&self.delegation.calls, HashSet::new());
         let mut known_stops = BTreeMap::new();
@@ -58,14 +56,15 @@ impl Exchange {
             if round == 0 {
                 calls.expire(self.clock.now_ms(), self.delegation.settings.age_ms_max);
             }
-            let stops = calls.stopped();
+            let mut stops = calls.stopped();
+            stops.retain(|name, _| !is_cancellation(name));
             if !stops.is_empty() && (round == 0 || stops != known_stops) {
                 self.withdraw_approvals(stops.clone()).await;
             }
             known_stops = stops;
-            let mut stopped = calls.of_stopped_requests();
-            cancelled.retain(|token| calls.get(*token).is_some());
-            stopped.retain(|call| !cancelled.contains(&call.token));
+            let mut stopped = calls.to_end();
+            cancelled.retain(|(token, _)| calls.get(*token).is_some());
+            stopped.retain(|call| !cancelled.contains(&(call.token, call.user_token())));
             let cancelling = stream::iter(stopped).map(|call| self.cancel(call));
             let done: Vec<_> = cancelling.buffer_unordered(CANCELS_AT_ONCE).collect().await;
             cancelled.extend(done.into_iter().flatten());
@@ -95,22 +94,39 @@ impl Exchange {
         }
     }
 
-    /// Returns the call's token once there is no point in trying again.
-    async fn cancel(&self, call: Arc<OpenCall>) -> Option<kgents_ports::delegation::Token> {
-        let result = self.ask(&call, call.task()?, Operation::CancelTask, CANCEL_TIMEOUT);
-        match result.await {
-            // Without the user's token, a later attempt would be refused too.
+    /// Returns the call's token and its user's, once there is no point in trying again with these.
+    async fn cancel(&self, call: Arc<OpenCall>) -> Option<(Token, Option<UserToken>)> {
+        let (task, user_token) = (call.task()?, call.user_token());
+        match self
+            .ask(&call, task, Operation::CancelTask, CANCEL_TIMEOUT)
+            .await
+        {
+            Err(failure) if lacks_user_token(&failure) => {
+                let agent = &call.callee.name;
+                tracing::warn!(
+                    agent,
+                    "cannot cancel a task until its user sends a valid token"
+                );
+                return Some((call.token, user_token));
+            }
             Err(failure) if failure.is_undelivered && failure.kind != FailureKind::Denied => {
                 return None;
             }
             Err(failure) if !is_gone(&failure) => {
                 let (agent, code) = (&call.callee.name, failure.codes().reason);
-                tracing::warn!(agent, code, "cannot cancel a task of a stopped request");
+                tracing::warn!(
+                    agent,
+                    code,
+                    "cannot cancel a task of a stopped request or a cancelled task"
+                );
             }
             _ => {}
         }
-        // The call stays open, so that its agent is told why its further calls are refused.
-        Some(call.token)
+        // A cancellation is forgotten soon, so the ended call has to remember it.
+        if self.delegation.calls.end_of(&call.hop) == Some(End::Cancelled) {
+            self.delegation.calls.close(call.token);
+        }
+        Some((call.token, user_token))
     }
 
     /// Sends a task operation as the call's caller. It is the mesh's own, so no policy applies.
@@ -133,7 +149,10 @@ impl Exchange {
         let mut random = [0; 24];
         self.random.fill(&mut random);
         let mut trace = TraceContext::new(None, random);
-        trace.hop = Some(Arc::clone(&call.hop));
+        trace.hop = Some(Arc::new(Hop {
+            user_token: call.user_token(),
+            ..Hop::clone(&call.hop)
+        }));
         let context = CallContext {
             trace: &trace,
             extensions: None,
@@ -157,6 +176,12 @@ impl Exchange {
             )),
         }
     }
+}
+
+/// Whether the user's token is missing, or was refused. An outage of the authorization server passes.
+fn lacks_user_token(failure: &Failure) -> bool {
+    failure.kind == FailureKind::Denied
+        && failure.metadata.iter().any(|(name, _)| name == USER_TOKEN)
 }
 
 /// Whether the agent or its task no longer exists, or the task has finished.

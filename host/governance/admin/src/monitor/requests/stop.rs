@@ -6,7 +6,7 @@ use crate::context::{AdminContext, unavailable};
 use kgents_compliance::tree::{Part, Source};
 use kgents_exchange::Interaction;
 use kgents_ports::blocking;
-use kgents_ports::delegation::Hop;
+use kgents_ports::delegation::{Hop, is_cancellation};
 use kgents_ports::principal::{Principal, PrincipalKind};
 use kgents_ports::{Action, PolicyDecision};
 use kgents_types::{Failure, FailureKind};
@@ -38,20 +38,29 @@ pub(crate) async fn stop(
 ) -> Result<StoppedRequest, Failure> {
     let (context, event) = (&handles.context, checked(event)?);
     let (mut names, mut is_assumed) = (Vec::new(), false);
-    if is_own(context, principal, &event) {
+    let authorized = context.authorize(interaction, principal, Action::StopRequest);
+    let own = match authorized {
+        Ok(_) if !is_open_and_own(context, principal, &event) => None,
+        _ => own_request(handles, principal, &event).await,
+    };
+    if let Some(request) = own {
         interaction.set_decision(PolicyDecision {
             allowed: true,
             policy: "mesh".into(),
             ..PolicyDecision::none()
         });
-        names.push(event);
+        let hop = interaction.context().trace.hop.as_ref();
+        if let Some(token) = hop.and_then(|hop| hop.user_token.as_ref()) {
+            // The mesh may need it to cancel the request's tasks.
+            (context.exchange.delegation.calls).renew(&request, principal, token);
+        }
+        names.push(request);
     } else {
-        let authorized = context.authorize(interaction, principal, Action::StopRequest);
         authorized.map_err(|failure| match failure.kind {
             FailureKind::Denied => {
                 let message = format!("`{}` may not stop this request", principal.name());
                 Failure::new(FailureKind::Denied, message).hint(
-                    "name the first event of an open request of your own, or have a policy \
+                    "name an event of a request that you began in the last day, or have a policy \
                      permit you `stop-request`",
                 )
             }
@@ -89,19 +98,45 @@ pub(crate) async fn stop(
     })
 }
 
+/// The request of `event`, if `principal` began it and its chains may still be open. Sidecars and
+/// other clusters name their own events, so only this nucleus's record of the first call counts.
+async fn own_request(handles: &Arc<Handles>, principal: &Principal, event: &str) -> Option<String> {
+    let (context, delegation) = (&handles.context, &handles.context.exchange.delegation);
+    let stops = delegation.calls.stopped().into_keys();
+    let may_stop = principal.is_identified()
+        && principal.home_cluster().is_none()
+        && stops.filter(|name| !is_cancellation(name)).count() < OWN_STOPS_MAX;
+    if !may_stop {
+        return None;
+    }
+    if is_open_and_own(context, principal, event) {
+        return Some(event.to_owned());
+    }
+    let age_ms = context.now_ms().saturating_sub(start_ms(event)?);
+    if age_ms > delegation.settings.age_ms_max {
+        return None;
+    }
+    let mut first = lead(handles, event).await.ok()?;
+    if first.event != first.request {
+        if is_open_and_own(context, principal, &first.request) {
+            return Some(first.request);
+        }
+        first = lead(handles, &first.request).await.ok()?;
+    }
+    let is_own = first.source == Source::Nucleus
+        && first.event == first.request
+        && first.svid == principal.svid();
+    is_own.then_some(first.request)
+}
+
 /// Whether `principal` is the user who began this request, and its first call or task is open.
-/// Sidecars and other clusters name their own events, so their callers could claim any request.
-fn is_own(context: &AdminContext, principal: &Principal, request: &str) -> bool {
-    let calls = &context.exchange.delegation.calls;
+fn is_open_and_own(context: &AdminContext, principal: &Principal, request: &str) -> bool {
     let is_own_call = |hop: &Hop| match hop.callers.as_slice() {
         [caller] => hop.request == request && caller.svid() == principal.svid(),
         _ => false,
     };
-    principal.kind() == PrincipalKind::User
-        && principal.is_identified()
-        && principal.home_cluster().is_none()
-        && calls.stopped().len() < OWN_STOPS_MAX
-        && calls.all().iter().any(|call| is_own_call(&call.hop))
+    let calls = context.exchange.delegation.calls.all();
+    principal.kind() == PrincipalKind::User && calls.iter().any(|call| is_own_call(&call.hop))
 }
 
 /// The record in this cluster that says which request `event` is part of.

@@ -173,6 +173,7 @@ impl World {
             log.clone(),
             Arc::clone(&store),
             Arc::clone(&tasks),
+            crate::journal::chains(&store),
             &budgets(),
             None,
             Arc::clone(&clock),

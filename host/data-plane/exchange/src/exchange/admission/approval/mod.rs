@@ -126,7 +126,7 @@ impl Exchange {
         Ok(Gate::Answered(match &call.operation {
             Operation::Mcp(_) => {
                 // The wait has no event until it ends, so a request's tree needs this entry.
-                self.open_chain(interaction, agent);
+                self.open_chain(interaction, &call, agent);
                 (interaction.open_call.iter()).for_each(|open| open.call.set_held());
                 Done::Events(held.wait_with_progress(call, ticket.requests))
             }

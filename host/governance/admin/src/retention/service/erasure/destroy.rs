@@ -58,6 +58,7 @@ pub(super) fn destroy(handles: &Handles, subject: &str) -> Result<ErasedCounts, 
         Some(&key.caller) == owner.as_ref()
             || found.tasks.contains(&(key.task.clone(), key.agent.clone()))
     })?;
+    kgents_records::chains::erase(&handles.store, subject).map_err(unavailable)?;
     remove_copies(handles)?;
 
     let mut keys = 0;

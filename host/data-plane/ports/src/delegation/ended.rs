@@ -1,0 +1,46 @@
+//! What is remembered of a call whose token gives no rights any more.
+
+use super::Hop;
+use crate::principal::Declarations;
+
+/// Why a token gives no rights.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum End {
+    /// Its call or task has finished, so its agent may be doing background work.
+    #[default]
+    Finished,
+    /// Its task was cancelled, is too old or cannot be checked, or another agent has presented it.
+    Revoked,
+    /// A task that led to it was cancelled.
+    Cancelled,
+    /// Its request was stopped.
+    Stopped,
+}
+
+/// A call whose token gives no rights. Its restrictions still apply to calls that present the token.
+#[derive(Clone, Debug, Default)]
+pub struct Ended {
+    /// Its request.
+    pub request: String,
+    /// Its event; empty if only its request is known.
+    pub event: String,
+    /// Its [`Hop::depth`], so that a loop of calls that do not wait is found too.
+    pub depth: u32,
+    /// The data classes and the subject of its request.
+    pub declarations: Declarations,
+    /// Why it has ended.
+    pub end: End,
+}
+
+impl Ended {
+    /// The facts of `hop` that outlast it.
+    pub fn of(hop: &Hop, end: End) -> Self {
+        Self {
+            request: hop.request.clone(),
+            event: hop.event.clone(),
+            depth: hop.depth,
+            declarations: hop.declarations(),
+            end,
+        }
+    }
+}
