@@ -98,6 +98,42 @@ mod third_party {
 
     #[test]
     #[ignore = "third-party"]
+    fn adk_keeps_two_concurrent_users_apart() {
+        check("users-adk", &[A2A_1]);
+    }
+
+    #[test]
+    #[ignore = "third-party"]
+    fn strands_keeps_two_concurrent_users_apart() {
+        check("users-strands", &[A2A_0_3]);
+    }
+
+    #[test]
+    #[ignore = "third-party"]
+    fn microsoft_agent_framework_keeps_two_concurrent_users_apart() {
+        check("users-microsoft-agent-framework", &[A2A_1]);
+    }
+
+    #[test]
+    #[ignore = "third-party"]
+    fn langchain_keeps_two_concurrent_users_apart() {
+        check("users-langchain", &[A2A_0_3]);
+    }
+
+    #[test]
+    #[ignore = "third-party"]
+    fn the_openai_agents_sdk_keeps_two_concurrent_users_apart() {
+        check("users-openai-agents", &[A2A_1]);
+    }
+
+    #[test]
+    #[ignore = "third-party"]
+    fn fastmcp_keeps_two_concurrent_users_apart() {
+        check("users-fastmcp", &[A2A_1]);
+    }
+
+    #[test]
+    #[ignore = "third-party"]
     fn the_mcp_inspector_has_no_warnings_about_the_meshs_tools() {
         check("mcp-inspector", &[Packages::Node]);
     }

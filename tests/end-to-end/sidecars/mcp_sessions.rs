@@ -14,36 +14,36 @@ use serde_json::{Value, json};
 
 use super::setup;
 
-const CART: &str = "/agents/cart/mcp";
+pub const CART: &str = "/agents/cart/mcp";
 
 /// The number of tool calls in each open session.
 type Counts = Arc<Mutex<HashMap<String, u64>>>;
 
 /// A session-based server whose tool `add` counts its calls in each session.
-struct Cart {
-    server: Scripted,
+pub struct Cart {
+    pub server: Scripted,
     counts: Counts,
 }
 
 impl Cart {
-    fn start() -> Self {
+    pub fn start() -> Self {
         let (counts, next) = (Counts::default(), AtomicU64::new(0));
         let shared = Arc::clone(&counts);
         let server = Scripted::start(move |request, reply| serve(&shared, &next, request, reply));
         Self { server, counts }
     }
 
-    fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("{}/mcp", self.server.url)
     }
 
     /// The number of open sessions in which the tool was called.
-    fn used_sessions(&self) -> usize {
+    pub fn used_sessions(&self) -> usize {
         let counts = self.counts.lock().unwrap();
         counts.values().filter(|count| **count > 0).count()
     }
 
-    fn until_used_sessions(&self, count: usize) {
+    pub fn until_used_sessions(&self, count: usize) {
         until("the release of an upstream session", || {
             (self.used_sessions() == count).then_some(())
         });

@@ -8,7 +8,7 @@ mod injection;
 mod isolation;
 mod leases;
 mod lifecycle;
-mod mcp_sessions;
+pub mod mcp_sessions;
 mod outages;
 pub mod pod;
 mod restores;

@@ -8,7 +8,7 @@ use http::{HeaderMap, Method};
 use kgents_types::json::clip;
 use kgents_types::{A2A_VERSION, A2A_VERSION_OLD, Failure, FailureKind};
 
-use crate::query;
+use crate::{baggage, query};
 
 /// The header, and query parameter, that names the version. Source: A2A 1.0.1 §3.6.
 pub const VERSION_HEADER: &str = "a2a-version";
@@ -19,8 +19,9 @@ pub const EXTENSIONS_HEADER_OLD: &str = "x-a2a-extensions";
 
 /// Headers that are passed on to the agent beside `traceparent`.
 pub const PROPAGATED: [&str; 2] = ["tracestate", "baggage"];
-/// The size limit of each propagated header; a longer one is dropped. Source: W3C Baggage §3.3.2.
-pub const PROPAGATED_BYTES_MAX: usize = 8192;
+/// The size limit of each propagated header. A longer `tracestate` is dropped, and `baggage` loses
+/// members.
+pub const PROPAGATED_BYTES_MAX: usize = baggage::BYTES_MAX;
 /// The size limit of `traceparent`; version 00 has 55 bytes.
 pub const TRACEPARENT_BYTES_MAX: usize = 128;
 /// The size limit of `A2A-Extensions`: about twenty URIs.
@@ -181,8 +182,14 @@ impl RequestHead<'_> {
     pub fn propagated(&self) -> Vec<(String, String)> {
         let header = |name: &str| {
             let values = self.headers.get_all(name).iter();
-            let values: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
-            let value = values.join(",");
+            let values = values.map(|value| String::from_utf8_lossy(value.as_bytes()));
+            let mut values: Vec<Cow<'_, str>> = values.collect();
+            let value = if name == "baggage" {
+                baggage::join(values.iter().map(AsRef::as_ref))
+            } else {
+                values.retain(|value| value.is_ascii());
+                values.join(",")
+            };
             (1..=PROPAGATED_BYTES_MAX)
                 .contains(&value.len())
                 .then(|| (name.to_owned(), value))

@@ -53,4 +53,4 @@ pub use object::{Object, Raw};
 pub use origin_check::OriginCheck;
 pub use reply::{Body, Reply};
 pub use session_files::{SessionFiles, SessionStore};
-pub use session_state::SessionState;
+pub use session_state::{Opening, SessionState};

@@ -25,6 +25,19 @@ pub(crate) struct Record {
     pub log_level: Option<Raw>,
     /// The servers that have answered in this session.
     pub servers: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub opening: Option<Opening>,
+}
+
+/// The chain in the `baggage` header of a session's `initialize`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Opening {
+    /// Its token.
+    pub chain: String,
+    /// When the session was opened, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// Whether the client may be sending it with the calls of other requests too.
+    pub is_suspect: bool,
 }
 
 /// The durable state of a client's session.
@@ -79,6 +92,34 @@ impl SessionState {
         let mut state = self.0.lock();
         state.record.log_level = Some(level);
         state.save();
+    }
+
+    /// The server that the session's path addresses; `None` for the mesh's own endpoint.
+    pub fn server(&self) -> Option<String> {
+        self.0.lock().record.agent.clone()
+    }
+
+    /// The chain that the session was opened with.
+    pub fn opening(&self) -> Option<Opening> {
+        self.0.lock().record.opening.clone()
+    }
+
+    /// Sets the chain that the session was opened with.
+    pub fn set_opening(&self, opening: Opening) {
+        let mut state = self.0.lock();
+        state.record.opening = Some(opening);
+        state.save();
+    }
+
+    /// Clears [`Opening::is_suspect`], and returns whether it was set.
+    pub fn clear_suspicion(&self) -> bool {
+        let mut state = self.0.lock();
+        let opening = state.record.opening.as_mut();
+        let was_set = opening.is_some_and(|it| std::mem::take(&mut it.is_suspect));
+        if was_set {
+            state.save();
+        }
+        was_set
     }
 
     pub(crate) fn servers(&self) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! Propagates W3C trace context in `_meta` and in HTTP headers. Source: MCP SEP-414.
 
 use http::{HeaderName, HeaderValue};
+use kgents_a2a::baggage::{self, CHAIN};
 use kgents_types::Call;
 
 use crate::ask::META;
@@ -10,15 +11,17 @@ const NAMES: [&str; 3] = ["traceparent", "tracestate", "baggage"];
 
 /// Copies the trace context from `meta` to a call.
 pub(crate) fn extract(meta: &Object, call: &mut Call) {
-    let [parent, propagated @ ..] = NAMES;
-    let member = |name: &str| {
-        Some((
-            name.to_owned(),
-            header(meta, name)?.to_str().ok()?.to_owned(),
-        ))
-    };
+    let [parent, state, list] = NAMES;
+    let state_text = header(meta, state).and_then(|it| Some(it.to_str().ok()?.to_owned()));
+    // A chain in anything but a string counts as damaged, and not as absent.
+    let has_chain = meta.get(list).is_some_and(|raw| raw.get().contains(CHAIN));
+    let members = meta.text(list).or(has_chain.then(|| CHAIN.to_owned()));
+    let members = Some(baggage::join(members.as_deref())).filter(|it| !it.is_empty());
     call.traceparent = meta.text(parent);
-    call.propagated = propagated.into_iter().filter_map(member).collect();
+    call.propagated = [(state, state_text), (list, members)]
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+        .collect();
 }
 
 /// Replaces the trace context in `meta`.

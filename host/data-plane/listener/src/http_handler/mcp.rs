@@ -4,6 +4,7 @@
 use super::OAuth;
 use super::RequestBody;
 use super::gateways;
+use super::mcp_context::RequestContext;
 use super::{Body, HttpHandler, json, refused};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -26,7 +27,6 @@ use kgents_mcp::origin_check::share;
 use kgents_mcp::{Endpoint, Fault, Reply, exchange_adapter, fault};
 use kgents_ports::blocking;
 use kgents_ports::ownership::session;
-use kgents_ports::trace::is_traceparent;
 use kgents_search::words::clean_query;
 use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;
@@ -36,6 +36,7 @@ use std::time::Duration;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs MCP calls through the exchange with one HTTP request's credentials.
+#[derive(Clone)]
 struct Caller {
     exchange: Exchange,
     token: Option<String>,
@@ -47,9 +48,7 @@ struct Caller {
     base_url: Address,
     /// The request headers that reflexes may read.
     headers: Vec<(String, String)>,
-    /// The trace context in the request's headers.
-    traceparent: Option<String>,
-    propagated: Vec<(String, String)>,
+    context: Arc<RequestContext>,
 }
 
 /// Serves an MCP endpoint or its OAuth metadata, with CORS.
@@ -103,8 +102,7 @@ async fn serve(handler: &HttpHandler, request: Request<RequestBody>) -> Response
         session_prefix: String::new(),
         base_url: base_url.clone(),
         headers: Vec::new(),
-        traceparent: http_head.traceparent(),
-        propagated: http_head.propagated(),
+        context: Arc::new(RequestContext::of(&http_head)),
     };
     let principal = match handler
         .exchange
@@ -140,15 +138,21 @@ async fn serve(handler: &HttpHandler, request: Request<RequestBody>) -> Response
     };
     caller.session_prefix = session(&principal, "");
     caller.api_key = principal.api_key().map(str::to_owned);
+    let (context, mesh) = (
+        Arc::clone(&caller.context),
+        (&handler.mcp, &handler.exchange),
+    );
     respond(
         match serving(handler, &parts.uri, principal.svid(), caller) {
-            Ok(serving) => handler.mcp.answer(head, &body, serving).await,
-            Err(why) => {
-                let fault = Fault::new(fault::INVALID_REQUEST, why).status(StatusCode::BAD_REQUEST);
-                Reply::fault(Endpoint::id_of(&body).as_ref(), fault)
-            }
+            Ok(to) => context.answer(mesh, (head, &body), &principal, to).await,
+            Err(why) => bad_url(&body, why),
         },
     )
+}
+
+fn bad_url(body: &Bytes, why: &str) -> Reply {
+    let fault = Fault::new(fault::INVALID_REQUEST, why).status(StatusCode::BAD_REQUEST);
+    Reply::fault(Endpoint::id_of(body).as_ref(), fault)
 }
 
 /// Chooses the service for a URL: one server, the mesh, or its tool search.
@@ -283,22 +287,8 @@ impl Ranker for Caller {
 
 impl kgents_mcp::mesh::Exchange for Caller {
     fn run(&self, mut call: Call) -> BoxFuture<'static, CallResponse> {
-        let exchange = self.exchange.clone();
+        let (exchange, context) = (self.exchange.clone(), Arc::clone(&self.context));
         call.headers.clone_from(&self.headers);
-        // `_meta` takes precedence, since one HTTP request may carry several messages. A
-        // `tracestate` is valid only with the `traceparent` that it was sent with.
-        let has_parent = call.traceparent.as_deref().is_some_and(is_traceparent);
-        if !has_parent {
-            call.traceparent.clone_from(&self.traceparent);
-            call.propagated.retain(|(name, _)| name != "tracestate");
-        }
-        let is_same_parent = call.traceparent == self.traceparent;
-        for (name, value) in &self.propagated {
-            let is_set = call.propagated.iter().any(|(known, _)| known == name);
-            if !is_set && (is_same_parent || name != "tracestate") {
-                call.propagated.push((name.clone(), value.clone()));
-            }
-        }
         let inbound = InboundCall {
             call: Ok(call),
             token: self.token.clone(),
@@ -306,7 +296,7 @@ impl kgents_mcp::mesh::Exchange for Caller {
             base_url: self.base_url.clone(),
         };
         Box::pin(async move {
-            let reply = exchange.run(inbound).await;
+            let reply = context.run(&exchange, inbound).await;
             let body = match reply.body {
                 ReplyBody::Once(result) => Answered::Once(result),
                 ReplyBody::Events(events) => Answered::Events(events.into_stream()),
@@ -362,10 +352,14 @@ impl kgents_mcp::mesh::Exchange for Caller {
         if self.exchange.identify(peer, token).is_err() {
             return;
         }
+        let alone = Self {
+            context: Arc::new(self.context.without_chain()),
+            ..self.clone()
+        };
         let directory = self.exchange.catalog.directory();
         let agents = servers.iter().filter_map(|name| directory.agent(name));
         for agent in agents.filter(|agent| upstream.is_proxied(agent)) {
-            let running = self.run(Call {
+            let running = alone.run(Call {
                 target: Target::Agent(agent.name.clone()),
                 tenant: None,
                 operation: Operation::Mcp(exchange_adapter::release(session)),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::stream::{self, StreamExt};
 use http::{HeaderMap, StatusCode};
 
+use super::session::Handler;
 use super::{Serving, Sessions, request};
 use crate::fault::{self, Fault};
 use crate::message::{InvalidMessage, Message};
@@ -30,8 +31,9 @@ impl Sessions {
         for message in messages {
             match message {
                 Message::Request { id, method, params } => {
-                    let (session, service) = (Arc::clone(&session), Arc::clone(&serving.service));
-                    answers.push(request::pieces(session, id, method, params, service));
+                    let (session, handler) =
+                        (Arc::clone(&session), Handler::new(headers, &serving));
+                    answers.push(request::pieces(session, id, method, params, handler));
                 }
                 other => drop(self.answer(headers, other, serving.clone()).await),
             }

@@ -23,10 +23,11 @@ use crate::message::{self, Id, Message};
 use crate::object::Object;
 use crate::reply::Reply;
 use crate::session_files::SessionFiles;
+use crate::session_state::SessionState;
 use crate::version;
 
 use resumable_stream::ResumableStreams;
-use session::Session;
+use session::{Handler, Session};
 use table::Table;
 
 /// The header that names a session.
@@ -83,7 +84,8 @@ impl Sessions {
         match message {
             Message::Request { id, method, params } => {
                 let answering = Arc::clone(&session);
-                let pieces = request::pieces(answering, id, method, params, serving.service);
+                let handler = Handler::new(headers, &serving);
+                let pieces = request::pieces(answering, id, method, params, handler);
                 if ResumableStreams::is_supported_in(session.version) {
                     session.streams.reply(pieces).await
                 } else {
@@ -138,6 +140,13 @@ impl Sessions {
         }
     }
 
+    /// The state of the session that the headers of a request or response name.
+    #[must_use]
+    pub fn state(&self, headers: &HeaderMap, serving: &Serving) -> Option<Arc<SessionState>> {
+        let session = self.0.find(headers.get(SESSION)?.to_str().ok()?, serving)?;
+        Some(Arc::clone(&session.state))
+    }
+
     /// Closes all notification streams. Requests in flight continue.
     pub fn close(&self) {
         for session in self.0.all() {
@@ -182,7 +191,7 @@ impl Sessions {
             .find(id, serving)
             .ok_or_else(|| refused("unknown session; start a new one", StatusCode::NOT_FOUND))?;
         session.touch();
-        session.serve(Arc::clone(&serving.service));
+        session.serve(Handler::new(headers, serving));
         Ok(session)
     }
 }

@@ -8,8 +8,8 @@ use http::StatusCode;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::session::{Session, Subscription, Subscriptions};
-use crate::ask::{self, Ask, Event, INPUT_REQUIRED, RESULT_TYPE, Service};
+use super::session::{Handler, Session, Subscription, Subscriptions};
+use crate::ask::{self, Ask, Event, INPUT_REQUIRED, RESULT_TYPE};
 use crate::backoff::Backoff;
 use crate::fault::{self, Fault};
 use crate::message::{self, Id};
@@ -34,7 +34,7 @@ pub(super) fn pieces(
     id: Id,
     method: String,
     params: Object,
-    service: Arc<dyn Service>,
+    handler: Handler,
 ) -> BoxStream<'static, ReplyMessage> {
     if let Some(outcome) = handle_locally(&session, &method, &params) {
         return stream::iter([last(&id, &outcome)]).boxed();
@@ -52,7 +52,7 @@ pub(super) fn pieces(
             match ask.method.as_str() {
                 "resources/subscribe" => watch(&session, &ask.params, true).await,
                 "resources/unsubscribe" => watch(&session, &ask.params, false).await,
-                _ => work(&session, ask, service, &sender).await,
+                _ => work(&session, ask, handler, &sender).await,
             }
         };
         tokio::select! {
@@ -137,11 +137,11 @@ async fn refusal(session: &Session, changes: u64, uri: &str) -> Option<Fault> {
 async fn work(
     session: &Session,
     mut ask: Ask,
-    mut service: Arc<dyn Service>,
+    mut handler: Handler,
     sender: &mpsc::Sender<ReplyMessage>,
 ) -> Result<Object, Fault> {
     for _ in 0..ROUNDS_MAX {
-        let mut events = service.answer(ask.clone());
+        let mut events = handler.service.answer(ask.clone());
         let mut result = loop {
             match events.next().await {
                 Some(Event::Opened) => {}
@@ -186,7 +186,7 @@ async fn work(
         }
         add_client_input(session, &mut ask, result, sender).await?;
         // The client may have sent a fresh token with its input.
-        service = session.service();
+        handler.renew(session);
     }
     let message = format!("the request still required input after {ROUNDS_MAX} rounds");
     Err(Fault::new(fault::INTERNAL, message))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -43,6 +44,30 @@ pub(super) struct Subscription {
     pub agreed: Result<Vec<String>, Fault>,
 }
 
+/// The service of one HTTP request. It carries that request's token and `baggage` headers.
+#[derive(Clone)]
+pub(super) struct Handler {
+    pub service: Arc<dyn Service>,
+    baggage: Vec<HeaderValue>,
+}
+
+impl Handler {
+    pub fn new(headers: &HeaderMap, serving: &Serving) -> Self {
+        Self {
+            service: Arc::clone(&serving.service),
+            baggage: headers.get_all("baggage").iter().cloned().collect(),
+        }
+    }
+
+    /// Takes the token of the session's latest request, unless that may be for another user.
+    pub fn renew(&mut self, session: &Session) {
+        let latest = session.handler.lock().clone();
+        if latest.baggage == self.baggage {
+            *self = latest;
+        }
+    }
+}
+
 pub(super) struct Session {
     pub id: String,
     /// The caller that opened the session.
@@ -55,8 +80,8 @@ pub(super) struct Session {
     /// The negotiated revision.
     pub version: &'static str,
     client: Client,
-    /// The service of the latest request.
-    service: Mutex<Arc<dyn Service>>,
+    /// That of the latest request.
+    handler: Mutex<Handler>,
     pub watched: watch::Sender<Subscriptions>,
     /// `None` until the service replies.
     pub acknowledged: watch::Sender<Option<Subscription>>,
@@ -112,7 +137,7 @@ impl Session {
                 ..Client::default()
             },
             state: Arc::new(SessionState::new(record, file)),
-            service: Mutex::new(Arc::clone(&serving.service)),
+            handler: Mutex::new(Handler::new(&HeaderMap::new(), serving)),
             watched: watch::Sender::default(),
             acknowledged: watch::Sender::default(),
             pending: Mutex::default(),
@@ -140,12 +165,12 @@ impl Session {
     }
 
     /// Replaces the service. It carries the caller's token, which expires sooner than the session.
-    pub fn serve(&self, service: Arc<dyn Service>) {
-        *self.service.lock() = service;
+    pub fn serve(&self, handler: Handler) {
+        *self.handler.lock() = handler;
     }
 
     pub fn service(&self) -> Arc<dyn Service> {
-        Arc::clone(&self.service.lock())
+        Arc::clone(&self.handler.lock().service)
     }
 
     /// Adds or removes a subscription and returns the new change count. Returns `None` if there

@@ -53,7 +53,7 @@ async fn session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault
         }
         let known = server.sessions.get(&key);
         if !known.is_some_and(|known| Arc::ptr_eq(&known, &session)) {
-            if client.must_continue {
+            if client.must_continue && !server.sessions.has_used(&client.session, &session) {
                 return Err(Fault::session_lost());
             }
             server.sessions.put(key, Arc::clone(&session));
@@ -95,7 +95,7 @@ async fn resume_or_open_session(server: &Server, client: &Client) -> Result<Arc<
     }
     let session = open_session(server, client).await?;
     // A server without session ids had no session to lose.
-    if client.must_continue && session.has_id() {
+    if client.must_continue && session.has_id() && !server.sessions.is_new_origin(&client.session) {
         return Err(Fault::session_lost());
     }
     if client.is_legacy {
@@ -415,7 +415,9 @@ async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
         method: ACKNOWLEDGED.to_owned(),
         params,
     };
-    let notifications = match server.keeps_session(&ask.client) {
+    let is_delegated = super::delegated::is_delegated(&ask.client.session);
+    let has_whole_stream = !is_delegated || !session.has_id();
+    let notifications = match server.keeps_session(&ask.client) && has_whole_stream {
         true => server.lists.recording_changes(notifications),
         false => server.lists.joined(notifications),
     };

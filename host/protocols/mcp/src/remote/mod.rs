@@ -3,8 +3,9 @@
 //! call is suspended until it is repeated with the answers.
 //!
 //! Reading order: this file, `http_transport`, `modern`, `legacy`, `pending_request`,
-//! `notification_stream`, `list_changes`, `session`.
+//! `notification_stream`, `list_changes`, `session`, `delegated`.
 
+mod delegated;
 mod http_transport;
 mod legacy;
 mod list_changes;
@@ -167,6 +168,10 @@ impl Service for Remote {
             self.release(&ask.client.session, &[]);
             return crate::ask::once(Ok(Object::default()));
         }
+        // The client's one standalone stream cannot follow the sessions of all its users.
+        ask.client.lacks_standalone_stream |= ask.client.is_legacy
+            && delegated::is_delegated(&ask.client.session)
+            && ["tools/call", crate::modern::LISTEN].contains(&ask.method.as_str());
         let server = Arc::clone(&self.0);
         let answering = async move {
             let era = server.era().await;
@@ -202,8 +207,7 @@ impl Service for Remote {
 
     fn release(&self, session: &str, _servers: &[String]) {
         self.0.sessions.release(session);
-        // A session from before a restart may be only in its file. Dropping it ends it.
-        drop(self.0.sessions.load(&self.0.wire, session));
+        self.0.sessions.release_saved(&self.0.wire, session);
     }
 }
 

@@ -1,7 +1,8 @@
 //! The session pool for a legacy server, and the calls that wait for client input. Each client
 //! gets its own upstream session, so server-side state is never shared. Notifications do not
 //! name their request, so a client without a session gets an upstream session per request,
-//! which is reused only after the response.
+//! which is reused only after the response. An agent has separate sessions for each original
+//! caller; see `delegated`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::delegated::{self, Index};
 use super::notification_stream::NotificationStream;
 use super::pending_request::{RequestSubject, Work};
 use super::{Outgoing, Wire};
@@ -50,6 +52,8 @@ pub(super) struct Session {
     pub opened_at: Instant,
     has_ended: AtomicBool,
     file: Mutex<Option<SessionFile>>,
+    /// The [`Index`] that lists it, which must not expire before `file`.
+    index: Mutex<Option<SessionFile>>,
 }
 
 /// The content of an upstream session's file.
@@ -75,6 +79,7 @@ impl Session {
             opened_at: Instant::now(),
             has_ended: AtomicBool::new(false),
             file: Mutex::default(),
+            index: Mutex::default(),
         }
     }
 
@@ -153,13 +158,17 @@ pub(super) fn owner(client: &Client) -> &str {
 
 /// Whether the caller is unknown. False for the mesh itself, whose session is empty.
 fn is_anonymous(client: &Client) -> bool {
-    client.session.starts_with('/')
+    client.session.starts_with('/') || delegated::has_anonymous_origin(&client.session)
 }
 
-/// Whether a pool key belongs to this [`Client::session`].
+/// The [`Client::session`] in a pool key.
+fn session_of(key: &str) -> &str {
+    key.split_once(" {").map_or(key, |(session, _)| session)
+}
+
+/// Whether a pool key belongs to this [`Client::session`], for any original caller.
 fn is_of(key: &str, session: &str) -> bool {
-    key.strip_prefix(session)
-        .is_some_and(|rest| rest.starts_with(" {"))
+    delegated::ends_with(session_of(key), session)
 }
 
 #[derive(Default)]
@@ -169,7 +178,7 @@ pub(super) struct Sessions {
     /// Without them, most calls of a busy caller would need a handshake.
     spare: Mutex<Vec<(String, Arc<Session>, Instant)>>,
     waiting: Mutex<HashMap<String, Waiting>>,
-    files: Option<SessionFiles>,
+    pub files: Option<SessionFiles>,
 }
 
 /// A suspended request and its client.
@@ -195,24 +204,36 @@ impl Sessions {
                 id: id.to_owned(),
                 initialize_result: session.initialize_result.clone(),
             });
+            *session.index.lock() = Index::load(files, client).add(client, SESSIONS_MAX);
         }
     }
 
     /// Loads the saved upstream session of a [`Client::session`].
     pub fn load(&self, wire: &Arc<dyn Wire>, client: &str) -> Option<Session> {
-        let file = self.files.as_ref()?.file(client);
+        let files = self.files.as_ref()?;
+        let file = files.file(client);
         let record: Record = file.load(SystemTime::now())?;
         let session = Session::new(Arc::clone(wire), Some(record.id), record.initialize_result);
         file.touch();
         *session.file.lock() = Some(file);
+        *session.index.lock() = Index::load(files, client).add(client, SESSIONS_MAX);
         Some(session)
+    }
+
+    /// Whether the client session of `client` has used this shared session, for any original caller.
+    pub fn has_used(&self, client: &str, shared: &Arc<Session>) -> bool {
+        let is_same = |key: &str| delegated::id(session_of(key)) == delegated::id(client);
+        let open = self.open.lock();
+        (open.iter()).any(|(key, (known, _))| Arc::ptr_eq(known, shared) && is_same(key))
     }
 
     pub fn get(&self, key: &str) -> Option<Arc<Session>> {
         let mut open = self.open.lock();
         let (session, used) = open.get_mut(key)?;
         *used = Instant::now();
-        session.file.lock().iter().for_each(SessionFile::touch);
+        for file in [&session.file, &session.index] {
+            file.lock().iter().for_each(SessionFile::touch);
+        }
         Some(Arc::clone(session))
     }
 
@@ -255,7 +276,13 @@ impl Sessions {
         let mut open = self.open.lock();
         open.retain(|_, (_, used)| now.saturating_duration_since(*used) < IDLE);
         if open.len() >= SESSIONS_MAX {
-            let oldest = open.iter().min_by_key(|(_, (_, used))| *used);
+            // The many users of an agent must not evict every other client.
+            let is_delegated = |key: &str| delegated::is_delegated(session_of(key));
+            let is_crowded = open.keys().filter(|key| is_delegated(key)).count() > SESSIONS_MAX / 2;
+            let evictable = open
+                .iter()
+                .filter(|(key, _)| !is_crowded || is_delegated(key));
+            let oldest = evictable.min_by_key(|(_, (_, used))| *used);
             let oldest = oldest.map(|(key, _)| key.clone());
             oldest.and_then(|key| open.remove(&key));
         }
@@ -392,6 +419,18 @@ mod tests {
         sessions.release("user/ada/1");
         let kept = clients.map(|key| sessions.get(&key).is_some());
         assert_eq!(kept, [false, true, true]);
+    }
+
+    #[test]
+    fn an_agents_many_users_evict_only_each_other() {
+        let sessions = Sessions::default();
+        let of_user = |number: usize| key(&client(&format!("agent/a/~{number}/1")));
+        sessions.put(key(&client("user/ada/1")), session());
+        (0..2 * SESSIONS_MAX).for_each(|number| sessions.put(of_user(number), session()));
+        assert!(sessions.get(&key(&client("user/ada/1"))).is_some());
+        assert_eq!(sessions.open.lock().len(), SESSIONS_MAX);
+        sessions.release("agent/a/1");
+        assert_eq!(sessions.open.lock().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
