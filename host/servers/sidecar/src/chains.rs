@@ -49,32 +49,33 @@ pub fn needs_nucleus(
     delegation.settings.charges_origin || is_old || is_unchecked || (is_up && is_better_there)
 }
 
-/// Ends the chains of a task that the nucleus cancels at `agent`. If another sidecar began the task,
-/// the nucleus does not know its calls, so an audit record reports them.
-pub fn cancel_delivered(exchange: &Exchange, agent: &Principal, task: &str) {
-    let (calls, name) = (&exchange.delegation.calls, agent.agent_name());
-    let latest = calls.of_task(name, task);
-    let is_unknown = latest.is_some_and(|call| !call.token.flags().is_from_nucleus);
-    let cancelled = calls.cancel_task(name, task, exchange.clock.now_ms());
-    if !is_unknown {
-        return;
-    }
-    let mut event = exchange.event(Notice {
-        kind: "CONNECT",
-        svid: agent.svid(),
-        target: name,
-        operation: "the nucleus has cancelled a task that a sidecar began",
-        outcome: DecisionOutcome::Allowed,
-        reason: None,
-    });
-    event.spec.processing.task = Some(task.to_owned());
-    let mut effects = Effects::default();
-    effects.chain.cancelled = cancelled;
-    // The log reports a failure itself.
-    let _ = exchange.audit.conclude(event, effects);
-}
-
 impl Inbound {
+    /// Ends the chains of a task that the nucleus cancels. If another sidecar began the task,
+    /// the nucleus does not know its calls, so an audit record reports them.
+    pub fn cancel_delivered(&self, exchange: &Exchange, task: &str) {
+        let agent = &self.link.who;
+        let (calls, name) = (&exchange.delegation.calls, agent.agent_name());
+        let latest = calls.of_task(name, task);
+        let is_unknown = latest.is_some_and(|call| !call.token.flags().is_from_nucleus);
+        let cancelled = calls.cancel_task(name, task, exchange.clock.now_ms());
+        if !is_unknown {
+            return;
+        }
+        let mut event = exchange.event(Notice {
+            kind: "CONNECT",
+            svid: agent.svid(),
+            target: name,
+            operation: "the nucleus has cancelled a task that a sidecar began",
+            outcome: DecisionOutcome::Allowed,
+            reason: None,
+        });
+        event.spec.processing.task = Some(task.to_owned());
+        let mut effects = Effects::default();
+        effects.chain.cancelled = cancelled;
+        // The log reports a failure itself.
+        let _ = exchange.audit.conclude(event, effects);
+    }
+
     /// Opens a call that the nucleus delivers, under the nucleus's own token.
     pub fn open_delivered(&self, sent: Option<SentHop>, trace: &TraceContext) -> Option<CallGuard> {
         let (token, own) = (trace.token?, self.replica.agents.own()?);

@@ -177,7 +177,7 @@ impl Inbound {
             let open = self.open_delivered(context.hop, &trace);
             let open = open.or_else(|| self.open_relayed(who.as_ref()?, trace.token?));
             if let Operation::CancelTask(task) = &operation {
-                crate::chains::cancel_delivered(&exchange, &self.link.who, &task.task_id);
+                self.cancel_delivered(&exchange, &task.task_id);
             }
             let answer = self.call(&local, &operation, &about).await?;
             let Some(open) = open else {
