@@ -21,6 +21,8 @@ const BYTES_MAX: u64 = 32 << 20;
 const CACHED_FOR: Duration = Duration::from_secs(600);
 /// Providers cache no shorter prefix.
 const CACHED_TOKENS_MIN: u64 = 1024;
+/// After a hit, so many misses in a row show that a provider has no cache. One is only an eviction.
+const MISSES_AFTER_HIT: u8 = 2;
 /// A report on a prompt this short corrects new text by half, since it is mostly the chat template.
 const DAMPING_TOKENS: u64 = 2000;
 /// No tokenizer differs more from the rough count.
@@ -35,8 +37,8 @@ struct Seen {
     /// The rough count, and the provider's.
     counted: u64,
     reported: u64,
-    /// Whether the provider will read this prompt from its cache.
-    is_cached: bool,
+    /// The provider is expected to read this prompt from its cache, until it misses this often.
+    misses_left: u8,
     at: Instant,
 }
 
@@ -60,7 +62,7 @@ pub(crate) struct Estimate {
     counted: u64,
     /// Whether the provider has seen enough of it, lately, to have it in its cache.
     is_warm: bool,
-    caches: bool,
+    misses_left: u8,
     /// The estimate without a continued response, if it has one.
     own: Option<u64>,
 }
@@ -72,7 +74,7 @@ pub(crate) struct Precedent(Option<(Arc<Seen>, u64)>);
 impl Precedent {
     pub fn estimate(&self, prompt: &Prompt, stored: Stored, now: Instant) -> Estimate {
         let counted = prompt.tokens.saturating_add(stored.other);
-        let (mut known, mut fresh, mut is_recent, mut caches) = (0, counted, false, true);
+        let (mut known, mut fresh, mut is_recent, mut misses_left) = (0, counted, false, 1);
         if let Some((seen, shared)) = &self.0 {
             let ratio = |above: u64, below: u64| above as f64 / below.max(1) as f64;
             // A follow-up's input is new to the model, even if an earlier request had the same.
@@ -86,18 +88,19 @@ impl Precedent {
             let scale = ratio(damped(seen.reported), damped(seen.counted));
             known = (shared * ratio(seen.reported, seen.counted)) as u64;
             fresh = ((counted as f64 - shared) * scale.clamp(1.0 / SCALE_MAX, SCALE_MAX)) as u64;
-            (is_recent, caches) = (now - seen.at < CACHED_FOR, seen.is_cached);
+            (is_recent, misses_left) = (now - seen.at < CACHED_FOR, seen.misses_left);
         }
         // A continued response already has the instructions and tools that the request repeats.
         let earlier = known.max(stored.continued);
         let is_warm = (is_recent || stored.continued > 0) && earlier >= CACHED_TOKENS_MIN;
+        let is_cached = is_warm && misses_left > 0;
         Estimate {
             tokens: earlier.saturating_add(fresh),
             fresh,
-            cached: if is_warm && caches { earlier } else { 0 },
+            cached: if is_cached { earlier } else { 0 },
             counted,
             is_warm,
-            caches,
+            misses_left,
             own: (stored.continued > 0).then_some(known.saturating_add(fresh)),
         }
     }
@@ -140,10 +143,10 @@ impl Prefixes {
             prompt: prompt.clone(),
             counted: estimate.counted,
             reported: estimate.own.unwrap_or(reported),
-            is_cached: match report {
-                Some(usage) if usage.cached > 0 || usage.cache_write > 0 => true,
-                Some(_) if estimate.is_warm => false,
-                _ => estimate.caches,
+            misses_left: match report {
+                Some(usage) if usage.cached > 0 || usage.cache_write > 0 => MISSES_AFTER_HIT,
+                Some(_) if estimate.is_warm => estimate.misses_left.saturating_sub(1),
+                _ => estimate.misses_left,
             },
             at: Instant::now(),
         };
@@ -220,7 +223,7 @@ mod tests {
     #[test]
     fn a_provider_that_missed_a_known_prefix_is_taken_to_have_no_cache_until_it_hits() {
         let (prefixes, prompt) = (Prefixes::new(), words("the ", 20));
-        for (reported, expected) in [(0, 20), (0, 0), (19_000, 20)] {
+        for (reported, expected) in [(0, 20), (0, 0), (19_000, 20), (0, 20), (0, 0)] {
             report(&prefixes, &prompt, 20_000, reported);
             assert_eq!(
                 check(&prefixes, "ada", &prompt, Stored::default(), 0),
