@@ -18,6 +18,7 @@ mod cards;
 mod chaos;
 mod chart;
 mod clients;
+mod coding_agent;
 #[path = "../compatibility/mod.rs"]
 mod compatibility;
 mod compliance;

@@ -101,7 +101,8 @@ fn pages() -> Vec<PathBuf> {
     let entries = fs::read_dir(root().join("docs/guides")).unwrap();
     let mut guides: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     // The third-party tests run these. Any other folder fails the test when it is read as a page.
-    guides.retain(|guide| !guide.ends_with("frameworks") && !guide.ends_with(SPIN_GUIDE));
+    guides.retain(|guide| !guide.ends_with("frameworks") && !guide.ends_with("coding-agent.md"));
+    guides.retain(|guide| !guide.ends_with(SPIN_GUIDE));
     guides.sort();
     let first = ["README.md", "docs/tutorial.md"].map(|page| root().join(page));
     first.into_iter().chain(guides).collect()
